@@ -18,7 +18,7 @@ from statistics import quantiles
 from benchmarks.platform import Platform, conditions
 from benchmarks.processes import run_and_exit
 from streamlog.client import Client
-from streamlog.tools.local_cluster import ENTRY
+from streamlog.tools.local_cluster import NODE_ENTRY_SCRIPT
 
 TOPIC = "measured"
 PARTITIONS = 6
@@ -28,7 +28,10 @@ INCREMENTS = 20
 
 async def backup(*arguments: str) -> float:
     """Run a command, and return its seconds."""
-    command, began = [sys.executable, "-P", str(ENTRY), "backup", *arguments], time.monotonic()
+    command, began = (
+        [sys.executable, "-P", str(NODE_ENTRY_SCRIPT), "backup", *arguments],
+        time.monotonic(),
+    )
     await asyncio.to_thread(subprocess.run, command, stdout=subprocess.DEVNULL, check=True)
     return time.monotonic() - began
 

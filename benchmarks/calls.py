@@ -42,8 +42,8 @@ from streamlog.client import Admin, Consumer, Producer, Queue, compiled
 from streamlog.extensions import compiled_frames
 from streamlog.model.settings.address import AMQP, ListenerConfig, host_of
 from streamlog.node.node import build_node
-from streamlog.protocols.amqp.content import content_frames
-from streamlog.protocols.amqp.methods import FRAME_BYTES_MAX, PROTOCOL_HEADER, method_frame
+from streamlog.protocols.amqp.content import encode_content_frames
+from streamlog.protocols.amqp.methods import FRAME_BYTES_MAX, PROTOCOL_HEADER, encode_method_frame
 from streamlog.protocols.kafka.messages.init_producer_id import InitProducerIdRequest
 from streamlog.protocols.kafka.messages.produce import (
     PartitionProduceData,
@@ -208,7 +208,7 @@ async def _commits(simulation: Simulation, client: Client) -> AsyncIterator[int]
 async def _amqp(simulation: Simulation, client: Client, *, at_once: int) -> AsyncIterator[int]:
     """A connection to each node in turn publishes with confirms, and acknowledges each delivery."""
     stream_of = {}
-    content = content_frames(1, bytes(2), VALUE, FRAME_BYTES_MAX)
+    content = encode_content_frames(1, bytes(2), VALUE, FRAME_BYTES_MAX)
 
     async def expect_all(stream: ClientStream, marker: bytes, times: int) -> None:
         while times > 0:
@@ -219,24 +219,26 @@ async def _amqp(simulation: Simulation, client: Client, *, at_once: int) -> Asyn
         stream = stream_of[node_id] = client.network.connect(address).stream("/AMQP/Connection")
         await stream.send(
             PROTOCOL_HEADER
-            + method_frame(0, "connection.start-ok", {}, "PLAIN", b"\0guest\0guest", "")
-            + method_frame(0, "connection.tune-ok", 0, 0, 0)
-            + method_frame(0, "connection.open", "/")
-            + method_frame(1, "channel.open")
-            + method_frame(1, "confirm.select", 0)
-            + method_frame(1, "queue.declare", f"q{node_id}", *[0] * 5, {})
-            + method_frame(1, "basic.consume", "", "worker", *[0] * 4, {})
+            + encode_method_frame(0, "connection.start-ok", {}, "PLAIN", b"\0guest\0guest", "")
+            + encode_method_frame(0, "connection.tune-ok", 0, 0, 0)
+            + encode_method_frame(0, "connection.open", "/")
+            + encode_method_frame(1, "channel.open")
+            + encode_method_frame(1, "confirm.select", 0)
+            + encode_method_frame(1, "queue.declare", f"q{node_id}", *[0] * 5, {})
+            + encode_method_frame(1, "basic.consume", "", "worker", *[0] * 4, {})
         )
         await expect_all(stream, b"worker", 1)
     await asyncio.sleep(1)
     for rounds in range(4), range(4, 16):
         for node_id, stream in stream_of.items():
-            start = method_frame(1, "basic.publish", "", f"q{node_id}", 0, 0)
+            start = encode_method_frame(1, "basic.publish", "", f"q{node_id}", 0, 0)
             for number in rounds:
                 await stream.send((start + content) * at_once)
                 await expect_all(stream, b"worker", at_once)
                 tags = range(number * at_once, (number + 1) * at_once)
-                await stream.send(b"".join(method_frame(1, "basic.ack", n + 1, 0) for n in tags))
+                await stream.send(
+                    b"".join(encode_method_frame(1, "basic.ack", n + 1, 0) for n in tags)
+                )
                 await asyncio.sleep(PAUSE_S)
         yield len(rounds) * len(stream_of) * at_once
 

@@ -23,7 +23,7 @@ from benchmarks.processes import cpu_seconds, resident_mb
 from replication.errors import invariant
 from streamlog.adapters.process import reserve_descriptors
 from streamlog.client import Admin
-from streamlog.client.connections.connection import Connection, Connections
+from streamlog.client.connections.connection import NodeConnection, NodeConnectionPool
 from streamlog.client.connections.real_environment import real_environment
 from streamlog.tools.local_cluster import LocalCluster
 
@@ -67,7 +67,7 @@ async def _measured(
     async with Admin(cluster.bootstrap) as admin:
         await admin.create_topic(TOPIC, partitions=PARTITIONS)
     memory, began_s = resident_mb(pid), time.perf_counter()
-    pools = [Connections(real_environment()) for _ in range(idle)]
+    pools = [NodeConnectionPool(real_environment()) for _ in range(idle)]
     clients = [pool.to(cluster.bootstrap) for pool in pools]
     await _all_ready(clients)
     connect_s, memory = time.perf_counter() - began_s, resident_mb(pid) - memory
@@ -91,7 +91,7 @@ async def _measured(
     )
 
 
-async def _all_ready(clients: list[Connection]) -> None:
+async def _all_ready(clients: list[NodeConnection]) -> None:
     """Have each client make its handshake, on its existing connection if it has one."""
     for first in range(0, len(clients), AT_A_TIME):
         await asyncio.gather(*(each.ready() for each in clients[first : first + AT_A_TIME]))

@@ -41,7 +41,7 @@ from streamlog.adapters.clock import RealClock
 from streamlog.adapters.disk.disk import RealDisk
 from streamlog.storage.entry_codec import BatchEntryCodec
 from streamlog.storage.group.group_log import GroupLog
-from streamlog.storage.identity import NodeIdentity
+from streamlog.storage.identity import DataDirectoryIdentity
 from streamlog.storage.segments.segment_resources import SegmentSettings
 from streamlog.storage.store import NodeStore, StoreCounters
 from streamlog.storage.store_settings import StoreSettings
@@ -159,7 +159,7 @@ async def run_load(
     store = NodeStore(
         disk,
         RealClock(),
-        NodeIdentity(1, NodeId(1), DirectoryId(1), 0),
+        DataDirectoryIdentity(1, NodeId(1), DirectoryId(1), 0),
         codec=BatchEntryCodec(),
         settings=settings,
         segment_settings_of=lambda _: SegmentSettings(segment_bytes=256 * MIB),
@@ -189,7 +189,7 @@ async def run_load(
         _written(before, store.counters),
     )
     for log in load.logs:
-        await log.settled()
+        await log.wait_until_durable()
     await store.stop()
     await disk.close()
     shutil.rmtree(directory, ignore_errors=True)

@@ -16,7 +16,7 @@ from typing import Final
 from benchmarks.local_nodes import local_nodes
 from benchmarks.processes import cpu_seconds, resident_mb, run_and_exit
 from streamlog.client import Admin, CallPolicy, Producer
-from streamlog.tools.concurrency import for_each
+from streamlog.tools.concurrency import map_concurrently
 from streamlog.tools.local_cluster import LocalCluster
 
 CALLS_AT_ONCE: Final = 64
@@ -40,7 +40,9 @@ async def _steps(cluster: LocalCluster, admin: Admin, producer: Producer, count:
     sample = names[:: max(1, count // SAMPLE)]
 
     async def each(name: str, call: Callable[[str], Awaitable[None]], among: list[str]) -> None:
-        await measure(cluster, f"{name} {len(among):,}", for_each(among, call, CALLS_AT_ONCE))
+        await measure(
+            cluster, f"{name} {len(among):,}", map_concurrently(among, call, CALLS_AT_ONCE)
+        )
 
     async def create(name: str) -> None:
         await admin.create_topic(name, partitions=1, replication_factor=3)

@@ -18,7 +18,7 @@ from benchmarks.clients.mqtt import Flow, new_pair, rate_of
 from benchmarks.local_nodes import local_nodes
 from benchmarks.processes import cpu_seconds, run_and_exit
 from streamlog.client import Admin
-from streamlog.model.internal_topics import MESSAGING
+from streamlog.model.internal_topics import MESSAGING_TOPIC
 from streamlog.tools.local_cluster import LocalCluster
 
 PAIRS, WINDOW = 120, 10
@@ -54,7 +54,7 @@ async def _rates(cluster: LocalCluster, seconds: float) -> None:
 
 async def _kill(cluster: LocalCluster, *, central: bool) -> None:
     async with Admin(cluster.bootstrap) as admin:
-        leader = (await admin.describe_topic(MESSAGING)).partitions[0].leader_node_id
+        leader = (await admin.describe_topic(MESSAGING_TOPIC)).partitions[0].leader_node_id
     doomed = next(node for node in cluster.addresses if (node == leader) == central)
     others = [each for node, each in cluster.listeners["mqtt"].items() if node != doomed]
     flows, began_s = await _flows(others, 1), time.monotonic()
@@ -68,7 +68,7 @@ async def _kill(cluster: LocalCluster, *, central: bool) -> None:
                 each.send(1)
         await asyncio.sleep(0.05)
     share = sum(each > PAUSE_S for each in pauses_s.values()) / PAIRS
-    which = f"the leader of {MESSAGING}" if central else "another node"
+    which = f"the leader of {MESSAGING_TOPIC}" if central else "another node"
     print(
         f"  killing {which} paused {share:.0%}; the longest gap was {max(pauses_s.values()):.1f} s"
     )

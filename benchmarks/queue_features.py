@@ -18,7 +18,7 @@ from benchmarks.platform import Platform
 from benchmarks.processes import cpu_seconds
 from benchmarks.system import REPLICAS, TOPIC_PREFIX
 from benchmarks.workloads import PARTITIONS, Amounts
-from streamlog.tools.local_cluster import ENTRY, HOST
+from streamlog.tools.local_cluster import HOST, NODE_ENTRY_SCRIPT
 
 FILTERED_QUEUES = (1, 100, 1_000)
 NEW_TOPICS = 15
@@ -88,7 +88,7 @@ async def _gateway(system: Platform) -> AsyncIterator[tuple[str, int]]:
     path = system.directory / "gateway.log"
     with path.open("wb") as log:
         process = await asyncio.create_subprocess_exec(
-            *(sys.executable, ENTRY, "gateway", "sqs", *options),
+            *(sys.executable, NODE_ENTRY_SCRIPT, "gateway", "sqs", *options),
             stdout=PIPE,
             stderr=log,
             env=os.environ | system.variables,

@@ -100,11 +100,11 @@ timeout. A heartbeat is a query and writes nothing.
 1. Run commands through the log in order. Append the records of one decision as one entry, and
    reveal nothing about a decision before it is committed. Answer queries only while its leadership
    is confirmed.
-2. Push `Changed.pushes` immediately, in the order of the decisions, and end the streams of
-   `Changed.removed`. A push contains the whole assignment. A lost push is therefore repaired by the
-   next one, or by `queries.assignment` when a heartbeat shows that the member has missed it.
+2. Push `MemberNotifications.pushes` immediately, in the order of the decisions, and end the streams of
+   `MemberNotifications.removed`. A push contains the whole assignment. A lost push is therefore repaired by the
+   next one, or by `queries.current_assignment` when a heartbeat shows that the member has missed it.
 3. Keep three timers per member: its session, its unacknowledged revocation (the rebalance timeout)
-   and, if configured, its progress. Send ExpireMember when one expires. `deadlines.Deadlines`
+   and, if configured, its progress. Send ExpireMember when one expires. `deadlines.MemberDeadlines`
    implements these timers, given the current time.
 4. When topics change, and once on becoming the leader, send TopicsChanged for each of
    `queries.groups_to_refresh`. If that is refused for too many topics or partitions, the group

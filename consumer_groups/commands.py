@@ -63,7 +63,7 @@ class Join:
     member_epoch: Epoch = NO_EPOCH
     holder_connected: bool = False
     """Whether the current holder of `member.instance_id` has a stream to this coordinator."""
-    polls: bool = False
+    is_polling: bool = False
     """Whether this is part of a Poll, whose subscription may be empty or name unknown topics."""
     user: str = ""
     """The caller, who becomes the creator of a new group. Empty without a login."""
@@ -87,14 +87,14 @@ class Poll:
     owned: frozenset[TopicPartition] | None = None
     """The partitions that the member reports, or None if they are unchanged since its last report.
     """
-    completed_at: Epoch = NO_EPOCH
+    filled_in_at_epoch: Epoch = NO_EPOCH
     """The member's epoch when the caller filled in the fields that the heartbeat omitted.
 
     It is 0 if no field was omitted.
     """
-    away: bool = False
+    is_leaving_temporarily: bool = False
     """Whether a static member is stopping and will return. `member_epoch` is then 0."""
-    holder_connected: bool = False
+    is_instance_connected: bool = False
     """Whether the current holder of the instance id has a stream to this coordinator."""
     user: str = ""
     """The caller, who becomes the creator of a new group. Empty without a login."""
@@ -299,7 +299,7 @@ MemberCommit = CommitOffsets | ClassicCommit
 
 
 @dataclass(frozen=True, slots=True)
-class GatheredCommits:
+class BatchedCommits:
     """A batch of offset commits by members of any groups. Each is accepted or refused alone, in order."""
 
     commits: tuple[MemberCommit, ...]
@@ -324,7 +324,7 @@ Command = (
     | ClassicSync
     | ClassicLeave
     | ClassicCommit
-    | GatheredCommits
+    | BatchedCommits
     | StageOffsets
     | EndStaging
 )

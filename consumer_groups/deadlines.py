@@ -1,6 +1,6 @@
 """The timers that a leading coordinator keeps in memory. They are not stored in the log.
 
-The caller creates a `Deadlines` when it becomes the leader, which gives every member a full
+The caller creates a `MemberDeadlines` when it becomes the leader, which gives every member a full
 session, and discards it when it stops leading. It passes in the time (milliseconds of any monotonic
 clock), each heartbeat, and each changed group. In return it learns which members to expire and what
 deserves an alarm. This module has no clock and runs nothing on its own.
@@ -27,7 +27,7 @@ from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from consumer_groups.commands import ExpireMember, ExpiryCause
-from consumer_groups.coordinator.queries import unowned
+from consumer_groups.coordinator.queries import unowned_partitions
 from consumer_groups.coordinator.state import CoordinatorState, Group, Member
 from consumer_groups.types import (
     GroupName,
@@ -37,11 +37,11 @@ from consumer_groups.types import (
     TopicView,
 )
 
-RETRY_MS: Final = 1_000.0
+EXPIRY_RETRY_MS: Final = 1_000.0
 """How long to wait before reporting an expired member again, if it is still in the group."""
 HEAP_SLACK: Final = 64
 
-Key = tuple[GroupName, MemberId]
+MemberKey = tuple[GroupName, MemberId]
 
 
 class MemberInactivity(NamedTuple):
@@ -69,34 +69,37 @@ class UnownedPartition(NamedTuple):
 
 
 @dataclass(slots=True)
-class _Watched:
+class _MemberTimers:
     """The timers of one member. All times are on the caller's monotonic clock."""
 
     member: Member
-    heard_ms: float
-    progressed_ms: float
-    revoked_ms: dict[TopicPartition, float]
+    last_contact_ms: float
+    last_progress_ms: float
+    revoked_at_ms: dict[TopicPartition, float]
     """When the member was asked to release each partition that is being revoked."""
-    awaited_ms: float
+    awaited_since_ms: float
     """When its classic group began to wait for the member, if it is waiting."""
-    reported_ms: float = float("-inf")
-    """When `Deadlines.due` last reported the member as expired."""
+    expiry_reported_ms: float = float("-inf")
+    """When `MemberDeadlines.take_due_expiries` last reported the member as expired."""
     scheduled_ms: float = float("inf")
     """The time of the member's valid heap entry."""
 
-    def due(self, no_progress_ms: float | None) -> tuple[float, ExpiryCause]:
+    def earliest_deadline(self, no_progress_ms: float | None) -> tuple[float, ExpiryCause]:
         """Return the member's earliest deadline and its cause."""
         info = self.member.info
-        first = (self.heard_ms + info.session_timeout_ms, ExpiryCause.SESSION)
-        if self.revoked_ms or self.member.awaited:
-            asked = (
-                min(self.revoked_ms.values(), default=self.awaited_ms) + info.rebalance_timeout_ms
+        first = (self.last_contact_ms + info.session_timeout_ms, ExpiryCause.SESSION)
+        if self.revoked_at_ms or self.member.awaited:
+            rebalance_deadline_ms = (
+                min(self.revoked_at_ms.values(), default=self.awaited_since_ms)
+                + info.rebalance_timeout_ms
             )
-            first = min(first, (asked, ExpiryCause.REBALANCE), key=lambda each: each[0])
+            first = min(
+                first, (rebalance_deadline_ms, ExpiryCause.REBALANCE), key=lambda each: each[0]
+            )
         if no_progress_ms is not None and self.member.owned:
-            stuck = self.progressed_ms + no_progress_ms
+            stuck = self.last_progress_ms + no_progress_ms
             first = min(first, (stuck, ExpiryCause.NO_PROGRESS), key=lambda each: each[0])
-        return max(first[0], self.reported_ms + RETRY_MS), first[1]
+        return max(first[0], self.expiry_reported_ms + EXPIRY_RETRY_MS), first[1]
 
 
 @dataclass(slots=True)
@@ -106,10 +109,10 @@ class _WatchedGroup:
     members: Mapping[MemberId, Member] = field(default_factory=dict)
     owners: Mapping[TopicPartition, MemberId] = field(default_factory=dict)
     topics: Mapping[TopicId, TopicView] = field(default_factory=dict)
-    unowned_ms: dict[TopicPartition, float] = field(default_factory=dict)
+    unowned_since_ms: dict[TopicPartition, float] = field(default_factory=dict)
 
 
-class Deadlines:
+class MemberDeadlines:
     """Tracks the timers of all members of one coordinator."""
 
     def __init__(
@@ -124,25 +127,25 @@ class Deadlines:
                 it expires, or None for no limit.
         """
         self._no_progress_ms = no_progress_ms
-        self._members: dict[Key, _Watched] = {}
+        self._members: dict[MemberKey, _MemberTimers] = {}
         self._groups: dict[GroupName, _WatchedGroup] = {}
-        self._heap: list[tuple[float, Key]] = []
+        self._heap: list[tuple[float, MemberKey]] = []
         for name, group in sorted(state.groups.items()):
-            self.follow(name, group, now_ms)
+            self.update_group(name, group, now_ms)
 
-    def heard(self, name: GroupName, member_id: MemberId, now_ms: float) -> None:
+    def record_contact(self, name: GroupName, member_id: MemberId, now_ms: float) -> None:
         """Renew a member's session. An unknown member is ignored."""
         watched = self._members.get((name, member_id))
         if watched is not None:
-            watched.heard_ms = now_ms
+            watched.last_contact_ms = now_ms
 
-    def progressed(self, name: GroupName, member_id: MemberId, now_ms: float) -> None:
+    def record_progress(self, name: GroupName, member_id: MemberId, now_ms: float) -> None:
         """Record that the member processed records, or that it had none to process."""
         watched = self._members.get((name, member_id))
         if watched is not None:
-            watched.progressed_ms = now_ms
+            watched.last_progress_ms = now_ms
 
-    def follow(self, name: GroupName, group: Group | None, now_ms: float) -> bool:
+    def update_group(self, name: GroupName, group: Group | None, now_ms: float) -> bool:
         """Update the timers to the group's new state, which is None if it was deleted.
 
         Return False if its members are unchanged.
@@ -157,14 +160,14 @@ class Deadlines:
             before = self._groups[name] = _WatchedGroup()
         members_changed = group.members is not before.members
         if members_changed:
-            self._follow_members(name, group, before.members, now_ms)
+            self._update_members(name, group, before.members, now_ms)
         if group.owners is not before.owners or group.topics is not before.topics:
-            known = before.unowned_ms
-            before.unowned_ms = {p: known.get(p, now_ms) for p in unowned(group)}
+            known = before.unowned_since_ms
+            before.unowned_since_ms = {p: known.get(p, now_ms) for p in unowned_partitions(group)}
         before.members, before.owners, before.topics = group.members, group.owners, group.topics
         return members_changed
 
-    def due(self, now_ms: float, wall_ms: int) -> list[ExpireMember]:
+    def take_due_expiries(self, now_ms: float, wall_ms: int) -> list[ExpireMember]:
         """Return the commands for the members to expire now. Each is repeated after RETRY_MS."""
         found = []
         while self._heap and self._heap[0][0] <= now_ms:
@@ -173,52 +176,52 @@ class Deadlines:
             if watched is None or watched.scheduled_ms != at_ms:
                 continue
             watched.scheduled_ms = float("inf")
-            due_ms, cause = watched.due(self._no_progress_ms)
+            due_ms, cause = watched.earliest_deadline(self._no_progress_ms)
             if due_ms <= now_ms:
                 epoch = watched.member.epoch
                 found.append(ExpireMember(key[0], key[1], epoch, cause, wall_ms))
-                watched.reported_ms = now_ms
-            self._schedule(key, watched)
+                watched.expiry_reported_ms = now_ms
+            self._schedule_deadline(key, watched)
         return found
 
-    def next_ms(self) -> float | None:
+    def next_deadline_ms(self) -> float | None:
         """Return when to check for expired members next, or None. It may turn out that none is due."""
         return self._heap[0][0] if self._heap else None
 
-    def stalled(self, now_ms: float, bound_ms: float) -> list[StalledMember]:
+    def stalled_members(self, now_ms: float, bound_ms: float) -> list[StalledMember]:
         """Return the members that own partitions but have made no progress for at least `bound_ms`."""
         return [
-            StalledMember(*key, now_ms - watched.progressed_ms)
+            StalledMember(*key, now_ms - watched.last_progress_ms)
             for key, watched in self._members.items()
-            if watched.member.owned and now_ms - watched.progressed_ms >= bound_ms
+            if watched.member.owned and now_ms - watched.last_progress_ms >= bound_ms
         ]
 
-    def vitals(
+    def inactivity_of(
         self, name: GroupName, member_id: MemberId, now_ms: float
     ) -> MemberInactivity | None:
         """Return the time since the member's last heartbeat and progress, or None if it is unknown."""
         watched = self._members.get((name, member_id))
         if watched is None:
             return None
-        idle_ms = now_ms - watched.progressed_ms if watched.member.owned else 0.0
-        return MemberInactivity(now_ms - watched.heard_ms, idle_ms)
+        idle_ms = now_ms - watched.last_progress_ms if watched.member.owned else 0.0
+        return MemberInactivity(now_ms - watched.last_contact_ms, idle_ms)
 
-    def unowned_of(self, name: GroupName, now_ms: float) -> dict[TopicPartition, float]:
+    def unowned_durations_ms(self, name: GroupName, now_ms: float) -> dict[TopicPartition, float]:
         """Return how long each unowned partition of the group has had no owner, in ms."""
         group = self._groups.get(name)
-        since = group.unowned_ms if group is not None else {}
+        since = group.unowned_since_ms if group is not None else {}
         return {partition: now_ms - since_ms for partition, since_ms in since.items()}
 
-    def unowned(self, now_ms: float, bound_ms: float) -> list[UnownedPartition]:
+    def unowned_partitions(self, now_ms: float, bound_ms: float) -> list[UnownedPartition]:
         """Return the subscribed partitions that have had no owner for at least `bound_ms`."""
         return [
             UnownedPartition(name, partition, now_ms - since_ms)
             for name, group in self._groups.items()
-            for partition, since_ms in group.unowned_ms.items()
+            for partition, since_ms in group.unowned_since_ms.items()
             if now_ms - since_ms >= bound_ms
         ]
 
-    def _follow_members(
+    def _update_members(
         self, name: GroupName, group: Group, before: Mapping[MemberId, Member], now_ms: float
     ) -> None:
         for member_id in before:
@@ -231,21 +234,23 @@ class Deadlines:
             watched = self._members.get(key)
             if watched is None:
                 revoked_ms = dict.fromkeys(member.revoking, now_ms)
-                watched = self._members[key] = _Watched(member, now_ms, now_ms, revoked_ms, now_ms)
+                watched = self._members[key] = _MemberTimers(
+                    member, now_ms, now_ms, revoked_ms, now_ms
+                )
             else:
                 if not watched.member.owned:
-                    watched.progressed_ms = now_ms
+                    watched.last_progress_ms = now_ms
                 if not watched.member.awaited or watched.member.epoch != member.epoch:
-                    watched.awaited_ms = now_ms
+                    watched.awaited_since_ms = now_ms
                 # A new epoch means that the member has completed all earlier revocations.
-                known = watched.revoked_ms if watched.member.epoch == member.epoch else {}
-                watched.revoked_ms = {p: known.get(p, now_ms) for p in member.revoking}
+                known = watched.revoked_at_ms if watched.member.epoch == member.epoch else {}
+                watched.revoked_at_ms = {p: known.get(p, now_ms) for p in member.revoking}
                 watched.member = member
-            self._schedule(key, watched)
+            self._schedule_deadline(key, watched)
 
-    def _schedule(self, key: Key, watched: _Watched) -> None:
+    def _schedule_deadline(self, key: MemberKey, watched: _MemberTimers) -> None:
         """Push the member's deadline onto the heap, unless it already has an earlier entry."""
-        due_ms, _ = watched.due(self._no_progress_ms)
+        due_ms, _ = watched.earliest_deadline(self._no_progress_ms)
         if due_ms >= watched.scheduled_ms:
             return
         watched.scheduled_ms = due_ms

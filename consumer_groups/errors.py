@@ -13,7 +13,7 @@ from typing import NoReturn
 from consumer_groups.types import TopicPartition
 
 
-class Reason(Enum):
+class GroupErrorReason(Enum):
     """The stable reasons for a refusal. Each value says whether a retry may succeed."""
 
     INVALID_GROUP_NAME = ("INVALID_GROUP_NAME", False)
@@ -62,7 +62,7 @@ class GroupError(Exception):
 
     def __init__(
         self,
-        reason: Reason,
+        reason: GroupErrorReason,
         message: str,
         values: Mapping[str, str] | None = None,
         partitions: tuple[TopicPartition, ...] = (),
@@ -81,17 +81,17 @@ class GroupError(Exception):
         return f"{self.reason.name}: {super().__str__()}"
 
 
-class InvariantViolation(AssertionError):
+class GroupInvariantViolation(AssertionError):
     """A programming error broke an invariant. Unlike `assert`, the check also runs under `python -O`."""
 
 
 def invariant(condition: object, message: str, **values: object) -> None:
     """Raise InvariantViolation with the values unless the condition holds."""
     if not condition:
-        violate(message, **values)
+        raise_violation(message, **values)
 
 
-def violate(message: str, **values: object) -> NoReturn:
+def raise_violation(message: str, **values: object) -> NoReturn:
     """Raise InvariantViolation with the values."""
     detail = ", ".join(f"{name}={value!r}" for name, value in values.items())
-    raise InvariantViolation(f"{message} ({detail})" if detail else message)
+    raise GroupInvariantViolation(f"{message} ({detail})" if detail else message)

@@ -6,9 +6,9 @@ from typing import Final
 
 GROUPS_MAX: Final = 10_000
 """The most groups per coordinator, that is, per partition of `__consumer_offsets`."""
-STAGED_MAX: Final = 20_000
+STAGED_OFFSETS_MAX: Final = 20_000
 """The most offsets of one group that open transactions may have staged."""
-COMMITS_MAX: Final = 500_000
+COMMITTED_OFFSETS_MAX: Final = 500_000
 """The most committed offsets of all groups of one coordinator."""
 MEMBERS_PER_GROUP_MAX: Final = 1_000
 PROTOCOLS_PER_MEMBER_MAX: Final = 16
@@ -51,7 +51,7 @@ PATTERN_CACHE_MAX: Final = 1_000
 """The most sets of states that a matcher caches."""
 
 
-def room(limit: int, used: int, held: int) -> int:
+def available_to_user(limit: int, used: int, held: int) -> int:
     """Return how much more of a coordinator's limit a user may take.
 
     `used` is what all users hold together, and `held` is this user's part. Users who hold little may

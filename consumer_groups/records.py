@@ -11,8 +11,8 @@ from enum import Enum
 
 from consumer_groups.commands import OffsetToCommit
 from consumer_groups.types import (
+    NO_MEMBER,
     NO_SERIAL,
-    NOBODY,
     ClassicAssignment,
     Epoch,
     GroupName,
@@ -74,7 +74,7 @@ class MemberJoined:
     joined_epoch: Epoch
     """The member's position in the join order. A member that `replaces` another inherits it."""
     joined_at_ms: int
-    replaces: MemberId = NOBODY
+    replaces: MemberId = NO_MEMBER
     """The predecessor to remove. Its partitions become free, and the new member gets its target."""
 
 
@@ -104,7 +104,7 @@ class EpochBumped:
     epoch: Epoch
     cause: Cause
     at_ms: int
-    member_id: MemberId = NOBODY
+    member_id: MemberId = NO_MEMBER
     """The member that caused the change, or empty."""
     detail: str = ""
     """A description, for display only."""

@@ -8,7 +8,7 @@ from typing import NamedTuple
 from consumer_groups.errors import GroupError
 from consumer_groups.types import (
     NO_EPOCH,
-    NOBODY,
+    NO_MEMBER,
     Commit,
     Epoch,
     GroupName,
@@ -17,7 +17,7 @@ from consumer_groups.types import (
 )
 
 
-class Grant(NamedTuple):
+class PartitionGrant(NamedTuple):
     """A partition that a member owns."""
 
     partition: TopicPartition
@@ -49,14 +49,14 @@ class MemberAssignment:
     member_id: MemberId
     member_epoch: Epoch
     group_epoch: Epoch
-    assigned: tuple[Grant, ...]
+    assigned: tuple[PartitionGrant, ...]
     """The partitions to read, sorted."""
     revoking: tuple[TopicPartition, ...]
     """The partitions to release, sorted. The member stops reading, commits and acknowledges."""
 
 
 @dataclass(frozen=True, slots=True)
-class Changed:
+class MemberNotifications:
     """The notifications that a change of members, topics or committed offsets requires."""
 
     group: GroupName
@@ -68,48 +68,48 @@ class Changed:
 
 
 @dataclass(frozen=True, slots=True)
-class Joined:
+class JoinResult:
     """The response to Join."""
 
     assignment: MemberAssignment
-    changed: Changed
+    notifications: MemberNotifications
     """The notifications for the other members."""
     resumed: bool
     """Whether the member was already in the group."""
-    replaced: MemberId = NOBODY
+    replaced: MemberId = NO_MEMBER
     """The predecessor that a static member replaced, if any."""
 
 
 @dataclass(frozen=True, slots=True)
-class Polled:
+class PollResult:
     """The response to Poll."""
 
     member_epoch: Epoch
     assigned: tuple[TopicPartition, ...]
     """The partitions to send to the member as its assignment, sorted."""
-    settled: bool
+    is_reconciled: bool
     """Whether the member has taken its whole target and holds nothing else."""
     member_count: int
     """The number of members in the group."""
 
 
 @dataclass(frozen=True, slots=True)
-class Acknowledged:
+class AcknowledgementResult:
     """The response to AcknowledgeRevocation."""
 
     assignment: MemberAssignment
     """The member's assignment after the acknowledgement."""
-    changed: Changed
+    notifications: MemberNotifications
     """The notifications for the other members."""
 
 
 @dataclass(frozen=True, slots=True)
-class Expired:
+class MemberExpiryResult:
     """The response to ExpireMember."""
 
     expired: bool
     """Whether the member was removed. It is False if the timer was stale or the member unknown."""
-    changed: Changed
+    notifications: MemberNotifications
     member_epoch: Epoch = NO_EPOCH
     """The member's epoch if it stays in the group, and otherwise 0."""
 
@@ -123,7 +123,7 @@ class OffsetsStored:
 
 
 @dataclass(frozen=True, slots=True)
-class CommitsDecided:
+class BatchedCommitsResult:
     """The response to GatheredCommits."""
 
     refusals: tuple[GroupError | None, ...]
@@ -145,12 +145,12 @@ class OffsetsRemoved:
 
 
 Response = (
-    Changed
-    | Joined
-    | Polled
-    | Acknowledged
-    | Expired
+    MemberNotifications
+    | JoinResult
+    | PollResult
+    | AcknowledgementResult
+    | MemberExpiryResult
     | OffsetsStored
-    | CommitsDecided
+    | BatchedCommitsResult
     | OffsetsRemoved
 )

@@ -36,7 +36,7 @@ CommittedOffset = NewType("CommittedOffset", int)
 NO_EPOCH = Epoch(0)
 NO_SERIAL = PartitionSerial(0)
 """The value of a serial that is unknown."""
-NOBODY = MemberId("")
+NO_MEMBER = MemberId("")
 
 
 class TopicPartition(NamedTuple):
@@ -144,7 +144,7 @@ class TopicCatalog:
             next_serial,
         )
 
-    def older_count(self, topic_id: TopicId, serial: PartitionSerial) -> int:
+    def count_partitions_before(self, topic_id: TopicId, serial: PartitionSerial) -> int:
         """Return how many partitions of the topic were created before `serial`."""
         return bisect_left(self.serials.get(topic_id, ()), serial)
 
@@ -163,7 +163,7 @@ class Subscription:
     """A pattern of topic names (see `consumer_groups.patterns`), or empty for none."""
 
     @classmethod
-    def to(cls, *topics: str, pattern: str = "") -> Subscription:
+    def of(cls, *topics: str, pattern: str = "") -> Subscription:
         """Build a subscription from names in any order."""
         return cls(tuple(sorted(set(topics))), pattern)
 

@@ -44,7 +44,7 @@ from typing import (
 )
 
 from contract.mapping_table import BY_HAND, FLAGS, MAPPED, NAMES, ZEROS, Mapped
-from replication.types import halves, whole
+from replication.types import join_128_bits, split_128_bits
 
 ROOT: Final = Path(__file__).parents[1]
 _ELSEWHERE: Final = {
@@ -260,8 +260,8 @@ class Module:
             return self._part(of, field.message_type)
         made = f"{self._use(of)}(%s)" if isinstance(of, NewType) or issubclass(of, Enum) else "%s"
         if field.name.endswith("_low"):
-            write = f"FIELD_high, FIELD_low = {self._use(halves)}(VALUE)"
-            return write, made % f"{self._use(whole)}(FIELD_high, FIELD_low)"
+            write = f"FIELD_high, FIELD_low = {self._use(split_128_bits)}(VALUE)"
+            return write, made % f"{self._use(join_128_bits)}(FIELD_high, FIELD_low)"
         if field.enum_type:
             number = f'{self._use(cast)}("pb.{field.enum_type.name}", VALUE.value)'
             return f"FIELD = {number}", made % "FIELD"

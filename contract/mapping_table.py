@@ -28,7 +28,7 @@ from streamlog.cluster.metadata import stored_access, stored_topics
 from streamlog.cluster.metadata.state import BootstrapRecord, MetadataState, Node, Partition, Topic
 from streamlog.groups.findings import Finding
 from streamlog.model.access.entries import AccessDecision, AccessEntry
-from streamlog.model.cluster_version import FIRST
+from streamlog.model.cluster_version import FIRST_VERSION
 from streamlog.storage.segments.segment_file import SegmentCheckpoint
 from streamlog.transactions import state as transactions
 
@@ -154,7 +154,7 @@ NAMES: Final = {
 FLAGS: Final = {"groups": "full"}
 """This maps each repeated field that may be None to the flag that says whether it is set."""
 
-ZEROS: Final = {"cluster_version": FIRST, "supported_version": FIRST}
+ZEROS: Final = {"cluster_version": FIRST_VERSION, "supported_version": FIRST_VERSION}
 """Messages hold 0 for these values, as they did before the fields existed."""
 
 BY_HAND: Final[Mapping[str, Mapping[Any, tuple[Callable[..., Any], Callable[..., Any]]]]] = {

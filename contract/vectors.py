@@ -21,7 +21,7 @@ import google_crc32c
 
 from consumer_groups.types import GroupName
 from streamlog.client.produce.partition_queue import SEQUENCE_MODULUS
-from streamlog.client.produce.record_encoder import OFFSET_FIELDS, encode_record, headers_fields
+from streamlog.client.produce.record_encoder import OFFSET_FIELDS, encode_headers, encode_record
 from streamlog.coordinators.internal_topic import partition_of
 from streamlog.model.batch import (
     APPEND_TIME,
@@ -38,7 +38,12 @@ from streamlog.model.batch import (
 )
 from streamlog.model.errors import Reason
 from streamlog.model.partitioning import default_partitioner
-from streamlog.model.record_set import MalformedPayload, inflate, new_compressor, new_decompressor
+from streamlog.model.record_set import (
+    MalformedPayload,
+    decompress_payload,
+    new_compressor,
+    new_decompressor,
+)
 from streamlog.model.status_details import encode as encode_status
 from streamlog.v1.batch_pb2 import CONTROL_TYPE_LEADER_NO_OP, ControlRecord, RecordBatch
 from streamlog.v1.log_service_pb2 import FetchResponse
@@ -127,7 +132,7 @@ def records() -> list[Vector]:
     made = []
     for record in some_records():
         tail = Record(timestamp_delta_ms=record.timestamp_delta_ms).SerializeToString()
-        headers = headers_fields(
+        headers = encode_headers(
             (each.name, each.value if each.HasField("value") else None) for each in record.headers
         )
         encoded = encode_record(
@@ -161,7 +166,7 @@ def compressed(name: str, plain: bytes) -> bytes:
     kept = kept_frames().get(name)
     if kept is not None:
         try:
-            if inflate(kept, CODEC_ZSTD, len(plain), new_decompressor()) == plain:
+            if decompress_payload(kept, CODEC_ZSTD, len(plain), new_decompressor()) == plain:
                 return kept
         except MalformedPayload:
             pass
@@ -267,7 +272,7 @@ def sound_batches() -> dict[str, RecordBatch]:
 def record_set_of(batch: RecordBatch) -> bytes:
     """Return the uncompressed payload of a batch."""
     codec = batch.format_and_flags >> CODEC_SHIFT & 0xF
-    return inflate(batch.payload, codec, batch.uncompressed_bytes, new_decompressor())
+    return decompress_payload(batch.payload, codec, batch.uncompressed_bytes, new_decompressor())
 
 
 def batches() -> list[Vector]:

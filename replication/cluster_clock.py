@@ -53,7 +53,7 @@ from replication.ports import MachineClock
 from replication.types import NodeId
 
 OFFSET_MAX_MS: Final = 10_000.0
-HOLD_MS: Final = 10_000.0
+DISTRUST_PERIOD_MS: Final = 10_000.0
 """How long a clock that was wrong must be correct before it is trusted again."""
 STEP_PAUSE_MS: Final = 3_600_000.0
 """How long deletion by age is suspended after the confirmed time has stepped."""
@@ -80,7 +80,7 @@ class ClockState(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class _Reading:
+class _ClockReading:
     """One reading of another node's wall clock."""
 
     origin_ms: float | None
@@ -114,15 +114,15 @@ class ClusterClock:
         self.own_wall_ms: Callable[[], int] = clock.wall_ms
         """The machine's own wall clock, which may be wrong."""
         self._on_compared = on_compared
-        self._others: Sequence[NodeId] = ()
-        self._readings: dict[NodeId, _Reading] = {}
-        self._reported: dict[NodeId, _Reading] = {}
+        self._other_nodes: Sequence[NodeId] = ()
+        self._readings: dict[NodeId, _ClockReading] = {}
+        self._controller_readings: dict[NodeId, _ClockReading] = {}
         """The readings of the cluster time that controllers have confirmed."""
         self._has_majority = False
         self._origin_ms = self.own_wall_ms() - self.elapsed_ms()
         """The value of the cluster time when this machine's elapsed time was 0."""
         self._was_confirmed = False
-        self._off_ms = self._stepped_ms = _NEVER
+        self._last_wrong_at_ms = self._last_step_at_ms = _NEVER
 
     # -- the time ------------------------------------------------------------------------------
 
@@ -139,11 +139,12 @@ class ClusterClock:
 
         Return None if the time is uncertain. Nothing may be deleted by age then.
         """
-        own_ms, elapsed_ms = self.own_wall_ms(), self.elapsed_ms()
+        own_ms = self.own_wall_ms()
+        elapsed_ms = self.elapsed_ms()
         if (
             self.state is ClockState.AGREES
             and abs(own_ms - self._origin_ms - elapsed_ms) <= self.offset_max_ms
-            and elapsed_ms - self._stepped_ms >= STEP_PAUSE_MS
+            and elapsed_ms - self._last_step_at_ms >= STEP_PAUSE_MS
         ):
             return own_ms
         return None
@@ -172,25 +173,25 @@ class ClusterClock:
 
     # -- comparing -----------------------------------------------------------------------------
 
-    def heard(self, node_id: NodeId, sent_ms: int, wall_ms: int) -> None:
+    def record_peer_clock(self, node_id: NodeId, sent_ms: int, wall_ms: int) -> None:
         """Record the wall clock that a node reported in a heartbeat response.
 
         `sent_ms` is the elapsed time at which the heartbeat was sent. Both values are 0 if the node
         reports no clock.
         """
-        self._record(self._readings, node_id, sent_ms, wall_ms)
+        self._record_reading(self._readings, node_id, sent_ms, wall_ms)
 
-    def reported(self, node_id: NodeId, sent_ms: int, time_ms: int) -> None:
+    def record_controller_time(self, node_id: NodeId, sent_ms: int, time_ms: int) -> None:
         """Record a controller's `majority_time_ms`, from the response to a heartbeat."""
-        self._record(self._reported, node_id, sent_ms, time_ms)
+        self._record_reading(self._controller_readings, node_id, sent_ms, time_ms)
 
-    def _record(
-        self, readings: dict[NodeId, _Reading], node_id: NodeId, sent_ms: int, wall_ms: int
+    def _record_reading(
+        self, readings: dict[NodeId, _ClockReading], node_id: NodeId, sent_ms: int, wall_ms: int
     ) -> None:
         now_ms = self.elapsed_ms()
         before = readings.get(node_id)
         if not wall_ms:
-            readings[node_id] = _Reading(None, 0.0, now_ms)
+            readings[node_id] = _ClockReading(None, 0.0, now_ms)
         else:
             round_trip_ms = now_ms - sent_ms
             if not 0 <= round_trip_ms <= self.offset_max_ms:
@@ -204,23 +205,25 @@ class ClusterClock:
                 and now_ms - before.taken_ms < READING_KEPT_MS
             ):
                 return
-            readings[node_id] = _Reading(origin_ms, round_trip_ms, now_ms)
+            readings[node_id] = _ClockReading(origin_ms, round_trip_ms, now_ms)
         if not self._was_confirmed:
-            self.compare(self._others)
+            self.compare_clocks(self._other_nodes)
 
-    def compare(self, others: Sequence[NodeId]) -> None:
+    def compare_clocks(self, others: Sequence[NodeId]) -> None:
         """Compare the clocks and update `state`. Call this with each heartbeat.
 
         `others` are the other nodes of the cluster.
         """
-        self._others = others
+        self._other_nodes = others
         known = frozenset(others)
         self._readings = {
             node_id: reading
             for node_id, reading in self._readings.items()
             if node_id in known and (reading.origin_ms is None or self._is_fresh(reading))
         }
-        self._reported = {n: each for n, each in self._reported.items() if self._is_fresh(each)}
+        self._controller_readings = {
+            n: each for n, each in self._controller_readings.items() if self._is_fresh(each)
+        }
         elapsed_ms = self.elapsed_ms()
         own_ms = self.own_wall_ms() - elapsed_ms
         clocks = [own_ms]
@@ -233,19 +236,21 @@ class ClusterClock:
         clocks.sort()
         median_ms = clocks[len(clocks) // 2]
         near = sum(abs(clock_ms - median_ms) <= self.offset_max_ms for clock_ms in clocks)
-        reported = sorted(r.origin_ms for r in self._reported.values() if r.origin_ms is not None)
+        reported = sorted(
+            r.origin_ms for r in self._controller_readings.values() if r.origin_ms is not None
+        )
         self._has_majority = 2 * near > nodes
         if self._has_majority:
-            self._confirm(median_ms, elapsed_ms)
+            self._confirm_time(median_ms, elapsed_ms)
         elif reported:
-            self._confirm(reported[len(reported) // 2], elapsed_ms)
+            self._confirm_time(reported[len(reported) // 2], elapsed_ms)
         else:
             self.confirmed.clear()
             if not self._was_confirmed:
                 self._origin_ms = clocks[-1]
         if self._was_confirmed and abs(own_ms - self._origin_ms) > self.offset_max_ms:
-            self._off_ms = elapsed_ms
-        if elapsed_ms - self._off_ms < HOLD_MS:
+            self._last_wrong_at_ms = elapsed_ms
+        if elapsed_ms - self._last_wrong_at_ms < DISTRUST_PERIOD_MS:
             self.state = ClockState.WRONG
         elif self.confirmed.is_set():
             self.state = ClockState.AGREES
@@ -255,13 +260,14 @@ class ClusterClock:
             self.state = ClockState.UNCONFIRMED
         self._on_compared(self)
 
-    def _is_fresh(self, reading: _Reading) -> bool:
+    def _is_fresh(self, reading: _ClockReading) -> bool:
         return self.elapsed_ms() - reading.taken_ms <= READING_MAX_AGE_MS
 
-    def _confirm(self, origin_ms: float, elapsed_ms: float) -> None:
+    def _confirm_time(self, origin_ms: float, elapsed_ms: float) -> None:
         step_ms = origin_ms - self._origin_ms
         if self._was_confirmed and abs(step_ms) > self.offset_max_ms:
-            self._stepped_ms = elapsed_ms
+            self._last_step_at_ms = elapsed_ms
             _log.warning("cluster_time_stepped", extra={"by_ms": round(step_ms)})
-        self._origin_ms, self._was_confirmed = origin_ms, True
+        self._origin_ms = origin_ms
+        self._was_confirmed = True
         self.confirmed.set()

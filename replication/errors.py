@@ -27,10 +27,10 @@ class InvariantViolation(AssertionError):
 def invariant(condition: object, message: str, **values: object) -> None:
     """Raise InvariantViolation with the values unless the condition holds."""
     if not condition:
-        violate(message, **values)
+        raise_violation(message, **values)
 
 
-def violate(message: str, **values: object) -> NoReturn:
+def raise_violation(message: str, **values: object) -> NoReturn:
     """Raise InvariantViolation with the values."""
     detail = ", ".join(f"{name}={value!r}" for name, value in values.items())
     raise InvariantViolation(f"{message} ({detail})" if detail else message)
@@ -42,7 +42,9 @@ class NotLeader(ReplicationError):
     retriable = True
 
     def __init__(self, group_id: GroupId, term: Term, leader: NodeId | None) -> None:
-        self.group_id, self.term, self.leader = group_id, term, leader
+        self.group_id = group_id
+        self.term = term
+        self.leader = leader
         known = f"node {leader} does" if leader is not None else "no leader is known"
         super().__init__(f"this node does not lead group {group_id} in term {term}; {known}")
 
@@ -54,7 +56,8 @@ class LeadershipLost(ReplicationError):
     indefinite = True
 
     def __init__(self, group_id: GroupId, term: Term) -> None:
-        self.group_id, self.term = group_id, term
+        self.group_id = group_id
+        self.term = term
         super().__init__(
             f"leadership of group {group_id} in term {term} was lost before the entry committed"
         )
@@ -76,7 +79,9 @@ class Overloaded(ReplicationError):
     retriable = True
 
     def __init__(self, what: str, size: int, limit: int) -> None:
-        self.what, self.size, self.limit = what, size, limit
+        self.what = what
+        self.size = size
+        self.limit = limit
         super().__init__(f"{what} is full: {size} of at most {limit}")
 
 
@@ -86,7 +91,8 @@ class MembershipChangeRefused(ReplicationError):
     retriable = True
 
     def __init__(self, group_id: GroupId, reason: str) -> None:
-        self.group_id, self.reason = group_id, reason
+        self.group_id = group_id
+        self.reason = reason
         super().__init__(f"membership change of group {group_id} refused: {reason}")
 
 
@@ -98,7 +104,9 @@ class RecoveryRefused(ReplicationError):
     """
 
     def __init__(self, group_id: GroupId, reason: str, end: LogPosition | None = None) -> None:
-        self.group_id, self.reason, self.end = group_id, reason, end
+        self.group_id = group_id
+        self.reason = reason
+        self.end = end
         super().__init__(f"forced recovery of group {group_id} was refused here: {reason}")
 
 
@@ -109,7 +117,9 @@ class OffsetOutOfRange(ReplicationError):
     """
 
     def __init__(self, offset: int, start: int, end: int) -> None:
-        self.offset, self.start, self.end = offset, start, end
+        self.offset = offset
+        self.start = start
+        self.end = end
         super().__init__(f"offset {offset} is out of range: the log holds {start} to {end}")
 
 
@@ -119,7 +129,9 @@ class LeadershipTransferFailed(ReplicationError):
     retriable = True
 
     def __init__(self, group_id: GroupId, to: NodeId, reason: str) -> None:
-        self.group_id, self.to, self.reason = group_id, to, reason
+        self.group_id = group_id
+        self.to = to
+        self.reason = reason
         super().__init__(f"leadership of group {group_id} was not handed to node {to}: {reason}")
 
 
@@ -127,7 +139,9 @@ class LogCorrupt(ReplicationError):
     """Durable bytes of a log failed validation. They are never served and never truncated."""
 
     def __init__(self, group_id: GroupId, where: str, detail: str) -> None:
-        self.group_id, self.where, self.detail = group_id, where, detail
+        self.group_id = group_id
+        self.where = where
+        self.detail = detail
         super().__init__(f"log of group {group_id} is corrupt at {where}: {detail}")
 
 
@@ -135,7 +149,8 @@ class StorageFailed(ReplicationError):
     """A write or an fsync failed. The node stops serving and never retries."""
 
     def __init__(self, operation: str, cause: str) -> None:
-        self.operation, self.cause = operation, cause
+        self.operation = operation
+        self.cause = cause
         super().__init__(f"{operation} failed: {cause}")
 
     @staticmethod
@@ -153,12 +168,13 @@ class DirectoryOutdated(StorageFailed):
     The node sends nothing more. After its next start, its replicas are replaced.
     """
 
-    def __init__(self, recovered_lsn: int, heard_lsn: int) -> None:
-        self.recovered_lsn, self.heard_lsn = recovered_lsn, heard_lsn
+    def __init__(self, recovered_lsn: int, lsn_known_to_peers: int) -> None:
+        self.recovered_lsn = recovered_lsn
+        self.lsn_known_to_peers = lsn_known_to_peers
         super().__init__(
             "going on with an old copy of the data directory",
             f"its journal ended at {recovered_lsn}, and other nodes had heard of it up to"
-            f" {heard_lsn}",
+            f" {lsn_known_to_peers}",
         )
 
 
@@ -168,7 +184,8 @@ class DiskFull(ReplicationError):
     retriable = True
 
     def __init__(self, needed_bytes: int, free_bytes: int) -> None:
-        self.needed_bytes, self.free_bytes = needed_bytes, free_bytes
+        self.needed_bytes = needed_bytes
+        self.free_bytes = free_bytes
         super().__init__(
             f"disk is full: {needed_bytes} bytes needed, {free_bytes} free excluding its reserve"
         )
@@ -181,7 +198,8 @@ class CommitTimedOut(ReplicationError):
     indefinite = True
 
     def __init__(self, group_id: GroupId, timeout_ms: float) -> None:
-        self.group_id, self.timeout_ms = group_id, timeout_ms
+        self.group_id = group_id
+        self.timeout_ms = timeout_ms
         super().__init__(
             f"a command to group {group_id} was not known to be committed within {timeout_ms:g} ms"
         )
@@ -196,7 +214,9 @@ class StateMachineFailed(ReplicationError):
     retriable = True
 
     def __init__(self, group_id: GroupId, offset: Position, cause: Exception) -> None:
-        self.group_id, self.offset, self.cause = group_id, offset, cause
+        self.group_id = group_id
+        self.offset = offset
+        self.cause = cause
         super().__init__(
             f"the state machine of group {group_id} stopped at offset {offset}:"
             f" {type(cause).__name__}: {cause}"

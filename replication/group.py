@@ -17,9 +17,9 @@ from replication.raft.effects import Role
 from replication.types import (
     GroupCreation,
     GroupId,
-    HeardJournal,
     Membership,
     NodeId,
+    PeerJournalPosition,
     Position,
     Replica,
     ReplicaId,
@@ -45,23 +45,23 @@ class Proposal:
 class GroupObserver(Protocol):
     """Receives a group's changes synchronously and in order. It must not block or raise."""
 
-    def role_changed(self, role: Role, term: Term, leader: NodeId | None) -> None:
+    def on_role_changed(self, role: Role, term: Term, leader: NodeId | None) -> None:
         """Handle a change of the role, the term or the leader."""
         ...
 
-    def leadership_established(self, term: Term) -> None:
+    def on_leadership_established(self, term: Term) -> None:
         """Handle the first commit of this leader's own term. The leader may now serve reads."""
         ...
 
-    def committed(self, end: Position) -> None:
+    def on_commit_advanced(self, end: Position) -> None:
         """Handle the advance of the commit position to `end`."""
         ...
 
-    def log_replaced(self) -> None:
+    def on_log_replaced(self) -> None:
         """Handle a snapshot install. All state derived from the old log must be rebuilt."""
         ...
 
-    def membership_changed(self, membership: Membership, committed: bool) -> None:
+    def on_membership_changed(self, membership: Membership, committed: bool) -> None:
         """Handle a change or a commit of the current configuration."""
         ...
 
@@ -99,7 +99,7 @@ class ReplicatedGroup(Protocol):
         ...
 
     @property
-    def established(self) -> bool:
+    def is_established_leader(self) -> bool:
         """Whether this node leads and has committed an entry of its own term."""
         ...
 
@@ -168,24 +168,24 @@ class ReplicatedGroup(Protocol):
         ...
 
     @property
-    def installing(self) -> bool:
+    def is_installing(self) -> bool:
         """Whether this replica is receiving a snapshot install."""
         ...
 
-    def ask_for_copy(self) -> None:
+    def request_install(self) -> None:
         """Ask the leader to replace this follower's log through a snapshot install.
 
         Use this when part of the log is damaged and the other replicas have deleted that part.
-        Observers get `log_replaced` if the install happens. The call does nothing if there is no
+        Observers get `on_log_replaced` if the install happens. The call does nothing if there is no
         leader or if this node leads.
         """
         ...
 
-    def use_snapshots_of(self, source: SnapshotSource) -> None:
+    def set_snapshot_source(self, source: SnapshotSource) -> None:
         """Register the state machine that runs on this group from now on."""
         ...
 
-    def ask_for_snapshot(self, through: Position) -> bool:
+    def request_snapshot(self, through: Position) -> bool:
         """Ask the state machine to save a snapshot soon.
 
         Use this when the existing snapshot, or part of the log below `through`, is damaged. Return
@@ -206,7 +206,7 @@ class ReplicatedGroup(Protocol):
         ...
 
     @property
-    def copied(self) -> Mapping[ReplicaId, Position]:
+    def install_progress(self) -> Mapping[ReplicaId, Position]:
         """How much of the log this leader has sent to each replica that is receiving an install.
 
         The value is for display only, because an install does not count until it is complete.
@@ -233,7 +233,7 @@ class ForcedRecovery:
     commit_end: Position
     """The commit position known to this replica. Kept entries above it may never have been committed.
     """
-    heard_commit_end: Position
+    leader_commit_end: Position
     """The commit position that the last leader reported, or 0 if none did since the node started.
 
     If it is above `end`, committed entries are certainly lost.
@@ -258,18 +258,18 @@ class AddressBook(Protocol):
         """Return the host:port that the node offers to its peers, or None if it is unknown."""
         ...
 
-    def registered(self, node_id: NodeId) -> bool:
+    def is_self_registered(self, node_id: NodeId) -> bool:
         """Return whether the node itself registered this address with its cluster.
 
         Otherwise the address comes from the settings, and may belong to a node of another cluster.
         """
         ...
 
-    def fallback_of(self, node_id: NodeId) -> str | None:
+    def fallback_address_of(self, node_id: NodeId) -> str | None:
         """Return an address from the settings to try if the node is not at `address_of`, or None."""
         ...
 
-    def founded_alone(self, node_id: NodeId) -> bool:
+    def is_sole_founder(self, node_id: NodeId) -> bool:
         """Return whether the node was the only initial member of the cluster."""
         ...
 
@@ -320,7 +320,7 @@ class GroupHost(Protocol):
         """Stop the replica and delete its log."""
         ...
 
-    def forced_recovery(
+    def plan_forced_recovery(
         self,
         group_id: GroupId,
         survivors: Sequence[ReplicaId],
@@ -358,14 +358,14 @@ class GroupHost(Protocol):
         """Return the leader of any group, from the local replica or the newest announcement."""
         ...
 
-    def boot_of(self, node_id: NodeId) -> int:
+    def boot_id_of(self, node_id: NodeId) -> int:
         """Return the boot id of the process that currently uses another node's id.
 
         Return 0 if nothing was received from that node within the failure detection time.
         """
         ...
 
-    def heard_of(self, node_id: NodeId) -> HeardJournal:
+    def journal_position_of(self, node_id: NodeId) -> PeerJournalPosition:
         """Return the journal position that another node last reported, however long ago."""
         ...
 

@@ -10,11 +10,11 @@ from typing import Final, TypeVar
 
 ResultT = TypeVar("ResultT")
 
-ASK_AGAIN_MS: Final = 10_000
+INTERVAL_RECHECK_MS: Final = 10_000
 """How often the interval is read again during a wait, because an operator may have changed it."""
 
 
-async def run_rounds(
+async def run_periodically(
     work: Callable[[], Awaitable[object]],
     interval_ms: Callable[[], int],
     *,
@@ -33,7 +33,7 @@ async def run_rounds(
     while True:
         waited_ms = 0.0
         while (left_ms := after_ms() - waited_ms) > 0:
-            pause_ms = min(left_ms, ASK_AGAIN_MS)
+            pause_ms = min(left_ms, INTERVAL_RECHECK_MS)
             await asyncio.sleep(pause_ms / 1_000)
             waited_ms += pause_ms
         longest_ms = math.inf

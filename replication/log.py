@@ -24,11 +24,11 @@ from replication.types import (
     GroupCreation,
     GroupId,
     HardState,
-    HeardJournal,
     LogPosition,
     Membership,
     NodeId,
     Offset,
+    PeerJournalPosition,
     Position,
     Term,
     WriteSequence,
@@ -340,7 +340,7 @@ class LogListener(Protocol):
         ...
 
 
-class LogStore(Protocol):
+class ReplicaLogStore(Protocol):
     """Stores the logs of all groups of a node."""
 
     async def start(self, listener: LogListener) -> None:
@@ -362,14 +362,14 @@ class LogStore(Protocol):
         ...
 
     @property
-    def heard(self) -> dict[NodeId, HeardJournal]:
+    def peer_journals(self) -> dict[NodeId, PeerJournalPosition]:
         """The journal positions that other nodes reported.
 
         They are saved with the logs, periodically and at a clean stop.
         """
         ...
 
-    def outdated(self, heard_lsn: int) -> None:
+    def mark_directory_outdated(self, heard_lsn: int) -> None:
         """Mark the data directory as an old copy, because a peer saw an LSN that is not stored
         here.
 

@@ -55,7 +55,7 @@ class Random(Protocol):
         ...
 
 
-class File(Protocol):
+class DiskFile(Protocol):
     """An open file. Operations on one file run in the order of the calls.
 
     Every failure raises OSError. After a failed `sync` or durable write, the file must not be used
@@ -115,7 +115,7 @@ class Disk(Protocol):
 
     async def open(
         self, path: str, *, create: bool = False, writable: bool = True, journal: bool = False
-    ) -> File:
+    ) -> DiskFile:
         """Open a file. With `create`, create it and fail if it already exists.
 
         With `journal`, the file's writes run on a dedicated thread that all journal files share.
@@ -185,7 +185,9 @@ class CallFailed(Exception):
     """
 
     def __init__(self, code: StatusCode, message: str, details: bytes = b"") -> None:
-        self.code, self.message, self.details = code, message, details
+        self.code = code
+        self.message = message
+        self.details = details
         super().__init__(f"{code.name}: {message}")
 
 
@@ -243,7 +245,7 @@ class Permit:
 
 
 @dataclass(frozen=True, slots=True)
-class Call:
+class IncomingCall:
     """The metadata of a call, which is available before its first message."""
 
     method: str
@@ -269,7 +271,7 @@ class ServerStream(Protocol):
     """The server's side of one streaming call."""
 
     @property
-    def call(self) -> Call:
+    def call(self) -> IncomingCall:
         """The metadata of the call, including the caller."""
         ...
 
@@ -335,7 +337,7 @@ class FramedStream(ServerStream, Protocol):
 class ByteStream(Protocol):
     """A client's connection, for a protocol that finds the boundaries of its frames itself."""
 
-    call: Call
+    call: IncomingCall
     buffer: bytearray
     """The bytes that have arrived. The handler deletes the bytes that it has consumed."""
     received_bytes: int
@@ -365,7 +367,7 @@ class ByteStream(Protocol):
         ...
 
 
-UnaryHandler = Callable[[Call, bytes], Awaitable[bytes]]
+UnaryHandler = Callable[[IncomingCall, bytes], Awaitable[bytes]]
 StreamHandler = Callable[[ServerStream], Awaitable[None]]
 """Handles a streaming call. Returning ends the call with OK, and raising CallFailed ends it with
 that status. The handler is cancelled (asyncio.CancelledError) if the client abandons the call.
@@ -381,7 +383,7 @@ class Service:
     streams: Mapping[str, StreamHandler]
     nodes_only: bool = False
     """Whether the service is hidden from clients."""
-    admit: Callable[[Call], Awaitable[str]] | None = None
+    admit: Callable[[IncomingCall], Awaitable[str]] | None = None
     """Authenticates a call where logins are required.
 
     A client listener calls it before reading any message of the call. It returns the caller's name,
@@ -422,7 +424,7 @@ class ClientStream(Protocol):
         ...
 
 
-class Channel(Protocol):
+class NetworkChannel(Protocol):
     """A connection to one address. It connects on first use and reconnects after a failure."""
 
     async def unary(self, method: str, request: bytes, timeout_ms: float) -> bytes:
@@ -438,7 +440,7 @@ class Channel(Protocol):
         ...
 
 
-class Listener(Protocol):
+class NetworkListener(Protocol):
     """A server socket that is bound to an address and accepts calls."""
 
     @property
@@ -456,7 +458,7 @@ class Network(Protocol):
 
     async def listen(
         self, address: str, services: Sequence[Service], name: str = "clients"
-    ) -> Listener:
+    ) -> NetworkListener:
         """Bind the address and serve the services on it.
 
         Other nodes call the listener with the default name. Clients may call any listener. Raises
@@ -464,7 +466,7 @@ class Network(Protocol):
         """
         ...
 
-    def connect(self, address: str, node_id: int | None = None) -> Channel:
+    def connect(self, address: str, node_id: int | None = None) -> NetworkChannel:
         """Return a channel without connecting yet.
 
         If `node_id` is given, a certificate that the server presents must belong to that node.
@@ -472,7 +474,7 @@ class Network(Protocol):
         ...
 
 
-class Worker:
+class ComputeWorker:
     """Runs computations that would block the event loop.
 
     This base class runs them inline, as the simulator requires.
@@ -494,4 +496,4 @@ class Ports:
     disk: Disk
     network: Network
     random: Random
-    worker: Worker = Worker()
+    worker: ComputeWorker = ComputeWorker()

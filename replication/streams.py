@@ -40,26 +40,26 @@ async def receive_each_in_task(
     return None
 
 
-class Outbox(ABC):
+class StreamOutbox(ABC):
     """The base class of the queues that hold a stream's unsent messages.
 
     Everything that is queued during one iteration of the event loop is sent in the next, unless
     `flush` sends it sooner.
 
     Invariant: messages leave in the order in which `take` returns them. `_idle_stream` is set only
-    while nobody is sending and `_refused` is None.
+    while nobody is sending and `_blocked_message` is None.
     """
 
     def __init__(self) -> None:
-        self._filled = Wakeup()
+        self._sender_wakeup = Wakeup()
         self._idle_stream: DirectStream | None = None
-        self._refused: bytes | None = None
+        self._blocked_message: bytes | None = None
         """A message that the stream could not accept without waiting."""
         self._flush_is_due = False
         self._loop: asyncio.AbstractEventLoop
 
     @abstractmethod
-    def take(self) -> bytes | None:
+    def take_next_message(self) -> bytes | None:
         """Remove and return the next serialized message, or None if the outbox is empty."""
 
     async def drain(self, stream: ClientStream | ServerStream) -> None:
@@ -68,34 +68,37 @@ class Outbox(ABC):
         direct = stream if isinstance(stream, DirectStream) else None
         try:
             while True:
-                message, self._refused, self._idle_stream = self._refused, None, None
-                if message is not None or (message := self.take()) is not None:
+                message = self._blocked_message
+                self._blocked_message = None
+                self._idle_stream = None
+                if message is not None or (message := self.take_next_message()) is not None:
                     await stream.send(message)
                 else:
                     self._idle_stream = direct
-                    await self._filled.wait()
+                    await self._sender_wakeup.wait()
         finally:
-            self._refused = self._idle_stream = None
+            self._blocked_message = self._idle_stream = None
 
     def flush(self) -> None:
         """Send the queued messages now, as far as that is possible without waiting."""
-        stream, self._idle_stream = self._idle_stream, None
+        stream = self._idle_stream
+        self._idle_stream = None
         if stream is None:
             return
-        while (message := self.take()) is not None:
+        while (message := self.take_next_message()) is not None:
             if not stream.send_nowait(message):
-                self._refused = message
-                self._filled.notify()
+                self._blocked_message = message
+                self._sender_wakeup.notify()
                 return
         self._idle_stream = stream
 
-    def _queued(self, *, at_once: bool = False) -> None:
+    def _schedule_send(self, *, at_once: bool = False) -> None:
         """Schedule the sending of newly queued messages.
 
         `at_once` sends them now, but only for the first call in an iteration of the event loop.
         """
         if self._idle_stream is None:
-            self._filled.notify()
+            self._sender_wakeup.notify()
         elif not self._flush_is_due:
             self._flush_is_due = True
             if at_once:

@@ -27,7 +27,8 @@ class TaskOwner:
         Set `handles_defects` if `on_failure` ends the node itself, or if the tasks serve a single
         client, whose failure must not end the node.
         """
-        self._on_failure, self._handles_defects = on_failure, handles_defects
+        self._on_failure = on_failure
+        self._handles_defects = handles_defects
         self._tasks: dict[asyncio.Task[None], None] = {}
         self._stopped = False
 
@@ -41,10 +42,10 @@ class TaskOwner:
             return None
         task = asyncio.get_running_loop().create_task(work, name=name)
         self._tasks[task] = None
-        task.add_done_callback(self._ended)
+        task.add_done_callback(self._on_task_done)
         return task
 
-    def _ended(self, task: asyncio.Task[None]) -> None:
+    def _on_task_done(self, task: asyncio.Task[None]) -> None:
         self._tasks.pop(task, None)
         if not task.cancelled():
             error = task.exception()
@@ -65,17 +66,17 @@ class TaskOwner:
         for task in tasks:
             task.cancel()
         for task in tasks:
-            await settled(task)
+            await wait_until_ended(task)
 
 
-async def settled(task: asyncio.Task[None]) -> None:
+async def wait_until_ended(task: asyncio.Task[None]) -> None:
     """Wait until a task has ended, without raising. Its owner receives any exception."""
     if not task.done():
         await asyncio.wait([task])
 
 
-async def end(task: asyncio.Task[None] | None) -> None:
+async def cancel_and_wait(task: asyncio.Task[None] | None) -> None:
     """Cancel a task and wait until it has ended."""
     if task is not None:
         task.cancel()
-        await settled(task)
+        await wait_until_ended(task)

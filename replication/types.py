@@ -147,7 +147,7 @@ def sorted_membership(
 
 
 @dataclass(frozen=True, slots=True)
-class HeardJournal:
+class PeerJournalPosition:
     """The durable position of another node's journal, as that node last reported it.
 
     Votes and acknowledgements are sent only once they are durable. A data directory whose journal
@@ -159,7 +159,7 @@ class HeardJournal:
     lsn: int
 
 
-NOTHING_HEARD = HeardJournal(0, 0)
+NO_JOURNAL_POSITION = PeerJournalPosition(0, 0)
 
 
 @dataclass(frozen=True, slots=True)
@@ -232,11 +232,11 @@ class EntryMeta:
     """The header that the codec read from the frame, so that the log need not read it again."""
 
 
-def halves(identity: int) -> tuple[int, int]:
+def split_128_bits(identity: int) -> tuple[int, int]:
     """Split a 128-bit id into its high and low 64 bits, as messages and files store it."""
     return identity >> 64, identity & (1 << 64) - 1
 
 
-def whole(high: int, low: int) -> int:
-    """Join the high and low 64 bits of a 128-bit id. This is the inverse of `halves`."""
+def join_128_bits(high: int, low: int) -> int:
+    """Join the high and low 64 bits of a 128-bit id. This is the inverse of `split_128_bits`."""
     return high << 64 | low

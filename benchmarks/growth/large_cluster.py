@@ -122,7 +122,9 @@ class _LargeCluster:
     def _is_known_everywhere(self) -> bool:
         """Return whether the partitions and the metadata have leaders, and all nodes know them."""
         running = running_parts(self._cluster).values()
-        led = sum(group.established for parts in running for group in parts.raft.groups.values())
+        led = sum(
+            group.is_established_leader for parts in running for group in parts.raft.groups.values()
+        )
         return led == self._partitions + 1 and not misinformed(self._cluster)
 
     def _elections(self) -> Counter[NodeId]:

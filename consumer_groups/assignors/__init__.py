@@ -21,7 +21,7 @@ from collections.abc import Iterable, Mapping
 from consumer_groups.assignors.assignor import Assignment, Assignor, Subscriber
 from consumer_groups.assignors.ranges import RangeAssignor
 from consumer_groups.assignors.sticky import StickyAssignor
-from consumer_groups.errors import GroupError, Reason
+from consumer_groups.errors import GroupError, GroupErrorReason
 
 DEFAULT_ASSIGNOR = StickyAssignor.name
 ASSIGNORS: Mapping[str, Assignor] = {
@@ -34,7 +34,7 @@ def check_assignor(name: str) -> None:
     """Raise UNKNOWN_ASSIGNOR for an unknown name. An empty name means no preference."""
     if name and name not in ASSIGNORS:
         raise GroupError(
-            Reason.UNKNOWN_ASSIGNOR,
+            GroupErrorReason.UNKNOWN_ASSIGNOR,
             f"assignor {name[:64]!a} is not one of {', '.join(ASSIGNORS)}",
             {"assignor": ascii(name[:64])},
         )

@@ -36,15 +36,15 @@ class RangeAssignor:
         for subscriber in subscribers:
             for topic_id in subscriber.topics:
                 of_topic.setdefault(topic_id, []).append(subscriber.member_id)
-        given: dict[MemberId, list[TopicPartition]] = {s.member_id: [] for s in subscribers}
+        assigned: dict[MemberId, list[TopicPartition]] = {s.member_id: [] for s in subscribers}
         for topic_id in sorted(of_topic):
             members = of_topic[topic_id]
             size, longer = divmod(partition_counts[topic_id], len(members))
             start = 0
             for place, member_id in enumerate(members):
                 end = start + size + (place < longer)
-                given[member_id] += [
+                assigned[member_id] += [
                     TopicPartition(topic_id, PartitionNumber(n)) for n in range(start, end)
                 ]
                 start = end
-        return {member_id: tuple(partitions) for member_id, partitions in given.items()}
+        return {member_id: tuple(partitions) for member_id, partitions in assigned.items()}

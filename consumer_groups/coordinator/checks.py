@@ -10,7 +10,7 @@ from typing import Final
 from consumer_groups.assignors import check_assignor
 from consumer_groups.commands import OffsetToCommit
 from consumer_groups.coordinator.state import Group
-from consumer_groups.errors import GroupError, Reason
+from consumer_groups.errors import GroupError, GroupErrorReason
 from consumer_groups.limits import (
     CLIENT_CHARACTERS_MAX,
     MEMBER_ID_CHARACTERS_MAX,
@@ -28,10 +28,10 @@ from consumer_groups.limits import (
 )
 from consumer_groups.types import GroupName, MemberInfo, TopicCatalog, TopicPartition
 
-NAMED_MAX: Final = 10
+LISTED_PARTITIONS_MAX: Final = 10
 """The most partitions that an error message lists. The error object contains all of them."""
 
-_NAME: Final = re.compile(r"[a-zA-Z0-9._-]+")
+_NAME_PATTERN: Final = re.compile(r"[a-zA-Z0-9._-]+")
 
 
 def check_group_name(name: GroupName) -> None:
@@ -40,7 +40,7 @@ def check_group_name(name: GroupName) -> None:
         return
     shown = ascii(name[:NAME_CHARACTERS_MAX])
     raise GroupError(
-        Reason.INVALID_GROUP_NAME,
+        GroupErrorReason.INVALID_GROUP_NAME,
         f"group name {shown} ({len(name)} characters) is not allowed: 1 to {NAME_CHARACTERS_MAX}"
         " printable characters, and not '.' or '..'",
         {"name": shown, "length": str(len(name)), "maximum": str(NAME_CHARACTERS_MAX)},
@@ -53,14 +53,14 @@ def check_member(info: MemberInfo, *, polls: bool = False) -> None:
     A pattern is not validated until it is compiled.
     """
     plain = re.sub("[+/=]", "_", info.member_id) if polls else info.member_id  # Kafka uses base64.
-    if not _is_name(plain, MEMBER_ID_CHARACTERS_MAX):
-        raise _not_a_name("member id", info.member_id, MEMBER_ID_CHARACTERS_MAX)
-    if info.instance_id and not _is_name(info.instance_id, NAME_CHARACTERS_MAX):
-        raise _not_a_name("instance id", info.instance_id, NAME_CHARACTERS_MAX)
+    if not _is_valid_name(plain, MEMBER_ID_CHARACTERS_MAX):
+        raise _invalid_name_error("member id", info.member_id, MEMBER_ID_CHARACTERS_MAX)
+    if info.instance_id and not _is_valid_name(info.instance_id, NAME_CHARACTERS_MAX):
+        raise _invalid_name_error("instance id", info.instance_id, NAME_CHARACTERS_MAX)
     for what, text in (("client id", info.client_id), ("client host", info.client_host)):
         if len(text) > CLIENT_CHARACTERS_MAX or not text.isprintable():
             raise GroupError(
-                Reason.INVALID_REQUEST,
+                GroupErrorReason.INVALID_REQUEST,
                 f"{what} {text[:CLIENT_CHARACTERS_MAX]!a} ({len(text)} characters) is not"
                 f" printable text of at most {CLIENT_CHARACTERS_MAX} characters",
                 {"value": ascii(text[:CLIENT_CHARACTERS_MAX])},
@@ -76,18 +76,19 @@ def check_member(info: MemberInfo, *, polls: bool = False) -> None:
     topics = info.subscription.topics
     if len(topics) > TOPICS_PER_SUBSCRIPTION_MAX:
         raise GroupError(
-            Reason.TOO_MANY_TOPICS,
+            GroupErrorReason.TOO_MANY_TOPICS,
             f"a subscription to {len(topics)} topics is too large: at most"
             f" {TOPICS_PER_SUBSCRIPTION_MAX} may be named, a pattern may match more",
             {"value": str(len(topics)), "maximum": str(TOPICS_PER_SUBSCRIPTION_MAX)},
         )
     if not topics and not info.subscription.pattern and not polls:
         raise GroupError(
-            Reason.INVALID_REQUEST, "a subscription names neither a topic nor a pattern"
+            GroupErrorReason.INVALID_REQUEST, "a subscription names neither a topic nor a pattern"
         )
     if any(a >= b for a, b in pairwise(topics)):
         raise GroupError(
-            Reason.INVALID_REQUEST, "the topics of a subscription must be sorted and distinct"
+            GroupErrorReason.INVALID_REQUEST,
+            "the topics of a subscription must be sorted and distinct",
         )
 
 
@@ -105,14 +106,14 @@ def check_room_for_member(group: Group) -> None:
     """Raise GROUP_FULL if the group cannot accept another member."""
     if len(group.members) >= MEMBERS_PER_GROUP_MAX:
         raise GroupError(
-            Reason.GROUP_FULL,
+            GroupErrorReason.GROUP_FULL,
             f"group {group.name} has {len(group.members)} members: 1 to {MEMBERS_PER_GROUP_MAX}"
             " are allowed",
             {"value": str(len(group.members)), "maximum": str(MEMBERS_PER_GROUP_MAX)},
         )
 
 
-def checked_offsets(offsets: Iterable[OffsetToCommit]) -> tuple[OffsetToCommit, ...]:
+def validate_and_sort_offsets(offsets: Iterable[OffsetToCommit]) -> tuple[OffsetToCommit, ...]:
     """Validate the offsets, and return them sorted by partition.
 
     Raises INVALID_REQUEST, TOO_MANY_PARTITIONS, OFFSET_OUT_OF_RANGE or METADATA_TOO_LARGE.
@@ -123,8 +124,8 @@ def checked_offsets(offsets: Iterable[OffsetToCommit]) -> tuple[OffsetToCommit, 
     for partition, offset, leader_term, metadata in ordered:
         if not 0 <= offset <= POSITION_MAX:
             raise GroupError(
-                Reason.OFFSET_OUT_OF_RANGE,
-                f"offset {offset} of {_named(partition)} is out of range: 0 to {POSITION_MAX}",
+                GroupErrorReason.OFFSET_OUT_OF_RANGE,
+                f"offset {offset} of {_format_partition(partition)} is out of range: 0 to {POSITION_MAX}",
                 {"value": str(offset), "minimum": "0", "maximum": str(POSITION_MAX)},
                 (partition,),
             )
@@ -134,9 +135,13 @@ def checked_offsets(offsets: Iterable[OffsetToCommit]) -> tuple[OffsetToCommit, 
             size = len(metadata.encode())
             metadata_bytes += size
             if size > METADATA_BYTES_MAX:
-                raise _metadata_too_large(f"of {_named(partition)}", size, METADATA_BYTES_MAX)
+                raise _metadata_too_large_error(
+                    f"of {_format_partition(partition)}", size, METADATA_BYTES_MAX
+                )
     if metadata_bytes > METADATA_BYTES_PER_REQUEST_MAX:
-        raise _metadata_too_large("of one request", metadata_bytes, METADATA_BYTES_PER_REQUEST_MAX)
+        raise _metadata_too_large_error(
+            "of one request", metadata_bytes, METADATA_BYTES_PER_REQUEST_MAX
+        )
     return ordered
 
 
@@ -147,17 +152,20 @@ def check_partitions(partitions: list[TopicPartition]) -> None:
     """
     if len(partitions) > PARTITIONS_PER_REQUEST_MAX:
         raise GroupError(
-            Reason.TOO_MANY_PARTITIONS,
+            GroupErrorReason.TOO_MANY_PARTITIONS,
             f"{len(partitions)} partitions in one request are too many: 1 to"
             f" {PARTITIONS_PER_REQUEST_MAX}",
             {"value": str(len(partitions)), "maximum": str(PARTITIONS_PER_REQUEST_MAX)},
         )
     if not partitions:
-        raise GroupError(Reason.INVALID_REQUEST, "the request names no partition")
+        raise GroupError(GroupErrorReason.INVALID_REQUEST, "the request names no partition")
     for before, after in pairwise(partitions):
         if before == after:
             raise GroupError(
-                Reason.INVALID_REQUEST, f"{_named(after)} is named twice", {}, (after,)
+                GroupErrorReason.INVALID_REQUEST,
+                f"{_format_partition(after)} is named twice",
+                {},
+                (after,),
             )
 
 
@@ -167,7 +175,7 @@ def check_in_catalog(partitions: Iterable[TopicPartition], catalog: TopicCatalog
         view = catalog.by_id.get(partition.topic_id)
         if view is None:
             raise GroupError(
-                Reason.UNKNOWN_TOPIC,
+                GroupErrorReason.UNKNOWN_TOPIC,
                 f"topic {partition.topic_id} does not exist: it was deleted, or was created only"
                 " a moment ago",
                 {"topic_id": str(partition.topic_id)},
@@ -175,7 +183,7 @@ def check_in_catalog(partitions: Iterable[TopicPartition], catalog: TopicCatalog
             )
         if not 0 <= partition.partition < view.partition_count:
             raise GroupError(
-                Reason.UNKNOWN_PARTITION,
+                GroupErrorReason.UNKNOWN_PARTITION,
                 f"partition {partition.partition} of topic {view.name} is out of range: 0 to"
                 f" {view.partition_count - 1}",
                 {"value": str(partition.partition), "maximum": str(view.partition_count - 1)},
@@ -183,25 +191,29 @@ def check_in_catalog(partitions: Iterable[TopicPartition], catalog: TopicCatalog
             )
 
 
-def list_of(partitions: Iterable[TopicPartition]) -> str:
+def format_partitions(partitions: Iterable[TopicPartition]) -> str:
     """Format the first NAMED_MAX partitions for an error message."""
-    named = [_named(partition) for partition in partitions]
-    more = f" and {len(named) - NAMED_MAX} more" if len(named) > NAMED_MAX else ""
-    return ", ".join(named[:NAMED_MAX]) + more
+    named = [_format_partition(partition) for partition in partitions]
+    more = (
+        f" and {len(named) - LISTED_PARTITIONS_MAX} more"
+        if len(named) > LISTED_PARTITIONS_MAX
+        else ""
+    )
+    return ", ".join(named[:LISTED_PARTITIONS_MAX]) + more
 
 
-def _named(partition: TopicPartition) -> str:
+def _format_partition(partition: TopicPartition) -> str:
     return f"partition {partition.partition} of topic {partition.topic_id}"
 
 
-def _is_name(text: str, longest: int) -> bool:
-    return len(text) <= longest and bool(_NAME.fullmatch(text)) and text not in {".", ".."}
+def _is_valid_name(text: str, longest: int) -> bool:
+    return len(text) <= longest and bool(_NAME_PATTERN.fullmatch(text)) and text not in {".", ".."}
 
 
-def _not_a_name(what: str, text: str, longest: int) -> GroupError:
+def _invalid_name_error(what: str, text: str, longest: int) -> GroupError:
     shown = ascii(text[:longest])
     return GroupError(
-        Reason.INVALID_REQUEST,
+        GroupErrorReason.INVALID_REQUEST,
         f"{what} {shown} ({len(text)} characters) is not allowed: 1 to {longest} characters of"
         " [a-zA-Z0-9._-], and not '.' or '..'",
         {"value": shown, "maximum": str(longest)},
@@ -212,15 +224,15 @@ def check_range(what: str, value: int, least: int, most: int) -> None:
     """Raise INVALID_REQUEST unless the value is in [least, most]."""
     if not least <= value <= most:
         raise GroupError(
-            Reason.INVALID_REQUEST,
+            GroupErrorReason.INVALID_REQUEST,
             f"{what} {value} is out of range: {least} to {most}",
             {"field": what, "value": str(value), "minimum": str(least), "maximum": str(most)},
         )
 
 
-def _metadata_too_large(whose: str, size: int, most: int) -> GroupError:
+def _metadata_too_large_error(whose: str, size: int, most: int) -> GroupError:
     return GroupError(
-        Reason.METADATA_TOO_LARGE,
+        GroupErrorReason.METADATA_TOO_LARGE,
         f"metadata {whose} has {size} bytes: 0 to {most} are allowed",
         {"value": str(size), "maximum": str(most)},
     )

@@ -26,17 +26,17 @@ from enum import Enum
 
 from consumer_groups.commands import ClassicJoin, ClassicLeave, ClassicSync
 from consumer_groups.coordinator.classic_checks import (
-    check_bytes,
+    check_classic_bytes_limit,
     check_join,
-    classic_member,
     common_protocols,
-    in_generation,
-    rebalancing,
+    rebalancing_error,
+    require_classic_member,
+    require_current_generation,
 )
-from consumer_groups.coordinator.draft import Draft
+from consumer_groups.coordinator.draft import GroupDecisionDraft
 from consumer_groups.coordinator.state import CoordinatorState, Group, Member
-from consumer_groups.coordinator.topics import narrow, resolve
-from consumer_groups.errors import GroupError, Reason
+from consumer_groups.coordinator.topics import drop_unsubscribed_topics, resolve_subscriptions
+from consumer_groups.errors import GroupError, GroupErrorReason
 from consumer_groups.records import (
     AssignmentsSent,
     Cause,
@@ -47,8 +47,8 @@ from consumer_groups.records import (
     RebalanceBegan,
     Record,
 )
-from consumer_groups.responses import Changed
-from consumer_groups.types import NOBODY, ClassicCaller, Epoch, MemberInfo
+from consumer_groups.responses import MemberNotifications
+from consumer_groups.types import NO_MEMBER, ClassicCaller, Epoch, MemberInfo
 
 
 class ClassicPhase(Enum):
@@ -67,34 +67,43 @@ def classic_phase(group: Group) -> ClassicPhase:
     return ClassicPhase.SYNCING if leader.awaited else ClassicPhase.STABLE
 
 
-def join(state: CoordinatorState, command: ClassicJoin) -> tuple[list[Record], Changed]:
+def decide_join(
+    state: CoordinatorState, command: ClassicJoin
+) -> tuple[list[Record], MemberNotifications]:
     """Decide a classic member's JoinGroup request, which may start a rebalance or a generation.
 
-    Raises the errors of `check_join`, `check_bytes` and `resolve`.
+    Raises the errors of `check_join`, `check_classic_bytes_limit` and `resolve_subscriptions`.
     """
-    name, info, now_ms = command.group, command.member, command.now_ms
+    name = command.group
+    info = command.member
+    now_ms = command.now_ms
     known = check_join(state, command)
-    draft = Draft.of_any(state, name, now_ms, command.catalog, command.user)
-    phase, cause = classic_phase(draft.group), _cause(draft.group, command, known)
+    draft = GroupDecisionDraft.for_new_or_existing_group(
+        state, name, now_ms, command.catalog, command.user
+    )
+    phase = classic_phase(draft.group)
+    cause = _rebalance_cause(draft.group, command, known)
     if known is None:
         place = Epoch(draft.group.epoch + (phase is not ClassicPhase.JOINING))
         draft.emit(MemberJoined(name, info, place, now_ms))
     elif known.info != info:
-        replaces = known.info.member_id if command.is_new else NOBODY
+        replaces = known.info.member_id if command.is_new else NO_MEMBER
         draft.emit(MemberJoined(name, info, known.joined_epoch, now_ms, replaces))
     if known is None or known.info.subscription != info.subscription:
-        resolve(draft, command.catalog)
+        resolve_subscriptions(draft, command.catalog)
     if cause is not None:
-        draft.bump(cause, now_ms, info.member_id, command.reason or info.client_id)
+        draft.bump_epoch(cause, now_ms, info.member_id, command.reason or info.client_id)
         draft.emit(RebalanceBegan(name, command.protocol_type))
     if command.is_new or classic_phase(draft.group) is ClassicPhase.JOINING:
         draft.emit(ProtocolsOffered(name, info.member_id, command.protocols, command.metadata))
-        check_bytes(state, draft.group)
-    _begin_generation(draft)
-    return draft.records, Changed(name, draft.group.epoch, removed=tuple(draft.removed))
+        check_classic_bytes_limit(state, draft.group)
+    _begin_generation_if_ready(draft)
+    return draft.records, MemberNotifications(
+        name, draft.group.epoch, removed=tuple(draft.removed_members)
+    )
 
 
-def _cause(group: Group, command: ClassicJoin, known: Member | None) -> Cause | None:
+def _rebalance_cause(group: Group, command: ClassicJoin, known: Member | None) -> Cause | None:
     """Return the cause of the rebalance that this join starts, or None if it starts none."""
     phase = classic_phase(group)
     if phase is ClassicPhase.JOINING:
@@ -115,7 +124,7 @@ def _cause(group: Group, command: ClassicJoin, known: Member | None) -> Cause | 
     return Cause.TOPICS_CHANGED if leads else None
 
 
-def _begin_generation(draft: Draft) -> None:
+def _begin_generation_if_ready(draft: GroupDecisionDraft) -> None:
     """Begin a generation if all members have joined.
 
     Each member votes for the first of its protocols that all members offer.
@@ -125,64 +134,68 @@ def _begin_generation(draft: Draft) -> None:
         return
     if any(member.awaited for member in group.members.values()):
         return
-    members = group.in_order()
+    members = group.members_in_join_order()
     common = common_protocols(members)
     votes = Counter(next(p for p in member.protocols if p in common) for member in members)
     ((protocol, _),) = votes.most_common(1)
     draft.emit(GenerationBegan(group.name, protocol, members[0].info.member_id))
 
 
-def sync(state: CoordinatorState, command: ClassicSync) -> tuple[list[Record], Changed]:
+def decide_sync(
+    state: CoordinatorState, command: ClassicSync
+) -> tuple[list[Record], MemberNotifications]:
     """Decide a classic member's SyncGroup request. The group leader's request stores the assignments.
 
-    Raises INCONSISTENT_GROUP_PROTOCOL and the errors of `heartbeat` and `check_bytes`.
+    Raises INCONSISTENT_GROUP_PROTOCOL and the errors of `check_heartbeat` and `check_classic_bytes_limit`.
     """
-    group = heartbeat(state, command.caller)
-    for said, known in (
+    group = check_heartbeat(state, command.caller)
+    for claimed, known in (
         (command.protocol_type, group.protocol_type),
         (command.protocol, group.assignor),
     ):
-        if said and said != known:
+        if claimed and claimed != known:
             raise GroupError(
-                Reason.INCONSISTENT_GROUP_PROTOCOL,
-                f"group {group.name} has the protocol {known!a}, not {said[:249]!a}",
+                GroupErrorReason.INCONSISTENT_GROUP_PROTOCOL,
+                f"group {group.name} has the protocol {known!a}, not {claimed[:249]!a}",
             )
-    draft = Draft(group)
+    draft = GroupDecisionDraft(group)
     if group.members[command.caller.member_id].awaited:
         sent = {a.member_id: a for a in command.assignments if a.member_id in group.members}
         draft.emit(AssignmentsSent(group.name, tuple(sent.values())))
-        check_bytes(state, draft.group)
-    return draft.records, Changed(group.name, group.epoch)
+        check_classic_bytes_limit(state, draft.group)
+    return draft.records, MemberNotifications(group.name, group.epoch)
 
 
-def heartbeat(state: CoordinatorState, caller: ClassicCaller) -> Group:
+def check_heartbeat(state: CoordinatorState, caller: ClassicCaller) -> Group:
     """Validate a classic member's heartbeat, and return its group.
 
-    Raises REBALANCE_IN_PROGRESS if the member must join again, and the errors of `in_generation`.
+    Raises REBALANCE_IN_PROGRESS if the member must join again, and the errors of `require_current_generation`.
     """
-    group = in_generation(state, caller)
+    group = require_current_generation(state, caller)
     if classic_phase(group) is ClassicPhase.JOINING:
-        raise rebalancing(group)
+        raise rebalancing_error(group)
     return group
 
 
-def leave(state: CoordinatorState, command: ClassicLeave) -> tuple[list[Record], Changed]:
-    """Decide a classic member's LeaveGroup request. Raises the errors of `classic_member`."""
+def decide_leave(
+    state: CoordinatorState, command: ClassicLeave
+) -> tuple[list[Record], MemberNotifications]:
+    """Decide a classic member's LeaveGroup request. Raises the errors of `require_classic_member`."""
     caller = command.caller
     if not caller.member_id and (group := state.groups.get(caller.group)):
-        caller = caller._replace(member_id=group.instances.get(caller.instance_id, NOBODY))
-    info = classic_member(state, caller).info
-    draft = Draft.of_existing(state, caller.group)
-    remove(draft, info, Cause.MEMBER_LEFT, command.now_ms)
-    return draft.records, draft.changed()
+        caller = caller._replace(member_id=group.instances.get(caller.instance_id, NO_MEMBER))
+    info = require_classic_member(state, caller).info
+    draft = GroupDecisionDraft.for_existing_group(state, caller.group)
+    remove_member(draft, info, Cause.MEMBER_LEFT, command.now_ms)
+    return draft.records, draft.notifications()
 
 
-def remove(draft: Draft, info: MemberInfo, cause: Cause, now_ms: int) -> None:
+def remove_member(draft: GroupDecisionDraft, info: MemberInfo, cause: Cause, now_ms: int) -> None:
     """Remove a classic member. Start a rebalance, or let the running one continue without the member."""
     group = draft.group
     if classic_phase(group) is not ClassicPhase.JOINING:
         draft.emit(RebalanceBegan(group.name, group.protocol_type))
     draft.emit(MemberRemoved(group.name, info.member_id, now_ms))
-    draft.bump(cause, now_ms, info.member_id, info.instance_id or info.client_id)
-    narrow(draft)
-    _begin_generation(draft)
+    draft.bump_epoch(cause, now_ms, info.member_id, info.instance_id or info.client_id)
+    drop_unsubscribed_topics(draft)
+    _begin_generation_if_ready(draft)

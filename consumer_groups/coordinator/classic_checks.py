@@ -11,35 +11,40 @@ from consumer_groups.coordinator.checks import (
     check_room_for_member,
     check_session_timeout,
 )
-from consumer_groups.coordinator.draft import known_member
+from consumer_groups.coordinator.draft import require_member
 from consumer_groups.coordinator.state import CoordinatorState, Group, Member
-from consumer_groups.errors import GroupError, Reason
+from consumer_groups.errors import GroupError, GroupErrorReason
 from consumer_groups.limits import (
     CLASSIC_BYTES_MAX,
     CLASSIC_BYTES_PER_GROUP_MAX,
     NAME_CHARACTERS_MAX,
     PROTOCOLS_PER_MEMBER_MAX,
-    room,
+    available_to_user,
 )
-from consumer_groups.types import NO_EPOCH, NOBODY, ClassicCaller
+from consumer_groups.types import NO_EPOCH, NO_MEMBER, ClassicCaller
 
 
 def check_join(state: CoordinatorState, command: ClassicJoin) -> Member | None:
     """Validate a ClassicJoin. Return the known member or its static predecessor, or None for a new one.
 
     Raises INVALID_GROUP_NAME, INVALID_REQUEST, INCONSISTENT_GROUP_PROTOCOL, GROUP_FULL and the
-    errors of `classic_member`.
+    errors of `require_classic_member`.
     """
-    info, group = command.member, state.groups.get(command.group)
-    _check_request(command)
+    info = command.member
+    group = state.groups.get(command.group)
+    _check_join_request(command)
     if command.is_new:
-        known = group.members.get(group.instances.get(info.instance_id, NOBODY)) if group else None
+        known = (
+            group.members.get(group.instances.get(info.instance_id, NO_MEMBER)) if group else None
+        )
     else:
-        known = classic_member(
+        known = require_classic_member(
             state, ClassicCaller(command.group, info.member_id, info.instance_id)
         )
         if known.info.instance_id != info.instance_id:
-            raise GroupError(Reason.INVALID_REQUEST, f"{info.member_id} must keep its instance id")
+            raise GroupError(
+                GroupErrorReason.INVALID_REQUEST, f"{info.member_id} must keep its instance id"
+            )
     if group is not None and group.members:
         _check_protocols(group, command, known)
         if known is None:
@@ -47,16 +52,16 @@ def check_join(state: CoordinatorState, command: ClassicJoin) -> Member | None:
     return known
 
 
-def _check_request(command: ClassicJoin) -> None:
+def _check_join_request(command: ClassicJoin) -> None:
     check_group_name(command.group)
     check_session_timeout(command.member)
     if not command.protocol_type or not command.protocols:
-        raise _inconsistent("a member must name a protocol type and a protocol")
+        raise _inconsistent_protocol_error("a member must name a protocol type and a protocol")
     check_range("number of protocols", len(command.protocols), 1, PROTOCOLS_PER_MEMBER_MAX)
     for name in (command.member.instance_id, command.protocol_type, *command.protocols):
         if len(name) > NAME_CHARACTERS_MAX or not name.isprintable():
             raise GroupError(
-                Reason.INVALID_REQUEST,
+                GroupErrorReason.INVALID_REQUEST,
                 f"instance id or protocol {name[:NAME_CHARACTERS_MAX]!a} is not printable text of"
                 f" at most {NAME_CHARACTERS_MAX} characters",
             )
@@ -65,13 +70,13 @@ def _check_request(command: ClassicJoin) -> None:
 def _check_protocols(group: Group, command: ClassicJoin, known: Member | None) -> None:
     if command.protocol_type != group.protocol_type:
         kind = repr(group.protocol_type) if group.protocol_type else "native or KIP-848"
-        raise _inconsistent(
+        raise _inconsistent_protocol_error(
             f"group {group.name} has {kind} members, which a classic {command.protocol_type!r}"
             " member cannot join: stop them first, or use another group"
         )
     others = [member for member in group.members.values() if member is not known]
     if others and set(common := common_protocols(others)).isdisjoint(command.protocols):
-        raise _inconsistent(
+        raise _inconsistent_protocol_error(
             f"the member offers {[*command.protocols]}, and must offer one of {common} as all"
             f" others of group {group.name} do (partition.assignment.strategy)"
         )
@@ -83,55 +88,57 @@ def common_protocols(members: Iterable[Member]) -> list[str]:
     return [protocol for protocol in first if all(protocol in each for each in others)]
 
 
-def check_bytes(state: CoordinatorState, group: Group) -> None:
+def check_classic_bytes_limit(state: CoordinatorState, group: Group) -> None:
     """Raise GROUP_FULL if the metadata and assignments in the updated `group` are too large."""
-    before, size = state.groups.get(group.name), group.classic_bytes
-    held = state.held_by(group.creator).classic_bytes
-    free = room(CLASSIC_BYTES_MAX, state.classic_bytes, held)
+    before = state.groups.get(group.name)
+    size = group.classic_bytes
+    held = state.usage_of(group.creator).classic_bytes
+    free = available_to_user(CLASSIC_BYTES_MAX, state.classic_bytes, held)
     most = min(CLASSIC_BYTES_PER_GROUP_MAX, (before.classic_bytes if before else 0) + free)
     if size > most:
         raise GroupError(
-            Reason.GROUP_FULL,
+            GroupErrorReason.GROUP_FULL,
             f"group {group.name} would have {size} bytes of metadata and assignments, and its"
             f" coordinator has room for {most}: use fewer members, topics or assignors",
             {"value": str(size), "maximum": str(most)},
         )
 
 
-def classic_member(state: CoordinatorState, caller: ClassicCaller) -> Member:
+def require_classic_member(state: CoordinatorState, caller: ClassicCaller) -> Member:
     """Return the calling member. Raises UNKNOWN_MEMBER, or INSTANCE_ID_IN_USE if it was replaced."""
-    member_id, group = caller.member_id, state.groups.get(caller.group)
+    member_id = caller.member_id
+    group = state.groups.get(caller.group)
     if caller.instance_id and group is not None:
-        member_id = group.instances.get(caller.instance_id, NOBODY)
-        if member_id not in (NOBODY, caller.member_id):
+        member_id = group.instances.get(caller.instance_id, NO_MEMBER)
+        if member_id not in (NO_MEMBER, caller.member_id):
             raise GroupError(
-                Reason.INSTANCE_ID_IN_USE,
+                GroupErrorReason.INSTANCE_ID_IN_USE,
                 f"member {member_id} has taken instance id {caller.instance_id} of group"
                 f" {group.name}: instance ids must differ",
             )
-    return known_member(state, caller.group, member_id, classic=True)
+    return require_member(state, caller.group, member_id, classic=True)
 
 
-def in_generation(state: CoordinatorState, caller: ClassicCaller) -> Group:
+def require_current_generation(state: CoordinatorState, caller: ClassicCaller) -> Group:
     """Return the caller's group, provided that the caller is in its current generation.
 
-    Raises STALE_MEMBER_EPOCH and the errors of `classic_member`.
+    Raises STALE_MEMBER_EPOCH and the errors of `require_classic_member`.
     """
-    generation = classic_member(state, caller).epoch
+    generation = require_classic_member(state, caller).epoch
     if caller.generation != generation or generation == NO_EPOCH:
         raise GroupError(
-            Reason.STALE_MEMBER_EPOCH,
+            GroupErrorReason.STALE_MEMBER_EPOCH,
             f"{caller.generation} is not the generation of group {caller.group}: join again",
         )
     return state.groups[caller.group]
 
 
-def rebalancing(group: Group) -> GroupError:
+def rebalancing_error(group: Group) -> GroupError:
     """Return the REBALANCE_IN_PROGRESS error, which makes a member join again."""
     return GroupError(
-        Reason.REBALANCE_IN_PROGRESS, f"group {group.name} is rebalancing: join again"
+        GroupErrorReason.REBALANCE_IN_PROGRESS, f"group {group.name} is rebalancing: join again"
     )
 
 
-def _inconsistent(message: str) -> GroupError:
-    return GroupError(Reason.INCONSISTENT_GROUP_PROTOCOL, message)
+def _inconsistent_protocol_error(message: str) -> GroupError:
+    return GroupError(GroupErrorReason.INCONSISTENT_GROUP_PROTOCOL, message)

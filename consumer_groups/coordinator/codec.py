@@ -11,7 +11,7 @@ from typing import Final
 
 from google.protobuf.message import DecodeError
 
-from consumer_groups.coordinator.state import CoordinatorState, Group, Groups, Holding
+from consumer_groups.coordinator.state import CoordinatorState, CreatorUsage, Group, GroupsByName
 from consumer_groups.records import Record
 from consumer_groups.types import Epoch
 from consumer_groups.v1 import coordinator_pb2 as pb
@@ -25,7 +25,7 @@ from consumer_groups.v1.coordinator_mapping import (
 SNAPSHOT_FORMAT_VERSION: Final = 1
 
 
-class UnreadableGroups(ValueError):
+class UnreadableGroupState(ValueError):
     """Committed bytes cannot be decoded, because a newer version wrote them or because of a bug."""
 
 
@@ -41,9 +41,9 @@ def decode_record(data: bytes) -> Record:
         if record is None:
             raise ValueError("it is of a kind that this version does not know")
     except DecodeError as error:
-        raise UnreadableGroups("a group record is not a CoordinatorRecord message") from error
+        raise UnreadableGroupState("a group record is not a CoordinatorRecord message") from error
     except ValueError as error:
-        raise UnreadableGroups(
+        raise UnreadableGroupState(
             f"a group record is not understood ({error}); was the node downgraded?"
         ) from error
     return record
@@ -64,24 +64,24 @@ def decode_snapshot(data: bytes) -> CoordinatorState:
     try:
         message = pb.CoordinatorSnapshot.FromString(data)
     except DecodeError as error:
-        raise UnreadableGroups("a snapshot is not a CoordinatorSnapshot message") from error
+        raise UnreadableGroupState("a snapshot is not a CoordinatorSnapshot message") from error
     if message.format_version != SNAPSHOT_FORMAT_VERSION:
-        raise UnreadableGroups(
+        raise UnreadableGroupState(
             f"a snapshot of groups has format version {message.format_version}, this version"
             f" reads {SNAPSHOT_FORMAT_VERSION}; was the node downgraded?"
         )
     try:
         groups = [_with_derived_fields(group_from_proto(group)) for group in message.groups]
     except ValueError as error:
-        raise UnreadableGroups(f"a snapshot of groups is not understood: {error}") from error
-    holdings: dict[str, Holding] = {}
+        raise UnreadableGroupState(f"a snapshot of groups is not understood: {error}") from error
+    holdings: dict[str, CreatorUsage] = {}
     for group in groups:
-        count, commits, size = holdings.get(group.creator, Holding())
-        holdings[group.creator] = Holding(
+        count, commits, size = holdings.get(group.creator, CreatorUsage())
+        holdings[group.creator] = CreatorUsage(
             count + 1, commits + group.commit_count, size + group.classic_bytes
         )
     return CoordinatorState(
-        Groups.of(groups),
+        GroupsByName.of(groups),
         Epoch(message.epoch_floor),
         sum(each.commit_count for each in holdings.values()),
         sum(each.classic_bytes for each in holdings.values()),

@@ -13,16 +13,16 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from consumer_groups.assignors import ASSIGNORS, DEFAULT_ASSIGNOR, Subscriber, elected_assignor
-from consumer_groups.coordinator.replay import changed, created
+from consumer_groups.coordinator.replay import apply_to_group, new_group
 from consumer_groups.coordinator.state import CoordinatorState, Group, Member
-from consumer_groups.errors import GroupError, Reason
+from consumer_groups.errors import GroupError, GroupErrorReason
 from consumer_groups.limits import (
     DETAIL_CHARACTERS_MAX,
     GROUPS_MAX,
     MEMBER_ID_CHARACTERS_MAX,
     NAME_CHARACTERS_MAX,
+    available_to_user,
     explain_share,
-    room,
 )
 from consumer_groups.records import (
     Cause,
@@ -37,10 +37,10 @@ from consumer_groups.records import (
     Record,
     TargetAssigned,
 )
-from consumer_groups.responses import Changed, Grant, MemberAssignment
+from consumer_groups.responses import MemberAssignment, MemberNotifications, PartitionGrant
 from consumer_groups.types import (
     NO_EPOCH,
-    NOBODY,
+    NO_MEMBER,
     Epoch,
     GroupName,
     MemberId,
@@ -51,44 +51,44 @@ from consumer_groups.types import (
 )
 
 
-class Draft:
+class GroupDecisionDraft:
     """The records of one decision about one group, and the group with those records applied."""
 
     def __init__(self, group: Group) -> None:
         self.group = group
         self.records: list[Record] = []
-        self.removed: dict[MemberId, None] = {}
-        self._touched: dict[MemberId, None] = {}
+        self.removed_members: dict[MemberId, None] = {}
+        self._reassigned_members: dict[MemberId, None] = {}
         """The members whose assignment this decision has changed."""
-        self._candidates: dict[MemberId, None] = {}
+        self._members_to_reconcile: dict[MemberId, None] = {}
         """The members that may have a partition to be granted or revoked."""
         self._fenced_members: dict[MemberId, None] = {}
         """The members that lost partitions to fencing, without a revocation."""
-        self._freed: list[TopicPartition] = []
+        self._freed_partitions: list[TopicPartition] = []
 
     @classmethod
-    def of_existing(cls, state: CoordinatorState, name: GroupName) -> Draft:
+    def for_existing_group(cls, state: CoordinatorState, name: GroupName) -> GroupDecisionDraft:
         """Start a draft for an existing group. Raises UNKNOWN_GROUP."""
-        return cls(known_group(state, name))
+        return cls(require_group(state, name))
 
     @classmethod
-    def of_any(
+    def for_new_or_existing_group(
         cls, state: CoordinatorState, name: GroupName, now_ms: int, catalog: TopicCatalog, user: str
-    ) -> Draft:
+    ) -> GroupDecisionDraft:
         """Start a draft, creating the group for this user if necessary. Raises TOO_MANY_GROUPS."""
         group = state.groups.get(name)
         if group is not None:
             return cls(group)
-        held = state.held_by(user).groups
-        if not room(GROUPS_MAX, len(state.groups), held):
+        held = state.usage_of(user).groups
+        if not available_to_user(GROUPS_MAX, len(state.groups), held):
             raise GroupError(
-                Reason.TOO_MANY_GROUPS,
+                GroupErrorReason.TOO_MANY_GROUPS,
                 f"group {name} cannot be created: this coordinator has {len(state.groups)} of"
                 f" at most {GROUPS_MAX}{explain_share(user, held)}",
                 {"groups": str(len(state.groups)), "maximum": str(GROUPS_MAX)},
             )
         record = GroupCreated(name, state.epoch_floor, now_ms, catalog.next_serial, user)
-        draft = cls(created(record))
+        draft = cls(new_group(record))
         draft.records.append(record)
         return draft
 
@@ -97,47 +97,49 @@ class Draft:
         group = self.group
         match record:
             case MemberJoined():
-                self._candidates[record.member.member_id] = None
-                self._remove(record.replaces)
+                self._members_to_reconcile[record.member.member_id] = None
+                self._note_member_removed(record.replaces)
             case MemberRemoved():
-                self._remove(record.member_id)
+                self._note_member_removed(record.member_id)
             case PartitionsFenced():
                 for partition in record.partitions:
                     if partition in group.owners:
                         self._fenced_members[group.owners[partition]] = None
-                self._freed += record.partitions
+                self._freed_partitions += record.partitions
             case TargetAssigned():
-                self._candidates.update(dict.fromkeys(c.member_id for c in record.changes))
+                self._members_to_reconcile.update(
+                    dict.fromkeys(c.member_id for c in record.changes)
+                )
             case MembersReconciled():
                 for change in record.changes:
-                    self._touched[change.member_id] = None
-                    self._freed += change.released
+                    self._reassigned_members[change.member_id] = None
+                    self._freed_partitions += change.released
             case _:
                 pass
-        self.group = changed(group, record)
+        self.group = apply_to_group(group, record)
         self.records.append(record)
 
-    def _remove(self, member_id: MemberId) -> None:
+    def _note_member_removed(self, member_id: MemberId) -> None:
         member = self.group.members.get(member_id)
         if member is not None:
-            self.removed[member_id] = None
-            self._freed += (*member.owned, *member.revoking)
+            self.removed_members[member_id] = None
+            self._freed_partitions += (*member.owned, *member.revoking)
 
-    def bump(
-        self, cause: Cause, at_ms: int, member_id: MemberId = NOBODY, detail: str = ""
+    def bump_epoch(
+        self, cause: Cause, at_ms: int, member_id: MemberId = NO_MEMBER, detail: str = ""
     ) -> None:
         """Advance the group epoch by one."""
         epoch = Epoch(self.group.epoch + 1)
         detail = detail[:DETAIL_CHARACTERS_MAX]
         self.emit(EpochBumped(self.group.name, epoch, cause, at_ms, member_id, detail))
 
-    def retarget(self) -> None:
+    def compute_target(self) -> None:
         """Run the assignor to compute a new target at the group epoch."""
         group = self.group
-        members = group.in_order()
+        members = group.members_in_join_order()
         name = elected_assignor(member.info.assignor for member in members)
         target = ASSIGNORS[name].assign(
-            subscribers(group, members),
+            resolve_subscribers(group, members),
             {topic_id: view.partition_count for topic_id, view in group.topics.items()},
             {member.info.member_id: member.target for member in members},
         )
@@ -159,28 +161,28 @@ class Draft:
         group = self.group
         self.emit(TargetAssigned(group.name, group.epoch, group.assignor, ()))
 
-    def consider(self, member_id: MemberId) -> None:
+    def mark_for_reconcile(self, member_id: MemberId) -> None:
         """Make `reconcile` examine this member too."""
-        self._candidates[member_id] = None
+        self._members_to_reconcile[member_id] = None
 
     def reconcile(self) -> None:
         """Revoke partitions outside their owner's target, and grant free ones where allowed."""
         group = self.group
-        for partition in self._freed:
+        for partition in self._freed_partitions:
             wanting = group.wanted_by.get(partition)
             if wanting is not None:
-                self._candidates[wanting] = None
-        self._candidates.update(self._fenced_members)
+                self._members_to_reconcile[wanting] = None
+        self._members_to_reconcile.update(self._fenced_members)
         changes = [
             change
-            for member_id in self._candidates
+            for member_id in self._members_to_reconcile
             if (member := group.members.get(member_id)) is not None
-            and (change := self._step(group, member)) is not None
+            and (change := self._next_member_change(group, member)) is not None
         ]
         if changes:
             self.emit(MembersReconciled(group.name, tuple(changes)))
 
-    def _step(self, group: Group, member: Member) -> MemberReconciled | None:
+    def _next_member_change(self, group: Group, member: Member) -> MemberReconciled | None:
         """Return the member's next step towards its target, or None if it has none now."""
         member_id = member.info.member_id
         surplus = [p for p in member.owned if group.wanted_by.get(p) != member_id]
@@ -193,10 +195,10 @@ class Draft:
             return MemberReconciled(member_id, group.target_epoch, granted=free)
         return None
 
-    def changed(self, but: MemberId = NOBODY) -> Changed:
+    def notifications(self, but: MemberId = NO_MEMBER) -> MemberNotifications:
         """Return the notifications to push, except to the given member, which gets the response."""
-        notified = {**self._touched, **self._fenced_members}
-        return Changed(
+        notified = {**self._reassigned_members, **self._fenced_members}
+        return MemberNotifications(
             self.group.name,
             self.group.epoch,
             tuple(
@@ -204,11 +206,11 @@ class Draft:
                 for member_id in sorted(notified)
                 if member_id != but and member_id in self.group.members
             ),
-            tuple(sorted(self.removed)),
+            tuple(sorted(self.removed_members)),
         )
 
 
-def subscribers(group: Group, members: Iterable[Member]) -> list[Subscriber]:
+def resolve_subscribers(group: Group, members: Iterable[Member]) -> list[Subscriber]:
     """Return each member with the ids of the existing topics that it subscribes to."""
     by_name = {view.name: topic_id for topic_id, view in group.topics.items()}
     found: dict[Subscription, tuple[TopicId, ...]] = {}
@@ -235,12 +237,12 @@ def assignment_of(group: Group, member_id: MemberId) -> MemberAssignment:
         member.epoch,
         group.epoch,
         tuple(
-            Grant(
+            PartitionGrant(
                 partition,
                 epoch,
-                commit := group.position_of(partition),
+                commit := group.resumable_commit_of(partition),
                 group.is_reset_to_start(partition)
-                or (commit is None and group.is_younger(partition)),
+                or (commit is None and group.is_newer_than_group(partition)),
             )
             for partition, epoch in sorted(member.owned.items())
         ),
@@ -248,20 +250,20 @@ def assignment_of(group: Group, member_id: MemberId) -> MemberAssignment:
     )
 
 
-def known_group(state: CoordinatorState, name: GroupName) -> Group:
+def require_group(state: CoordinatorState, name: GroupName) -> Group:
     """Return the named group. Raises UNKNOWN_GROUP."""
     group = state.groups.get(name)
     if group is None:
         shown = ascii(name[:NAME_CHARACTERS_MAX])
         raise GroupError(
-            Reason.UNKNOWN_GROUP,
+            GroupErrorReason.UNKNOWN_GROUP,
             f"group {shown} is unknown: it has neither members nor committed offsets",
             {"group": shown},
         )
     return group
 
 
-def known_member(
+def require_member(
     state: CoordinatorState, name: GroupName, member_id: MemberId, *, classic: bool = False
 ) -> Member:
     """Return a member of the named group.
@@ -274,7 +276,7 @@ def known_member(
         who = ascii(member_id[:MEMBER_ID_CHARACTERS_MAX])
         where = ascii(name[:NAME_CHARACTERS_MAX])
         raise GroupError(
-            Reason.UNKNOWN_MEMBER,
+            GroupErrorReason.UNKNOWN_MEMBER,
             f"{who} is not a member of group {where}: it left, expired or was replaced, and must"
             " join again",
             {"group": where, "member_id": who},
@@ -282,12 +284,12 @@ def known_member(
     return member
 
 
-def check_epoch(name: GroupName, member: Member, epoch: Epoch) -> None:
+def check_member_epoch(name: GroupName, member: Member, epoch: Epoch) -> None:
     """Raise STALE_MEMBER_EPOCH if the member claims a higher epoch than it was ever given."""
     newest = max(member.epoch, (member.poller or member).epoch)
     if epoch > newest:
         raise GroupError(
-            Reason.STALE_MEMBER_EPOCH,
+            GroupErrorReason.STALE_MEMBER_EPOCH,
             f"epoch {epoch} of member {member.info.member_id} of group {name} is out of range:"
             f" its epoch is {newest}",
             {"epoch": str(epoch), "maximum": str(newest)},

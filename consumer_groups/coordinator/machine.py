@@ -32,6 +32,7 @@ from typing import assert_never
 
 from consumer_groups.commands import (
     AcknowledgeRevocation,
+    BatchedCommits,
     ClassicCommit,
     ClassicJoin,
     ClassicLeave,
@@ -43,7 +44,6 @@ from consumer_groups.commands import (
     EndStaging,
     ExpireMember,
     ExpireOffsets,
-    GatheredCommits,
     Join,
     Leave,
     Poll,
@@ -60,7 +60,7 @@ from consumer_groups.responses import Response
 
 
 @dataclass(frozen=True, slots=True)
-class Decision:
+class GroupDecision:
     """The records that a command appends, and the response to return once they commit."""
 
     records: tuple[Record, ...]
@@ -77,10 +77,10 @@ class CoordinatorMachine:
         """Return the state of an empty log."""
         return CoordinatorState()
 
-    def decide(self, state: CoordinatorState, command: Command) -> Decision:
+    def decide(self, state: CoordinatorState, command: Command) -> GroupDecision:
         """Return the command's records and response. Raises GroupError to refuse it."""
-        records, response = _decided(state, command)
-        return Decision(tuple(records), response)
+        records, response = _dispatch_command(state, command)
+        return GroupDecision(tuple(records), response)
 
     def replay(
         self,
@@ -108,45 +108,53 @@ class CoordinatorMachine:
         return codec.decode_snapshot(data)
 
 
-def _decided(state: CoordinatorState, command: Command) -> tuple[Sequence[Record], Response]:
+def _dispatch_command(
+    state: CoordinatorState, command: Command
+) -> tuple[Sequence[Record], Response]:
     match command:
         case Join():
-            return membership.join(state, command)
+            return membership.decide_join(state, command)
         case Poll():
-            return polling.poll(state, command)
+            return polling.decide_poll(state, command)
         case AcknowledgeRevocation():
-            return membership.acknowledge(state, command)
+            return membership.decide_acknowledgement(state, command)
         case Leave():
-            return membership.leave(state, command)
+            return membership.decide_leave(state, command)
         case ExpireMember():
-            return membership.expire(state, command)
+            return membership.decide_expiry(state, command)
         case TopicsChanged():
-            return membership.topics_changed(state, command)
+            return membership.decide_topics_changed(state, command)
         case CommitOffsets():
-            return staging.overriding(state, offsets.commit(state, command))
+            return staging.supersede_staged_offsets(state, offsets.decide_commit(state, command))
         case StoreOffsets():
-            return staging.overriding(state, offsets.store(state, command))
+            return staging.supersede_staged_offsets(
+                state, offsets.decide_non_member_commit(state, command)
+            )
         case ResetOffsets():
-            return offsets.reset(state, command)
+            return offsets.decide_reset(state, command)
         case DeleteOffsets():
-            return offsets.delete_offsets(state, command)
+            return offsets.decide_delete_offsets(state, command)
         case ExpireOffsets():
-            return offsets.expire_offsets(state, command)
+            return offsets.decide_expire_offsets(state, command)
         case DeleteGroup():
-            return offsets.delete_group(state, command)
+            return offsets.decide_delete_group(state, command)
         case ClassicJoin():
-            return classic.join(state, command)
+            return classic.decide_join(state, command)
         case ClassicSync():
-            return classic.sync(state, command)
+            return classic.decide_sync(state, command)
         case ClassicLeave():
-            return classic.leave(state, command)
+            return classic.decide_leave(state, command)
         case ClassicCommit():
-            return staging.overriding(state, offsets.commit_classic(state, command))
-        case GatheredCommits():
-            return staging.overriding(state, offsets.commit_gathered(state, command))
+            return staging.supersede_staged_offsets(
+                state, offsets.decide_classic_commit(state, command)
+            )
+        case BatchedCommits():
+            return staging.supersede_staged_offsets(
+                state, offsets.decide_batched_commits(state, command)
+            )
         case StageOffsets():
-            return staging.stage(state, command)
+            return staging.decide_stage_offsets(state, command)
         case EndStaging():
-            return staging.end(state, command)
+            return staging.decide_end_staging(state, command)
         case _:
             assert_never(command)

@@ -12,15 +12,20 @@ from consumer_groups.commands import (
 )
 from consumer_groups.coordinator import classic
 from consumer_groups.coordinator.checks import check_group_name, check_member, check_room_for_member
-from consumer_groups.coordinator.draft import Draft, assignment_of, check_epoch, known_member
+from consumer_groups.coordinator.draft import (
+    GroupDecisionDraft,
+    assignment_of,
+    check_member_epoch,
+    require_member,
+)
 from consumer_groups.coordinator.state import CoordinatorState, Member
 from consumer_groups.coordinator.topics import (
+    apply_catalog,
     check_topics_exist,
-    narrow,
-    resolve,
-    take_catalog,
+    drop_unsubscribed_topics,
+    resolve_subscriptions,
 )
-from consumer_groups.errors import GroupError, Reason
+from consumer_groups.errors import GroupError, GroupErrorReason
 from consumer_groups.records import (
     Cause,
     MemberJoined,
@@ -29,17 +34,22 @@ from consumer_groups.records import (
     MembersReconciled,
     Record,
 )
-from consumer_groups.responses import Acknowledged, Changed, Expired, Joined
-from consumer_groups.types import NO_EPOCH, NOBODY, Epoch, Subscription
+from consumer_groups.responses import (
+    AcknowledgementResult,
+    JoinResult,
+    MemberExpiryResult,
+    MemberNotifications,
+)
+from consumer_groups.types import NO_EPOCH, NO_MEMBER, Epoch, Subscription
 
-_EXPIRED = {
+_REBALANCE_CAUSE_BY_EXPIRY = {
     ExpiryCause.SESSION: Cause.SESSION_EXPIRED,
     ExpiryCause.REBALANCE: Cause.REBALANCE_TIMED_OUT,
     ExpiryCause.NO_PROGRESS: Cause.NO_PROGRESS,
 }
 
 
-def join(state: CoordinatorState, command: Join) -> tuple[list[Record], Joined]:
+def decide_join(state: CoordinatorState, command: Join) -> tuple[list[Record], JoinResult]:
     """Decide the Join of a new or returning member, and compute the assignments that follow.
 
     Raises INVALID_GROUP_NAME, INVALID_REQUEST, INVALID_PATTERN, UNKNOWN_ASSIGNOR, UNKNOWN_MEMBER,
@@ -47,67 +57,73 @@ def join(state: CoordinatorState, command: Join) -> tuple[list[Record], Joined]:
     INCONSISTENT_GROUP_PROTOCOL, GROUP_FULL or TOO_MANY_*.
     """
     check_group_name(command.group)
-    check_member(command.member, polls=command.polls)
+    check_member(command.member, polls=command.is_polling)
     group = state.groups.get(command.group)
     if group is not None and group.protocol_type and group.members:
         raise GroupError(
-            Reason.INCONSISTENT_GROUP_PROTOCOL,
+            GroupErrorReason.INCONSISTENT_GROUP_PROTOCOL,
             f"group {group.name} has members of Kafka's classic protocol, which no others can"
             " join: stop them first, or use another group",
         )
     member_id = command.member.member_id
     if command.member_epoch != NO_EPOCH:
-        known_member(state, command.group, member_id)
+        require_member(state, command.group, member_id)
     known = group.members.get(member_id) if group is not None else None
     if known is not None:
-        check_epoch(command.group, known, command.member_epoch)
-        return _resume(state, command, known)
-    draft = Draft.of_any(state, command.group, command.now_ms, command.catalog, command.user)
-    replaced = _replaced(draft, command)
-    _enter(draft, command, replaced)
+        check_member_epoch(command.group, known, command.member_epoch)
+        return _decide_rejoin(state, command, known)
+    draft = GroupDecisionDraft.for_new_or_existing_group(
+        state, command.group, command.now_ms, command.catalog, command.user
+    )
+    replaced = _static_predecessor(draft, command)
+    _add_member(draft, command, replaced)
     assignment = assignment_of(draft.group, member_id)
-    replaced_id = replaced.info.member_id if replaced is not None else NOBODY
-    return draft.records, Joined(assignment, draft.changed(member_id), False, replaced_id)
+    replaced_id = replaced.info.member_id if replaced is not None else NO_MEMBER
+    return draft.records, JoinResult(assignment, draft.notifications(member_id), False, replaced_id)
 
 
-def _resume(state: CoordinatorState, command: Join, known: Member) -> tuple[list[Record], Joined]:
+def _decide_rejoin(
+    state: CoordinatorState, command: Join, known: Member
+) -> tuple[list[Record], JoinResult]:
     """Decide the Join of an existing member, which writes records only if its details changed."""
-    draft = Draft.of_existing(state, command.group)
-    info, before = command.member, known.info
+    draft = GroupDecisionDraft.for_existing_group(state, command.group)
+    info = command.member
+    before = known.info
     member_id = info.member_id
     if info.instance_id != before.instance_id:
         raise GroupError(
-            Reason.INVALID_REQUEST,
+            GroupErrorReason.INVALID_REQUEST,
             f"member {member_id} joined with instance id {before.instance_id!a}, and cannot"
             f" change it to {info.instance_id!a}",
             {"value": ascii(info.instance_id)},
         )
     if info != before:
-        if not command.polls:
+        if not command.is_polling:
             check_topics_exist(info.subscription, before.subscription, command.catalog)
         draft.emit(MemberJoined(command.group, info, known.joined_epoch, known.joined_at_ms))
-        topics_changed = resolve(draft, command.catalog)
+        topics_changed = resolve_subscriptions(draft, command.catalog)
         voted_otherwise = info.assignor != before.assignor
         if topics_changed or voted_otherwise or info.subscription != before.subscription:
-            draft.bump(Cause.SUBSCRIPTION_CHANGED, command.now_ms, member_id, info.client_id)
-            draft.retarget()
+            draft.bump_epoch(Cause.SUBSCRIPTION_CHANGED, command.now_ms, member_id, info.client_id)
+            draft.compute_target()
             draft.reconcile()
     assignment = assignment_of(draft.group, member_id)
-    return draft.records, Joined(assignment, draft.changed(member_id), True)
+    return draft.records, JoinResult(assignment, draft.notifications(member_id), True)
 
 
-def _replaced(draft: Draft, command: Join) -> Member | None:
+def _static_predecessor(draft: GroupDecisionDraft, command: Join) -> Member | None:
     """Return the member that a static member replaces, or None.
 
     Raises INSTANCE_ID_IN_USE or GROUP_FULL.
     """
-    group, instance_id = draft.group, command.member.instance_id
+    group = draft.group
+    instance_id = command.member.instance_id
     holder = group.instances.get(instance_id) if instance_id else None
     if holder is not None:
         poller = group.members[holder].poller
         if command.holder_connected or (poller is not None and not poller.away):
             raise GroupError(
-                Reason.INSTANCE_ID_IN_USE,
+                GroupErrorReason.INSTANCE_ID_IN_USE,
                 f"instance id {instance_id} of group {group.name} is held by member {holder},"
                 " which is connected: instance ids must differ",
                 {"instance_id": instance_id, "member_id": holder},
@@ -117,23 +133,26 @@ def _replaced(draft: Draft, command: Join) -> Member | None:
     return None
 
 
-def _enter(draft: Draft, command: Join, replaced: Member | None) -> None:
-    info, group = command.member, draft.group
-    if not command.polls:
+def _add_member(draft: GroupDecisionDraft, command: Join, replaced: Member | None) -> None:
+    info = command.member
+    group = draft.group
+    if not command.is_polling:
         check_topics_exist(info.subscription, Subscription(), command.catalog)
     epoch = Epoch(group.epoch + 1)
     if replaced is None:
         draft.emit(MemberJoined(group.name, info, epoch, command.now_ms))
-        cause, detail = Cause.MEMBER_JOINED, info.client_id
+        cause = Cause.MEMBER_JOINED
+        detail = info.client_id
     else:
         draft.emit(
             MemberJoined(
                 group.name, info, replaced.joined_epoch, command.now_ms, replaced.info.member_id
             )
         )
-        cause, detail = Cause.MEMBER_RETURNED, f"instance {info.instance_id}"
-    topics_changed = resolve(draft, command.catalog)
-    draft.bump(cause, command.now_ms, info.member_id, detail)
+        cause = Cause.MEMBER_RETURNED
+        detail = f"instance {info.instance_id}"
+    topics_changed = resolve_subscriptions(draft, command.catalog)
+    draft.bump_epoch(cause, command.now_ms, info.member_id, detail)
     if (
         replaced is not None
         and not topics_changed
@@ -142,22 +161,22 @@ def _enter(draft: Draft, command: Join, replaced: Member | None) -> None:
     ):
         draft.keep_target()
     else:
-        draft.retarget()
+        draft.compute_target()
     draft.reconcile()
 
 
-def acknowledge(
+def decide_acknowledgement(
     state: CoordinatorState, command: AcknowledgeRevocation
-) -> tuple[list[Record], Acknowledged]:
+) -> tuple[list[Record], AcknowledgementResult]:
     """Decide an AcknowledgeRevocation. Raises UNKNOWN_MEMBER or STALE_MEMBER_EPOCH.
 
     An acknowledgement with a lower epoch than the member's changes nothing. It was sent before the
     member's latest grant, so it cannot refer to the current revocation. An equal epoch is
     sufficient, because a partition is granted to a member at most once per epoch.
     """
-    member = known_member(state, command.group, command.member_id)
-    check_epoch(command.group, member, command.member_epoch)
-    draft = Draft.of_existing(state, command.group)
+    member = require_member(state, command.group, command.member_id)
+    check_member_epoch(command.group, member, command.member_epoch)
+    draft = GroupDecisionDraft.for_existing_group(state, command.group)
     if command.member_epoch == member.epoch:
         released = tuple(p for p in sorted(set(command.revoked)) if p in member.revoking)
         if released:
@@ -165,45 +184,51 @@ def acknowledge(
             epoch = draft.group.target_epoch if done else member.epoch
             change = MemberReconciled(command.member_id, epoch, released=released)
             draft.emit(MembersReconciled(command.group, (change,)))
-            draft.consider(command.member_id)
+            draft.mark_for_reconcile(command.member_id)
             draft.reconcile()
     assignment = assignment_of(draft.group, command.member_id)
-    return draft.records, Acknowledged(assignment, draft.changed(command.member_id))
+    return draft.records, AcknowledgementResult(assignment, draft.notifications(command.member_id))
 
 
-def leave(state: CoordinatorState, command: Leave) -> tuple[list[Record], Changed]:
+def decide_leave(
+    state: CoordinatorState, command: Leave
+) -> tuple[list[Record], MemberNotifications]:
     """Remove a member that leaves, and reassign its partitions. Raises UNKNOWN_MEMBER."""
-    member = known_member(state, command.group, command.member_id)
-    draft = Draft.of_existing(state, command.group)
-    _remove(draft, member, Cause.MEMBER_LEFT, command.now_ms)
-    return draft.records, draft.changed()
+    member = require_member(state, command.group, command.member_id)
+    draft = GroupDecisionDraft.for_existing_group(state, command.group)
+    _remove_member(draft, member, Cause.MEMBER_LEFT, command.now_ms)
+    return draft.records, draft.notifications()
 
 
-def expire(state: CoordinatorState, command: ExpireMember) -> tuple[list[Record], Expired]:
+def decide_expiry(
+    state: CoordinatorState, command: ExpireMember
+) -> tuple[list[Record], MemberExpiryResult]:
     """Remove a member whose timer has run out. A stale timer changes nothing, and is not an error."""
     group = state.groups.get(command.group)
     member = group.members.get(command.member_id) if group is not None else None
     if group is None or member is None:
-        return [], Expired(False, Changed(command.group, NO_EPOCH))
+        return [], MemberExpiryResult(False, MemberNotifications(command.group, NO_EPOCH))
     if command.cause is ExpiryCause.REBALANCE:
         due = bool(member.revoking or member.awaited) and command.member_epoch == member.epoch
     else:
         due = command.member_epoch >= member.joined_epoch or bool(group.protocol_type)
-    draft = Draft(group)
+    draft = GroupDecisionDraft(group)
     if not due:
-        return [], Expired(False, draft.changed(), member.epoch)
-    _remove(draft, member, _EXPIRED[command.cause], command.now_ms)
-    return draft.records, Expired(True, draft.changed())
+        return [], MemberExpiryResult(False, draft.notifications(), member.epoch)
+    _remove_member(draft, member, _REBALANCE_CAUSE_BY_EXPIRY[command.cause], command.now_ms)
+    return draft.records, MemberExpiryResult(True, draft.notifications())
 
 
-def topics_changed(state: CoordinatorState, command: TopicsChanged) -> tuple[list[Record], Changed]:
+def decide_topics_changed(
+    state: CoordinatorState, command: TopicsChanged
+) -> tuple[list[Record], MemberNotifications]:
     """Update a group to the cluster's current topics, and rebalance it if its own topics changed.
 
     Raises UNKNOWN_GROUP, STALE_CATALOG or TOO_MANY_*.
     """
-    draft = Draft.of_existing(state, command.group)
+    draft = GroupDecisionDraft.for_existing_group(state, command.group)
     before = draft.group.topics
-    if take_catalog(draft, command.catalog) and not draft.group.protocol_type:
+    if apply_catalog(draft, command.catalog) and not draft.group.protocol_type:
         after = draft.group.topics
         names = [
             view.name
@@ -212,19 +237,19 @@ def topics_changed(state: CoordinatorState, command: TopicsChanged) -> tuple[lis
             if others.get(topic_id) != view
         ]
         detail = ", ".join(dict.fromkeys(sorted(names)))
-        draft.bump(Cause.TOPICS_CHANGED, command.now_ms, detail=detail)
-        draft.retarget()
+        draft.bump_epoch(Cause.TOPICS_CHANGED, command.now_ms, detail=detail)
+        draft.compute_target()
         draft.reconcile()
-    return draft.records, draft.changed()
+    return draft.records, draft.notifications()
 
 
-def _remove(draft: Draft, member: Member, cause: Cause, now_ms: int) -> None:
+def _remove_member(draft: GroupDecisionDraft, member: Member, cause: Cause, now_ms: int) -> None:
     info = member.info
     if draft.group.protocol_type:
-        classic.remove(draft, info, cause, now_ms)
+        classic.remove_member(draft, info, cause, now_ms)
         return
     draft.emit(MemberRemoved(draft.group.name, info.member_id, now_ms))
-    draft.bump(cause, now_ms, info.member_id, info.instance_id or info.client_id)
-    narrow(draft)
-    draft.retarget()
+    draft.bump_epoch(cause, now_ms, info.member_id, info.instance_id or info.client_id)
+    drop_unsubscribed_topics(draft)
+    draft.compute_target()
     draft.reconcile()

@@ -6,12 +6,12 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
 from consumer_groups.commands import (
+    BatchedCommits,
     ClassicCommit,
     CommitOffsets,
     DeleteGroup,
     DeleteOffsets,
     ExpireOffsets,
-    GatheredCommits,
     OffsetToCommit,
     ResetOffsets,
     StoreOffsets,
@@ -20,17 +20,22 @@ from consumer_groups.coordinator.checks import (
     check_group_name,
     check_in_catalog,
     check_partitions,
-    checked_offsets,
-    list_of,
+    format_partitions,
+    validate_and_sort_offsets,
 )
 from consumer_groups.coordinator.classic import ClassicPhase, classic_phase
-from consumer_groups.coordinator.classic_checks import in_generation, rebalancing
-from consumer_groups.coordinator.draft import Draft, check_epoch, known_group, known_member
+from consumer_groups.coordinator.classic_checks import rebalancing_error, require_current_generation
+from consumer_groups.coordinator.draft import (
+    GroupDecisionDraft,
+    check_member_epoch,
+    require_group,
+    require_member,
+)
 from consumer_groups.coordinator.replay import replay_all
 from consumer_groups.coordinator.state import CoordinatorState, Group, Member
-from consumer_groups.coordinator.topics import check_catalog, take_catalog
-from consumer_groups.errors import GroupError, Reason
-from consumer_groups.limits import COMMITS_MAX, explain_share, room
+from consumer_groups.coordinator.topics import apply_catalog, check_catalog_not_stale
+from consumer_groups.errors import GroupError, GroupErrorReason
+from consumer_groups.limits import COMMITTED_OFFSETS_MAX, available_to_user, explain_share
 from consumer_groups.records import (
     Cause,
     Forgotten,
@@ -40,11 +45,16 @@ from consumer_groups.records import (
     PartitionsFenced,
     Record,
 )
-from consumer_groups.responses import Changed, CommitsDecided, OffsetsRemoved, OffsetsStored
+from consumer_groups.responses import (
+    BatchedCommitsResult,
+    MemberNotifications,
+    OffsetsRemoved,
+    OffsetsStored,
+)
 from consumer_groups.types import NO_EPOCH, Epoch, GroupName, PartitionNumber, TopicPartition
 
 
-def commit(
+def decide_commit(
     state: CoordinatorState, command: CommitOffsets
 ) -> tuple[list[OffsetsCommitted], OffsetsStored]:
     """Decide a member's offset commit.
@@ -55,14 +65,14 @@ def commit(
     Raises UNKNOWN_MEMBER, STALE_MEMBER_EPOCH (with the affected partitions), UNKNOWN_TOPIC,
     OFFSET_OUT_OF_RANGE, METADATA_TOO_LARGE, INVALID_REQUEST or TOO_MANY_*.
     """
-    offsets = checked_offsets(command.offsets)
-    member = known_member(state, command.group, command.member_id)
+    offsets = validate_and_sort_offsets(command.offsets)
+    member = require_member(state, command.group, command.member_id)
     group = state.groups[command.group]
-    check_epoch(command.group, member, command.member_epoch)
+    check_member_epoch(command.group, member, command.member_epoch)
     fenced = tuple(p for p, *_ in offsets if not _may_commit(member, p, command.member_epoch))
     if fenced:
-        raise _fenced(group, command, fenced)
-    check_room(state, group, offsets)
+        raise _fenced_commit_error(group, command, fenced)
+    check_commit_limit(state, group, offsets)
     record = OffsetsCommitted(command.group, command.now_ms, offsets)
     return [record], OffsetsStored(command.group, len(offsets))
 
@@ -77,56 +87,58 @@ def _may_commit(member: Member, partition: TopicPartition, epoch: Epoch) -> bool
     return granted is not None and granted <= epoch
 
 
-def _fenced(
+def _fenced_commit_error(
     group: Group, command: CommitOffsets, partitions: tuple[TopicPartition, ...]
 ) -> GroupError:
     unknown = tuple(p for p in partitions if p.topic_id not in group.topics)
     if unknown:
         return GroupError(
-            Reason.UNKNOWN_TOPIC,
-            f"group {group.name} does not read {list_of(unknown)}: the topic was deleted, or"
+            GroupErrorReason.UNKNOWN_TOPIC,
+            f"group {group.name} does not read {format_partitions(unknown)}: the topic was deleted, or"
             " nobody subscribes to it",
             {"member_id": command.member_id, "epoch": str(command.member_epoch)},
             unknown,
         )
     return GroupError(
-        Reason.STALE_MEMBER_EPOCH,
-        f"member {command.member_id} of group {group.name} does not own {list_of(partitions)} at"
+        GroupErrorReason.STALE_MEMBER_EPOCH,
+        f"member {command.member_id} of group {group.name} does not own {format_partitions(partitions)} at"
         f" epoch {command.member_epoch}: nothing was committed",
         {"member_id": command.member_id, "epoch": str(command.member_epoch)},
         partitions,
     )
 
 
-def commit_classic(
+def decide_classic_commit(
     state: CoordinatorState, command: ClassicCommit
 ) -> tuple[list[OffsetsCommitted], OffsetsStored]:
     """Decide a ClassicCommit.
 
     It is accepted while the group is JOINING, because members then commit the partitions that they
-    release. Raises REBALANCE_IN_PROGRESS, the errors of `in_generation`, and those of `store` for
+    release. Raises REBALANCE_IN_PROGRESS, the errors of `require_current_generation`, and those of `decide_non_member_commit` for
     invalid offsets.
     """
-    offsets, group = checked_offsets(command.offsets), in_generation(state, command.caller)
+    offsets = validate_and_sort_offsets(command.offsets)
+    group = require_current_generation(state, command.caller)
     if classic_phase(group) is ClassicPhase.SYNCING:
-        raise rebalancing(group)
-    check_catalog(group, command.catalog)
+        raise rebalancing_error(group)
+    check_catalog_not_stale(group, command.catalog)
     check_in_catalog([p for p, *_ in offsets], command.catalog)
-    check_room(state, group, offsets)
+    check_commit_limit(state, group, offsets)
     record = OffsetsCommitted(group.name, command.now_ms, offsets, command.catalog.version)
     return [record], OffsetsStored(group.name, len(offsets))
 
 
-def commit_gathered(
-    state: CoordinatorState, command: GatheredCommits
-) -> tuple[list[OffsetsCommitted], CommitsDecided]:
+def decide_batched_commits(
+    state: CoordinatorState, command: BatchedCommits
+) -> tuple[list[OffsetsCommitted], BatchedCommitsResult]:
     """Decide a GatheredCommits, with the same outcomes as if its commits were decided one by one.
 
     An accepted commit matters to the next one only through COMMITS_MAX, so the state is updated
     between them only near that limit. A group's offsets all get the time of its last commit.
     """
     is_near_limit = (
-        state.commit_count + sum([len(each.offsets) for each in command.commits]) > COMMITS_MAX
+        state.commit_count + sum([len(each.offsets) for each in command.commits])
+        > COMMITTED_OFFSETS_MAX
     )
     accepted: dict[GroupName, list[OffsetsCommitted]] = {}
     refusals: list[GroupError | None] = []
@@ -134,11 +146,11 @@ def commit_gathered(
     for each in command.commits:
         try:
             if isinstance(each, CommitOffsets):
-                records, stored = commit(state, each)
+                records, stored = decide_commit(state, each)
             else:
                 is_current = each.catalog is command.catalog
                 current = each if is_current else replace(each, catalog=command.catalog)
-                records, stored = commit_classic(state, current)
+                records, stored = decide_classic_commit(state, current)
         except GroupError as refusal:
             refusals.append(refusal)
             continue
@@ -147,15 +159,15 @@ def commit_gathered(
         offset_count += stored.count
         if is_near_limit:
             state = replay_all(state, records)
-    merged = [_merged(records) for records in accepted.values()]
-    return merged, CommitsDecided(
+    merged = [_merge_commit_records(records) for records in accepted.values()]
+    return merged, BatchedCommitsResult(
         tuple(refusals),
         refusals.count(None) - len(merged),
         offset_count - sum(len(record.offsets) for record in merged),
     )
 
 
-def _merged(records: list[OffsetsCommitted]) -> OffsetsCommitted:
+def _merge_commit_records(records: list[OffsetsCommitted]) -> OffsetsCommitted:
     """Return one record with each partition's last offset. The records are of one group."""
     if len(records) == 1:
         return records[0]
@@ -163,24 +175,30 @@ def _merged(records: list[OffsetsCommitted]) -> OffsetsCommitted:
     return replace(records[-1], offsets=tuple(sorted(newest.values())))
 
 
-def store(state: CoordinatorState, command: StoreOffsets) -> tuple[list[Record], OffsetsStored]:
+def decide_non_member_commit(
+    state: CoordinatorState, command: StoreOffsets
+) -> tuple[list[Record], OffsetsStored]:
     """Decide an offset commit by a caller that is not a member. The group must have no members.
 
     Raises GROUP_NOT_EMPTY, UNKNOWN_TOPIC, UNKNOWN_PARTITION, STALE_CATALOG, INVALID_GROUP_NAME, and
-    the errors of `commit` for invalid offsets.
+    the errors of `decide_commit` for invalid offsets.
     """
     check_group_name(command.group)
-    offsets = checked_offsets(command.offsets)
-    draft = Draft.of_any(state, command.group, command.now_ms, command.catalog, command.user)
-    _check_empty(draft.group)
-    check_catalog(draft.group, command.catalog)
+    offsets = validate_and_sort_offsets(command.offsets)
+    draft = GroupDecisionDraft.for_new_or_existing_group(
+        state, command.group, command.now_ms, command.catalog, command.user
+    )
+    _check_no_members(draft.group)
+    check_catalog_not_stale(draft.group, command.catalog)
     check_in_catalog([p for p, *_ in offsets], command.catalog)
-    check_room(state, draft.group, offsets)
+    check_commit_limit(state, draft.group, offsets)
     draft.emit(OffsetsCommitted(command.group, command.now_ms, offsets, command.catalog.version))
     return draft.records, OffsetsStored(command.group, len(offsets))
 
 
-def reset(state: CoordinatorState, command: ResetOffsets) -> tuple[list[Record], Changed]:
+def decide_reset(
+    state: CoordinatorState, command: ResetOffsets
+) -> tuple[list[Record], MemberNotifications]:
     """Decide a ResetOffsets.
 
     A partition that has an owner is fenced. The owner loses it, and regains it under a new epoch at
@@ -189,18 +207,18 @@ def reset(state: CoordinatorState, command: ResetOffsets) -> tuple[list[Record],
     cannot be fenced in this way, so a group that has any raises GROUP_NOT_EMPTY.
 
     Raises UNKNOWN_GROUP, UNKNOWN_TOPIC, UNKNOWN_PARTITION, STALE_CATALOG, and the errors of
-    `commit` for invalid offsets.
+    `decide_commit` for invalid offsets.
     """
-    offsets = checked_offsets(command.offsets)
+    offsets = validate_and_sort_offsets(command.offsets)
     partitions = [p for p, *_ in offsets]
-    draft = Draft.of_existing(state, command.group)
+    draft = GroupDecisionDraft.for_existing_group(state, command.group)
     if draft.group.protocol_type:
-        _check_empty(draft.group)
+        _check_no_members(draft.group)
     _check_not_staged(draft.group, partitions)
-    check_catalog(draft.group, command.catalog)
+    check_catalog_not_stale(draft.group, command.catalog)
     check_in_catalog(partitions, command.catalog)
-    check_room(state, draft.group, offsets)
-    topics_changed = bool(draft.group.members) and take_catalog(draft, command.catalog)
+    check_commit_limit(state, draft.group, offsets)
+    topics_changed = bool(draft.group.members) and apply_catalog(draft, command.catalog)
     fenced = tuple(p for p in partitions if p in draft.group.owners)
     if fenced:
         draft.emit(PartitionsFenced(command.group, fenced))
@@ -208,16 +226,16 @@ def reset(state: CoordinatorState, command: ResetOffsets) -> tuple[list[Record],
     draft.emit(OffsetsCommitted(command.group, command.now_ms, offsets, version))
     if fenced or topics_changed:
         detail = f"{len(partitions)} partitions"
-        draft.bump(Cause.OFFSETS_RESET, command.now_ms, detail=detail)
+        draft.bump_epoch(Cause.OFFSETS_RESET, command.now_ms, detail=detail)
         if topics_changed:
-            draft.retarget()
+            draft.compute_target()
         else:
             draft.keep_target()
         draft.reconcile()
-    return draft.records, draft.changed()
+    return draft.records, draft.notifications()
 
 
-def delete_offsets(
+def decide_delete_offsets(
     state: CoordinatorState, command: DeleteOffsets
 ) -> tuple[list[Record], OffsetsRemoved]:
     """Decide a DeleteOffsets.
@@ -227,16 +245,16 @@ def delete_offsets(
     """
     partitions = sorted(command.partitions)
     check_partitions(partitions)
-    draft = Draft.of_existing(state, command.group)
+    draft = GroupDecisionDraft.for_existing_group(state, command.group)
     group = draft.group
     if group.protocol_type and not all(m.info.subscription.topics for m in group.members.values()):
-        _check_empty(group)
+        _check_no_members(group)
     _check_not_staged(group, partitions)
     in_use = tuple(p for p in partitions if p.topic_id in group.topics or p in group.owners)
     if in_use:
         raise GroupError(
-            Reason.GROUP_SUBSCRIBED,
-            f"members of group {group.name} subscribe to {list_of(in_use)}: reset the offsets,"
+            GroupErrorReason.GROUP_SUBSCRIBED,
+            f"members of group {group.name} subscribe to {format_partitions(in_use)}: reset the offsets,"
             " or stop the members",
             {"members": str(len(group.members))},
             in_use,
@@ -247,11 +265,11 @@ def delete_offsets(
     return draft.records, OffsetsRemoved(group.name, len(there))
 
 
-def expire_offsets(
+def decide_expire_offsets(
     state: CoordinatorState, command: ExpireOffsets
 ) -> tuple[list[Record], OffsetsRemoved]:
     """Delete an empty group's expired offsets, and the group if none is left. Raises UNKNOWN_GROUP."""
-    draft = Draft.of_existing(state, command.group)
+    draft = GroupDecisionDraft.for_existing_group(state, command.group)
     group = draft.group
     due_ms = command.now_ms - command.retention_ms
     if group.members or group.staged or group.empty_since_ms > due_ms:
@@ -270,21 +288,21 @@ def expire_offsets(
     return draft.records, OffsetsRemoved(group.name, len(expired))
 
 
-def delete_group(
+def decide_delete_group(
     state: CoordinatorState, command: DeleteGroup
 ) -> tuple[list[Record], OffsetsRemoved]:
     """Decide a DeleteGroup. Raises UNKNOWN_GROUP or GROUP_NOT_EMPTY."""
-    group = known_group(state, command.group)
-    _check_empty(group)
-    _check_not_staged(group, group.unstable())
+    group = require_group(state, command.group)
+    _check_no_members(group)
+    _check_not_staged(group, group.staged_partitions())
     removed = OffsetsRemoved(group.name, group.commit_count, group_deleted=True)
     return [GroupDeleted(group.name)], removed
 
 
-def _check_empty(group: Group) -> None:
+def _check_no_members(group: Group) -> None:
     if group.members:
         raise GroupError(
-            Reason.GROUP_NOT_EMPTY,
+            GroupErrorReason.GROUP_NOT_EMPTY,
             f"group {group.name} has {len(group.members)} members, but must be empty",
             {"value": str(len(group.members)), "maximum": "0"},
         )
@@ -292,28 +310,30 @@ def _check_empty(group: Group) -> None:
 
 def _check_not_staged(group: Group, partitions: Iterable[TopicPartition]) -> None:
     """Raise GROUP_NOT_EMPTY if the commit of a transaction could undo an operator's change."""
-    if staged := tuple(sorted(group.unstable().intersection(partitions))):
+    if staged := tuple(sorted(group.staged_partitions().intersection(partitions))):
         raise GroupError(
-            Reason.GROUP_NOT_EMPTY,
+            GroupErrorReason.GROUP_NOT_EMPTY,
             f"an open transaction has offsets of group {group.name}: stop its producer and wait"
             " until it has ended, or find it with 'streamlog transaction list' and abort it",
             partitions=staged,
         )
 
 
-def check_room(state: CoordinatorState, group: Group, offsets: Sequence[OffsetToCommit]) -> None:
+def check_commit_limit(
+    state: CoordinatorState, group: Group, offsets: Sequence[OffsetToCommit]
+) -> None:
     """Raise TOO_MANY_COMMITS if committing these offsets would exceed the coordinator's limit.
 
     Only partitions that have no committed offset yet count.
     """
-    if state.commit_count + len(offsets) <= COMMITS_MAX:
+    if state.commit_count + len(offsets) <= COMMITTED_OFFSETS_MAX:
         return
     more = sum(group.commit_of(p) is None for p, *_ in offsets)
-    held = state.held_by(group.creator).commit_count
-    if more > (free := room(COMMITS_MAX, state.commit_count, held)):
+    held = state.usage_of(group.creator).commit_count
+    if more > (free := available_to_user(COMMITTED_OFFSETS_MAX, state.commit_count, held)):
         raise GroupError(
-            Reason.TOO_MANY_COMMITS,
+            GroupErrorReason.TOO_MANY_COMMITS,
             f"{more} new offsets are too many: this coordinator has {state.commit_count} of at"
-            f" most {COMMITS_MAX}{explain_share(group.creator, held)}",
+            f" most {COMMITTED_OFFSETS_MAX}{explain_share(group.creator, held)}",
             {"value": str(more), "maximum": str(free)},
         )

@@ -27,101 +27,112 @@ from dataclasses import replace
 
 from consumer_groups.commands import AcknowledgeRevocation, Join, Poll
 from consumer_groups.coordinator import membership
-from consumer_groups.coordinator.draft import known_member
+from consumer_groups.coordinator.draft import require_member
 from consumer_groups.coordinator.replay import replay_all
 from consumer_groups.coordinator.state import CoordinatorState, Group, Member
-from consumer_groups.errors import GroupError, Reason
+from consumer_groups.errors import GroupError, GroupErrorReason
 from consumer_groups.records import MemberPolled, Record
-from consumer_groups.responses import Polled
+from consumer_groups.responses import PollResult
 from consumer_groups.types import NO_EPOCH, Epoch, Poller
 
-_NEXT = Epoch(-1)
+_NEXT_EPOCH = Epoch(-1)
 """A placeholder for the new epoch, which is not known until the end of the decision."""
 
 
-def poll(state: CoordinatorState, command: Poll) -> tuple[list[Record], Polled]:
+def decide_poll(state: CoordinatorState, command: Poll) -> tuple[list[Record], PollResult]:
     """Decide a polling member's heartbeat: join it, apply its report, and update its assignment.
 
     Raises the errors of a Join. After STALE_MEMBER_EPOCH, the member drops all its partitions and
     joins again.
     """
-    name, member_id = command.group, command.member.member_id
-    before = _known(state, command)
+    name = command.group
+    member_id = command.member.member_id
+    before = _validated_poller(state, command)
     join = Join(
         name,
         command.member,
         command.catalog,
         command.now_ms,
-        holder_connected=command.holder_connected,
-        polls=True,
+        holder_connected=command.is_instance_connected,
+        is_polling=True,
         user=command.user,
     )
-    records, _ = membership.join(state, join)
+    records, _ = membership.decide_join(state, join)
     state = replay_all(state, records)
     member = state.groups[name].members[member_id]
-    poller = _reported(before, command)
+    poller = _apply_report(before, command)
     if released := tuple(p for p in member.revoking if not poller.may_read(p)):
         acknowledgement = AcknowledgeRevocation(name, member_id, member.epoch, released)
-        more, _ = membership.acknowledge(state, acknowledgement)
-        state, records = replay_all(state, more), records + more
+        more, _ = membership.decide_acknowledgement(state, acknowledgement)
+        state = replay_all(state, more)
+        records = records + more
     group = state.groups[name]
     member = group.members[member_id]
     if not poller.away:
-        _check_offers(group, member, poller)
-        poller = _advanced(member, poller)
+        _check_offered_topics(group, member, poller)
+        poller = _advance_towards_owned(member, poller)
     if records or poller != before:
-        poller = _at_epoch(poller, Epoch(group.epoch + 1), command.member_epoch)
+        poller = _with_new_epoch(poller, Epoch(group.epoch + 1), command.member_epoch)
         records.append(MemberPolled(name, member_id, poller))
-    settled = member.stable and not poller.offered and not poller.withdrawn
+    settled = member.is_stable and not poller.offered and not poller.withdrawn
     assigned = tuple(sorted((*poller.offered, *poller.taken)))
-    return records, Polled(poller.epoch, assigned, settled, len(group.members))
+    return records, PollResult(poller.epoch, assigned, settled, len(group.members))
 
 
-def _known(state: CoordinatorState, command: Poll) -> Poller:
+def _validated_poller(state: CoordinatorState, command: Poll) -> Poller:
     """Validate the heartbeat's epoch, and return the member's polling state, or a new one."""
-    name, member_id, epoch = command.group, command.member.member_id, command.member_epoch
+    name = command.group
+    member_id = command.member.member_id
+    epoch = command.member_epoch
     group = state.groups.get(name)
-    if epoch == NO_EPOCH and not command.away and (group is None or member_id not in group.members):
+    if (
+        epoch == NO_EPOCH
+        and not command.is_leaving_temporarily
+        and (group is None or member_id not in group.members)
+    ):
         return Poller()
-    poller = known_member(state, name, member_id).poller
+    poller = require_member(state, name, member_id).poller
     if poller is None:
         raise GroupError(
-            Reason.INVALID_REQUEST,
+            GroupErrorReason.INVALID_REQUEST,
             f"member id {member_id} of group {name} is that of a native consumer: choose another",
         )
     if epoch != NO_EPOCH and not poller.oldest_epoch <= epoch <= poller.epoch:
         raise GroupError(
-            Reason.STALE_MEMBER_EPOCH,
+            GroupErrorReason.STALE_MEMBER_EPOCH,
             f"epoch {epoch} of member {member_id} of group {name} is out of range:"
             f" {poller.oldest_epoch} to {poller.epoch}; it must join again",
         )
-    if command.completed_at not in (NO_EPOCH, poller.epoch):
+    if command.filled_in_at_epoch not in (NO_EPOCH, poller.epoch):
         raise GroupError(
-            Reason.STALE_CATALOG,
+            GroupErrorReason.STALE_CATALOG,
             f"another heartbeat of member {member_id} of group {name} was processed first: send it again",
         )
     return poller
 
 
-def _reported(poller: Poller, command: Poll) -> Poller:
+def _apply_report(poller: Poller, command: Poll) -> Poller:
     """Return the poller's state after applying the member's report."""
-    epoch, owned = command.member_epoch, command.owned
-    if command.away:
+    epoch = command.member_epoch
+    owned = command.owned
+    if command.is_leaving_temporarily:
         return poller if poller.away else Poller(poller.subscription, away=True)
     if epoch == NO_EPOCH:
         # This may be a delayed duplicate of an earlier request, so the member may still be reading.
         sent = (*poller.offered, *poller.taken, *poller.withdrawn)
-        return Poller(command.subscription, withdrawn=dict.fromkeys(sent, _NEXT))
-    offered, taken, since = dict(poller.offered), dict(poller.taken), dict(poller.since)
+        return Poller(command.subscription, withdrawn=dict.fromkeys(sent, _NEXT_EPOCH))
+    offered = dict(poller.offered)
+    taken = dict(poller.taken)
+    since = dict(poller.since)
     if owned is not None:
         for partition, changed in poller.offered.items():
             if changed <= epoch and partition in owned:
                 del offered[partition]
-                taken[partition] = _NEXT
+                taken[partition] = _NEXT_EPOCH
         for partition, changed in poller.taken.items():
             if changed <= epoch and partition not in owned:
                 del taken[partition]
-                offered[partition] = _NEXT
+                offered[partition] = _NEXT_EPOCH
         for partition, changed in poller.withdrawn.items():
             if changed <= epoch and partition not in owned:
                 since.pop(partition, None)
@@ -135,7 +146,7 @@ def _reported(poller: Poller, command: Poll) -> Poller:
     )
 
 
-def _check_offers(group: Group, member: Member, poller: Poller) -> None:
+def _check_offered_topics(group: Group, member: Member, poller: Poller) -> None:
     """Raise STALE_MEMBER_EPOCH if an offered partition's topic was deleted or unsubscribed.
 
     The client no longer looks that topic up, so it might never report the partition.
@@ -145,32 +156,32 @@ def _check_offers(group: Group, member: Member, poller: Poller) -> None:
         view = group.topics.get(partition.topic_id)
         if view is None or view.name not in names:
             raise GroupError(
-                Reason.STALE_MEMBER_EPOCH,
+                GroupErrorReason.STALE_MEMBER_EPOCH,
                 f"member {member.info.member_id} of group {group.name} lost topic"
                 f" {partition.topic_id} while it was taking it over: it must join again",
             )
 
 
-def _advanced(member: Member, poller: Poller) -> Poller:
+def _advance_towards_owned(member: Member, poller: Poller) -> Poller:
     """Return the poller's state moved one step towards the partitions that the member owns."""
     owned = member.owned
-    lost = {p: _NEXT for p in poller.taken if p not in owned or owned[p] > poller.since[p]}
+    lost = {p: _NEXT_EPOCH for p in poller.taken if p not in owned or owned[p] > poller.since[p]}
     if lost or poller.withdrawn:
         taken = {p: changed for p, changed in poller.taken.items() if p not in lost}
         return replace(poller, taken=taken, withdrawn={**poller.withdrawn, **lost})
-    new = {p: _NEXT for p in owned if p not in poller.since}
+    new = {p: _NEXT_EPOCH for p in owned if p not in poller.since}
     return replace(poller, offered={**poller.offered, **new}, since={**poller.since, **new})
 
 
-def _at_epoch(poller: Poller, epoch: Epoch, shown: Epoch) -> Poller:
-    """Return the poller's state at its new epoch, with every `_NEXT` replaced by that epoch.
+def _with_new_epoch(poller: Poller, epoch: Epoch, reported_epoch: Epoch) -> Poller:
+    """Return the poller's state at its new epoch, with every `_NEXT_EPOCH` replaced by that epoch.
 
-    `shown` is the epoch that the member sent, and becomes the oldest valid one. It is 0 if the
+    `reported_epoch` is the epoch that the member sent, and becomes the oldest valid one. It is 0 if the
     member has rejoined or is away, which invalidates all its earlier epochs.
     """
     since, offered, taken, withdrawn = (
-        {p: epoch if changed == _NEXT else changed for p, changed in each.items()}
+        {p: epoch if changed == _NEXT_EPOCH else changed for p, changed in each.items()}
         for each in (poller.since, poller.offered, poller.taken, poller.withdrawn)
     )
-    oldest = shown or epoch
+    oldest = reported_epoch or epoch
     return Poller(poller.subscription, epoch, oldest, poller.away, since, offered, taken, withdrawn)

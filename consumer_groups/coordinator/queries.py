@@ -11,10 +11,10 @@ from enum import Enum
 
 from consumer_groups.coordinator.draft import (
     assignment_of,
-    check_epoch,
-    known_group,
-    known_member,
-    subscribers,
+    check_member_epoch,
+    require_group,
+    require_member,
+    resolve_subscribers,
 )
 from consumer_groups.coordinator.state import CoordinatorState, Group, Member, Rebalance
 from consumer_groups.patterns import compile_pattern
@@ -55,11 +55,11 @@ class GroupPhase(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Heartbeat:
+class HeartbeatResult:
     """The response to a heartbeat."""
 
     member_epoch: Epoch
-    current: bool
+    is_up_to_date: bool
     """Whether the member is up to date. If it is not, the caller must push its assignment."""
 
 
@@ -79,7 +79,7 @@ class MemberDescription:
 
 
 @dataclass(frozen=True, slots=True)
-class GroupDescription:
+class GroupDetails:
     """The details of a group that are shown to operators.
 
     The caller adds the lag, because only it knows the ends of the logs.
@@ -114,13 +114,13 @@ class GroupListing:
     protocol_type: str = ""
 
 
-def heartbeat(
+def check_heartbeat(
     state: CoordinatorState,
     name: GroupName,
     member_id: MemberId,
     member_epoch: Epoch,
     assigned_count: int,
-) -> Heartbeat:
+) -> HeartbeatResult:
     """Check that the member is still in the group, and return whether it is up to date.
 
     `assigned_count` is the number of partitions in the last assignment that the member saw. Within
@@ -129,32 +129,34 @@ def heartbeat(
 
     Raises UNKNOWN_MEMBER or STALE_MEMBER_EPOCH.
     """
-    member = known_member(state, name, member_id)
-    check_epoch(name, member, member_epoch)
+    member = require_member(state, name, member_id)
+    check_member_epoch(name, member, member_epoch)
     seen = member_epoch == member.epoch and assigned_count == len(member.owned)
-    return Heartbeat(member.epoch, seen and not member.revoking)
+    return HeartbeatResult(member.epoch, seen and not member.revoking)
 
 
-def assignment(state: CoordinatorState, name: GroupName, member_id: MemberId) -> MemberAssignment:
+def current_assignment(
+    state: CoordinatorState, name: GroupName, member_id: MemberId
+) -> MemberAssignment:
     """Return the member's current assignment. Raises UNKNOWN_MEMBER."""
-    known_member(state, name, member_id)
+    require_member(state, name, member_id)
     return assignment_of(state.groups[name], member_id)
 
 
-def committed(
+def committed_offsets(
     state: CoordinatorState, name: GroupName, partitions: Iterable[TopicPartition] | None = None
 ) -> dict[TopicPartition, Commit]:
     """Return the committed offsets of these partitions, or of all partitions if None is given.
 
     Partitions without a committed offset are left out. Raises UNKNOWN_GROUP.
     """
-    group = known_group(state, name)
+    group = require_group(state, name)
     if partitions is None:
-        return dict(_commits(group))
-    return {p: found for p in partitions if (found := group.position_of(p)) is not None}
+        return dict(_iterate_commits(group))
+    return {p: found for p in partitions if (found := group.resumable_commit_of(p)) is not None}
 
 
-def due_from_start(
+def partitions_to_read_from_start(
     state: CoordinatorState,
     name: GroupName,
     partitions: Iterable[TopicPartition],
@@ -166,7 +168,7 @@ def due_from_start(
     offset and were created after the group. A partition that the catalog does not know yet counts as
     created after the group. Raises UNKNOWN_GROUP.
     """
-    group = known_group(state, name)
+    group = require_group(state, name)
     since = group.younger_from
     return tuple(
         partition
@@ -174,28 +176,28 @@ def due_from_start(
         if group.is_reset_to_start(partition)
         or (
             since
-            and group.position_of(partition) is None
-            and partition.partition >= catalog.older_count(partition.topic_id, since)
+            and group.resumable_commit_of(partition) is None
+            and partition.partition >= catalog.count_partitions_before(partition.topic_id, since)
         )
     )
 
 
-def phase_of(member: Member) -> MemberPhase:
+def member_phase(member: Member) -> MemberPhase:
     """Return the phase of a member."""
     if member.revoking or member.awaited:
         return MemberPhase.REVOKING
-    return MemberPhase.STABLE if member.stable else MemberPhase.WAITING
+    return MemberPhase.STABLE if member.is_stable else MemberPhase.WAITING
 
 
 def group_phase(group: Group) -> GroupPhase:
     """Return the phase of a group."""
     if not group.members:
         return GroupPhase.EMPTY
-    stable = all(member.stable for member in group.members.values())
+    stable = all(member.is_stable for member in group.members.values())
     return GroupPhase.STABLE if stable else GroupPhase.RECONCILING
 
 
-def unowned(group: Group) -> tuple[TopicPartition, ...]:
+def unowned_partitions(group: Group) -> tuple[TopicPartition, ...]:
     """Return the subscribed partitions that have no owner.
 
     It is an alarm if a partition stays unowned for longer than the rebalance timeouts allow. The
@@ -230,11 +232,11 @@ def list_groups(state: CoordinatorState) -> tuple[GroupListing, ...]:
     )
 
 
-def describe(state: CoordinatorState, name: GroupName) -> GroupDescription:
+def describe_group(state: CoordinatorState, name: GroupName) -> GroupDetails:
     """Return the details of a group. Raises UNKNOWN_GROUP."""
-    group = known_group(state, name)
+    group = require_group(state, name)
     names = {view.name for view in group.topics.values()}
-    return GroupDescription(
+    return GroupDetails(
         name,
         group_phase(group),
         group.epoch,
@@ -242,7 +244,7 @@ def describe(state: CoordinatorState, name: GroupName) -> GroupDescription:
         tuple(
             MemberDescription(
                 member.info,
-                phase_of(member),
+                member_phase(member),
                 member.epoch,
                 member.joined_at_ms,
                 tuple(sorted(member.owned))
@@ -251,20 +253,20 @@ def describe(state: CoordinatorState, name: GroupName) -> GroupDescription:
                 member.target,
                 tuple(t for t in member.info.subscription.topics if t not in names),
             )
-            for member in group.in_order()
+            for member in group.members_in_join_order()
         ),
         tuple(group.topics[topic_id] for topic_id in sorted(group.topics)),
-        tuple(_commits(group)),
-        unowned(group),
+        tuple(_iterate_commits(group)),
+        unowned_partitions(group),
         group.rebalances,
         group.empty_since_ms,
         group.protocol_type,
     )
 
 
-def readers(group: Group, topic_id: TopicId) -> tuple[MemberId, ...]:
+def subscribers_of_topic(group: Group, topic_id: TopicId) -> tuple[MemberId, ...]:
     """Return the members that subscribe to a topic, in the order in which they joined."""
-    found = subscribers(group, group.in_order())
+    found = resolve_subscribers(group, group.members_in_join_order())
     return tuple(subscriber.member_id for subscriber in found if topic_id in subscriber.topics)
 
 
@@ -295,7 +297,7 @@ def groups_to_refresh(
         sorted(
             name
             for name, group in state.groups.items()
-            if _concerned(group, after, changed, matching)
+            if _needs_refresh(group, after, changed, matching)
         )
     )
 
@@ -305,7 +307,7 @@ def _matches_any(text: str, names: Iterable[str]) -> bool:
     return any(pattern.matches(name) for name in names)
 
 
-def _concerned(
+def _needs_refresh(
     group: Group, after: TopicCatalog, changed: dict[str, None], matching: dict[str, bool]
 ) -> bool:
     if after.next_serial and not group.younger_from:
@@ -319,7 +321,7 @@ def _concerned(
     )
 
 
-def _commits(group: Group) -> Iterator[tuple[TopicPartition, Commit]]:
+def _iterate_commits(group: Group) -> Iterator[tuple[TopicPartition, Commit]]:
     for topic_id in sorted(group.commits):
         for number, commit in sorted(group.commits[topic_id].items()):
             if not commit.negative_offset:

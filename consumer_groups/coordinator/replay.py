@@ -12,11 +12,11 @@ from typing import assert_never
 
 from consumer_groups.coordinator.state import (
     CoordinatorState,
+    CreatorUsage,
     Group,
-    Holding,
     Member,
     Rebalance,
-    with_holding,
+    add_usage,
 )
 from consumer_groups.limits import RECENT_REBALANCES_MAX
 from consumer_groups.records import (
@@ -42,7 +42,7 @@ from consumer_groups.records import (
     TopicsResolved,
 )
 from consumer_groups.types import (
-    NOBODY,
+    NO_MEMBER,
     ClassicAssignment,
     Commit,
     Epoch,
@@ -59,23 +59,25 @@ def replay(state: CoordinatorState, record: Record) -> CoordinatorState:
     group = state.groups.get(record.group)
     match record:
         case GroupCreated() if group is None:
-            holdings = with_holding(state.holdings, record.creator, Holding(groups=1))
-            return replace(state, groups=state.groups.put(created(record)), holdings=holdings)
+            holdings = add_usage(state.usage_by_creator, record.creator, CreatorUsage(groups=1))
+            return replace(
+                state, groups=state.groups.put(new_group(record)), usage_by_creator=holdings
+            )
         case GroupDeleted():
             if group is None:
                 return state
-            freed = Holding(-1, -group.commit_count, -group.classic_bytes)
+            freed = CreatorUsage(-1, -group.commit_count, -group.classic_bytes)
             return CoordinatorState(
                 state.groups.without(record.group),
                 Epoch(max(state.epoch_floor, group.epoch)),
                 state.commit_count - group.commit_count,
                 state.classic_bytes - group.classic_bytes,
-                with_holding(state.holdings, group.creator, freed),
+                add_usage(state.usage_by_creator, group.creator, freed),
             )
         case _:
             if group is None:
                 return state
-            return _with_group(state, group, changed(group, record))
+            return _with_group(state, group, apply_to_group(group, record))
 
 
 def replay_all(state: CoordinatorState, records: Iterable[Record]) -> CoordinatorState:
@@ -89,7 +91,8 @@ def replay_all(state: CoordinatorState, records: Iterable[Record]) -> Coordinato
         if isinstance(record, OffsetsCommitted):
             commits.setdefault(record.group, []).append(record)
         else:
-            state, commits = replay(_with_commits(state, commits), record), {}
+            state = replay(_with_commits(state, commits), record)
+            commits = {}
     return _with_commits(state, commits)
 
 
@@ -98,17 +101,18 @@ def _with_commits(
 ) -> CoordinatorState:
     for name, records in commits.items():
         if (group := state.groups.get(name)) is not None:
-            state = _with_group(state, group, _committed(group, records))
+            state = _with_group(state, group, _apply_commits(group, records))
     return state
 
 
 def _with_group(state: CoordinatorState, before: Group, after: Group) -> CoordinatorState:
-    more_commits, more_bytes = after.commit_count - before.commit_count, 0
+    more_commits = after.commit_count - before.commit_count
+    more_bytes = 0
     if after.members is not before.members:
         more_bytes = after.classic_bytes - before.classic_bytes
-    holdings = state.holdings
+    holdings = state.usage_by_creator
     if more_commits or more_bytes:
-        holdings = with_holding(holdings, after.creator, Holding(0, more_commits, more_bytes))
+        holdings = add_usage(holdings, after.creator, CreatorUsage(0, more_commits, more_bytes))
     return CoordinatorState(
         state.groups.put(after),
         state.epoch_floor,
@@ -118,7 +122,7 @@ def _with_group(state: CoordinatorState, before: Group, after: Group) -> Coordin
     )
 
 
-def created(record: GroupCreated) -> Group:
+def new_group(record: GroupCreated) -> Group:
     """Return the new group that a GroupCreated record describes."""
     return Group(
         record.group,
@@ -130,22 +134,22 @@ def created(record: GroupCreated) -> Group:
     )
 
 
-def changed(group: Group, record: Record) -> Group:
+def apply_to_group(group: Group, record: Record) -> Group:
     """Return the group after applying a record to it."""
     match record:
         case OffsetsCommitted():
-            return _committed(group, [record])
+            return _apply_commits(group, [record])
         case OffsetsStaged():
             others = _staged_by_others(group, record.staged.producer_id)
             return replace(group, staged=(*others, record.staged))
         case StagingEnded():
             return replace(group, staged=_staged_by_others(group, record.producer_id))
         case MemberJoined():
-            return _joined(group, record)
+            return _apply_member_joined(group, record)
         case MemberPolled():
-            return _polled(group, record)
+            return _apply_member_polled(group, record)
         case MemberRemoved():
-            return _without(group, record.member_id, record.at_ms)
+            return _without_member(group, record.member_id, record.at_ms)
         case EpochBumped():
             rebalance = Rebalance(
                 record.epoch, record.cause, record.at_ms, record.member_id, record.detail
@@ -160,15 +164,15 @@ def changed(group: Group, record: Record) -> Group:
                 patterns={found.pattern: found.topic_ids for found in record.patterns},
             )
         case TargetAssigned():
-            return _targeted(group, record)
+            return _apply_target_assigned(group, record)
         case MembersReconciled():
-            return _reconciled(group, record)
+            return _apply_members_reconciled(group, record)
         case PartitionsFenced():
-            return _fenced(group, record.partitions)
+            return _apply_partitions_fenced(group, record.partitions)
         case OffsetsForgotten():
-            return _forgotten(group, record)
+            return _apply_offsets_forgotten(group, record)
         case RebalanceBegan() | ProtocolsOffered() | GenerationBegan() | AssignmentsSent():
-            return _classic(group, record)
+            return _apply_classic_record(group, record)
         case GroupCreated():
             return replace(group, younger_from=group.younger_from or record.younger_from)
         case GroupDeleted():
@@ -181,13 +185,13 @@ def _staged_by_others(group: Group, producer_id: int) -> tuple[StagedOffsets, ..
     return tuple(each for each in group.staged if each.producer_id != producer_id)
 
 
-def _classic(
+def _apply_classic_record(
     group: Group, record: RebalanceBegan | ProtocolsOffered | GenerationBegan | AssignmentsSent
 ) -> Group:
     members = dict(group.members)
     match record:
         case RebalanceBegan():
-            group = replace(group, protocol_type=record.protocol_type, leader=NOBODY)
+            group = replace(group, protocol_type=record.protocol_type, leader=NO_MEMBER)
             members = {key: replace(each, awaited=True) for key, each in members.items()}
         case ProtocolsOffered():
             if member := members.get(record.member_id):
@@ -206,7 +210,7 @@ def _classic(
     return replace(group, members=members)
 
 
-def _joined(group: Group, record: MemberJoined) -> Group:
+def _apply_member_joined(group: Group, record: MemberJoined) -> Group:
     info = record.member
     known = group.members.get(info.member_id)
     if not group.members:
@@ -218,7 +222,7 @@ def _joined(group: Group, record: MemberJoined) -> Group:
     target: tuple[TopicPartition, ...] = ()
     if record.replaces and record.replaces in group.members:
         target = group.members[record.replaces].target
-        group = _without(group, record.replaces, record.joined_at_ms)
+        group = _without_member(group, record.replaces, record.joined_at_ms)
     if known is not None:
         member = replace(known, info=info)
     else:
@@ -238,20 +242,22 @@ def _joined(group: Group, record: MemberJoined) -> Group:
     )
 
 
-def _polled(group: Group, record: MemberPolled) -> Group:
-    member, epoch = group.members.get(record.member_id), record.poller.epoch
+def _apply_member_polled(group: Group, record: MemberPolled) -> Group:
+    member = group.members.get(record.member_id)
+    epoch = record.poller.epoch
     if member is None:
         return group
     members = {**group.members, record.member_id: replace(member, poller=record.poller)}
     return replace(group, members=members, epoch=epoch, target_epoch=epoch)
 
 
-def _without(group: Group, member_id: MemberId, at_ms: int) -> Group:
+def _without_member(group: Group, member_id: MemberId, at_ms: int) -> Group:
     member = group.members.get(member_id)
     if member is None:
         return group
     members = {key: each for key, each in group.members.items() if key != member_id}
-    owners, wanted_by = dict(group.owners), dict(group.wanted_by)
+    owners = dict(group.owners)
+    wanted_by = dict(group.wanted_by)
     for partition in (*member.owned, *member.revoking):
         owners.pop(partition, None)
     for partition in member.target:
@@ -270,8 +276,9 @@ def _without(group: Group, member_id: MemberId, at_ms: int) -> Group:
     )
 
 
-def _targeted(group: Group, record: TargetAssigned) -> Group:
-    members, wanted_by = dict(group.members), dict(group.wanted_by)
+def _apply_target_assigned(group: Group, record: TargetAssigned) -> Group:
+    members = dict(group.members)
+    wanted_by = dict(group.wanted_by)
     for change in record.changes:
         for partition in members[change.member_id].target if change.member_id in members else ():
             if wanted_by.get(partition) == change.member_id:
@@ -290,13 +297,15 @@ def _targeted(group: Group, record: TargetAssigned) -> Group:
     )
 
 
-def _reconciled(group: Group, record: MembersReconciled) -> Group:
-    members, owners = dict(group.members), dict(group.owners)
+def _apply_members_reconciled(group: Group, record: MembersReconciled) -> Group:
+    members = dict(group.members)
+    owners = dict(group.owners)
     for change in record.changes:
         member = members.get(change.member_id)
         if member is None:
             continue
-        owned, revoking = dict(member.owned), dict(member.revoking)
+        owned = dict(member.owned)
+        revoking = dict(member.revoking)
         for partition in change.revoking:
             if partition in owned:
                 revoking[partition] = owned.pop(partition)
@@ -313,8 +322,9 @@ def _reconciled(group: Group, record: MembersReconciled) -> Group:
     return replace(group, members=members, owners=owners)
 
 
-def _fenced(group: Group, partitions: tuple[TopicPartition, ...]) -> Group:
-    members, owners = dict(group.members), dict(group.owners)
+def _apply_partitions_fenced(group: Group, partitions: tuple[TopicPartition, ...]) -> Group:
+    members = dict(group.members)
+    owners = dict(group.owners)
     lost: dict[MemberId, dict[TopicPartition, None]] = {}
     for partition in partitions:
         owner = owners.pop(partition, None)
@@ -330,9 +340,10 @@ def _fenced(group: Group, partitions: tuple[TopicPartition, ...]) -> Group:
     return replace(group, members=members, owners=owners)
 
 
-def _committed(group: Group, records: Iterable[OffsetsCommitted]) -> Group:
+def _apply_commits(group: Group, records: Iterable[OffsetsCommitted]) -> Group:
     touched: dict[TopicId, dict[PartitionNumber, Commit]] = {}
-    count, version = group.commit_count, group.catalog_version
+    count = group.commit_count
+    version = group.catalog_version
     for record in records:
         version = max(version, record.catalog_version)
         for (topic_id, number), offset, leader_term, metadata in record.offsets:
@@ -346,7 +357,7 @@ def _committed(group: Group, records: Iterable[OffsetsCommitted]) -> Group:
     )
 
 
-def _forgotten(group: Group, record: OffsetsForgotten) -> Group:
+def _apply_offsets_forgotten(group: Group, record: OffsetsForgotten) -> Group:
     commits = dict(group.commits)
     touched: dict[TopicId, dict[PartitionNumber, Commit]] = {}
     count = group.commit_count

@@ -14,14 +14,18 @@ from dataclasses import replace
 from math import inf
 
 from consumer_groups.commands import CommitOffsets, EndStaging, StageOffsets
-from consumer_groups.coordinator.checks import check_group_name, check_in_catalog, checked_offsets
-from consumer_groups.coordinator.classic_checks import in_generation
-from consumer_groups.coordinator.draft import Draft
-from consumer_groups.coordinator.offsets import check_room, commit
+from consumer_groups.coordinator.checks import (
+    check_group_name,
+    check_in_catalog,
+    validate_and_sort_offsets,
+)
+from consumer_groups.coordinator.classic_checks import require_current_generation
+from consumer_groups.coordinator.draft import GroupDecisionDraft
+from consumer_groups.coordinator.offsets import check_commit_limit, decide_commit
 from consumer_groups.coordinator.state import CoordinatorState, Group
-from consumer_groups.coordinator.topics import check_catalog
-from consumer_groups.errors import GroupError, Reason
-from consumer_groups.limits import STAGED_MAX
+from consumer_groups.coordinator.topics import check_catalog_not_stale
+from consumer_groups.errors import GroupError, GroupErrorReason
+from consumer_groups.limits import STAGED_OFFSETS_MAX
 from consumer_groups.records import (
     OffsetsCommitted,
     OffsetsStaged,
@@ -33,39 +37,45 @@ from consumer_groups.responses import OffsetsStored, Response
 from consumer_groups.types import Epoch, TopicPartition
 
 
-def stage(state: CoordinatorState, command: StageOffsets) -> tuple[list[Record], OffsetsStored]:
+def decide_stage_offsets(
+    state: CoordinatorState, command: StageOffsets
+) -> tuple[list[Record], OffsetsStored]:
     """Decide a StageOffsets.
 
     A member is fenced as in an ordinary commit, but may stage offsets during a rebalance. A caller
     that names no member may do so even if the group has members, as in Kafka.
 
-    Raises the errors of `commit`, `commit_classic` and `store`.
+    Raises the errors of `commit`, `decide_classic_commit` and `store`.
     """
     name, member_id, _, epoch = caller = command.caller
     check_group_name(name)
-    offsets = checked_offsets(command.offsets)
-    draft = Draft.of_any(state, name, command.now_ms, command.catalog, command.user)
+    offsets = validate_and_sort_offsets(command.offsets)
+    draft = GroupDecisionDraft.for_new_or_existing_group(
+        state, name, command.now_ms, command.catalog, command.user
+    )
     if draft.group.protocol_type and (member_id or epoch >= 0):
-        in_generation(state, caller)
+        require_current_generation(state, caller)
     elif member_id or epoch >= 0:
-        commit(state, CommitOffsets(name, member_id, Epoch(epoch), offsets, command.now_ms))
-    check_catalog(draft.group, command.catalog)
+        decide_commit(state, CommitOffsets(name, member_id, Epoch(epoch), offsets, command.now_ms))
+    check_catalog_not_stale(draft.group, command.catalog)
     check_in_catalog([partition for partition, *_ in offsets], command.catalog)
     newest = {each.partition: each for each in offsets}
     rank = 1 + max((max(each.ranks, default=0) for each in draft.group.staged), default=0)
     ranks = dict.fromkeys(newest, rank)
-    if (before := _staged_by(draft.group, command.producer_id)) and before.serial == command.serial:
+    if (
+        before := _staged_by_producer(draft.group, command.producer_id)
+    ) and before.serial == command.serial:
         newest = {each.partition: each for each in before.offsets} | newest
-        ranks = _ranks(before) | ranks
+        ranks = _ranks_by_partition(before) | ranks
     merged = tuple(sorted(newest.values()))
-    check_room(state, draft.group, merged)
+    check_commit_limit(state, draft.group, merged)
     others = sum(len(each.offsets) for each in draft.group.staged if each is not before)
-    if others + len(merged) > STAGED_MAX:
+    if others + len(merged) > STAGED_OFFSETS_MAX:
         raise GroupError(
-            Reason.TOO_MANY_COMMITS,
+            GroupErrorReason.TOO_MANY_COMMITS,
             f"group {name} would have {others + len(merged)} offsets in open transactions, and at"
-            f" most {STAGED_MAX} are allowed",
-            {"value": str(others + len(merged)), "maximum": str(STAGED_MAX)},
+            f" most {STAGED_OFFSETS_MAX} are allowed",
+            {"value": str(others + len(merged)), "maximum": str(STAGED_OFFSETS_MAX)},
         )
     staged = StagedOffsets(
         command.producer_id,
@@ -80,13 +90,15 @@ def stage(state: CoordinatorState, command: StageOffsets) -> tuple[list[Record],
     return draft.records, OffsetsStored(name, len(offsets))
 
 
-def end(state: CoordinatorState, command: EndStaging) -> tuple[list[Record], OffsetsStored]:
+def decide_end_staging(
+    state: CoordinatorState, command: EndStaging
+) -> tuple[list[Record], OffsetsStored]:
     """Commit or discard the offsets that a transaction has staged.
 
     The response counts the offsets that were staged, which may be none.
     """
     group = state.groups.get(command.group)
-    staged = None if group is None else _staged_by(group, command.producer_id)
+    staged = None if group is None else _staged_by_producer(group, command.producer_id)
     if group is None or staged is None or staged.serial > command.serial:
         return [], OffsetsStored(command.group, 0)
     records: list[Record] = [StagingEnded(command.group, command.producer_id)]
@@ -94,11 +106,11 @@ def end(state: CoordinatorState, command: EndStaging) -> tuple[list[Record], Off
         records.append(
             OffsetsCommitted(command.group, command.now_ms, staged.offsets, staged.catalog_version)
         )
-        records += _without_earlier(group, _ranks(staged))
+        records += _drop_earlier_staged(group, _ranks_by_partition(staged))
     return records, OffsetsStored(command.group, len(staged.offsets))
 
 
-def overriding(
+def supersede_staged_offsets(
     state: CoordinatorState, decided: tuple[Sequence[Record], Response]
 ) -> tuple[Sequence[Record], Response]:
     """Add records to the decision of plain commits that remove offsets staged for the same partitions."""
@@ -107,14 +119,16 @@ def overriding(
         group = state.groups.get(record.group)
         if group is not None and group.staged and isinstance(record, OffsetsCommitted):
             ranks = {each.partition: inf for each in record.offsets}
-            records = [*records, *_without_earlier(group, ranks)]
+            records = [*records, *_drop_earlier_staged(group, ranks)]
     return records, response
 
 
-def _without_earlier(group: Group, ranks: Mapping[TopicPartition, float]) -> Iterator[Record]:
+def _drop_earlier_staged(group: Group, ranks: Mapping[TopicPartition, float]) -> Iterator[Record]:
     """Yield the records that remove each staged offset whose rank is below its partition's in `ranks`."""
     for staged in group.staged:
-        kept = {p: rank for p, rank in _ranks(staged).items() if rank >= ranks.get(p, 0)}
+        kept = {
+            p: rank for p, rank in _ranks_by_partition(staged).items() if rank >= ranks.get(p, 0)
+        }
         if not kept:
             yield StagingEnded(group.name, staged.producer_id)
         elif len(kept) < len(staged.offsets):
@@ -124,10 +138,10 @@ def _without_earlier(group: Group, ranks: Mapping[TopicPartition, float]) -> Ite
             )
 
 
-def _ranks(staged: StagedOffsets) -> dict[TopicPartition, int]:
+def _ranks_by_partition(staged: StagedOffsets) -> dict[TopicPartition, int]:
     ranks = staged.ranks or (0,) * len(staged.offsets)
     return {each.partition: rank for each, rank in zip(staged.offsets, ranks, strict=True)}
 
 
-def _staged_by(group: Group, producer_id: int) -> StagedOffsets | None:
+def _staged_by_producer(group: Group, producer_id: int) -> StagedOffsets | None:
     return next((each for each in group.staged if each.producer_id == producer_id), None)

@@ -29,8 +29,8 @@ from consumer_groups.records import Cause, StagedOffsets
 from consumer_groups.types import (
     FROM_START,
     NO_EPOCH,
+    NO_MEMBER,
     NO_SERIAL,
-    NOBODY,
     Commit,
     Epoch,
     GroupName,
@@ -45,7 +45,7 @@ from consumer_groups.types import (
     TopicView,
 )
 
-BUCKETS: Final = 256
+BUCKET_COUNT: Final = 256
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,7 +82,7 @@ class Member:
         return self.metadata[self.protocols.index(protocol)]
 
     @property
-    def stable(self) -> bool:
+    def is_stable(self) -> bool:
         """Whether the member owns its whole target and nothing else, and is not awaited."""
         return not self.awaited and not self.revoking and len(self.owned) == len(self.target)
 
@@ -134,7 +134,7 @@ class Group:
 
     A group stays classic until a member of another kind joins.
     """
-    leader: MemberId = NOBODY
+    leader: MemberId = NO_MEMBER
     """The leader of the current classic generation, or NOBODY while members are joining."""
     creator: str = ""
     """The user whose call created the group. The group counts against that user's share of the
@@ -153,11 +153,11 @@ class Group:
         commits = self.commits.get(partition[0])
         return commits.get(partition[1]) if commits is not None else None
 
-    def unstable(self) -> frozenset[TopicPartition]:
+    def staged_partitions(self) -> frozenset[TopicPartition]:
         """Return the partitions whose committed offset an open transaction may still change."""
         return frozenset(offset.partition for each in self.staged for offset in each.offsets)
 
-    def position_of(self, partition: TopicPartition) -> Commit | None:
+    def resumable_commit_of(self, partition: TopicPartition) -> Commit | None:
         """Return the commit to resume from, or None if there is none or it is a negative offset."""
         commit = self.commit_of(partition)
         return None if commit is None or commit.negative_offset else commit
@@ -167,17 +167,17 @@ class Group:
         commit = self.commit_of(partition)
         return commit is not None and commit.negative_offset == FROM_START
 
-    def is_younger(self, partition: TopicPartition) -> bool:
+    def is_newer_than_group(self, partition: TopicPartition) -> bool:
         """Return whether the partition is of a subscribed topic and was created after the group."""
         view = self.topics.get(partition[0])
         return view is not None and partition[1] >= view.partition_count - view.younger_count
 
-    def in_order(self) -> list[Member]:
+    def members_in_join_order(self) -> list[Member]:
         """Return the members in the order in which they joined."""
         return sorted(self.members.values(), key=lambda m: (m.joined_epoch, m.info.member_id))
 
 
-class Groups(Mapping[GroupName, Group]):
+class GroupsByName(Mapping[GroupName, Group]):
     """An immutable mapping of names to groups. `put` and `without` return changed copies."""
 
     __slots__ = ("_buckets", "_size")
@@ -187,19 +187,19 @@ class Groups(Mapping[GroupName, Group]):
         buckets: Sequence[dict[GroupName, Group]] | None = None,
         size: int = 0,
     ) -> None:
-        self._buckets = buckets if buckets is not None else tuple({} for _ in range(BUCKETS))
+        self._buckets = buckets if buckets is not None else tuple({} for _ in range(BUCKET_COUNT))
         self._size = size
 
     @classmethod
-    def of(cls, groups: Iterable[Group]) -> Groups:
+    def of(cls, groups: Iterable[Group]) -> GroupsByName:
         """Build the mapping from groups with distinct names."""
-        buckets: tuple[dict[GroupName, Group], ...] = tuple({} for _ in range(BUCKETS))
+        buckets: tuple[dict[GroupName, Group], ...] = tuple({} for _ in range(BUCKET_COUNT))
         for group in groups:
-            buckets[_bucket(group.name)][group.name] = group
+            buckets[_bucket_index(group.name)][group.name] = group
         return cls(buckets, sum(len(bucket) for bucket in buckets))
 
     def __getitem__(self, name: GroupName) -> Group:
-        return self._buckets[_bucket(name)][name]
+        return self._buckets[_bucket_index(name)][name]
 
     def __iter__(self) -> Iterator[GroupName]:
         for bucket in self._buckets:
@@ -208,30 +208,30 @@ class Groups(Mapping[GroupName, Group]):
     def __len__(self) -> int:
         return self._size
 
-    def put(self, group: Group) -> Groups:
+    def put(self, group: Group) -> GroupsByName:
         """Return a copy in which this group is added, or replaces the group of the same name."""
-        place = _bucket(group.name)
+        place = _bucket_index(group.name)
         bucket = dict(self._buckets[place])
         bucket[group.name] = group
-        return self._changed(place, bucket)
+        return self._with_bucket(place, bucket)
 
-    def without(self, name: GroupName) -> Groups:
+    def without(self, name: GroupName) -> GroupsByName:
         """Return a copy without the named group."""
-        place = _bucket(name)
+        place = _bucket_index(name)
         bucket = {key: group for key, group in self._buckets[place].items() if key != name}
-        return self._changed(place, bucket)
+        return self._with_bucket(place, bucket)
 
-    def _changed(self, place: int, bucket: dict[GroupName, Group]) -> Groups:
+    def _with_bucket(self, place: int, bucket: dict[GroupName, Group]) -> GroupsByName:
         buckets = list(self._buckets)
         buckets[place] = bucket
-        return Groups(buckets, self._size + len(bucket) - len(self._buckets[place]))
+        return GroupsByName(buckets, self._size + len(bucket) - len(self._buckets[place]))
 
 
-def _bucket(name: GroupName) -> int:
-    return zlib.crc32(name.encode()) % BUCKETS
+def _bucket_index(name: GroupName) -> int:
+    return zlib.crc32(name.encode()) % BUCKET_COUNT
 
 
-class Holding(NamedTuple):
+class CreatorUsage(NamedTuple):
     """How much of a coordinator's limits the groups of one creator take."""
 
     groups: int = 0
@@ -239,10 +239,12 @@ class Holding(NamedTuple):
     classic_bytes: int = 0
 
 
-def with_holding(holdings: Mapping[str, Holding], user: str, more: Holding) -> dict[str, Holding]:
+def add_usage(
+    holdings: Mapping[str, CreatorUsage], user: str, more: CreatorUsage
+) -> dict[str, CreatorUsage]:
     """Return a copy with `more` added to the user's usage. The numbers in `more` may be negative."""
     after = dict(holdings)
-    holding = Holding(*map(add, after.pop(user, Holding()), more))
+    holding = CreatorUsage(*map(add, after.pop(user, CreatorUsage()), more))
     if holding.groups:
         after[user] = holding
     return after
@@ -252,7 +254,7 @@ def with_holding(holdings: Mapping[str, Holding], user: str, more: Holding) -> d
 class CoordinatorState:
     """The whole replicated state of one coordinator."""
 
-    groups: Groups = field(default_factory=Groups)
+    groups: GroupsByName = field(default_factory=GroupsByName)
     epoch_floor: Epoch = NO_EPOCH
     """The highest epoch of any deleted group.
 
@@ -262,9 +264,9 @@ class CoordinatorState:
     """The number of committed offsets of all groups."""
     classic_bytes: int = 0
     """The sum of `Group.classic_bytes` over all groups."""
-    holdings: Mapping[str, Holding] = field(default_factory=dict)
+    usage_by_creator: Mapping[str, CreatorUsage] = field(default_factory=dict)
     """How much of the limits the groups of each creator use."""
 
-    def held_by(self, user: str) -> Holding:
+    def usage_of(self, user: str) -> CreatorUsage:
         """Return how much of the coordinator's limits the groups that this user created use."""
-        return self.holdings.get(user, Holding())
+        return self.usage_by_creator.get(user, CreatorUsage())

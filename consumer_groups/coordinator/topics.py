@@ -9,9 +9,9 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from consumer_groups.coordinator.draft import Draft
+from consumer_groups.coordinator.draft import GroupDecisionDraft
 from consumer_groups.coordinator.state import Group
-from consumer_groups.errors import GroupError, Reason
+from consumer_groups.errors import GroupError, GroupErrorReason
 from consumer_groups.limits import (
     PARTITIONS_PER_GROUP_MAX,
     PATTERNS_PER_GROUP_MAX,
@@ -36,11 +36,11 @@ from consumer_groups.types import (
 )
 
 
-def check_catalog(group: Group, catalog: TopicCatalog) -> None:
+def check_catalog_not_stale(group: Group, catalog: TopicCatalog) -> None:
     """Raise STALE_CATALOG if the catalog is older than one that the group has already seen."""
     if catalog.version < group.catalog_version:
         raise GroupError(
-            Reason.STALE_CATALOG,
+            GroupErrorReason.STALE_CATALOG,
             f"version {catalog.version} of the metadata is too old: group {group.name} has seen"
             f" {group.catalog_version}",
             {"value": str(catalog.version), "minimum": str(group.catalog_version)},
@@ -54,28 +54,28 @@ def check_topics_exist(
     for name in subscription.topics:
         if name not in catalog.by_name and name not in before.topics:
             raise GroupError(
-                Reason.UNKNOWN_TOPIC,
+                GroupErrorReason.UNKNOWN_TOPIC,
                 f"topic {name[:249]!a} does not exist: check its name. It may also have been"
                 " deleted, or created only a moment ago",
                 {"topic": ascii(name[:249])},
             )
 
 
-def resolve(draft: Draft, catalog: TopicCatalog) -> bool:
+def resolve_subscriptions(draft: GroupDecisionDraft, catalog: TopicCatalog) -> bool:
     """Resolve all subscriptions, and return whether the group's topics changed.
 
     Raises STALE_CATALOG, INVALID_PATTERN, TOO_MANY_PATTERNS, TOO_MANY_TOPICS or
     TOO_MANY_PARTITIONS.
     """
-    check_catalog(draft.group, catalog)
+    check_catalog_not_stale(draft.group, catalog)
     if not draft.group.younger_from and catalog.next_serial:
         began = _inferred_younger_from(draft.group, catalog)
         draft.emit(GroupCreated(draft.group.name, draft.group.epoch, 0, began))
     group = draft.group
-    names, patterns = _wanted(group)
+    names, patterns = _subscribed_names_and_patterns(group)
     if len(patterns) > PATTERNS_PER_GROUP_MAX:
         raise GroupError(
-            Reason.TOO_MANY_PATTERNS,
+            GroupErrorReason.TOO_MANY_PATTERNS,
             f"group {group.name} would have {len(patterns)} different patterns: at most"
             f" {PATTERNS_PER_GROUP_MAX} are allowed",
             {"value": str(len(patterns)), "maximum": str(PATTERNS_PER_GROUP_MAX)},
@@ -84,24 +84,24 @@ def resolve(draft: Draft, catalog: TopicCatalog) -> bool:
     matches = {
         pattern: group.patterns[pattern]
         if same_version and pattern in group.patterns
-        else _matching(pattern, catalog)
+        else _matching_topic_ids(pattern, catalog)
         for pattern in patterns
     }
     wanted = {catalog.by_name[n].topic_id: None for n in names if n in catalog.by_name}
     for ids in matches.values():
         wanted.update(dict.fromkeys(ids))
-    views = {topic_id: _seen_by(group, catalog, topic_id) for topic_id in wanted}
-    _check_size(group, views)
+    views = {topic_id: _topic_view_for_group(group, catalog, topic_id) for topic_id in wanted}
+    _check_subscription_limits(group, views)
     topics_changed = views != group.topics
     if topics_changed or matches != group.patterns or (patterns and not same_version):
-        draft.emit(_resolved(group, catalog.version, views, matches))
+        draft.emit(_topics_resolved_record(group, catalog.version, views, matches))
     return topics_changed
 
 
-def narrow(draft: Draft) -> None:
+def drop_unsubscribed_topics(draft: GroupDecisionDraft) -> None:
     """Drop the topics and patterns that no member subscribes to any longer."""
     group = draft.group
-    names, patterns = _wanted(group)
+    names, patterns = _subscribed_names_and_patterns(group)
     matches = {p: ids for p, ids in group.patterns.items() if p in patterns}
     matched = {topic_id: None for ids in matches.values() for topic_id in ids}
     views = {
@@ -110,16 +110,16 @@ def narrow(draft: Draft) -> None:
         if view.name in names or topic_id in matched
     }
     if views != group.topics or matches != group.patterns:
-        draft.emit(_resolved(group, group.catalog_version, views, matches))
+        draft.emit(_topics_resolved_record(group, group.catalog_version, views, matches))
 
 
-def take_catalog(draft: Draft, catalog: TopicCatalog) -> bool:
+def apply_catalog(draft: GroupDecisionDraft, catalog: TopicCatalog) -> bool:
     """Update the group to this version of the catalog, and return whether its topics changed.
 
     The partitions of deleted topics are fenced immediately, without waiting for a revocation,
     because they will never have another owner. Their committed offsets are deleted.
     """
-    changed = resolve(draft, catalog)
+    changed = resolve_subscriptions(draft, catalog)
     group = draft.group
     deleted = [p for p in group.owners if p.topic_id not in catalog.by_id]
     if deleted:
@@ -135,7 +135,7 @@ def take_catalog(draft: Draft, catalog: TopicCatalog) -> bool:
     return changed or bool(deleted)
 
 
-def _wanted(group: Group) -> tuple[dict[str, None], list[str]]:
+def _subscribed_names_and_patterns(group: Group) -> tuple[dict[str, None], list[str]]:
     """Return the topic names and the patterns in all members' subscriptions."""
     subscriptions = dict.fromkeys(member.info.subscription for member in group.members.values())
     names = {name: None for subscription in subscriptions for name in subscription.topics}
@@ -143,7 +143,7 @@ def _wanted(group: Group) -> tuple[dict[str, None], list[str]]:
     return names, sorted(patterns)
 
 
-def _matching(text: str, catalog: TopicCatalog) -> tuple[TopicId, ...]:
+def _matching_topic_ids(text: str, catalog: TopicCatalog) -> tuple[TopicId, ...]:
     pattern = compile_pattern(text)
     return tuple(
         sorted(view.topic_id for name, view in catalog.by_name.items() if pattern.matches(name))
@@ -165,16 +165,16 @@ def _inferred_younger_from(group: Group, catalog: TopicCatalog) -> PartitionSeri
     return min(added, default=catalog.next_serial)
 
 
-def _seen_by(group: Group, catalog: TopicCatalog, topic_id: TopicId) -> TopicView:
+def _topic_view_for_group(group: Group, catalog: TopicCatalog, topic_id: TopicId) -> TopicView:
     """Return the topic's view, with the number of its partitions that are newer than the group."""
     view = catalog.by_id[topic_id]
     if not group.younger_from:
         return view
-    younger = view.partition_count - catalog.older_count(topic_id, group.younger_from)
+    younger = view.partition_count - catalog.count_partitions_before(topic_id, group.younger_from)
     return replace(view, younger_count=younger) if younger else view
 
 
-def _resolved(
+def _topics_resolved_record(
     group: Group,
     version: int,
     views: dict[TopicId, TopicView],
@@ -188,10 +188,10 @@ def _resolved(
     )
 
 
-def _check_size(group: Group, views: dict[TopicId, TopicView]) -> None:
+def _check_subscription_limits(group: Group, views: dict[TopicId, TopicView]) -> None:
     if len(views) > TOPICS_PER_GROUP_MAX:
         raise GroupError(
-            Reason.TOO_MANY_TOPICS,
+            GroupErrorReason.TOO_MANY_TOPICS,
             f"the subscriptions of group {group.name} cover {len(views)} topics: at most"
             f" {TOPICS_PER_GROUP_MAX} are allowed",
             {"value": str(len(views)), "maximum": str(TOPICS_PER_GROUP_MAX)},
@@ -199,7 +199,7 @@ def _check_size(group: Group, views: dict[TopicId, TopicView]) -> None:
     partitions = sum(view.partition_count for view in views.values())
     if partitions > PARTITIONS_PER_GROUP_MAX:
         raise GroupError(
-            Reason.TOO_MANY_PARTITIONS,
+            GroupErrorReason.TOO_MANY_PARTITIONS,
             f"the subscriptions of group {group.name} cover {partitions} partitions: at most"
             f" {PARTITIONS_PER_GROUP_MAX} are allowed",
             {"value": str(partitions), "maximum": str(PARTITIONS_PER_GROUP_MAX)},

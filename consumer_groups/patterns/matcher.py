@@ -13,16 +13,23 @@ from __future__ import annotations
 
 from typing import assert_never
 
-from consumer_groups.errors import GroupError, Reason
+from consumer_groups.errors import GroupError, GroupErrorReason
 from consumer_groups.limits import PATTERN_CACHE_MAX, PATTERN_STATES_MAX
-from consumer_groups.patterns.syntax import Chain, Characters, Choice, Node, Repeat, parse
+from consumer_groups.patterns.syntax import (
+    Alternation,
+    CharacterSet,
+    Concatenation,
+    PatternNode,
+    Repetition,
+    parse,
+)
 
-_DEAD = -1
+_NO_MATCH = -1
 
 
 def compile_pattern(text: str) -> Pattern:
     """Compile a pattern. Raises INVALID_PATTERN."""
-    return Pattern(text, _Automaton(text).of(parse(text)))
+    return Pattern(text, _Automaton(text).build(parse(text)))
 
 
 class _Automaton:
@@ -35,54 +42,56 @@ class _Automaton:
     def __init__(self, text: str) -> None:
         self._text = text
         self.consumes: list[frozenset[str] | None] = [None]
-        self.after: list[tuple[int, ...]] = [()]
-        self.first = 0
+        self.successors: list[tuple[int, ...]] = [()]
+        self.start_state = 0
 
-    def of(self, node: Node) -> _Automaton:
+    def build(self, node: PatternNode) -> _Automaton:
         """Build the states for `node`, working backwards from the accepting state."""
-        self.first = self._grow(node, 0)
+        self.start_state = self._add_states_for(node, 0)
         return self
 
-    def _state(self, consumes: frozenset[str] | None, *after: int) -> int:
+    def _add_state(self, consumes: frozenset[str] | None, *after: int) -> int:
         if len(self.consumes) >= PATTERN_STATES_MAX:
             raise GroupError(
-                Reason.INVALID_PATTERN,
+                GroupErrorReason.INVALID_PATTERN,
                 f"pattern {self._text!a} needs more than {PATTERN_STATES_MAX} states: fewer"
                 " or smaller repetitions are allowed",
                 {"pattern": ascii(self._text), "maximum": str(PATTERN_STATES_MAX)},
             )
         self.consumes.append(consumes)
-        self.after.append(after)
+        self.successors.append(after)
         return len(self.consumes) - 1
 
-    def _grow(self, node: Node, then: int) -> int:
+    def _add_states_for(self, node: PatternNode, then: int) -> int:
         """Add the states for `node`, followed by the state `then`, and return the first of them."""
         match node:
-            case Characters():
-                return self._state(node.allowed, then)
-            case Chain():
+            case CharacterSet():
+                return self._add_state(node.allowed, then)
+            case Concatenation():
                 for part in reversed(node.parts):
-                    then = self._grow(part, then)
+                    then = self._add_states_for(part, then)
                 return then
-            case Choice():
-                return self._state(None, *[self._grow(branch, then) for branch in node.branches])
-            case Repeat():
-                return self._repeat(node, then)
+            case Alternation():
+                return self._add_state(
+                    None, *[self._add_states_for(branch, then) for branch in node.branches]
+                )
+            case Repetition():
+                return self._add_repetition(node, then)
             case _:
                 assert_never(node)
 
-    def _repeat(self, node: Repeat, then: int) -> int:
+    def _add_repetition(self, node: Repetition, then: int) -> int:
         if node.most is None:
-            loop = self._state(None, then)
-            self.after[loop] = (self._grow(node.part, loop), then)
+            loop = self._add_state(None, then)
+            self.successors[loop] = (self._add_states_for(node.part, loop), then)
             first = loop
         else:
             first = then
             for _ in range(node.most - node.least):
-                first = self._state(None, self._grow(node.part, first), then)
+                first = self._add_state(None, self._add_states_for(node.part, first), then)
         for _ in range(node.least):
             size = len(self.consumes)
-            first = self._grow(node.part, first)
+            first = self._add_states_for(node.part, first)
             if len(self.consumes) == size:
                 break  # The part is empty, and nested repetitions of it must cost nothing.
         return first
@@ -93,59 +102,60 @@ class Pattern:
 
     def __init__(self, text: str, automaton: _Automaton) -> None:
         self.text = text
-        self._consumes, self._after = automaton.consumes, automaton.after
-        self._first = self._closure((automaton.first,))
-        self._forget()
+        self._consumes = automaton.consumes
+        self._successors = automaton.successors
+        self._start_states = self._epsilon_closure((automaton.start_state,))
+        self._reset_cache()
 
     def matches(self, name: str) -> bool:
         """Return whether the pattern matches the whole name."""
         current = 0
         for character in name:
-            following = self._moves[current].get(character)
+            following = self._transitions[current].get(character)
             if following is None:
-                following, current = self._follow(current, character)
-            if following == _DEAD:
+                following, current = self._compute_transition(current, character)
+            if following == _NO_MATCH:
                 return False
             current = following
         return self._accepts[current]
 
-    def _forget(self) -> None:
-        self._sets: list[tuple[int, ...]] = []
-        self._moves: list[dict[str, int]] = []
+    def _reset_cache(self) -> None:
+        self._state_sets: list[tuple[int, ...]] = []
+        self._transitions: list[dict[str, int]] = []
         self._accepts: list[bool] = []
-        self._known: dict[tuple[int, ...], int] = {}
-        self._remember(self._first)
+        self._index_by_state_set: dict[tuple[int, ...], int] = {}
+        self._cache_state_set(self._start_states)
 
-    def _remember(self, states: tuple[int, ...]) -> int:
-        known = self._known.get(states)
+    def _cache_state_set(self, states: tuple[int, ...]) -> int:
+        known = self._index_by_state_set.get(states)
         if known is not None:
             return known
-        self._known[states] = len(self._sets)
-        self._sets.append(states)
-        self._moves.append({})
+        self._index_by_state_set[states] = len(self._state_sets)
+        self._state_sets.append(states)
+        self._transitions.append({})
         self._accepts.append(states[:1] == (0,))
-        return len(self._sets) - 1
+        return len(self._state_sets) - 1
 
-    def _follow(self, current: int, character: str) -> tuple[int, int]:
+    def _compute_transition(self, current: int, character: str) -> tuple[int, int]:
         """Compute and cache the transition from the set `current` on a character.
 
         Return the index of the next set and the index of `current`, which changes if the cache was
         cleared.
         """
-        states = self._sets[current]
-        if len(self._sets) >= PATTERN_CACHE_MAX:
-            self._forget()
-            current = self._remember(states)
+        states = self._state_sets[current]
+        if len(self._state_sets) >= PATTERN_CACHE_MAX:
+            self._reset_cache()
+            current = self._cache_state_set(states)
         onward = [
-            self._after[state][0]
+            self._successors[state][0]
             for state in states
             if (allowed := self._consumes[state]) is not None and character in allowed
         ]
-        following = self._remember(self._closure(onward)) if onward else _DEAD
-        self._moves[current][character] = following
+        following = self._cache_state_set(self._epsilon_closure(onward)) if onward else _NO_MATCH
+        self._transitions[current][character] = following
         return following, current
 
-    def _closure(self, states: tuple[int, ...] | list[int]) -> tuple[int, ...]:
+    def _epsilon_closure(self, states: tuple[int, ...] | list[int]) -> tuple[int, ...]:
         """Return the consuming states, and the accepting state 0, reachable without input."""
         found: dict[int, None] = {}
         pending = list(states)
@@ -155,5 +165,5 @@ class Pattern:
                 continue
             found[state] = None
             if self._consumes[state] is None:
-                pending += self._after[state]
+                pending += self._successors[state]
         return tuple(sorted(s for s in found if s == 0 or self._consumes[s] is not None))

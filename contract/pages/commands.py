@@ -15,7 +15,7 @@ import typer.main
 from streamlog.cli.main import build
 from streamlog.cli.remote import CONNECTION_OPTIONS
 from streamlog.model.settings.node import NODE_SETTINGS
-from streamlog.node.process.setting_names import flag_of
+from streamlog.node.process.setting_names import setting_flag
 
 _HEAD: Final = """# Commands
 
@@ -26,7 +26,7 @@ This page lists every command with its options, as `--help` prints them.
 _SETTINGS: Final = """Every node setting in [Configuration](configuration.md) is also an option. Replace each `.` in its
 name with `-`, so that `retention.check.ms` becomes `--retention-check-ms`.
 """
-_SETTING_FLAGS: Final = frozenset(map(flag_of, NODE_SETTINGS))
+_SETTING_FLAGS: Final = frozenset(map(setting_flag, NODE_SETTINGS))
 _SETTINGS_MANY: Final = 10
 """A command with more setting options than this is taken to have all node settings."""
 _EVERYWHERE: Final = frozenset({"--help"})

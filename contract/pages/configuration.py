@@ -6,9 +6,9 @@ from collections.abc import Mapping
 from typing import Any
 
 from streamlog.model.settings.node import NODE_SETTINGS
-from streamlog.model.settings.quantity import quantity_text
+from streamlog.model.settings.quantity import format_quantity
 from streamlog.model.settings.queue import QUEUE_SETTINGS
-from streamlog.model.settings.setting import IntegerSetting, Setting, readable
+from streamlog.model.settings.setting import IntegerSetting, Setting, format_for_display
 from streamlog.model.settings.topic import TOPIC_SETTINGS
 
 _HEAD = """# Configuration
@@ -88,7 +88,7 @@ def render() -> str:
 
 def _table(settings: Mapping[str, Setting[Any]]) -> str:
     rows = [
-        f"| `{key}` | {readable(settings, key, setting.format(setting.default)) or '(empty)'} |"
+        f"| `{key}` | {format_for_display(settings, key, setting.format(setting.default)) or '(empty)'} |"
         f" {_allowed(setting)} |"
         f" {setting.documentation}{' **live**' if setting.live else ''} |"
         for key, setting in settings.items()
@@ -99,7 +99,7 @@ def _table(settings: Mapping[str, Setting[Any]]) -> str:
 def _allowed(setting: Setting[Any]) -> str:
     """Return the allowed values, with times and sizes in readable units only."""
     if not isinstance(setting, IntegerSetting):
-        return setting.allowed
-    low, high = (quantity_text(end, setting.unit) for end in (setting.minimum, setting.maximum))
+        return setting.allowed_values
+    low, high = (format_quantity(end, setting.unit) for end in (setting.minimum, setting.maximum))
     unlimited = "" if setting.unlimited is None else f", or unlimited ({setting.unlimited})"
     return f"{low} to {high}{unlimited}"

@@ -5,10 +5,10 @@ from __future__ import annotations
 from streamlog.model.access.rules import (
     DELEGATIONS,
     KAFKA_RULES,
-    MESSAGING_RIGHTS,
+    MESSAGING_PERMISSIONS,
     RULES,
-    Right,
-    Usage,
+    QuotaKind,
+    RequiredPermission,
 )
 
 _HEAD = """# Permissions
@@ -64,18 +64,20 @@ def render() -> str:
         lines += [f"## {service}", "", "| method | callers | needs | for each entry | quota |"]
         lines.append("|---|---|---|---|---|")
         for method, rule in rules.items():
-            needs = ", ".join(map(_text, rule.needs))
-            each = _text(rule.each) if rule.each else ""
-            quota = "" if rule.usage is Usage.CALL else f"`{rule.usage.value}`"
+            needs = ", ".join(map(_text, rule.permissions))
+            each = _text(rule.per_entry_permission) if rule.per_entry_permission else ""
+            quota = "" if rule.quota_kind is QuotaKind.CALL else f"`{rule.quota_kind.value}`"
             lines.append(f"| {method} | {rule.callers.value} | {needs} | {each} | {quota} |")
         lines.append("")
-    uses = [f"| {use} | {_text(right)} |" for use, right in MESSAGING_RIGHTS.items()]
+    uses = [f"| {use} | {_text(right)} |" for use, right in MESSAGING_PERMISSIONS.items()]
     lines += [_MESSAGING, *uses, "", _DELEGATIONS]
     for work, each_one in DELEGATIONS.items():
-        lines.append(f"| {work} | {each_one.owner} | {', '.join(map(_text, each_one.needs))} |")
+        lines.append(
+            f"| {work} | {each_one.owner} | {', '.join(map(_text, each_one.permissions))} |"
+        )
     return "\n".join([*lines, ""])
 
 
-def _text(right: Right) -> str:
+def _text(right: RequiredPermission) -> str:
     field = f" ({right.field})" if right.field else ""
     return f"{right.operation.name} on {right.resource_type.name.lower()}{field}"

@@ -75,7 +75,7 @@ def with_password(user: str, number: int = 0) -> tuple[User, Credential]:
     """Return the user entry that the cluster stores, and the client's matching password."""
     name = f"{user}-password-{number}"
     salt = hashlib.sha256(name.encode()).digest()
-    derived = scram.derive(scram.SHA_256, name, salt, scram.ITERATIONS_MIN)
+    derived = scram.derive_credential(scram.SHA_256, name, salt, scram.ITERATIONS_MIN)
     return User(user, (derived,)), Credential(name, user, Security(user=user, password=name))
 
 

@@ -20,7 +20,7 @@ from jepsen_like.checkers.recording import Recording
 from jepsen_like.task_group import OrderedTaskGroup
 from replication.errors import invariant
 from streamlog.client.errors import ClientError, from_transport, from_wire
-from streamlog.client.transport import Channel, ClientStream, TransportError
+from streamlog.client.transport import TransportChannel, TransportError, TransportStream
 from streamlog.model.batch import CODEC_NONE, CODEC_SHIFT, FORMAT_VERSION, payload_crc32c
 from streamlog.model.errors import INVALID_ARGUMENT, UNAVAILABLE, Reason
 from streamlog.v1 import log_service_pb2 as log_pb
@@ -65,7 +65,7 @@ class Visit:
     name: str
     node: int
     credential: Credential
-    channel: Channel
+    channel: TransportChannel
     partition: Partition
     recording: Recording
     rng: random.Random
@@ -107,7 +107,7 @@ class Visit:
                     self.recording.ok(sent, offset=offset)
                 await asyncio.sleep(PAUSE_S_MAX * self.rng.random())
 
-    async def _produce(self, stream: ClientStream, number: int, value: bytes) -> int:
+    async def _produce(self, stream: TransportStream, number: int, value: bytes) -> int:
         payload = RecordSet(records=[Record(value=value)]).SerializeToString()
         batch = RecordBatch(
             format_and_flags=FORMAT_VERSION | CODEC_NONE << CODEC_SHIFT,
@@ -125,7 +125,7 @@ class Visit:
             raise from_wire(result.error)
         return result.base_offset
 
-    async def _publish(self, stream: ClientStream, number: int, value: bytes) -> int:
+    async def _publish(self, stream: TransportStream, number: int, value: bytes) -> int:
         record = record_pb.PublishRecord(id=number, value=value)
         await stream.send(
             record_pb.PublishRequest(topic=TOPIC, records=[record]).SerializeToString()
@@ -168,7 +168,7 @@ class Visit:
                 offsets = offsets_of(await _next(stream))
 
     @contextmanager
-    def _stream(self, method: str) -> Iterator[ClientStream]:
+    def _stream(self, method: str) -> Iterator[TransportStream]:
         stream = self.channel.stream(PACKAGE + method)
         try:
             with suppress(ClientError):
@@ -200,7 +200,7 @@ class Visit:
             self.partition.leader = leader
 
 
-async def _next(stream: ClientStream) -> bytes:
+async def _next(stream: TransportStream) -> bytes:
     message = await stream.receive()
     if message is None:
         raise TransportError(UNAVAILABLE, "the node ended the stream")

@@ -188,7 +188,7 @@ class _Life:
 
     async def _start(self, node: StoredNode) -> NodeStore:
         store = await node.recover()
-        recovered = store.recovered
+        recovered = store.recovery_result
         assert recovered is not None
         for group in recovered.groups:
             if group.damage is not None:

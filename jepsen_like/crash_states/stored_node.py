@@ -43,7 +43,7 @@ from streamlog.model.batch import HAS_PRODUCER, BatchDraft, draft_of_payload, pa
 from streamlog.storage.entry_codec import BatchEntryCodec, topic_identity
 from streamlog.storage.group.group_log import GroupLog
 from streamlog.storage.identity import (
-    NodeIdentity,
+    DataDirectoryIdentity,
     adopt_cluster,
     format_directory,
     load_identity,
@@ -110,7 +110,7 @@ async def open_store(disk: SimDisk, settings: NodeSettings) -> NodeStore:
     return new_store(disk, identity, settings)
 
 
-def new_store(disk: SimDisk, identity: NodeIdentity, settings: NodeSettings) -> NodeStore:
+def new_store(disk: SimDisk, identity: DataDirectoryIdentity, settings: NodeSettings) -> NodeStore:
     """Return an unstarted store on a formatted directory."""
     return NodeStore(
         disk,
@@ -328,7 +328,7 @@ class StoredNode:
     ) -> tuple[LogInstaller, Held, bytes | None]:
         """Begin to replace a log with a longer copy, as its leader would send it."""
         log, before = self.log(number), self.now(number)
-        await log.settled()
+        await log.wait_until_durable()
         start = log.start
         entries = list(before.entries)
         creation = self._histories[GroupId(number)].creation
@@ -381,7 +381,7 @@ class StoredNode:
     async def settled(self, *numbers: int) -> None:
         """Wait until all writes of these Raft groups are reported as complete."""
         for number in numbers:
-            await self.log(number).settled()
+            await self.log(number).wait_until_durable()
             while self._floor(number) < self._record.promise.groups[GroupId(number)].ceiling:
                 await asyncio.sleep(0.000_1)
 

@@ -15,7 +15,7 @@ from streamlog.model.messaging.envelope import NUMBER_PROPERTIES, TEXT_PROPERTIE
 from streamlog.model.messaging.values import INTEGER_RANGES, Scalar, Value
 from streamlog.protocols.amqp.content import decode_envelope, encode_properties
 from streamlog.protocols.amqp.errors import AmqpError
-from streamlog.protocols.amqp.methods import METHODS, decode_method, method_frame
+from streamlog.protocols.amqp.methods import METHODS, decode_method, encode_method_frame
 from streamlog.v1.record_pb2 import Record
 
 _TEXTS: Final = ("", "q", "q", "q", "amq.topic", "direct", "#", "10", "é" * 127, "\udcff")
@@ -71,7 +71,7 @@ def _value(rng: Random, depth: int) -> Value:
 
 
 def _payload(name: str, arguments: dict[str, Any]) -> bytes:
-    return method_frame(1, name, *arguments.values())[7:-1]
+    return encode_method_frame(1, name, *arguments.values())[7:-1]
 
 
 def _check_method(rng: Random) -> str:
@@ -101,4 +101,4 @@ def _check_properties(rng: Random) -> str:
 
 
 def _stored(envelope: Envelope) -> Envelope:
-    return Envelope.of(Record.FromString(envelope.record(b"")))
+    return Envelope.from_record(Record.FromString(envelope.serialize_record(b"")))

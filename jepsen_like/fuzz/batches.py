@@ -22,13 +22,13 @@ from replication.types import GroupCreation, GroupId, Membership, ReplicaId
 from replication.v1 import membership_pb2
 from streamlog.client import compiled
 from streamlog.client.consume.columns import decode_columns
-from streamlog.client.consume.decoding import codec_of, decode_records, stored_records
+from streamlog.client.consume.decoding import codec_of, decode_records, decompress_records
 from streamlog.client.errors import DataCorrupt
 from streamlog.model import batch as layout
 from streamlog.model import status_details
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.record_set import new_compressor, new_decompressor
-from streamlog.protocols.native.records.record_runs import RecordRuns
+from streamlog.protocols.native.records.record_runs import RecordRunReader
 from streamlog.storage.entry_codec import BatchEntryCodec
 from streamlog.storage.validation import BatchValidator
 from streamlog.v1.batch_pb2 import CONTROL_TYPE_MEMBERSHIP, BatchSet, ControlRecord, RecordBatch
@@ -102,18 +102,21 @@ def _produced(loop: asyncio.AbstractEventLoop, rng: Random) -> str:
     assert len(records or ()) == batch.record_count, batch
     (fetched,) = BatchSet.FromString(draft.frame(batch.base_offset, 1)).batches
     assert decode_records(fetched, "topic", 0, _DECOMPRESSOR) == records, batch
-    plain = stored_records(batch, "topic", _DECOMPRESSOR)
+    plain = decompress_records(batch, "topic", _DECOMPRESSOR)
     subscribed = SubscribeResponse.FromString(plain)
     assert [field.name for field, _ in subscribed.ListFields()] == ["records"], batch
-    runs = RecordRuns(batch.payload, codec_of(batch), len(plain), rng.randint(16, 400))
-    assert (loop.run_until_complete(_joined(runs)), runs.passed) == (plain, batch.record_count)
+    runs = RecordRunReader(batch.payload, codec_of(batch), len(plain), rng.randint(16, 400))
+    assert (loop.run_until_complete(_joined(runs)), runs.records_read) == (
+        plain,
+        batch.record_count,
+    )
     return "batch accepted"
 
 
-async def _joined(runs: RecordRuns) -> bytes:
+async def _joined(runs: RecordRunReader) -> bytes:
     parts = []
-    while run := runs.next(layout.RECORDS_PER_BATCH_MAX):
-        parts += [part async for part in runs.read(run)]
+    while run := runs.peek_run(layout.RECORDS_PER_BATCH_MAX):
+        parts += [part async for part in runs.read_run(run)]
     return b"".join(parts)
 
 
@@ -156,7 +159,7 @@ def _stored(rng: Random) -> str:
     sound = _ENTRIES.records(_GROUP, [b"value"] * rng.choice((1, 30)), 0).frame(8, 1)
     second = mutate_bytes(rng, sound)
     if repaired := rng.random() < 0.8:
-        checked = second[layout.CHECKED_FROM :]
+        checked = second[layout.CRC_COVERAGE_START :]
         length = layout.padded_varint(len(checked) + 5).to_bytes(4, "little")
         checksum = google_crc32c.value(checked).to_bytes(4, "little")
         second = b"\x0a" + length + b"\x0d" + checksum + checked
@@ -178,6 +181,6 @@ def _status(rng: Random) -> str:
     details = status_details.decode(encoded)
     assert details is not None, text
     assert (details.reason, details.retry_after_ms) == (reason.name, retry_after_ms), text
-    assert text.startswith(details.message.removesuffix(status_details.CUT)), text
+    assert text.startswith(details.message.removesuffix(status_details.TRUNCATION_MARK)), text
     changed = status_details.decode(mutate_bytes(rng, encoded))
     return "status refused" if changed is None else "status accepted"

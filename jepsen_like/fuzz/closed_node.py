@@ -47,7 +47,7 @@ _CONFIG: Final = NodeConfig(
     groups_partitions=1,
 )
 _PASSWORD: Final = (scram.SHA_256, "pencil", bytes(scram.SALT_BYTES), scram.ITERATIONS)
-CREDENTIAL: Final = scram.derive(*_PASSWORD)
+CREDENTIAL: Final = scram.derive_credential(*_PASSWORD)
 _SALTED: Final = scram.salted_password(*_PASSWORD)
 _SILENCE_S: Final = 0.05
 """How long a stream may be silent before the client sends its next message or hangs up."""
@@ -215,8 +215,8 @@ class ClosedNode:
             await stream.send(request.SerializeToString())
             return LoginResponse.FromString(await stream.receive() or b"")
 
-        client.challenge((await step(client.first)).message)
-        token = (await step(client.final(_SALTED))).session_token
+        client.read_challenge((await step(client.first_message)).message)
+        token = (await step(client.final_message(_SALTED))).session_token
         await stream.receive()
         return f"Bearer {token}"
 

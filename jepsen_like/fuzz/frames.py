@@ -23,9 +23,9 @@ from streamlog.adapters.peers import frames as peer_frames
 from streamlog.adapters.peers.client_connection import ClientConnection
 from streamlog.adapters.peers.frames import FrameType, frame_header
 from streamlog.adapters.peers.protocol import PeerConnection
-from streamlog.adapters.peers.server import NodeListener, ServerConnection
+from streamlog.adapters.peers.server import PeerPortListener, ServerConnection
 from streamlog.adapters.peers.trust import PeerTrust
-from streamlog.adapters.tls.certificates import Certificates
+from streamlog.adapters.tls.certificates import NodeCertificates
 from streamlog.model.settings.node import NodeConfig
 
 _METHOD: Final = "/replication.v1.PeerService/Control"
@@ -69,8 +69,10 @@ class _Ends:
     """This class creates peer connections, and reads them as their users do."""
 
     def __init__(self) -> None:
-        trust = PeerTrust(Certificates(NodeConfig()), required=False)
-        self._listener = NodeListener({_METHOD: self._read}, {}, _MESSAGE_BYTES_MAX, trust, 1_000)
+        trust = PeerTrust(NodeCertificates(NodeConfig()), required=False)
+        self._listener = PeerPortListener(
+            {_METHOD: self._read}, {}, _MESSAGE_BYTES_MAX, trust, 1_000
+        )
         self._listener.listener_id = 1
         self._socket = socket.socket()  # Takes the options; it is never connected.
         self._received: list[bytes] = []
@@ -146,7 +148,7 @@ def _control_response(data: bytes) -> tuple[object, bytes]:
 
 def _append_request(data: bytes) -> tuple[object, bytes]:
     appends = [wire.read_append(each) for each in wire.parse(pb.AppendRequest(), data).appends]
-    return appends, wire.append_request(appends)
+    return appends, wire.encode_append_request(appends)
 
 
 def _append_response(data: bytes) -> tuple[object, bytes]:
@@ -162,8 +164,14 @@ _RECODERS: Final[Sequence[tuple[Any, Callable[[bytes], tuple[object, bytes]]]]] 
     (pb.ControlResponse, _control_response),
     (pb.AppendRequest, _append_request),
     (pb.AppendResponse, _append_response),
-    (pb.BulkRequest, lambda data: (it := wire.read_bulk_request(data), wire.bulk_request(it))),
-    (pb.BulkResponse, lambda data: (it := wire.read_bulk_response(data), wire.bulk_response(it))),
+    (
+        pb.BulkRequest,
+        lambda data: (it := wire.read_bulk_request(data), wire.encode_bulk_request(it)),
+    ),
+    (
+        pb.BulkResponse,
+        lambda data: (it := wire.read_bulk_response(data), wire.encode_bulk_response(it)),
+    ),
 )
 """Each message type, with a function that returns its decoded meaning and its re-encoded bytes."""
 
@@ -184,11 +192,14 @@ def _message(rng: Random) -> str:
 
 def _hello(rng: Random) -> str:
     try:
-        hello = wire.parse(pb.Hello(), mutate_message(rng, handshake.hello_of(_PEER)))
+        hello = wire.parse(pb.Hello(), mutate_message(rng, handshake.build_hello(_PEER)))
     except wire.ProtocolError:
         return "hello refused"
-    handshake.claim_of(hello, _HERE)
-    if handshake.refusal(hello, _HERE, _PEER.node_id, (_PEER.directory_id,)) is not None:
+    handshake.membership_claim_in(hello, _HERE)
+    if (
+        handshake.handshake_refusal_reason(hello, _HERE, _PEER.node_id, (_PEER.directory_id,))
+        is not None
+    ):
         return "hello refused"
     assert (hello.node_id, hello.directory_id_high, hello.directory_id_low) == (2, 0, 2), hello
     assert (hello.cluster_id_high, hello.cluster_id_low) in {(0, 0), (0, 9)}, hello

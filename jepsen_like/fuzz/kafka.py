@@ -16,7 +16,7 @@ from jepsen_like.fuzz.mutations import mutate_bytes, mutate_number
 from jepsen_like.fuzz.runner import Check
 from jepsen_like.kafka_wire import request_frame
 from streamlog.protocols.kafka.codec import Malformed, Message, decode, encode
-from streamlog.protocols.kafka.frames import Frame
+from streamlog.protocols.kafka.frames import KafkaRequestFrame
 
 
 def prepare() -> Check:
@@ -64,7 +64,7 @@ def _check(forms: list[tuple[type[Message], int]], rng: Random) -> str:
     try:
         if hasattr(kind, "KEY"):
             data = request_frame(message, version, 1, b"fuzz")
-            frame = Frame.decoded(kind, mutate_bytes(rng, data))
+            frame = KafkaRequestFrame.decode(kind, mutate_bytes(rng, data))
             message, version = frame.body, frame.version
         else:
             message = decode(kind, version, mutate_bytes(rng, data))

@@ -34,7 +34,7 @@ from replication.ports import ClientStream
 from streamlog.model.log_limit import LOG_LINES_MAX, LOG_WINDOW_S
 from streamlog.protocols.kafka import service
 from streamlog.protocols.kafka.codec import Malformed, Message, encode
-from streamlog.protocols.kafka.frames import Frame
+from streamlog.protocols.kafka.frames import KafkaRequestFrame
 from streamlog.protocols.kafka.messages.consumer_protocol_assignment import (
     ConsumerProtocolAssignment,
 )
@@ -147,7 +147,7 @@ class _Requests:
         self._fitting = {name: of for names, of in _FITTING.items() for name in names.split()}
         self._fitting["topic_id"] = [each.topic_id for each in topics]
 
-    def draw(self, kind: type[Message]) -> tuple[bytes, Frame | None]:
+    def draw(self, kind: type[Message]) -> tuple[bytes, KafkaRequestFrame | None]:
         """Return a random request's bytes and its decoded frame, which is None if it is malformed.
 
         In one of six requests, the bytes after the API key are mutated.
@@ -159,7 +159,7 @@ class _Requests:
             if rng.random() < 1 / 6:
                 data = data[:2] + mutate_bytes(rng, data[2:])
             try:
-                frame = Frame.decoded(kind, data)
+                frame = KafkaRequestFrame.decode(kind, data)
             except Malformed:
                 return data, None
             topics = getattr(frame.body, "topics", None) or ()

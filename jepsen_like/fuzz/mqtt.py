@@ -15,8 +15,13 @@ from streamlog.model.messaging.envelope import Envelope
 from streamlog.model.messaging.mqtt_topics import topic_of_key
 from streamlog.protocols.mqtt import packets, requests
 from streamlog.protocols.mqtt.errors import MqttError
-from streamlog.protocols.mqtt.messages import envelope_of, properties_of
-from streamlog.protocols.mqtt.packets import Properties, Reader, encode_field, encode_properties
+from streamlog.protocols.mqtt.messages import to_envelope, to_mqtt_properties
+from streamlog.protocols.mqtt.packets import (
+    MqttPacketReader,
+    Properties,
+    encode_field,
+    encode_properties,
+)
 from streamlog.v1.record_pb2 import Record
 
 TYPES: Final = (
@@ -24,7 +29,7 @@ TYPES: Final = (
     packets.SUBSCRIBE,
     packets.UNSUBSCRIBE,
     *[packets.PUBLISH] * 4,
-    *requests.CLIENT_CODES,
+    *requests.CLIENT_REASON_CODES,
 )
 _TOPICS: Final = ("a", "a/b", "/", "v1.5/*", "$a", "é" * 127)
 _FILTERS: Final = (*_TOPICS, "#", "+/b", "x" * 300)
@@ -66,9 +71,11 @@ def sample_packet(rng: Random, packet_type: int, version: int) -> tuple[int, byt
     """Return the first byte and the fields of a well-formed packet of a client."""
 
     def properties(of: int = packet_type) -> bytes:
-        return packets.sized(encode_properties(sample_properties(rng, of))) * (version == 5)
+        return packets.with_size_prefix(encode_properties(sample_properties(rng, of))) * (
+            version == 5
+        )
 
-    first = packet_type << 4 | packets.FLAGS.get(packet_type, 0)
+    first = packet_type << 4 | packets.REQUIRED_FLAGS.get(packet_type, 0)
     packet_id, qos = rng.randint(1, 4).to_bytes(2), rng.randrange(3)
     text = encode_field("text", rng.choice(_TOPICS))
     if packet_type == packets.CONNECT:
@@ -78,8 +85,8 @@ def sample_packet(rng: Random, packet_type: int, version: int) -> tuple[int, byt
     if packet_type == packets.PUBLISH:
         fields = text + packet_id * bool(qos) + properties() + rng.randbytes(rng.randrange(3))
         return first | qos << 1 | rng.randrange(2), fields
-    if packet_type in requests.CLIENT_CODES:
-        code = rng.choice(requests.CLIENT_CODES[packet_type]).to_bytes() * (version == 5)
+    if packet_type in requests.CLIENT_REASON_CODES:
+        code = rng.choice(requests.CLIENT_REASON_CODES[packet_type]).to_bytes() * (version == 5)
         return first, packet_id * (packet_type != packets.DISCONNECT) + code + properties()
     text = encode_field("text", rng.choice(("", "", "$share/g/")) + rng.choice(_FILTERS))
     options = (qos | rng.choice((0, 8, 16, 32)) * (version == 5)).to_bytes()
@@ -99,15 +106,19 @@ def _check(rng: Random) -> str:
 
 def _decode(first: int, fields: bytes, version: int) -> None:
     if (kind := first >> 4) == packets.CONNECT:
-        reader = Reader(fields)
+        reader = MqttPacketReader(fields)
         requests.read_connect(reader, requests.read_version(reader)[0])
     elif kind == packets.PUBLISH:
         topic, _, data, _ = requests.split_publish(first & 15, fields, version)
-        given = Reader(data).properties(kind) if data else {}
-        record = envelope_of("c", first & 15, packets.decode_text(topic), given).record(b"")
-        stored = Envelope.of(Record.FromString(record))
+        given = MqttPacketReader(data).read_properties(kind) if data else {}
+        record = to_envelope("c", first & 15, packets.decode_text(topic), given).serialize_record(
+            b""
+        )
+        stored = Envelope.from_record(Record.FromString(record))
         assert topic_of_key(stored.routing_key).encode() == topic
-        assert properties_of(stored) == {k: v for k, v in given.items() if k not in _NOT_FORWARDED}
+        assert to_mqtt_properties(stored) == {
+            k: v for k, v in given.items() if k not in _NOT_FORWARDED
+        }
     elif kind == packets.DISCONNECT:
         requests.decode_reason(kind, fields, version)
     else:

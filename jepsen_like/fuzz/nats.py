@@ -12,7 +12,7 @@ from random import Random
 from jepsen_like.fuzz.mutations import mutate_bytes
 from jepsen_like.fuzz.runner import Check
 from streamlog.model.errors import StreamlogError
-from streamlog.model.messaging.envelope import Envelope, opened
+from streamlog.model.messaging.envelope import Envelope, decode_message
 from streamlog.model.messaging.values import to_text
 from streamlog.protocols.nats import messages, wire
 
@@ -38,14 +38,18 @@ def _check(rng: Random) -> str:
     assert (mutated, refusal) == _decode(data, rng.randint(1, 9))
     for subject, reply, block, _ in (*published, *mutated):
         with suppress(StreamlogError):
-            envelope, _ = opened(messages.envelope_of(subject, reply, block).record(body))
-            assert messages.headers_of(envelope) == block
+            envelope, _ = decode_message(
+                messages.to_envelope(subject, reply, block).serialize_record(body)
+            )
+            assert messages.encode_headers(envelope) == block
 
     key, address, name, value = (to_text(noise()) for _ in range(4))
     foreign = Envelope("", key, {"reply_to": address}, {name: value})
-    headers = messages.headers_of(foreign)
+    headers = messages.encode_headers(foreign)
     assert len(headers.splitlines()) == 3
-    [again], _ = _decode(b"HPUB" + b"".join(messages.encode(foreign, headers, body))[4:], 1 << 20)
+    [again], _ = _decode(
+        b"HPUB" + b"".join(messages.encode_msg_parts(foreign, headers, body))[4:], 1 << 20
+    )
     assert (bool(again[1]), *again[2:]) == (bool(address), headers, body)
     return "refused" if refusal else "accepted"
 
@@ -55,9 +59,9 @@ def _decode(data: bytes, step: int) -> tuple[list[tuple[bytes, ...]], bytes]:
     try:
         for at in range(0, len(data), step):
             buffer += data[at : at + step]
-            while (operation := wire.peek(buffer)) and len(buffer) >= operation.end:
+            while (operation := wire.peek_operation(buffer)) and len(buffer) >= operation.end:
                 if operation.name == b"CONNECT":
-                    wire.Options.of(*operation.arguments)
+                    wire.NatsConnectOptions.from_json(*operation.arguments)
                 elif operation.name.endswith(b"PUB"):
                     published.append(operation.arguments + operation.payload(buffer))
                 del buffer[: operation.end]

@@ -24,25 +24,27 @@ def _check(rng: Random) -> str:
         words.append(bytes(rng.choices(b"a1 *$\r\n\0\xff\"'\\", k=rng.randrange(12))))
     quoted = (b'"%b"' % b"".join(b"\\x%02x" % byte for byte in word) for word in words)
     data = resp.encode(words, 2) + b" ".join(quoted) + rng.choice((b"\n", b"\r\n"))
-    limits = rng.choice((resp.BEFORE_LOGIN, resp.AFTER_LOGIN))
+    limits = rng.choice((resp.LIMITS_BEFORE_LOGIN, resp.LIMITS_AFTER_LOGIN))
     assert _decode(data, rng.randint(1, 50), limits) == ([words, words], "")
     commands, refusal = _decode(data := mutate_bytes(rng, data), 1 << 20, limits)
     assert (commands, refusal) == _decode(data, rng.randint(1, 9), limits)
     for each in filter(None, commands):
         try:
-            table.find(each)
+            table.find_command(each)
         except resp.RedisError as error:
             lines = resp.encode(error, 2).splitlines()
             assert len(lines) == 1
     return "refused" if refusal else "accepted"
 
 
-def _decode(data: bytes, step: int, limits: resp.Limits) -> tuple[list[list[bytes]], str]:
-    decoder, buffer, commands = resp.Decoder(), bytearray(), []
+def _decode(
+    data: bytes, step: int, limits: resp.RedisCommandLimits
+) -> tuple[list[list[bytes]], str]:
+    decoder, buffer, commands = resp.RespDecoder(), bytearray(), []
     try:
         for at in range(0, len(data), step):
             buffer += data[at : at + step]
-            while (words := decoder.take(buffer, limits)) is not None:
+            while (words := decoder.take_command(buffer, limits)) is not None:
                 commands.append(words)
     except resp.RedisError as error:
         return commands, str(error)

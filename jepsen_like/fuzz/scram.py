@@ -21,7 +21,7 @@ _SALT: Final = bytes(range(scram.SALT_BYTES))
 def prepare() -> Check:
     """Derive the keys once per mechanism, because that is slow, and return the check."""
     arguments = [(mechanism, "pencil", _SALT, scram.ITERATIONS) for mechanism in scram.MECHANISMS]
-    known = [(scram.derive(*each), scram.salted_password(*each)) for each in arguments]
+    known = [(scram.derive_credential(*each), scram.salted_password(*each)) for each in arguments]
     return partial(_exchange, known)
 
 
@@ -40,10 +40,12 @@ def _exchange(known: list[tuple[scram.ScramCredential, bytes]], rng: Random) -> 
 
     client = scram.ScramClient(credential.mechanism, user, rng.randbytes(18))
     try:
-        server = scram.ScramServer(carry(client.first))
-        _, iterations = client.challenge(carry(server.first(credential, rng.randbytes(18))))
+        server = scram.ScramServer(carry(client.first_message))
+        _, iterations = client.read_challenge(
+            carry(server.first_message(credential, rng.randbytes(18)))
+        )
         assert scram.ITERATIONS_MIN <= iterations <= scram.ITERATIONS_MAX, passed
-        last = server.final(carry(client.final(salted)))
+        last = server.final_message(carry(client.final_message(salted)))
         assert server.user == user, passed
         assert all(_means_the_same(*each) for each in passed), passed
         client.verify(carry(last))

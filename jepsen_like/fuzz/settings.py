@@ -18,10 +18,10 @@ from jepsen_like.fuzz.runner import Check
 from streamlog.model.command_failure import CommandFailed
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.node import NODE_SETTINGS, NodeConfig
-from streamlog.model.settings.quantity import parse_quantity, quantity_text
+from streamlog.model.settings.quantity import format_quantity, parse_quantity
 from streamlog.model.settings.setting import ChoiceSetting, IntegerSetting, Setting
 from streamlog.model.settings.topic import TOPIC_SETTINGS, TopicConfig
-from streamlog.node.process.resolved_settings import resolve
+from streamlog.node.process.resolved_settings import resolve_settings
 from streamlog.node.settings import replication_settings, store_settings
 
 _SAMPLES: Final = {
@@ -54,7 +54,7 @@ def _check(path: Path, rng: Random) -> str:
             assert TopicConfig.from_overrides(topic.overrides()) == topic == stored, texts
         else:
             path.write_bytes(_toml(rng, texts) if kind == "file" else b"")
-            node = resolve(texts if kind == "node" else {}, {}, path)
+            node = resolve_settings(texts if kind == "node" else {}, {}, path)
             again = NodeConfig.from_text({key: each.value for key, each in node.settings.items()})
             assert again == node.config, texts
             store_settings(node.config)
@@ -82,7 +82,7 @@ def _texts(rng: Random, settings: Mapping[str, Setting[Any]]) -> dict[str, str]:
 def _sample(rng: Random, setting: Setting[Any]) -> str:
     if isinstance(setting, IntegerSetting):
         number = mutate_number(rng, setting.default, setting.minimum, setting.maximum + 1)
-        text = quantity_text(number, setting.unit)
+        text = format_quantity(number, setting.unit)
         assert parse_quantity(text, setting.unit) == number, text
         return text
     if isinstance(setting, ChoiceSetting):

@@ -15,8 +15,8 @@ from jepsen_like.fuzz.runner import Check
 from streamlog.model.errors import StreamlogError
 from streamlog.model.messaging.addresses import Address
 from streamlog.model.messaging.envelope import Envelope
-from streamlog.protocols.stomp.frames import VERSIONS, Decoder, Frame, encode
-from streamlog.protocols.stomp.messages import envelope_of, headers_of
+from streamlog.protocols.stomp.frames import VERSIONS, StompDecoder, StompFrame, encode
+from streamlog.protocols.stomp.messages import to_envelope, to_stomp_headers
 from streamlog.v1.record_pb2 import Record
 
 _COMMANDS: Final = ("UNSUBSCRIBE", "ACK", "NACK", "BEGIN", "COMMIT", "ABORT", "DISCONNECT")
@@ -39,14 +39,14 @@ def prepare() -> Check:
     return _check
 
 
-def sample_frame(rng: Random) -> Frame:
+def sample_frame(rng: Random) -> StompFrame:
     """Return a well-formed frame of a connected client. A few of its headers have odd values."""
     headers = {"destination": rng.choice(_DESTINATIONS), "id": str(rng.randrange(6))}
     for name in rng.sample(list(_HEADERS), 4):
         headers[name] = rng.choice(_ODD if rng.random() < 0.03 else _HEADERS[name])
     if 0 in (body := bytes(rng.choices(b"a\n\0\xff", k=rng.randrange(5)))):
         headers["content-length"] = str(len(body))
-    return Frame(rng.choice(_COMMANDS + ("SEND", "SEND", "SUBSCRIBE") * 9), headers, body)
+    return StompFrame(rng.choice(_COMMANDS + ("SEND", "SEND", "SUBSCRIBE") * 9), headers, body)
 
 
 def _check(rng: Random) -> str:
@@ -57,20 +57,22 @@ def _check(rng: Random) -> str:
     assert frames == _decode(version, data, rng.randint(1, 9))
     for each in frames or ():
         with suppress(StreamlogError):
-            record = Record.FromString(envelope_of(each, Address("", "q"), 0).record(each.body))
-            stored, body = Envelope.of(record), record.value
-            sent = encode(version, "SEND", headers_of(stored, body), body)
+            record = Record.FromString(
+                to_envelope(each, Address("", "q"), 0).serialize_record(each.body)
+            )
+            stored, body = Envelope.from_record(record), record.value
+            sent = encode(version, "SEND", to_stomp_headers(stored, body), body)
             assert [got.body for got in _decode(version, sent, 99) or ()] == [each.body]
     return "refused" if frames is None else "accepted"
 
 
-def _decode(version: str, data: bytes, step: int) -> list[Frame] | None:
-    decoder, buffer, frames = Decoder(), bytearray(), []
+def _decode(version: str, data: bytes, step: int) -> list[StompFrame] | None:
+    decoder, buffer, frames = StompDecoder(), bytearray(), []
     decoder.version = version
     try:
         for at in range(0, len(data), step):
             buffer += data[at : at + step]
-            while frame := decoder.take(buffer):
+            while frame := decoder.take_frame(buffer):
                 frames.append(frame)
     except StreamlogError:
         return None

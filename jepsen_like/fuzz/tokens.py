@@ -19,8 +19,8 @@ from jepsen_like.fuzz.closed_node import ClosedNode
 from jepsen_like.fuzz.mutations import mutate_bytes, mutate_text
 from jepsen_like.fuzz.runner import Check
 from replication.ports import StatusCode
-from streamlog.access.ports import Claims, TokenRefused
-from streamlog.adapters.identity.jwt_keys import LEEWAY_MS, JwtVerifier, parse_keys
+from streamlog.access.ports import JwtClaims, TokenRefused
+from streamlog.adapters.identity.jwt_keys import CLOCK_LEEWAY_MS, JwtVerifier, parse_keys
 from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.node import NodeConfig
 from streamlog.serving.page_tokens import decode_token, encode_token
@@ -69,14 +69,14 @@ class _Provider:
             oidc_issuer=_ISSUER, oidc_audience="streamlog", oidc_roles_claim="realm.roles"
         )
         self.verifier = JwtVerifier(self.config)
-        self.verifier.trust(parse_keys(_json({"keys": list(self.published.values())})))
+        self.verifier.set_trusted_keys(parse_keys(_json({"keys": list(self.published.values())})))
 
     def signed(self, name: str, header: bytes, claims: bytes) -> str:
         text = base64url_encode(header) + b"." + base64url_encode(claims)
         signature = jwt.get_algorithm_by_name(name).sign(text, self._keys[name])
         return (text + b"." + base64url_encode(signature)).decode()
 
-    async def verify(self, token: str, now_ms: int) -> Claims:
+    async def verify(self, token: str, now_ms: int) -> JwtClaims:
         return self.verifier.verify(token, now_ms)
 
 
@@ -133,7 +133,9 @@ def _signed_jwt(provider: _Provider, rng: Random) -> str:
     assert json.loads(header)["alg"] == name, header
     assert (said["iss"], said["sub"]) == (_ISSUER, claims.user), payload
     assert "streamlog" in (said["aud"] if isinstance(said["aud"], list) else [said["aud"]]), payload
-    assert said.get("nbf", 0) - LEEWAY_MS / 1e3 <= _NOW_S < said["exp"] + LEEWAY_MS / 1e3, payload
+    assert (
+        said.get("nbf", 0) - CLOCK_LEEWAY_MS / 1e3 <= _NOW_S < said["exp"] + CLOCK_LEEWAY_MS / 1e3
+    ), payload
     WhoAmIResponse(principal=claims.user, roles=claims.roles)  # Raises unless UTF-8 encodable.
     return "signed JWT accepted"
 
@@ -145,8 +147,8 @@ def _key_set(provider: _Provider, rng: Random) -> str:
     except ValueError:
         keys = {}
     verifier = JwtVerifier(provider.config)
-    verifier.trust(provider.verifier.keys)
-    verifier.trust(keys)
+    verifier.set_trusted_keys(provider.verifier.keys)
+    verifier.set_trusted_keys(keys)
     try:
         verifier.verify(provider.tokens[name], _NOW_S * 1_000)
     except TokenRefused:

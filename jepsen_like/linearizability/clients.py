@@ -16,7 +16,7 @@ from google.protobuf.message import Message
 from jepsen_like.checkers.recording import Recording
 from jepsen_like.linearizability.operations import Outcome, Timed
 from streamlog.client import Admin, ClientError, ConditionFailed, Producer
-from streamlog.client.connections.connection import Connection, Connections
+from streamlog.client.connections.connection import NodeConnection, NodeConnectionPool
 from streamlog.client.connections.real_environment import real_environment
 from streamlog.model.errors import Reason
 from streamlog.v1 import admin_service_pb2 as pb
@@ -175,7 +175,7 @@ class TopicClient:
 
     async def work(self, addresses: list[str]) -> None:
         """Send random operations to random nodes until the client is asked to stop."""
-        connections = Connections(real_environment())
+        connections = NodeConnectionPool(real_environment())
         try:
             while not self._ending.ended:
                 node = connections.to(self._rng.choice(addresses))
@@ -187,7 +187,7 @@ class TopicClient:
         finally:
             await connections.close()
 
-    async def _do(self, node: Connection, what: str) -> None:
+    async def _do(self, node: NodeConnection, what: str) -> None:
         value = ""
         if what in {"create", "alter"}:
             self._values += 1
@@ -204,7 +204,7 @@ class TopicClient:
             self._recording.ended(self._process, what, call, "ok", seen)
             self._ending.succeeded += 1
 
-    async def _call(self, node: Connection, what: str, value: str) -> str:
+    async def _call(self, node: NodeConnection, what: str, value: str) -> str:
         """Make one call, and return the value that it read or wrote. Raises ClientError."""
         name = self._recording.name
         if what == "inspect":

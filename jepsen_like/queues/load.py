@@ -15,9 +15,9 @@ from jepsen_like.queues.checks import DELIVERIES_MIN, Event, Remains
 from streamlog.client import Client
 from streamlog.client.errors import ClientError, TopicExists
 from streamlog.client.queues.prefetcher import POLL_MS
-from streamlog.client.queues.queue import Received
+from streamlog.client.queues.queue import AsyncMessage
 from streamlog.client.records import ConsumerRecord
-from streamlog.model.dead_letter import PREFIX
+from streamlog.model.dead_letter import DLQ_HEADER_PREFIX
 
 TOPIC: Final = "jobs"
 QUEUE: Final = "jobs.work"
@@ -50,7 +50,7 @@ class QueueLoad:
     """The fraction of deliveries that are not simply acknowledged."""
     drift: float = 0.0
     """The largest fraction by which the nodes' clocks run fast."""
-    disturb: Callable[[Received], bool] | None = None
+    disturb: Callable[[AsyncMessage], bool] | None = None
     """This may cause a fault when a message arrives. If it did, the worker keeps the message for
     half of its lease, so that a second delivery would show.
     """
@@ -158,7 +158,7 @@ class QueueLoad:
         return Remains(
             [(_name(r), r.key if is_ordered else None) for r in await self._read(TOPIC)],
             [
-                (_name(r), int(dict(r.headers)[PREFIX + "attempts"] or 0))
+                (_name(r), int(dict(r.headers)[DLQ_HEADER_PREFIX + "attempts"] or 0))
                 for r in await self._read(DEAD_LETTERS)
             ],
             told.totals.acknowledged,
@@ -167,7 +167,7 @@ class QueueLoad:
     async def _read(self, topic: str) -> list[ConsumerRecord]:
         return [record async for record in self.client.read(topic)]
 
-    async def _handle(self, message: Received) -> None:
+    async def _handle(self, message: AsyncMessage) -> None:
         rng, lease_s = self.rng, message.lease_ms / 1_000
         receipt = f"{rng.getrandbits(64):x}"  # A defective node may reuse its own receipts.
 
@@ -211,7 +211,7 @@ def _faults() -> Iterator[None]:
             raise
 
 
-def _name(record: ConsumerRecord | Received) -> str:
+def _name(record: ConsumerRecord | AsyncMessage) -> str:
     return (record.value or b"").decode()
 
 

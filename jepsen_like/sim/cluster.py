@@ -37,7 +37,7 @@ from streamlog.model.settings.listener_protocols import MESSAGING_PORTS
 from streamlog.model.settings.node import NodeConfig
 from streamlog.node.metrics.counters import NodeCounters
 from streamlog.node.parts import NodeParts
-from streamlog.storage.history.sieve import KEY_BYTES, LOAD_MAX
+from streamlog.storage.history.sieve import LOAD_FACTOR_MAX, MEMORY_PER_KEY_BYTES
 from streamlog.storage.identity import IdentityRefused
 
 PORT: Final = 9092
@@ -53,7 +53,7 @@ CLOCK_OFFSET_SECONDS_MAX: Final = 10_000.0
 
 
 class NodeLike(Protocol):
-    """This protocol is the part of `streamlog.node.node.Node` that the simulator uses."""
+    """This protocol is the part of `streamlog.node.node.StreamlogNode` that the simulator uses."""
 
     async def start(self) -> None:
         """Recover the data, start listening, and join the cluster."""
@@ -63,7 +63,7 @@ class NodeLike(Protocol):
         """Stop gracefully."""
         ...
 
-    async def failed(self) -> Exception:
+    async def wait_for_failure(self) -> Exception:
         """Wait until the node cannot continue, and return the reason."""
         ...
 
@@ -234,7 +234,7 @@ class SimCluster:
         life.failing = loop.create_task(self._watch_failure(node, built))
 
     async def _watch_failure(self, node: SimNode, built: NodeLike) -> None:
-        error = await built.failed()
+        error = await built.wait_for_failure()
         self._gave_up(node, "gave up", error)
 
     def _gave_up(self, node: SimNode, what: str, error: BaseException) -> None:
@@ -406,16 +406,16 @@ def _applied(node: NodeLike, group_id: GroupId) -> Applied | None:
         parts.consumer_groups.coordinator(group_id)
         or parts.queues.coordinators.coordinator(group_id)
         or parts.transactions.coordinator(group_id)
-        or parts.messaging.core.replicas.coordinator(group_id)
+        or parts.messaging.core.catalog_replicas.coordinator(group_id)
     )
-    return None if coordinator is None else (coordinator.applied, coordinator.state)
+    return None if coordinator is None else (coordinator.applied_end, coordinator.state)
 
 
 def _witnessed(node: NodeLike) -> Counter[str]:
     traffic = node.counters.traffic
     repeated = sum(topic.duplicate_batches for _, topic in traffic.topics())
     full = Reason.DISK_FULL.name
-    refused = sum(number for (_, reason), number in traffic.refused.items() if reason == full)
+    refused = sum(number for (_, reason), number in traffic.error_counts.items() if reason == full)
     return Counter({"batch repeated": repeated, "refused, disk full": refused})
 
 
@@ -426,8 +426,8 @@ SESSION_LIFETIME_MS: Final = 2_000
 def _key_map_bytes(keys: int) -> int:
     """Return the memory for this many keys, so that a seed is the same without compiled code."""
     if (codec := compiled_sieve.codec) is None:
-        return keys * KEY_BYTES
-    return math.ceil(keys / LOAD_MAX) * codec.SLOT_BYTES
+        return keys * MEMORY_PER_KEY_BYTES
+    return math.ceil(keys / LOAD_FACTOR_MAX) * codec.SLOT_BYTES
 
 
 def node_config(options: SimOptions, number: int) -> NodeConfig:

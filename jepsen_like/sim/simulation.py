@@ -76,7 +76,7 @@ from jepsen_like.sim.ports.fabric import Fabric
 from jepsen_like.sim.ports.scheduler import Livelock, Scheduler, silence
 from jepsen_like.sim.protocols.clients import ProtocolClients
 from jepsen_like.sim.trace import EXPLAINED_BY_ROT, Trace, TraceLog
-from streamlog.storage.damage import DamagedRange
+from streamlog.storage.damage import DamagedLogRange
 
 T = TypeVar("T")
 
@@ -442,14 +442,14 @@ class Simulation:
                 raise StepFailed(f"not mended within {REPAIRED_WITHIN_S:.0f} s: {damage}")
             self.scheduler.run(self.scheduler.now + SETTLE_POLL_S)
 
-    def _damage(self) -> list[DamagedRange]:
+    def _damage(self) -> list[DamagedLogRange]:
         """Return the unrepaired damage on all serving nodes."""
         return [
             damaged
             for node in self.cluster.members()
             if node.is_serving and node.life is not None
             if (member := node.life.node.parts) is not None
-            for damaged in member.store.damage.open.values()
+            for damaged in member.store.damage.unrepaired.values()
         ]
 
     def _scrub(self, node: SimNode, deadline: float) -> None:
@@ -461,14 +461,16 @@ class Simulation:
             if life is not None and member is not None:
                 groups = life.node.groups.values()
                 everything = all(group.commit_end == group.log.end.end for group in groups)
-                task = life.loop.create_task(member.cluster.scrubber.round())
+                task = life.loop.create_task(member.cluster.scrubber.run_round())
                 self._run_until_done(task, node, deadline)
-                if task.done() and everything and not member.store.damage.open:
+                if task.done() and everything and not member.store.damage.unrepaired:
                     task.result()
                     self.trace.add("simulation", "scrub done")
                     return
             if scheduler.now >= deadline:
-                damage = list(member.store.damage.open.values()) if member is not None else "down"
+                damage = (
+                    list(member.store.damage.unrepaired.values()) if member is not None else "down"
+                )
                 raise StepFailed(f"not mended within {REPAIRED_WITHIN_S:.0f} s: {damage}")
             scheduler.run(scheduler.now + SETTLE_POLL_S)
 
@@ -651,7 +653,7 @@ def _conclude(outcome: Outcome, simulation: Simulation) -> None:
         "commits refused": sum(o.what == "commit" and o.kind == "fail" for o in history),
         "coordinator records": simulation.replay.records,
         "scrubs": sum(
-            node.life.node.parts.cluster.scrubber.rounds
+            node.life.node.parts.cluster.scrubber.complete_rounds
             for node in simulation.cluster.nodes.values()
             if node.life is not None and node.life.node.parts is not None
         ),

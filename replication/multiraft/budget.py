@@ -7,7 +7,7 @@ import asyncio
 from replication.errors import Overloaded
 
 
-class NodeBudget:
+class ReplicationMemoryBudget:
     """Counts the uncommitted and the unsynced bytes of all groups of a node.
 
     Invariant: each count is the sum of the groups' own counts, and is never negative.
@@ -18,8 +18,8 @@ class NodeBudget:
         self.unsynced_max = unsynced_max
         self.uncommitted_bytes = 0
         self.unsynced_bytes = 0
-        self._room = asyncio.Event()
-        self._room.set()
+        self._room_available = asyncio.Event()
+        self._room_available.set()
 
     def check_proposal(self, size_bytes: int) -> None:
         """Raise Overloaded if the node holds too many uncommitted bytes for this proposal."""
@@ -28,24 +28,24 @@ class NodeBudget:
                 "the node's uncommitted bytes", self.uncommitted_bytes, self.uncommitted_max
             )
 
-    def received(self, size_bytes: int) -> None:
+    def add_unsynced_bytes(self, size_bytes: int) -> None:
         """Count bytes that were received from a leader and appended."""
         self.unsynced_bytes += size_bytes
         if self.unsynced_bytes > self.unsynced_max:
-            self._room.clear()
+            self._room_available.clear()
 
-    def synced(self, size_bytes: int) -> None:
+    def release_unsynced_bytes(self, size_bytes: int) -> None:
         """Release bytes that were fsynced, or whose group has stopped."""
         self.unsynced_bytes -= size_bytes
         if self.unsynced_bytes <= self.unsynced_max:
-            self._room.set()
+            self._room_available.set()
 
     @property
     def has_room(self) -> bool:
         """Whether the node may receive more entries."""
-        return self._room.is_set()
+        return self._room_available.is_set()
 
-    async def room(self) -> None:
+    async def wait_for_room(self) -> None:
         """Wait until the node may receive more entries."""
-        if not self._room.is_set():
-            await self._room.wait()
+        if not self._room_available.is_set():
+            await self._room_available.wait()

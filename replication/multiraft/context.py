@@ -8,14 +8,14 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from replication.log import EntryCodec, ReplicaLog
-from replication.multiraft.budget import NodeBudget
-from replication.multiraft.copy_rate import CopyRate
+from replication.multiraft.budget import ReplicationMemoryBudget
+from replication.multiraft.copy_rate import CopyRateLimiter
 from replication.multiraft.counters import ReplicationCounters
 from replication.multiraft.elections import ElectionSchedule
-from replication.multiraft.liveness import Liveness
+from replication.multiraft.liveness import FailureDetector
 from replication.multiraft.lost_leaderships import LostLeaderships
 from replication.multiraft.outstanding_writes import OutstandingWrites
-from replication.multiraft.rounds import Rounds
+from replication.multiraft.rounds import GroupRoundTimer
 from replication.multiraft.settings import ReplicationSettings
 from replication.ports import Clock, Random
 from replication.raft.effects import Role
@@ -24,7 +24,7 @@ from replication.raft.replica import RaftReplica
 from replication.tasks import TaskOwner
 from replication.transport.identity import NodeIdentity
 from replication.transport.messages import Announcement
-from replication.transport.peers import Peers
+from replication.transport.peers import PeerConnections
 from replication.types import GroupCreation, GroupId, Membership, NodeId, Position, ReplicaId, Term
 
 
@@ -38,24 +38,24 @@ class NodeContext:
     clock: Clock
     random: Random
     tasks: TaskOwner
-    peers: Peers
-    liveness: Liveness
+    peers: PeerConnections
+    liveness: FailureDetector
     elections: ElectionSchedule
-    commit_rounds: Rounds
-    data_commit_rounds: Rounds
-    retry_rounds: Rounds
-    budget: NodeBudget
-    writes: OutstandingWrites
+    commit_rounds: GroupRoundTimer
+    data_commit_rounds: GroupRoundTimer
+    retry_rounds: GroupRoundTimer
+    budget: ReplicationMemoryBudget
+    outstanding_writes: OutstandingWrites
     counters: ReplicationCounters
     lost_leaderships: LostLeaderships
-    log_reads: asyncio.Semaphore
-    copy_rate: CopyRate
+    log_read_slots: asyncio.Semaphore
+    copy_rate: CopyRateLimiter
     announce: Callable[[Announcement], None]
     begin_install: Callable[[GroupId, ReplicaId], None]
-    members_changed: Callable[[GroupId, Membership], None]
-    group_failed: Callable[[GroupId, Exception], None]
+    on_members_changed: Callable[[GroupId, Membership], None]
+    on_group_failed: Callable[[GroupId, Exception], None]
     """Called when a group stops because of a bug or a damaged log."""
-    stepped: Callable[[Event], None] | None = None
+    on_step: Callable[[Event], None] | None = None
     """Called for each event that a replica steps. Tests use it to count events."""
     disk_stalled: bool = False
     """Whether a write has been pending for longer than the election timeout.
@@ -81,9 +81,9 @@ class DrivenReplica(Protocol):
     role: Role
     term: Term
     leader_replica: ReplicaId | None
-    established: bool
+    is_established_leader: bool
     commit_end: Position
-    copied: dict[ReplicaId, Position]
+    install_progress: dict[ReplicaId, Position]
 
     @property
     def leader(self) -> NodeId | None:
@@ -94,7 +94,7 @@ class DrivenReplica(Protocol):
         """Step the core and carry out its effects."""
         ...
 
-    def leads(self, term: Term) -> bool:
+    def is_leader_in(self, term: Term) -> bool:
         """Return whether this replica still leads in `term`. Check this after every wait."""
         ...
 

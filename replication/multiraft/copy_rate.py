@@ -16,7 +16,7 @@ _BURST_MS = 100.0
 """How long unused capacity is saved. This prevents a large burst after a pause."""
 
 
-class CopyRate:
+class CopyRateLimiter:
     """A rate limit in bytes per second that all copies from this node share.
 
     Invariant: in any interval t, at most `rate * (t + _BURST_MS)` bytes plus one chunk are
@@ -25,12 +25,13 @@ class CopyRate:
 
     def __init__(self, clock: Clock, bytes_per_second: Callable[[], int]) -> None:
         """Create the limiter. `bytes_per_second` is called at each use, and 0 means no limit."""
-        self._clock, self._bytes_per_second = clock, bytes_per_second
+        self._clock = clock
+        self._bytes_per_second = bytes_per_second
         self._free_at_ms = 0.0
         self.copied_bytes = 0
         """The total number of bytes copied since the node started."""
 
-    async def take(self, size_bytes: int) -> None:
+    async def wait_to_send(self, size_bytes: int) -> None:
         """Wait until `size_bytes` may be sent."""
         self.copied_bytes += size_bytes
         rate = self._bytes_per_second()

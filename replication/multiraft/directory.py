@@ -40,13 +40,14 @@ class LeaderDirectory:
     """
 
     def __init__(self, groups_max: int, deleted: DeletedGroups = lambda _: []) -> None:
-        self._groups_max, self._deleted = groups_max, deleted
+        self._groups_max = groups_max
+        self._select_deleted_groups = deleted
         self._leaders: dict[GroupId, KnownLeader] = {}
         self._feed = bytearray()
         self._feed_start = self._feed_end = 0
         self._compact_at = FEED_SLACK
 
-    def take(self, announcement: Announcement) -> None:
+    def record_announcement(self, announcement: Announcement) -> None:
         """Record an announcement, unless one of the same or a later term is known."""
         known = self._leaders.get(announcement.group_id)
         if known is not None:
@@ -59,9 +60,9 @@ class LeaderDirectory:
         self._feed += FEED_ENTRY.pack(announcement.group_id, announcement.term, announcement.leader)
         self._feed_end += 1
         if self._feed_end >= self._compact_at:
-            self._compact()
+            self._compact_feed()
 
-    def find(self, group_id: GroupId) -> KnownLeader | None:
+    def find_leader(self, group_id: GroupId) -> KnownLeader | None:
         """Return the group's most recently announced leader, or None."""
         return self._leaders.get(group_id)
 
@@ -71,13 +72,13 @@ class LeaderDirectory:
         data = bytes(self._feed[first * FEED_ENTRY.size : (first + entries_max) * FEED_ENTRY.size])
         return data, self._feed_start + first + len(data) // FEED_ENTRY.size
 
-    def _compact(self) -> None:
+    def _compact_feed(self) -> None:
         """Drop superseded entries and deleted groups.
 
         The order and the end of the feed stay the same, so entries only move to later positions.
         A reader may therefore get an entry twice, but never misses one.
         """
-        for group_id in self._deleted(self._leaders):
+        for group_id in self._select_deleted_groups(self._leaders):
             del self._leaders[group_id]
         self._feed = bytearray().join(
             FEED_ENTRY.pack(group_id, known.term, known.node_id)

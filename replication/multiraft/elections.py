@@ -16,64 +16,64 @@ from collections.abc import Callable
 from replication.ports import Clock
 from replication.types import GroupId
 
-_SLICE_MS = 10.0
+_BATCH_INTERVAL_MS = 10.0
 
 
 class ElectionSchedule:
     """The election deadline of each group that has one.
 
-    Invariant: every group in `_due` has a heap entry at or before its deadline, and `_queued`
-    records that entry. Heap entries that differ from `_queued` are stale.
+    Invariant: every group in `_deadlines_ms` has a heap entry at or before its deadline, and `_heap_deadlines_ms`
+    records that entry. Heap entries that differ from `_heap_deadlines_ms` are stale.
     """
 
     def __init__(
         self, clock: Clock, elections_per_second: float, begin: Callable[[GroupId], None]
     ) -> None:
         self._clock = clock
-        self._slice_max = max(1, int(elections_per_second * _SLICE_MS / 1_000))
-        self._begin = begin
-        self._due: dict[GroupId, float] = {}
-        self._queued: dict[GroupId, float] = {}
+        self._elections_per_batch = max(1, int(elections_per_second * _BATCH_INTERVAL_MS / 1_000))
+        self._begin_election = begin
+        self._deadlines_ms: dict[GroupId, float] = {}
+        self._heap_deadlines_ms: dict[GroupId, float] = {}
         self._heap: list[tuple[float, GroupId]] = []
         self._timer: asyncio.TimerHandle | None = None
         self._timer_at = 0.0
         self._stopped = False
 
     def __len__(self) -> int:
-        return len(self._due)
+        return len(self._deadlines_ms)
 
     def __contains__(self, group_id: GroupId) -> bool:
-        return group_id in self._due
+        return group_id in self._deadlines_ms
 
-    def set(self, group_id: GroupId, due_ms: float) -> None:
+    def set_deadline(self, group_id: GroupId, due_ms: float) -> None:
         """Set the group's deadline to `due_ms` on the monotonic clock, replacing any other."""
         if self._stopped:
             return
-        self._due[group_id] = due_ms
-        queued = self._queued.get(group_id)
+        self._deadlines_ms[group_id] = due_ms
+        queued = self._heap_deadlines_ms.get(group_id)
         if queued is None or due_ms < queued:
-            self._queued[group_id] = due_ms
+            self._heap_deadlines_ms[group_id] = due_ms
             heapq.heappush(self._heap, (due_ms, group_id))
-            self._arm(due_ms)
+            self._arm_timer(due_ms)
 
     def postpone(self, group_id: GroupId, due_ms: float) -> None:
         """Move an existing deadline to a later time. This costs only a dictionary write."""
-        if self._due.get(group_id, due_ms) < due_ms:
-            self._due[group_id] = due_ms
+        if self._deadlines_ms.get(group_id, due_ms) < due_ms:
+            self._deadlines_ms[group_id] = due_ms
 
     def cancel(self, group_id: GroupId) -> None:
         """Remove the group's deadline."""
-        self._due.pop(group_id, None)
+        self._deadlines_ms.pop(group_id, None)
 
     def stop(self) -> None:
         """Cancel all deadlines and accept no new ones."""
         self._stopped = True
-        self._due.clear()
+        self._deadlines_ms.clear()
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
 
-    def _arm(self, at_ms: float) -> None:
+    def _arm_timer(self, at_ms: float) -> None:
         if self._timer is not None:
             if self._timer_at <= at_ms:
                 return
@@ -81,29 +81,29 @@ class ElectionSchedule:
         # uvloop rounds to milliseconds: less than one would spin until the deadline.
         delay_s = max(1.0, at_ms - self._clock.monotonic_ms()) / 1_000
         self._timer_at = at_ms
-        self._timer = asyncio.get_running_loop().call_later(delay_s, self._fire)
+        self._timer = asyncio.get_running_loop().call_later(delay_s, self._start_due_elections)
 
-    def _fire(self) -> None:
+    def _start_due_elections(self) -> None:
         self._timer = None
         now_ms = self._clock.monotonic_ms()
         begun = 0
-        while self._heap and begun < self._slice_max:
+        while self._heap and begun < self._elections_per_batch:
             at_ms, group_id = self._heap[0]
             if at_ms > now_ms:
                 break
             heapq.heappop(self._heap)
-            if self._queued.get(group_id) != at_ms:
+            if self._heap_deadlines_ms.get(group_id) != at_ms:
                 continue
-            del self._queued[group_id]
-            due_ms = self._due.get(group_id)
+            del self._heap_deadlines_ms[group_id]
+            due_ms = self._deadlines_ms.get(group_id)
             if due_ms is None:
                 continue
             if due_ms > now_ms:
-                self._queued[group_id] = due_ms
+                self._heap_deadlines_ms[group_id] = due_ms
                 heapq.heappush(self._heap, (due_ms, group_id))
                 continue
-            del self._due[group_id]
+            del self._deadlines_ms[group_id]
             begun += 1
-            self._begin(group_id)
+            self._begin_election(group_id)
         if self._heap and not self._stopped:
-            self._arm(max(self._heap[0][0], now_ms + _SLICE_MS if begun else now_ms))
+            self._arm_timer(max(self._heap[0][0], now_ms + _BATCH_INTERVAL_MS if begun else now_ms))

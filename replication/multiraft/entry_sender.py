@@ -35,7 +35,7 @@ The sizes show, without parsing the frames, whether a read reached the end of th
 
 
 @dataclass(slots=True)
-class _Awaited:
+class _AwaitedResponse:
     """The messages to one peer that have no response yet."""
 
     end: Position
@@ -47,48 +47,49 @@ class _Awaited:
 class EntrySender:
     """Sends the entries of one group while this replica leads it.
 
-    Invariant: `_awaited` holds the peers that owe a response. `_answering` holds the peers whose
+    Invariant: `_awaited_responses` holds the peers that owe a response. `_accepting_peers` holds the peers whose
     last response was a success. The core pipelines to those, so they get a longer timeout.
-    `_parked` holds the effects that wait for the next iteration or for room.
+    `_deferred_sends` holds the effects that wait for the next iteration or for room.
     """
 
     __slots__ = (
-        "_answering",
-        "_awaited",
+        "_accepting_peers",
+        "_awaited_responses",
+        "_deferred_sends",
         "_group",
         "_has_appended",
-        "_parked",
-        "_recent",
+        "_recent_entries",
         "is_gathering",
     )
 
     def __init__(self, group: DrivenReplica) -> None:
         self._group = group
-        self._awaited: dict[ReplicaId, _Awaited] = {}
-        self._answering: dict[ReplicaId, None] = {}
-        self._parked: dict[ReplicaId, SendEntries] = {}
-        self._recent: list[tuple[Position, Position, int]] = []
+        self._awaited_responses: dict[ReplicaId, _AwaitedResponse] = {}
+        self._accepting_peers: dict[ReplicaId, None] = {}
+        self._deferred_sends: dict[ReplicaId, SendEntries] = {}
+        self._recent_entries: list[tuple[Position, Position, int]] = []
         self._has_appended = False
         self.is_gathering = False
         """While this is set, sends wait for the next loop iteration, so that entries share a message."""
 
-    def appended(self, entry: EntryMeta) -> None:
+    def record_appended(self, entry: EntryMeta) -> None:
         """Record an entry, or all entries of a proposal as one, at the end of the log."""
-        self._recent.append((entry.base, entry.end, entry.size_bytes))
-        del self._recent[:-_RECENT_ENTRIES]
+        self._recent_entries.append((entry.base, entry.end, entry.size_bytes))
+        del self._recent_entries[:-_RECENT_ENTRIES]
         self._has_appended = True
 
-    def has_appended(self) -> bool:
+    def take_appended_flag(self) -> bool:
         """Return whether this replica has appended entries as leader since the previous call."""
-        has_appended, self._has_appended = self._has_appended, False
+        has_appended = self._has_appended
+        self._has_appended = False
         return has_appended
 
     def reset(self) -> None:
         """Clear all state when leadership begins or ends."""
-        self._awaited.clear()
-        self._answering.clear()
-        self._parked.clear()
-        self._recent.clear()
+        self._awaited_responses.clear()
+        self._accepting_peers.clear()
+        self._deferred_sends.clear()
+        self._recent_entries.clear()
 
     # -- sending -------------------------------------------------------------------------------
 
@@ -96,12 +97,13 @@ class EntrySender:
         """Return the peers that have accepted all they were sent, and can be sent more now."""
         if self.is_gathering:
             return ()
-        group, awaited = self._group, self._awaited
-        takes_entries = group.node.peers.takes_entries
+        group = self._group
+        awaited = self._awaited_responses
+        takes_entries = group.node.peers.can_send_entries
         return tuple(
             [
                 peer
-                for peer in self._answering
+                for peer in self._accepting_peers
                 if peer not in awaited and takes_entries(group.node_of(peer))
             ]
         )
@@ -109,7 +111,8 @@ class EntrySender:
     def send_proposal(self, effect: AppendProposal, frames: bytes) -> None:
         """Send a proposal's frames to `effect.send_to`. Call this before they are appended."""
         group = self._group
-        previous, start = group.log.end, group.log.start.end
+        previous = group.log.end
+        start = group.log.start.end
         for peer in effect.send_to:
             node_id = group.node_of(peer)
             assert node_id is not None
@@ -117,13 +120,15 @@ class EntrySender:
                 group.replica_id, peer, effect.term, previous, group.commit_end, start
             )
             group.node.peers.send_entries(node_id, group.group_id, message, frames, at_once=True)
-            self._await(peer, effect.end)
+            self._expect_response(peer, effect.end)
 
     def send(self, effect: SendEntries) -> None:
         """Carry out a SendEntries effect. The core emits no other for this peer until it is done."""
-        if effect.to in self._awaited or self.is_gathering:
-            self._parked[effect.to] = effect
-            asyncio.get_running_loop().call_soon(self._resume, effect, self._group.term)
+        if effect.to in self._awaited_responses or self.is_gathering:
+            self._deferred_sends[effect.to] = effect
+            asyncio.get_running_loop().call_soon(
+                self._resume_deferred_send, effect, self._group.term
+            )
         else:
             self._send_now(effect)
 
@@ -131,35 +136,35 @@ class EntrySender:
         group = self._group
         node_id = group.node_of(effect.to)
         peers = group.node.peers
-        if node_id is None or not peers.appends_up(node_id):
-            self._postpone(effect)
+        if node_id is None or not peers.is_append_stream_up(node_id):
+            self._postpone_to_retry_round(effect)
         elif not peers.has_room(node_id):
             term = group.term
-            self._parked[effect.to] = effect
-            peers.when_room(node_id, lambda: self._resume(effect, term))
+            self._deferred_sends[effect.to] = effect
+            peers.call_when_room(node_id, lambda: self._resume_deferred_send(effect, term))
         else:
             self._read_and_send(effect, node_id)
 
     def send_empty(self, message: AppendEntries, node_id: NodeId) -> None:
         """Send an AppendEntries without entries, as a probe or to report the commit position."""
-        awaited = self._await(message.to, message.previous.end)
-        if not self._group.node.peers.appends_up(node_id):
+        awaited = self._expect_response(message.to, message.previous.end)
+        if not self._group.node.peers.is_append_stream_up(node_id):
             awaited.lost = True
         self._group.node.peers.send(node_id, self._group.group_id, message)
 
-    def _postpone(self, effect: SendEntries) -> None:
+    def _postpone_to_retry_round(self, effect: SendEntries) -> None:
         """Defer a send to a later retry round.
 
         Either the peer is unreachable, or the entries that it needs are damaged here and are being
         repaired.
         """
-        self._await(effect.to, effect.previous.end).lost = True
+        self._expect_response(effect.to, effect.previous.end).lost = True
         self._group.step(EntriesSent(effect.to, effect.previous, effect.previous, 0))
 
-    def _resume(self, effect: SendEntries, term: Term) -> None:
+    def _resume_deferred_send(self, effect: SendEntries, term: Term) -> None:
         group = self._group
-        if self._parked.get(effect.to) is effect and group.leads(term):
-            del self._parked[effect.to]
+        if self._deferred_sends.get(effect.to) is effect and group.is_leader_in(term):
+            del self._deferred_sends[effect.to]
             self._send_now(effect)
 
     def _read_and_send(self, effect: SendEntries, node_id: NodeId) -> None:
@@ -171,47 +176,47 @@ class EntrySender:
             else:
                 frames = group.log.read_nowait(effect.previous.end, end, effect.max_bytes)
         except OffsetOutOfRange:
-            self._trimmed(effect)
+            self._report_log_trimmed(effect)
             return
         except LogCorrupt:
-            self._postpone(effect)
+            self._postpone_to_retry_round(effect)
             return
         if frames is None:
             group.node.tasks.start(
-                self._read_later(effect, node_id, group.term, end),
+                self._read_from_disk_and_send(effect, node_id, group.term, end),
                 f"read group {group.group_id} for node {node_id}",
             )
         else:
-            self._send(effect, node_id, frames)
+            self._send_frames(effect, node_id, frames)
 
     def _is_lagging_learner(self, effect: SendEntries) -> bool:
         """Return whether the peer is a learner that lacks more than the most recent entries."""
-        if self._recent and effect.previous.end >= self._recent[0][0]:
+        if self._recent_entries and effect.previous.end >= self._recent_entries[0][0]:
             return False
         return not self._group.membership.is_voter(effect.to)
 
-    async def _read_later(
+    async def _read_from_disk_and_send(
         self, effect: SendEntries, node_id: NodeId, term: Term, end: Position
     ) -> None:
         group = self._group
         try:
-            async with group.node.log_reads:
-                if not group.leads(term):
+            async with group.node.log_read_slots:
+                if not group.is_leader_in(term):
                     return
                 frames = await group.log.read(effect.previous.end, end, effect.max_bytes)
             if self._is_lagging_learner(effect):
-                await group.node.copy_rate.take(len(frames))
+                await group.node.copy_rate.wait_to_send(len(frames))
         except OffsetOutOfRange:
-            if group.leads(term):
-                self._trimmed(effect)
+            if group.is_leader_in(term):
+                self._report_log_trimmed(effect)
         except LogCorrupt:
-            if group.leads(term):
-                self._postpone(effect)
+            if group.is_leader_in(term):
+                self._postpone_to_retry_round(effect)
         else:
-            if group.leads(term):
-                self._send(effect, node_id, frames)
+            if group.is_leader_in(term):
+                self._send_frames(effect, node_id, frames)
 
-    def _send(self, effect: SendEntries, node_id: NodeId, frames: bytes) -> None:
+    def _send_frames(self, effect: SendEntries, node_id: NodeId, frames: bytes) -> None:
         group = self._group
         previous = effect.previous
         if not frames:
@@ -226,7 +231,7 @@ class EntrySender:
             group.commit_end,
             group.log.start.end,
         )
-        self._await(effect.to, last.end)
+        self._expect_response(effect.to, last.end)
         group.node.peers.send_entries(node_id, group.group_id, message, frames)
         group.step(EntriesSent(effect.to, previous, last, len(frames)))
 
@@ -234,7 +239,7 @@ class EntrySender:
         """Return the position at the end of `frames`, which were read starting at `previous`."""
         group = self._group
         size = 0
-        for base, _, size_bytes in reversed(self._recent):
+        for base, _, size_bytes in reversed(self._recent_entries):
             size += size_bytes
             if base <= previous.end or size > len(frames):
                 if base == previous.end and size == len(frames):
@@ -243,7 +248,7 @@ class EntrySender:
         entries, _ = group.node.codec.split(group.creation, frames)
         return LogPosition(entries[-1].term, entries[-1].end)
 
-    def _trimmed(self, effect: SendEntries) -> None:
+    def _report_log_trimmed(self, effect: SendEntries) -> None:
         """Notify the core that a peer needs deleted entries, so that it starts an install."""
         group = self._group
         group.step(LogReleased(group.log.start))
@@ -251,42 +256,47 @@ class EntrySender:
 
     # -- responses and retries -----------------------------------------------------------------
 
-    def _await(self, peer: ReplicaId, end: Position) -> _Awaited:
+    def _expect_response(self, peer: ReplicaId, end: Position) -> _AwaitedResponse:
         group = self._group
-        awaited = self._awaited.get(peer)
+        awaited = self._awaited_responses.get(peer)
         if awaited is None:
-            awaited = self._awaited[peer] = _Awaited(end, group.node.clock.monotonic_ms())
+            awaited = self._awaited_responses[peer] = _AwaitedResponse(
+                end, group.node.clock.monotonic_ms()
+            )
             group.node.retry_rounds.add(group.group_id)
         elif end > awaited.end:
             awaited.end = end
         return awaited
 
-    def answered(self, response: AppendEntriesResponse) -> None:
+    def on_response(self, response: AppendEntriesResponse) -> None:
         """Record a peer's response.
 
         After a rejection the peer still owes a response. The rejection may belong to an earlier
         probe, and the loss of the probe that is now in flight must not go unnoticed.
         """
-        awaited = self._awaited.get(response.sender)
+        awaited = self._awaited_responses.get(response.sender)
         if not response.accepted:
-            self._answering.pop(response.sender, None)
+            self._accepting_peers.pop(response.sender, None)
         else:
-            self._answering[response.sender] = None
+            self._accepting_peers[response.sender] = None
         if awaited is None or awaited.lost:
             return
         if response.accepted and response.match_end >= awaited.end:
-            del self._awaited[response.sender]
+            del self._awaited_responses[response.sender]
         else:
             awaited.since_ms = self._group.node.clock.monotonic_ms()
 
-    def stream_changed(self, node_id: NodeId) -> None:
+    def on_stream_changed(self, node_id: NodeId) -> None:
         """Treat unanswered messages to a node as lost when its append stream goes down or up."""
         group = self._group
-        for peer in [*self._awaited, *(p for p in self._parked if p not in self._awaited)]:
+        for peer in [
+            *self._awaited_responses,
+            *(p for p in self._deferred_sends if p not in self._awaited_responses),
+        ]:
             if group.node_of(peer) == node_id:
-                self._lose(peer)
+                self._treat_messages_as_lost(peer)
 
-    def peer_restarted(self, node_id: NodeId) -> None:
+    def on_peer_restarted(self, node_id: NodeId) -> None:
         """Probe the replicas on a node that has restarted.
 
         This includes peers that had responded to everything. The new process does not know the
@@ -295,36 +305,36 @@ class EntrySender:
         group = self._group
         for replica in group.membership.replicas():
             if replica.node_id == node_id:
-                self._lose(replica.replica_id)
+                self._treat_messages_as_lost(replica.replica_id)
 
-    def retry(self, now_ms: float) -> bool:
+    def retry_unanswered(self, now_ms: float) -> bool:
         """Probe the peers that have not responded in time although their streams are up.
 
-        Return whether any peer with a working stream owes a response. `stream_changed` handles the
+        Return whether any peer with a working stream owes a response. `on_stream_changed` handles the
         other peers.
         """
         group = self._group
         settings = group.node.settings
         again = False
-        for peer, awaited in list(self._awaited.items()):
+        for peer, awaited in list(self._awaited_responses.items()):
             node_id = group.node_of(peer)
             if node_id is None:
-                del self._awaited[peer]
+                del self._awaited_responses[peer]
                 continue
-            if not group.node.peers.appends_up(node_id):
+            if not group.node.peers.is_append_stream_up(node_id):
                 continue
             again = True
             patience_ms = settings.retry_interval_ms
-            if peer in self._answering:
+            if peer in self._accepting_peers:
                 patience_ms = max(2 * settings.election_timeout_ms, patience_ms)
             if now_ms - awaited.since_ms >= patience_ms:
-                self._lose(peer)
+                self._treat_messages_as_lost(peer)
         return again
 
-    def _lose(self, peer: ReplicaId) -> None:
+    def _treat_messages_as_lost(self, peer: ReplicaId) -> None:
         """Forget the peer's unanswered messages, and make the core probe the peer again."""
-        self._awaited.pop(peer, None)
-        self._parked.pop(peer, None)
-        self._answering.pop(peer, None)
+        self._awaited_responses.pop(peer, None)
+        self._deferred_sends.pop(peer, None)
+        self._accepting_peers.pop(peer, None)
         if self._group.role is Role.LEADER:
             self._group.step(PeerDisconnected(peer))

@@ -26,50 +26,54 @@ from replication.types import NodeId, ReplicaId, Term
 _RANK_STEP = 0.3
 
 
-class Following:
+class ElectionTimer:
     """Maintains the election deadline of one replica.
 
-    Invariant: `_node` is the node whose agreed heartbeat set contains the group in the replica's
+    Invariant: `_followed_node` is the node whose agreed heartbeat set contains the group in the replica's
     term, or None. While it is set, the replica has no deadline.
     """
 
-    __slots__ = ("_group", "_heard_ms", "_node", "_term")
+    __slots__ = ("_followed_node", "_group", "_last_contact_ms", "_term")
 
     def __init__(self, group: DrivenReplica) -> None:
         self._group = group
-        self._node: NodeId | None = None
+        self._followed_node: NodeId | None = None
         self._term = Term(0)
-        self._heard_ms = float("-inf")
+        self._last_contact_ms = float("-inf")
 
     # -- queries -------------------------------------------------------------------------------
 
-    def leader_live(self) -> bool:
+    def is_leader_live(self) -> bool:
         """Return whether this replica's leader was in contact within the election timeout."""
         group = self._group
-        if self._node is not None and group.node.liveness.heard(self._node):
+        if self._followed_node is not None and group.node.liveness.has_recent_heartbeat(
+            self._followed_node
+        ):
             return True
         if group.leader_replica is None or group.role is not Role.FOLLOWER:
             return False
-        elapsed_ms = group.node.clock.monotonic_ms() - self._heard_ms
+        elapsed_ms = group.node.clock.monotonic_ms() - self._last_contact_ms
         return elapsed_ms < group.node.settings.election_timeout_ms
 
     # -- events --------------------------------------------------------------------------------
 
-    def started(self, delay_ms: float) -> None:
+    def on_replica_started(self, delay_ms: float) -> None:
         """Set the first deadline of a replica that has just started, delayed by `delay_ms`."""
         delay = delay_ms / self._group.node.settings.election_timeout_ms
-        self._set_deadline(delay + 0.3, delay + 0.6, self._rank(None))
+        self._set_deadline(delay + 0.3, delay + 0.6, self._campaign_rank(None))
 
-    def became_voter(self) -> None:
+    def on_became_voter(self) -> None:
         """Set a deadline for a new voter, unless it has one or heartbeats cover the group."""
-        if self._node is None and self._group.group_id not in self._group.node.elections:
+        if self._followed_node is None and self._group.group_id not in self._group.node.elections:
             self._set_deadline(1.0, 1.5)
 
-    def role_changed(self) -> None:
+    def on_role_changed(self) -> None:
         """Update the deadline after a change of the role, the term or the leader."""
         group = self._group
-        if self._node is not None and not (
-            group.role is Role.FOLLOWER and group.term == self._term and group.leader == self._node
+        if self._followed_node is not None and not (
+            group.role is Role.FOLLOWER
+            and group.term == self._term
+            and group.leader == self._followed_node
         ):
             self._unfollow()
         if group.role is Role.LEADER:
@@ -78,11 +82,11 @@ class Following:
             self._set_deadline(0.4, 0.8)
         elif group.leader_replica is None:
             self._set_deadline(0.5, 1.0)
-        elif self._node is None:
-            self._heard_ms = group.node.clock.monotonic_ms()
+        elif self._followed_node is None:
+            self._last_contact_ms = group.node.clock.monotonic_ms()
             self._set_deadline(1.0, 1.5)
 
-    def campaigned(self) -> None:
+    def on_campaign_started(self) -> None:
         """Set the next deadline after an election has started.
 
         This is needed because the core emits no RoleChanged when a campaign is merely repeated.
@@ -91,7 +95,7 @@ class Following:
         if group.role in {Role.PRE_CANDIDATE, Role.CANDIDATE}:
             self._set_deadline(0.4, 0.8)
 
-    def agreed(self, node_id: NodeId, led: LedGroup) -> bool:
+    def rely_on_heartbeats(self, node_id: NodeId, led: LedGroup) -> bool:
         """Rely on the heartbeats of `node_id` from now on, and cancel the deadline.
 
         Return False, and do nothing, unless this replica follows the leader and term of `led`.
@@ -103,48 +107,49 @@ class Following:
             or group.leader_replica != led.leader
         ):
             return False
-        self._node, self._term = node_id, led.term
+        self._followed_node, self._term = node_id, led.term
         group.node.elections.cancel(group.group_id)
         return True
 
-    def append_heard(self, message: AppendEntries) -> None:
+    def on_append_received(self, message: AppendEntries) -> None:
         """Postpone the deadline after an AppendEntries, unless heartbeats cover the group."""
-        if self._node is not None:
+        if self._followed_node is not None:
             return
         group = self._group
         if message.sender == group.leader_replica and message.term == group.term:
-            self._heard_ms = group.node.clock.monotonic_ms()
+            self._last_contact_ms = group.node.clock.monotonic_ms()
             timeout_ms = group.node.settings.election_timeout_ms
-            group.node.elections.postpone(group.group_id, self._heard_ms + timeout_ms)
+            group.node.elections.postpone(group.group_id, self._last_contact_ms + timeout_ms)
 
-    def lapsed(self) -> None:
+    def on_leader_lost(self) -> None:
         """Schedule an early election, because the leader's node is silent or has restarted.
 
         The node's heartbeat set has already been discarded.
         """
-        self._node = None
-        self._heard_ms = float("-inf")
-        self._set_deadline(0.05, 0.15, self._rank(self._group.leader_replica))
+        self._followed_node = None
+        self._last_contact_ms = float("-inf")
+        self._set_deadline(0.05, 0.15, self._campaign_rank(self._group.leader_replica))
 
-    def dropped(self) -> None:
+    def on_leader_stepped_down(self) -> None:
         """Schedule an election, because the leader's node reports that it no longer leads the
         group.
         """
-        self._node = None
+        self._followed_node = None
         self._set_deadline(0.5, 1.0)
 
     def stop(self) -> None:
         """Stop following the leader, and cancel the deadline."""
-        if self._node is not None:
+        if self._followed_node is not None:
             self._unfollow()
         self._group.node.elections.cancel(self._group.group_id)
 
     # -- internals -----------------------------------------------------------------------------
 
     def _unfollow(self) -> None:
-        node_id, self._node = self._node, None
+        node_id = self._followed_node
+        self._followed_node = None
         if node_id is not None:
-            self._group.node.liveness.unfollow(self._group.group_id, node_id)
+            self._group.node.liveness.stop_following(self._group.group_id, node_id)
 
     def _set_deadline(self, low: float, high: float, rank: int = 0) -> None:
         group = self._group
@@ -155,9 +160,9 @@ class Following:
             return
         timeouts = low + (high - low) * node.random.random() + rank * _RANK_STEP
         due_ms = node.clock.monotonic_ms() + timeouts * node.settings.election_timeout_ms
-        node.elections.set(group.group_id, due_ms)
+        node.elections.set_deadline(group.group_id, due_ms)
 
-    def _rank(self, lost: ReplicaId | None) -> int:
+    def _campaign_rank(self, lost: ReplicaId | None) -> int:
         """Return this voter's rank: 0 for the voter that campaigns first, 1 for the next, and so
         on.
         """

@@ -14,17 +14,17 @@ from collections.abc import Container, Sequence
 
 from replication.errors import RecoveryRefused
 from replication.group import ForcedRecovery
-from replication.multiraft.group import Group
+from replication.multiraft.group import RaftGroup
 from replication.raft.quorum import has_quorum
 from replication.types import NodeId, Position, ReplicaId
 
 
 def plan_recovery(
-    group: Group,
+    group: RaftGroup,
     survivors: Sequence[ReplicaId],
     lost: Container[ReplicaId],
     live_nodes: Container[NodeId],
-    quiet_ms: float,
+    startup_wait_ms: float,
 ) -> ForcedRecovery:
     """Return what a forced recovery of the group would do. Raises RecoveryRefused.
 
@@ -33,49 +33,49 @@ def plan_recovery(
         survivors: The members to keep, including the local replica.
         lost: Members that no longer participate although their nodes are alive.
         live_nodes: The nodes that this node considers live, including itself.
-        quiet_ms: How much longer this node must run before it knows which nodes are live. It is 0
+        startup_wait_ms: How much longer this node must run before it knows which nodes are live. It is 0
             or less if the node has run long enough.
     """
     reason = _log_refusal(group, survivors)
     if reason is not None:
         raise RecoveryRefused(group.group_id, reason)
     end = group.core.end
-    reason = _liveness_refusal(group, lost, live_nodes, quiet_ms)
+    reason = _liveness_refusal(group, lost, live_nodes, startup_wait_ms)
     if reason is not None:
         raise RecoveryRefused(group.group_id, reason, end)
-    heard_term, heard_end = group.heard_commit or (group.term, Position(0))
+    leader_term, leader_commit_end = group.last_leader_commit or (group.term, Position(0))
     members = group.membership.replicas()
     return ForcedRecovery(
         group_id=group.group_id,
-        term=max(group.term, heard_term),
+        term=max(group.term, leader_term),
         start=group.start,
         end=end.end,
         end_term=end.term,
         commit_end=group.commit_end,
-        heard_commit_end=heard_end,
+        leader_commit_end=leader_commit_end,
         survivors=tuple(r for r in members if r.replica_id in survivors),
         left_behind=tuple(r for r in members if r.replica_id not in survivors),
     )
 
 
-def _log_refusal(group: Group, survivors: Sequence[ReplicaId]) -> str | None:
+def _log_refusal(group: RaftGroup, survivors: Sequence[ReplicaId]) -> str | None:
     """Return why the group cannot continue from the local log, or None if it can."""
     if group.failed is not None:
         return f"its replica stopped: {group.failed}"
-    if group.installing:
+    if group.is_installing:
         return "it is receiving a copy of its leader's log"
-    return group.core.force_refusal(survivors)
+    return group.core.forced_recovery_refusal(survivors)
 
 
 def _liveness_refusal(
-    group: Group,
+    group: RaftGroup,
     lost: Container[ReplicaId],
     live_nodes: Container[NodeId],
-    quiet_ms: float,
+    startup_wait_ms: float,
 ) -> str | None:
     """Return why the majority may still be alive, or None if this node has no such evidence."""
-    if quiet_ms > 0:
-        return f"the node started too recently to know which nodes are live: retry in {quiet_ms:.0f} ms"
+    if startup_wait_ms > 0:
+        return f"the node started too recently to know which nodes are live: retry in {startup_wait_ms:.0f} ms"
     membership = group.membership
     live = {
         r.replica_id: r.node_id

@@ -1,6 +1,6 @@
 """One Raft group on this node, as its users see it: proposals, reads, transfers and membership.
 
-`Group` implements `replication.group.ReplicatedGroup` on top of `ReplicaDriver`, and `Following`
+`RaftGroup` implements `replication.group.ReplicatedGroup` on top of `ReplicaDriver`, and `ElectionTimer`
 keeps its election deadline. The group owns the futures that callers wait for, so cancelling a
 caller does not cancel the operation.
 """
@@ -20,27 +20,27 @@ from replication.errors import (
     Overloaded,
     ReplicationError,
     StorageFailed,
-    violate,
+    raise_violation,
 )
 from replication.group import Proposal, SnapshotSource
 from replication.interning import interned
 from replication.log import EntryDraft, ReplicaLog
 from replication.multiraft.context import NodeContext
-from replication.multiraft.following import Following
+from replication.multiraft.following import ElectionTimer
 from replication.multiraft.proposals import PendingProposals
 from replication.multiraft.read_rounds import ReadRounds
 from replication.multiraft.replica_driver import ReplicaDriver
-from replication.multiraft.requests import Requests
+from replication.multiraft.requests import PendingGroupRequests
 from replication.raft.effects import AppendProposal, MembershipChanged, Role, RoleChanged
 from replication.raft.events import (
     ChangeMembership,
     CommitFlush,
-    CopyWanted,
     ElectionTimeout,
     ForceMembership,
     HigherTermSeen,
+    InstallRequested,
     LeaderAnnounced,
-    LeaderHeard,
+    LeaderHeartbeatReceived,
     LivePeersChanged,
     LogInstalled,
     MessageReceived,
@@ -62,7 +62,7 @@ from replication.transport.messages import Announcement, LedGroup
 from replication.types import Membership, NodeId, Position, ReplicaId, Term
 
 
-class Group(ReplicaDriver):
+class RaftGroup(ReplicaDriver):
     """The local replica of a Raft group. `ReplicatedGroup` documents its public methods.
 
     Invariant: proposals, reads and requests are pending only while this replica leads.
@@ -71,17 +71,17 @@ class Group(ReplicaDriver):
     def __init__(self, log: ReplicaLog, node: NodeContext) -> None:
         self._proposals = PendingProposals()
         self._reads = ReadRounds(self._begin_read)
-        self._requests = Requests()
-        self._tokens = 0
-        self._appended: Proposal | None = None
-        self._snapshots: SnapshotSource | None = None
-        self.heard_commit: tuple[Term, Position] | None = None
+        self._requests = PendingGroupRequests()
+        self._last_proposal_token = 0
+        self._appended_proposal: Proposal | None = None
+        self._snapshot_source: SnapshotSource | None = None
+        self.last_leader_commit: tuple[Term, Position] | None = None
         """The term and commit position of the last non-stale AppendEntries, even if it was rejected.
         """
-        self.installing = False
+        self.is_installing = False
         """Whether a snapshot install is being received. No entries are accepted meanwhile."""
         super().__init__(log, node)
-        self.following = Following(self)
+        self.election_timer = ElectionTimer(self)
 
     # -- state ---------------------------------------------------------------------------------
 
@@ -93,7 +93,7 @@ class Group(ReplicaDriver):
     def membership_committed(self) -> bool:
         return self.core.membership_committed
 
-    def leads(self, term: Term) -> bool:
+    def is_leader_in(self, term: Term) -> bool:
         """Return whether this replica still leads in `term`."""
         return self.role is Role.LEADER and self.term == term and self.failed is None
 
@@ -108,10 +108,8 @@ class Group(ReplicaDriver):
         for draft in drafts:
             span += draft.span
             size_bytes += draft.size_bytes
-        waiting, limit = (
-            self._proposals.uncommitted_bytes,
-            self.node.settings.group_uncommitted_bytes_max,
-        )
+        waiting = self._proposals.uncommitted_bytes
+        limit = self.node.settings.group_uncommitted_bytes_max
         if waiting and waiting + size_bytes > limit:
             raise Overloaded(f"uncommitted bytes of group {self.group_id}", waiting, limit)
         self.node.budget.check_proposal(size_bytes)
@@ -131,40 +129,44 @@ class Group(ReplicaDriver):
         self, drafts: tuple[EntryDraft, ...], positions: int, size_bytes: int, is_control: bool
     ) -> Proposal:
         if self._stepping:
-            violate("a proposal within a step", group_id=self.group_id)
-        self._tokens += 1
-        self._drafts, self._drafts_control = drafts, is_control
-        self.step(Propose(self._tokens, positions, size_bytes, self.sender.idle_peers()))
-        appended, self._appended = self._appended, None
+            raise_violation("a proposal within a step", group_id=self.group_id)
+        self._last_proposal_token += 1
+        self._drafts = drafts
+        self._is_control_draft = is_control
+        self.step(
+            Propose(self._last_proposal_token, positions, size_bytes, self.sender.idle_peers())
+        )
+        appended = self._appended_proposal
+        self._appended_proposal = None
         if appended is None:
-            raise self._failure() or self._not_leader()
+            raise self._failure_error() or self._not_leader_error()
         return appended
 
     def _check_leading(self) -> None:
         """Raise NotLeader or StorageFailed unless this replica accepts proposals."""
-        failure = self._failure()
+        failure = self._failure_error()
         if failure is not None:
             raise failure
         if self.role is not Role.LEADER or not self.core.accepts_proposals:
-            raise self._not_leader()
+            raise self._not_leader_error()
 
-    def _not_leader(self) -> NotLeader:
+    def _not_leader_error(self) -> NotLeader:
         leader = self.leader
         return NotLeader(self.group_id, self.term, leader if leader != self.node.node_id else None)
 
-    def _failure(self) -> ReplicationError | None:
+    def _failure_error(self) -> ReplicationError | None:
         if self.failed is None:
             return None
         if isinstance(self.failed, (StorageFailed, LogCorrupt)):
             return self.failed
         return StorageFailed(f"group {self.group_id}", str(self.failed))
 
-    def _proposal_appended(self, effect: AppendProposal, size_bytes: int) -> None:
+    def _on_proposal_appended(self, effect: AppendProposal, size_bytes: int) -> None:
         future = self._proposals.add(effect.end, size_bytes)
         self.node.budget.uncommitted_bytes += size_bytes
-        self._appended = Proposal(effect.base, effect.end, effect.term, future)
+        self._appended_proposal = Proposal(effect.base, effect.end, effect.term, future)
 
-    def _commit_advanced(self, end: Position) -> None:
+    def _on_commit_advanced(self, end: Position) -> None:
         self.node.budget.uncommitted_bytes -= self._proposals.commit(end)
 
     # -- reads ---------------------------------------------------------------------------------
@@ -173,22 +175,22 @@ class Group(ReplicaDriver):
         return await asyncio.shield(self.begin_read_barrier())
 
     def begin_read_barrier(self) -> asyncio.Future[Position]:
-        failure = self._failure()
+        failure = self._failure_error()
         if failure is not None:
             raise failure
         if self.role is not Role.LEADER:
-            raise self._not_leader()
-        return self._reads.join()
+            raise self._not_leader_error()
+        return self._reads.join_next_round()
 
     def _begin_read(self, context: int) -> None:
         self.node.retry_rounds.add(self.group_id)
         self.step(ReadRequested(context))
 
-    def _read_ready(self, context: int, commit_end: Position) -> None:
-        self._reads.ready(context, commit_end)
+    def _on_read_ready(self, context: int, commit_end: Position) -> None:
+        self._reads.complete_round(context, commit_end)
 
-    def _read_refused(self, context: int) -> None:
-        self._reads.refused(context, self._not_leader())
+    def _on_read_refused(self, context: int) -> None:
+        self._reads.fail_round(context, self._not_leader_error())
 
     # -- transfer, membership, log start -------------------------------------------------------
 
@@ -198,10 +200,11 @@ class Group(ReplicaDriver):
         if to == self.node.node_id:
             return
         target = next((v.replica_id for v in self.membership.voters if v.node_id == to), None)
-        if target is None or self._requests.transferring:
+        if target is None or self._requests.is_transferring:
             reason = "it has no voting replica" if target is None else "a transfer is under way"
             raise LeadershipTransferFailed(self.group_id, to, reason)
-        term, done = self.term, self._requests.begin_transfer()
+        term = self.term
+        done = self._requests.begin_transfer()
         self.step(TransferLeadership(target))
         try:
             async with asyncio.timeout(self.node.settings.election_timeout_ms / 1_000):
@@ -212,29 +215,31 @@ class Group(ReplicaDriver):
             ) from None
         finally:
             self._requests.end_transfer()
-            if self.leads(term):
+            if self.is_leader_in(term):
                 self.step(TransferExpired())
 
-    def ask_for_copy(self) -> None:
+    def request_install(self) -> None:
         if self.failed is None:
-            self.step(CopyWanted())
+            self.step(InstallRequested())
 
-    def use_snapshots_of(self, source: SnapshotSource) -> None:
-        self._snapshots = source
+    def set_snapshot_source(self, source: SnapshotSource) -> None:
+        self._snapshot_source = source
 
-    def ask_for_snapshot(self, through: Position) -> bool:
-        return self._snapshots is not None and self._snapshots.save_snapshot_soon(through)
+    def request_snapshot(self, through: Position) -> bool:
+        return self._snapshot_source is not None and self._snapshot_source.save_snapshot_soon(
+            through
+        )
 
     async def change_membership(self, target: Membership) -> None:
         self._check_leading()
         if target.old_voters:
             raise MembershipChangeRefused(self.group_id, "the target must not be joint")
-        if self._requests.changing:
+        if self._requests.is_changing_membership:
             raise MembershipChangeRefused(self.group_id, "another change is under way")
         settled = self.core.membership_committed
         if settled and target == self.membership:
             return
-        done = self._requests.begin_change(target)
+        done = self._requests.begin_membership_change(target)
         self.step(ChangeMembership(target))
         await asyncio.shield(done)
 
@@ -244,19 +249,20 @@ class Group(ReplicaDriver):
         Return when this replica leads and has committed an entry of its term. The caller must first
         check with `forced_recovery` that the recovery is allowed.
         """
-        done = self._requests.begin_establishing()
-        lost, durable = self.log.lost, None
+        done = self._requests.add_leadership_waiter()
+        lost = self.log.lost
+        durable = None
         self.step(ForceMembership(tuple(survivors)))
         if lost and not self.core.lost:
             # The term and vote of the new recovery epoch were written first, so no checkpoint
             # records the accepted loss without them.
             durable = self.log.accept_loss()
-        self.following.campaigned()
+        self.election_timer.on_campaign_started()
         await asyncio.shield(done)
         if durable is not None:
             await asyncio.shield(durable)
 
-    def leader_announced(self, term: Term) -> None:
+    def on_leader_announced(self, term: Term) -> None:
         """Handle a leader announcement, which matters only if it is from a later recovery epoch."""
         if (
             term > self.term
@@ -265,8 +271,8 @@ class Group(ReplicaDriver):
         ):
             self.step(LeaderAnnounced(term))
 
-    def _leadership_established(self) -> None:
-        self._requests.established()
+    def _on_leadership_established(self) -> None:
+        self._requests.complete_leadership_waiters()
 
     @property
     def start(self) -> Position:
@@ -288,59 +294,65 @@ class Group(ReplicaDriver):
             frames = await self.log.read(start, self.commit_end, 1)
             entries, _ = self.node.codec.split(self.creation, frames)
             start = entries[0].base
-        if not self.leads(term):
-            raise self._not_leader()
+        if not self.is_leader_in(term):
+            raise self._not_leader_error()
         if start <= self.start:
             return
-        done = self._requests.begin_log_start(start)
+        done = self._requests.begin_log_start_move(start)
         self.step(ProposeLogStart(start))
         await asyncio.shield(done)
 
-    def _membership_changed(self, effect: MembershipChanged) -> None:
+    def _on_membership_changed(self, effect: MembershipChanged) -> None:
         if effect.committed:
-            self._requests.membership_committed(effect.membership)
+            self._requests.on_membership_committed(effect.membership)
         if self.role is Role.LEADER:
-            self._lead_members()
+            self._add_to_heartbeats()
         elif effect.membership.is_voter(self.replica_id):
-            self.following.became_voter()
+            self.election_timer.on_became_voter()
 
-    def _membership_change_rejected(self, reason: str) -> None:
-        self._requests.change_refused(MembershipChangeRefused(self.group_id, reason))
+    def _on_membership_change_rejected(self, reason: str) -> None:
+        self._requests.fail_membership_change(MembershipChangeRefused(self.group_id, reason))
 
-    def _log_start_committed(self, start: Position) -> None:
-        self._requests.log_start_committed(start)
+    def _on_log_start_committed(self, start: Position) -> None:
+        self._requests.on_log_start_committed(start)
 
     # -- roles ---------------------------------------------------------------------------------
 
-    def _role_changed(self, effect: RoleChanged) -> None:
-        was_leader, was_term = self.role is Role.LEADER, self.term
+    def _on_role_changed(self, effect: RoleChanged) -> None:
+        was_leader = self.role is Role.LEADER
+        was_term = self.term
         self.role, self.term, self.leader_replica = effect.role, effect.term, effect.leader
         if was_leader:
             self.node.counters.leaderships_lost += 1
             self._report_unplanned_loss(was_term)
-            self._stepped_down(was_term)
+            self._on_stepped_down(was_term)
         if effect.role is Role.LEADER:
-            self.established = False
+            self.is_established_leader = False
             self.node.counters.elections_won += 1
             self.sender.reset()
-            self._lead_members()
+            self._add_to_heartbeats()
             self.node.announce(Announcement(self.group_id, self.term, self.node.node_id))
         elif effect.leader is not None:
-            self._requests.transferred()
-        self.following.role_changed()
+            self._requests.complete_transfer()
+        self.election_timer.on_role_changed()
         leader = self.leader
         self._queue_notification(
-            lambda observer: observer.role_changed(effect.role, effect.term, leader)
+            lambda observer: observer.on_role_changed(effect.role, effect.term, leader)
         )
 
     def _report_unplanned_loss(self, term: Term) -> None:
         """Report the end of a working leadership, unless it was handed over or its voter removed."""
-        node, membership = self.node, self.membership
+        node = self.node
+        membership = self.membership
         is_replaced = self.term > term
-        is_handed_over = is_replaced and self._requests.transferring
-        if not self.established or is_handed_over or not membership.is_voter(self.replica_id):
+        is_handed_over = is_replaced and self._requests.is_transferring
+        if (
+            not self.is_established_leader
+            or is_handed_over
+            or not membership.is_voter(self.replica_id)
+        ):
             return
-        node.lost_leaderships.note(
+        node.lost_leaderships.record_loss(
             self.group_id,
             node.clock.monotonic_ms(),
             disk_stalled=node.disk_stalled,
@@ -348,33 +360,34 @@ class Group(ReplicaDriver):
             silent_nodes=(
                 voter.node_id
                 for voter in (*membership.voters, *membership.old_voters)
-                if voter.replica_id != self.replica_id and voter.replica_id not in self.core.live
+                if voter.replica_id != self.replica_id
+                and voter.replica_id not in self.core.live_peers
             ),
         )
 
-    def _stepped_down(self, term: Term) -> None:
-        self.established = False
+    def _on_stepped_down(self, term: Term) -> None:
+        self.is_established_leader = False
         self.sender.reset()
-        self.node.liveness.unlead(self.group_id)
-        self._fail_waiting(lambda: LeadershipLost(self.group_id, term))
+        self.node.liveness.remove_led_group(self.group_id)
+        self._fail_pending_operations(lambda: LeadershipLost(self.group_id, term))
 
-    def _fail_waiting(self, make: Callable[[], Exception]) -> None:
-        self.node.budget.uncommitted_bytes -= self._proposals.fail(make)
-        self._requests.fail(make)
-        failure = self._failure()
-        self._reads.fail(lambda: failure or self._not_leader())
+    def _fail_pending_operations(self, make_error: Callable[[], Exception]) -> None:
+        self.node.budget.uncommitted_bytes -= self._proposals.fail(make_error)
+        self._requests.fail(make_error)
+        failure = self._failure_error()
+        self._reads.fail_all(lambda: failure or self._not_leader_error())
 
-    def _lead_members(self) -> None:
+    def _add_to_heartbeats(self) -> None:
         """Add this group to the heartbeats that go to the nodes of all its members."""
         nodes = dict.fromkeys(r.node_id for r in self.membership.replicas())
         nodes.pop(self.node.node_id, None)
-        self.node.liveness.lead(self.group_id, self.term, self.replica_id, tuple(nodes))
-        self.live_peers_changed()
+        self.node.liveness.add_led_group(self.group_id, self.term, self.replica_id, tuple(nodes))
+        self.update_live_peers()
 
-    def live_peers_changed(self) -> None:
+    def update_live_peers(self) -> None:
         """Step LivePeersChanged if the live peers differ from those that the core knows."""
         live = self.live_peers()
-        if live != self.core.live:
+        if live != self.core.live_peers:
             self.step(LivePeersChanged(interned(live)))
 
     def live_peers(self) -> frozenset[ReplicaId]:
@@ -386,7 +399,7 @@ class Group(ReplicaDriver):
             replica.replica_id
             for replica in self.membership.replicas()
             if replica.replica_id != self.replica_id
-            and node.liveness.answers(replica.node_id, self.group_id)
+            and node.liveness.is_live_follower(replica.node_id, self.group_id)
         )
 
     # -- incoming messages ---------------------------------------------------------------------
@@ -395,14 +408,14 @@ class Group(ReplicaDriver):
         """Handle any message other than AppendEntries."""
         if message.to != self.replica_id or not self.accepts_from(message.sender, node_id):
             return
-        if self.installing and isinstance(message, TimeoutNow):
+        if self.is_installing and isinstance(message, TimeoutNow):
             return
         if isinstance(message, AppendEntriesResponse):
-            if self.leads(message.term):
-                self.sender.answered(message)
+            if self.is_leader_in(message.term):
+                self.sender.on_response(message)
             self.step(MessageReceived(message))
         elif isinstance(message, VoteRequest):
-            self.step(MessageReceived(message, self.following.leader_live()))
+            self.step(MessageReceived(message, self.election_timer.is_leader_live()))
         else:
             self.step(MessageReceived(message))
 
@@ -419,8 +432,8 @@ class Group(ReplicaDriver):
         ):
             return True
         if message.term >= self.term:
-            self.heard_commit = (message.term, message.commit_end)
-        if self.installing:
+            self.last_leader_commit = (message.term, message.commit_end)
+        if self.is_installing:
             return True
         frames: tuple[bytes, ...] = ()
         if data:
@@ -441,10 +454,10 @@ class Group(ReplicaDriver):
                 entries,
             )
         self.step(MessageReceived(message), frames)
-        self.following.append_heard(message)
+        self.election_timer.on_append_received(message)
         return True
 
-    def follow_led(self, node_id: NodeId, led: LedGroup) -> Term | None:
+    def handle_leader_claim(self, node_id: NodeId, led: LedGroup) -> Term | None:
         """Handle a heartbeat in which a node claims to lead this group.
 
         Return None if this replica follows that leader, and otherwise the term to report in the
@@ -458,10 +471,10 @@ class Group(ReplicaDriver):
             return self.term
         if self.role is Role.LEADER and led.term == self.term:
             return self.term
-        self.step(LeaderHeard(led.leader, led.term))
-        return None if self.following.agreed(node_id, led) else self.term
+        self.step(LeaderHeartbeatReceived(led.leader, led.term))
+        return None if self.election_timer.rely_on_heartbeats(node_id, led) else self.term
 
-    def higher_term_seen(self, term: Term) -> None:
+    def on_higher_term_seen(self, term: Term) -> None:
         """Handle a report that a peer's replica is in a later term."""
         if term > self.term:
             self.step(HigherTermSeen(term))
@@ -471,23 +484,23 @@ class Group(ReplicaDriver):
     def begin_election(self) -> None:
         """Start an election, as when the election timeout passes without a leader."""
         self.node.counters.elections_started += 1
-        self.live_peers_changed()
+        self.update_live_peers()
         self.step(ElectionTimeout())
-        self.following.campaigned()
+        self.election_timer.on_campaign_started()
 
     def flush_commit(self) -> None:
         self.step(CommitFlush())
 
-    def retry(self, now_ms: float) -> bool:
+    def retry_unanswered(self, now_ms: float) -> bool:
         if self.role is not Role.LEADER or self.failed is not None:
             return False
         self._reads.retry()
-        return self.sender.retry(now_ms) or bool(self._reads)
+        return self.sender.retry_unanswered(now_ms) or bool(self._reads)
 
-    def log_installed(self) -> None:
+    def on_log_installed(self) -> None:
         """Notify the core and the observers that a durable copy has replaced the log."""
         self.node.counters.installs_received += 1
-        self._queue_notification(lambda observer: observer.log_replaced())
+        self._queue_notification(lambda observer: observer.on_log_replaced())
         log = self.log
         # A forced recovery may have lost entries that were committed here.
         self.commit_end = min(self.commit_end, log.end.end)
@@ -507,20 +520,25 @@ class Group(ReplicaDriver):
         """Stop the replica. Pending operations fail because of `error`, or with LeadershipLost."""
         if self.failed is not None:
             return
-        was_leader, term = self.role is Role.LEADER, self.term
+        was_leader = self.role is Role.LEADER
+        term = self.term
         self.failed = error or StorageFailed(f"group {self.group_id}", "the group was stopped")
-        self.role, self.leader_replica, self.established = Role.FOLLOWER, None, False
+        self.role = Role.FOLLOWER
+        self.leader_replica = None
+        self.is_established_leader = False
         if was_leader:
-            self.node.liveness.unlead(self.group_id)
-        self.following.stop()
-        self._held.clear()
+            self.node.liveness.remove_led_group(self.group_id)
+        self.election_timer.stop()
+        self._held_messages.clear()
         self.sender.reset()
-        self.node.budget.synced(sum(size for _, size in self._received))
-        self._received.clear()
-        self.node.writes.forget(self.group_id)
-        failure = None if error is None else self._failure()
-        self._fail_waiting(lambda: failure or LeadershipLost(self.group_id, term))
-        self._requests.fail_establishing(failure or LeadershipLost(self.group_id, term))
-        self._queue_notification(lambda observer: observer.role_changed(Role.FOLLOWER, term, None))
+        self.node.budget.release_unsynced_bytes(sum(size for _, size in self._unsynced_appends))
+        self._unsynced_appends.clear()
+        self.node.outstanding_writes.forget(self.group_id)
+        failure = None if error is None else self._failure_error()
+        self._fail_pending_operations(lambda: failure or LeadershipLost(self.group_id, term))
+        self._requests.fail_leadership_waiters(failure or LeadershipLost(self.group_id, term))
+        self._queue_notification(
+            lambda observer: observer.on_role_changed(Role.FOLLOWER, term, None)
+        )
         if not self._notifying:
             self._notify_observers()

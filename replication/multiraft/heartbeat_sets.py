@@ -26,7 +26,7 @@ _REMOVED_MAX = 4_096
 """The most removals that are kept for an unresponsive peer. Beyond that, it gets the whole set."""
 
 
-def mix(group_id: GroupId, term: Term) -> int:
+def hash_of_member(group_id: GroupId, term: Term) -> int:
     """Return a 64-bit hash of one set member (splitmix64's finalizer). A set's hash is their sum."""
     value = (group_id * 0x9E3779B97F4A7C15 + term * 0xD1B54A32D192ED03) & _MASK
     value = ((value ^ (value >> 30)) * 0xBF58476D1CE4E5B9) & _MASK
@@ -34,28 +34,28 @@ def mix(group_id: GroupId, term: Term) -> int:
     return value ^ (value >> 31)
 
 
-def hash_of(groups: Iterable[LedGroup]) -> int:
+def hash_of_set(groups: Iterable[LedGroup]) -> int:
     """Return the order-independent hash of a set."""
-    return sum(mix(led.group_id, led.term) for led in groups) & _MASK
+    return sum(hash_of_member(led.group_id, led.term) for led in groups) & _MASK
 
 
-class LedSet:
+class SentHeartbeatSet:
     """The sender's side of a heartbeat set: the groups led here that have a replica on one peer.
 
-    Invariant: `_hash` is `hash_of` the set. `_version` increases with each change, and is 0 only
-    until the first group is added. `refused` is a subset of the set. `_changed` has at most
+    Invariant: `_hash` is `hash_of_set` the set. `_version` increases with each change, and is 0 only
+    until the first group is added. `refused` is a subset of the set. `_changed_groups` has at most
     _REMOVED_MAX more groups than the set.
     """
 
-    __slots__ = ("_agreed", "_changed", "_groups", "_hash", "_version", "refused")
+    __slots__ = ("_agreed_version", "_changed_groups", "_groups", "_hash", "_version", "refused")
 
     def __init__(self) -> None:
         self._groups: dict[GroupId, LedGroup] = {}
         self._version = 0
         self._hash = 0
-        self._agreed = 0
-        self._changed: dict[GroupId, int] = {}
-        """Groups that changed after version `_agreed`, with the version of their last change."""
+        self._agreed_version = 0
+        self._changed_groups: dict[GroupId, int] = {}
+        """Groups that changed after version `_agreed_version`, with the version of their last change."""
         self.refused: dict[GroupId, Term] = {}
         """The groups that the peer reported it does not follow, each with the peer's own term."""
 
@@ -74,9 +74,9 @@ class LedSet:
         if known is not None:
             if known.term == term:
                 return
-            self._hash -= mix(group_id, known.term)
+            self._hash -= hash_of_member(group_id, known.term)
         self._groups[group_id] = LedGroup(group_id, term, leader)
-        self._hash = (self._hash + mix(group_id, term)) & _MASK
+        self._hash = (self._hash + hash_of_member(group_id, term)) & _MASK
         self._note_change(group_id)
 
     def remove(self, group_id: GroupId) -> None:
@@ -85,27 +85,30 @@ class LedSet:
         """
         known = self._groups.pop(group_id, None)
         if known is not None:
-            self._hash = (self._hash - mix(group_id, known.term)) & _MASK
+            self._hash = (self._hash - hash_of_member(group_id, known.term)) & _MASK
             self._note_change(group_id)
 
     def _note_change(self, group_id: GroupId) -> None:
         self._version += 1
-        self._changed[group_id] = self._version
+        self._changed_groups[group_id] = self._version
         self.refused.pop(group_id, None)
-        if len(self._changed) > len(self._groups) + _REMOVED_MAX:
-            self._agreed, self._changed = 0, {}
+        if len(self._changed_groups) > len(self._groups) + _REMOVED_MAX:
+            self._agreed_version = 0
+            self._changed_groups = {}
 
-    def heartbeat(self, boot_id: int) -> Heartbeat:
+    def build_heartbeat(self, boot_id: int) -> Heartbeat:
         """Build the next heartbeat for the peer."""
-        if self._version and not self._agreed:
+        if self._version and not self._agreed_version:
             return Heartbeat(boot_id, self._version, self._hash, tuple(self._groups.values()))
-        changes = tuple(self._groups.get(g) or LedGroup(g, NO_TERM) for g in self._changed)
+        changes = tuple(self._groups.get(g) or LedGroup(g, NO_TERM) for g in self._changed_groups)
         return Heartbeat(boot_id, self._version, self._hash, None, changes=changes)
 
-    def answered(self, answer: HeartbeatAnswer) -> list[GroupId]:
+    def on_response(self, answer: HeartbeatAnswer) -> list[GroupId]:
         """Process a response. Return the groups whose refusal is new, changed or lifted."""
-        self._agreed = agreed = answer.agreed_set_version
-        self._changed = {g: version for g, version in self._changed.items() if version > agreed}
+        self._agreed_version = agreed = answer.agreed_set_version
+        self._changed_groups = {
+            g: version for g, version in self._changed_groups.items() if version > agreed
+        }
         if agreed != self._version:
             return []
         if not answer.refused and not self.refused:
@@ -117,7 +120,7 @@ class LedSet:
         return changed
 
 
-class FollowedSet:
+class ReceivedHeartbeatSet:
     """The receiver's side of a heartbeat set: the groups that one peer claims to lead.
 
     Invariant: `followed` and `refused` partition the groups of the agreed set. Both are empty while
@@ -141,7 +144,7 @@ class FollowedSet:
             and heartbeat.set_hash == self.set_hash
         )
 
-    def agree(self, heartbeat: Heartbeat) -> list[GroupId] | None:
+    def update_from_heartbeat(self, heartbeat: Heartbeat) -> list[GroupId] | None:
         """Update the agreed set to the heartbeat's set. New groups start as refused.
 
         Return the groups that are no longer followed. If the hash does not match, change nothing
@@ -154,10 +157,11 @@ class FollowedSet:
         changes = {g: led for g, led in changes.items() if led != self._find(g)}
         old = [led for led in map(self._find, changes) if led is not None]
         new = [led for led in changes.values() if led.term]
-        if (self.set_hash - hash_of(old) + hash_of(new)) & _MASK != heartbeat.set_hash:
+        if (self.set_hash - hash_of_set(old) + hash_of_set(new)) & _MASK != heartbeat.set_hash:
             return None
         self.boot_id = heartbeat.boot_id
-        self.version, self.set_hash = heartbeat.set_version, heartbeat.set_hash
+        self.version = heartbeat.set_version
+        self.set_hash = heartbeat.set_hash
         dropped = [g for g in changes if self.followed.pop(g, None)]
         for led in old:
             self.refused.pop(led.group_id, None)
@@ -170,8 +174,11 @@ class FollowedSet:
     def forget(self) -> list[GroupId]:
         """Discard the agreed set, and return the groups that were followed."""
         followed = list(self.followed)
-        self.version, self.set_hash, self.boot_id = 0, 0, 0
-        self.followed, self.refused = {}, {}
+        self.version = 0
+        self.set_hash = 0
+        self.boot_id = 0
+        self.followed = {}
+        self.refused = {}
         return followed
 
     def follow(self, led: LedGroup) -> None:
@@ -185,7 +192,7 @@ class FollowedSet:
         if led is not None:
             self.refused[group_id] = led
 
-    def answer(self, boot_id: int, refusals: Iterable[LedGroup]) -> HeartbeatAnswer:
+    def build_response(self, boot_id: int, refusals: Iterable[LedGroup]) -> HeartbeatAnswer:
         """Build the response to a heartbeat that matches the agreed set."""
         refused = tuple(refusals)
         return HeartbeatAnswer(boot_id, self.version, refused[:_REFUSED_MAX])

@@ -13,33 +13,34 @@ from replication.raft.messages import Message, VoteResponse
 from replication.types import Term, WriteSequence
 
 
-class HeldMessages:
+class MessagesAwaitingFsync:
     """The messages of one replica that wait for a write, in the order of their effects."""
 
-    __slots__ = ("_held",)
+    __slots__ = ("_messages",)
 
     def __init__(self) -> None:
-        self._held: list[tuple[WriteSequence, Message]] = []
+        self._messages: list[tuple[WriteSequence, Message]] = []
 
     def __len__(self) -> int:
-        return len(self._held)
+        return len(self._messages)
 
     def hold(self, after: WriteSequence, message: Message) -> None:
         """Keep a message until `after` is durable."""
-        self._held.append((after, message))
+        self._messages.append((after, message))
 
     def release(self, durable: WriteSequence, term: Term, send: Callable[[Message], None]) -> None:
         """Send the messages that waited for `durable` or an earlier write, and drop stale ones."""
-        if not self._held:
+        if not self._messages:
             return
-        held, self._held = self._held, []
-        for after, message in held:
+        messages = self._messages
+        self._messages = []
+        for after, message in messages:
             if message.term < term and not isinstance(message, VoteResponse):
                 continue
             if after <= durable:
                 send(message)
             else:
-                self._held.append((after, message))
+                self._messages.append((after, message))
 
     def clear(self) -> None:
-        self._held.clear()
+        self._messages.clear()

@@ -2,11 +2,11 @@
 
 This module only connects the following components and routes incoming messages to them:
 
-- `Peers` carries messages between nodes.
-- `Mesh` chooses the nodes to connect to, and `ReportWriter` describes the others to them.
-- `Liveness` sends heartbeats and tracks which nodes are live.
+- `PeerConnections` carries messages between nodes.
+- `NeighbourMesh` chooses the nodes to connect to, and `ClusterReportWriter` describes the others to them.
+- `FailureDetector` sends heartbeats and tracks which nodes are live.
 - `ElectionSchedule` starts elections.
-- `Group` drives one replica.
+- `RaftGroup` drives one replica.
 - `LostLeaderships` logs why leaderships have ended.
 - `InstallSender` and `InstallReceiver` perform snapshot installs.
 - `LeaderDirectory` tracks the leaders on other nodes.
@@ -31,23 +31,23 @@ from replication.errors import (
 )
 from replication.group import AddressBook, ForcedRecovery, KnownLeader, MembershipClaim
 from replication.interning import interned
-from replication.log import EntryCodec, LogStore, ReplicaLog
-from replication.multiraft.budget import NodeBudget
+from replication.log import EntryCodec, ReplicaLog, ReplicaLogStore
+from replication.multiraft.budget import ReplicationMemoryBudget
 from replication.multiraft.context import NodeContext
-from replication.multiraft.copy_rate import CopyRate
+from replication.multiraft.copy_rate import CopyRateLimiter
 from replication.multiraft.counters import ReplicationCounters
 from replication.multiraft.directory import DeletedGroups, LeaderDirectory, decode_feed
 from replication.multiraft.elections import ElectionSchedule
 from replication.multiraft.forced_recovery import plan_recovery
-from replication.multiraft.group import Group
+from replication.multiraft.group import RaftGroup
 from replication.multiraft.install_receiver import InstallReceiver
 from replication.multiraft.install_sender import InstallSender
-from replication.multiraft.liveness import Liveness
+from replication.multiraft.liveness import FailureDetector
 from replication.multiraft.lost_leaderships import LostLeaderships
-from replication.multiraft.mesh import Mesh
+from replication.multiraft.mesh import NeighbourMesh
 from replication.multiraft.outstanding_writes import OutstandingWrites
-from replication.multiraft.reports import ReportWriter
-from replication.multiraft.rounds import Rounds
+from replication.multiraft.reports import ClusterReportWriter
+from replication.multiraft.rounds import GroupRoundTimer
 from replication.multiraft.settings import ReplicationSettings
 from replication.ports import Network, Random, Service
 from replication.raft.effects import Role
@@ -62,22 +62,22 @@ from replication.transport.messages import (
     HeartbeatAnswer,
     LedGroup,
 )
-from replication.transport.peers import PeerLinkStatus, Peers
+from replication.transport.peers import PeerConnections, PeerLinkStatus
 from replication.types import (
     METADATA_GROUP,
-    NOTHING_HEARD,
+    NO_JOURNAL_POSITION,
     DirectoryId,
     GroupCreation,
     GroupId,
-    HeardJournal,
     Membership,
     NodeId,
+    PeerJournalPosition,
     ReplicaId,
     Term,
     WriteSequence,
 )
 
-_LISTEN_TIMEOUTS = 2
+_STARTUP_WAIT_TIMEOUTS = 2
 """How many election timeouts a node must run before it can declare other nodes dead."""
 
 
@@ -94,7 +94,7 @@ class MultiRaft:
     def __init__(
         self,
         identity: NodeIdentity,
-        store: LogStore,
+        store: ReplicaLogStore,
         codec: EntryCodec,
         network: Network,
         clock: ClusterClock,
@@ -137,13 +137,16 @@ class MultiRaft:
         self._codec = codec
         self._clock = clock
         self._settings = settings
-        self._on_failed, self._on_claimed = on_failed, on_claimed
-        self._groups: dict[GroupId, Group] = {}
-        self._creating: dict[GroupId, asyncio.Lock] = {}
-        self._directories: dict[NodeId, dict[GroupId, tuple[DirectoryId, ...]]] = {}
-        self._directory = LeaderDirectory(settings.announced_groups_max, deleted_groups)
-        self._mesh = Mesh(identity.node_id, addresses, settings, may_report, configured_controllers)
-        self._reports = ReportWriter(identity.boot_id, self._directory)
+        self._on_failed = on_failed
+        self._on_claimed = on_claimed
+        self._groups: dict[GroupId, RaftGroup] = {}
+        self._creation_locks: dict[GroupId, asyncio.Lock] = {}
+        self._peer_directory_ids: dict[NodeId, dict[GroupId, tuple[DirectoryId, ...]]] = {}
+        self._leader_directory = LeaderDirectory(settings.announced_groups_max, deleted_groups)
+        self._mesh = NeighbourMesh(
+            identity.node_id, addresses, settings, may_report, configured_controllers
+        )
+        self._reports = ClusterReportWriter(identity.boot_id, self._leader_directory)
         self._refusals: dict[NodeId, str] = {}
         self._running = False
         self._started_ms = 0.0
@@ -151,9 +154,9 @@ class MultiRaft:
         self._failure: Exception | None = None
         self.dropped_messages = 0
         """The number of messages received for groups that have no replica on this node."""
-        tasks = TaskOwner(self._task_failed, handles_defects=True)
+        tasks = TaskOwner(self._on_task_failed, handles_defects=True)
         self._tasks = tasks
-        self._peers = Peers(
+        self._peers = PeerConnections(
             identity=identity,
             network=network,
             addresses=addresses,
@@ -161,19 +164,19 @@ class MultiRaft:
             random=random,
             settings=settings.transport(),
             handler=self,
-            on_failure=self._task_failed,
+            on_failure=self._on_task_failed,
         )
         self._addresses = addresses
-        self._liveness = Liveness(
+        self._liveness = FailureDetector(
             boot_id=identity.boot_id,
             clock=clock,
             election_timeout_ms=settings.election_timeout_ms,
             heartbeat_interval_ms=settings.heartbeat_interval_ms,
             listener=self,
             send=self._send_heartbeat,
-            before_beat=self._before_beat,
+            before_heartbeat=self._before_heartbeat,
         )
-        copy_rate = CopyRate(clock, copy_bytes_per_second)
+        copy_rate = CopyRateLimiter(clock, copy_bytes_per_second)
         self._install_sender = InstallSender(
             settings=settings,
             codec=codec,
@@ -192,23 +195,25 @@ class MultiRaft:
             tasks=tasks,
             peers=self._peers,
             liveness=self._liveness,
-            elections=ElectionSchedule(clock, settings.elections_per_second, self._elect),
-            commit_rounds=Rounds(settings.commit_flush_ms, self._flush_commit),
-            data_commit_rounds=Rounds(settings.data_commit_flush_ms / 2, self._flush_if_quiet),
-            retry_rounds=Rounds(settings.retry_interval_ms / 2, self._retry),
-            budget=NodeBudget(
+            elections=ElectionSchedule(clock, settings.elections_per_second, self._on_election_due),
+            commit_rounds=GroupRoundTimer(settings.commit_flush_ms, self._flush_commit),
+            data_commit_rounds=GroupRoundTimer(
+                settings.data_commit_flush_ms / 2, self._flush_commit_if_idle
+            ),
+            retry_rounds=GroupRoundTimer(settings.retry_interval_ms / 2, self._retry_unanswered),
+            budget=ReplicationMemoryBudget(
                 settings.node_uncommitted_bytes_max, settings.node_unsynced_bytes_max
             ),
-            writes=OutstandingWrites(),
+            outstanding_writes=OutstandingWrites(),
             counters=ReplicationCounters(),
             lost_leaderships=LostLeaderships(settings),
-            log_reads=asyncio.Semaphore(settings.log_reads_max),
+            log_read_slots=asyncio.Semaphore(settings.log_reads_max),
             copy_rate=copy_rate,
-            announce=self._announce,
+            announce=self._announce_leader,
             begin_install=self._begin_install,
-            members_changed=self._members_changed,
-            group_failed=self._group_failed,
-            stepped=stepped,
+            on_members_changed=self._on_members_changed,
+            on_group_failed=self._on_group_failed,
+            on_step=stepped,
         )
 
     # -- GroupHost -----------------------------------------------------------------------------
@@ -218,10 +223,10 @@ class MultiRaft:
         await self._store.start(self)
         self._recovered_lsn = self._store.durable_lsn
         self._running = True
-        self._liveness.watch(self.neighbours())
+        self._liveness.set_neighbours(self.neighbours())
         for group_id in sorted(self._store.logs):
             if group_id not in self._groups:
-                self._open(self._store.logs[group_id])
+                self._open_group(self._store.logs[group_id])
         self._started_ms = self._clock.monotonic_ms()
         self._peers.start()
         self._liveness.start()
@@ -236,17 +241,17 @@ class MultiRaft:
         return self._peers.services()
 
     @property
-    def groups(self) -> Mapping[GroupId, Group]:
+    def groups(self) -> Mapping[GroupId, RaftGroup]:
         return self._groups
 
     async def create(
         self, creation: GroupCreation, *, campaign: bool, election_delay_ms: float = 0.0
-    ) -> Group:
+    ) -> RaftGroup:
         """Create a replica and start it, or return the existing replica of that group.
 
         Raises StorageFailed or DiskFull.
         """
-        lock = self._creating.setdefault(creation.group_id, asyncio.Lock())
+        lock = self._creation_locks.setdefault(creation.group_id, asyncio.Lock())
         try:
             async with lock:
                 group = self._groups.get(creation.group_id)
@@ -255,17 +260,17 @@ class MultiRaft:
                 if self._failure is not None:
                     raise StorageFailed("creating a group", str(self._failure))
                 log = await self._store.create(creation)
-                group = self._open(log, election_delay_ms)
+                group = self._open_group(log, election_delay_ms)
         finally:
             if not lock.locked():
-                self._creating.pop(creation.group_id, None)
+                self._creation_locks.pop(creation.group_id, None)
         if campaign and self._running:
             group.begin_election()
         return group
 
     async def remove(self, group_id: GroupId) -> None:
         """Stop the replica and delete its log. An unknown group is ignored."""
-        lock = self._creating.setdefault(group_id, asyncio.Lock())
+        lock = self._creation_locks.setdefault(group_id, asyncio.Lock())
         try:
             async with lock:
                 group = self._groups.pop(group_id, None)
@@ -273,15 +278,17 @@ class MultiRaft:
                     # Remember the leader: the group may continue on other nodes, and its leader is
                     # not announced again.
                     if group.leader is not None:
-                        self._directory.take(Announcement(group_id, group.term, group.leader))
+                        self._leader_directory.record_announcement(
+                            Announcement(group_id, group.term, group.leader)
+                        )
                     group.stop(None)
-                    self._close(group)
+                    self._forget_group(group)
                 await self._store.delete(group_id)
         finally:
             if not lock.locked():
-                self._creating.pop(group_id, None)
+                self._creation_locks.pop(group_id, None)
 
-    def forced_recovery(
+    def plan_forced_recovery(
         self,
         group_id: GroupId,
         survivors: Sequence[ReplicaId],
@@ -291,8 +298,8 @@ class MultiRaft:
         if group is None:
             raise UnknownGroup(group_id)
         listened_ms = self._clock.monotonic_ms() - self._started_ms
-        quiet_ms = _LISTEN_TIMEOUTS * self._settings.election_timeout_ms - listened_ms
-        return plan_recovery(group, survivors, lost, self.live_nodes(), quiet_ms)
+        startup_wait_ms = _STARTUP_WAIT_TIMEOUTS * self._settings.election_timeout_ms - listened_ms
+        return plan_recovery(group, survivors, lost, self.live_nodes(), startup_wait_ms)
 
     async def force_membership(
         self,
@@ -300,7 +307,7 @@ class MultiRaft:
         survivors: Sequence[ReplicaId],
         lost: Sequence[ReplicaId] = (),
     ) -> ForcedRecovery:
-        recovery = self.forced_recovery(group_id, survivors, lost)
+        recovery = self.plan_forced_recovery(group_id, survivors, lost)
         await self._groups[group_id].force_membership(survivors)
         return recovery
 
@@ -310,7 +317,7 @@ class MultiRaft:
         An announcement that names this node is ignored, because the local replica may have stepped
         down since.
         """
-        announced = self._directory.find(group_id)
+        announced = self._leader_directory.find_leader(group_id)
         if announced is not None and announced.node_id == self._identity.node_id:
             announced = None
         group = self._groups.get(group_id)
@@ -327,11 +334,11 @@ class MultiRaft:
     def neighbours(self) -> Sequence[NodeId]:
         return self._mesh.neighbours()
 
-    def boot_of(self, node_id: NodeId) -> int:
-        return self._liveness.boot_of(node_id)
+    def boot_id_of(self, node_id: NodeId) -> int:
+        return self._liveness.boot_id_of(node_id)
 
-    def heard_of(self, node_id: NodeId) -> HeardJournal:
-        return self._store.heard.get(node_id, NOTHING_HEARD)
+    def journal_position_of(self, node_id: NodeId) -> PeerJournalPosition:
+        return self._store.peer_journals.get(node_id, NO_JOURNAL_POSITION)
 
     @property
     def failure(self) -> Exception | None:
@@ -349,14 +356,14 @@ class MultiRaft:
         return self._node.copy_rate.copied_bytes
 
     @property
-    def budget(self) -> NodeBudget:
+    def budget(self) -> ReplicationMemoryBudget:
         """The bytes that the groups hold in memory, and their limits."""
         return self._node.budget
 
     @property
     def oldest_write_ms(self) -> float:
         """How long the oldest pending write has waited for the disk, or 0 if there is none."""
-        oldest_ms = self._node.writes.oldest_ms()
+        oldest_ms = self._node.outstanding_writes.oldest_ms()
         return 0.0 if oldest_ms is None else max(0.0, self._clock.monotonic_ms() - oldest_ms)
 
     def peer_queues(self) -> Mapping[NodeId, PeerLinkStatus]:
@@ -370,42 +377,42 @@ class MultiRaft:
 
     # -- groups --------------------------------------------------------------------------------
 
-    def _open(self, log: ReplicaLog, election_delay_ms: float = 0.0) -> Group:
-        group = Group(log, self._node)
+    def _open_group(self, log: ReplicaLog, election_delay_ms: float = 0.0) -> RaftGroup:
+        group = RaftGroup(log, self._node)
         self._groups[group.group_id] = group
         if self._failure is None:
-            group.following.started(election_delay_ms)
+            group.election_timer.on_replica_started(election_delay_ms)
         return group
 
-    def _close(self, group: Group) -> None:
+    def _forget_group(self, group: RaftGroup) -> None:
         self._node.commit_rounds.discard(group.group_id)
         self._node.data_commit_rounds.discard(group.group_id)
         self._node.retry_rounds.discard(group.group_id)
-        self._mesh.group_closed(group.group_id)
-        for directories in self._directories.values():
+        self._mesh.forget_group(group.group_id)
+        for directories in self._peer_directory_ids.values():
             directories.pop(group.group_id, None)
 
-    def _members_changed(self, group_id: GroupId, membership: Membership) -> None:
+    def _on_members_changed(self, group_id: GroupId, membership: Membership) -> None:
         """Remember which data directories the group's members are in, and connect to them."""
         by_node: dict[NodeId, tuple[DirectoryId, ...]] = {}
         for replica in membership.replicas():
             if replica.node_id != self._identity.node_id:
                 before = by_node.get(replica.node_id, ())
                 by_node[replica.node_id] = (*before, replica.directory_id)
-        for node_id, directories in self._directories.items():
+        for node_id, directories in self._peer_directory_ids.items():
             if node_id not in by_node:
                 directories.pop(group_id, None)
         for node_id, directory_ids in by_node.items():
-            self._directories.setdefault(node_id, {})[group_id] = interned(directory_ids)
-        if self._mesh.members_changed(group_id, membership):
-            self._peers.refresh()
+            self._peer_directory_ids.setdefault(node_id, {})[group_id] = interned(directory_ids)
+        if self._mesh.on_members_changed(group_id, membership):
+            self._peers.refresh_links()
 
-    def _elect(self, group_id: GroupId) -> None:
+    def _on_election_due(self, group_id: GroupId) -> None:
         group = self._groups.get(group_id)
         if group is None or group.failed is not None:
             return
-        if self._node.disk_stalled or group.installing:
-            group.following.dropped()
+        if self._node.disk_stalled or group.is_installing:
+            group.election_timer.on_leader_stepped_down()
         else:
             group.begin_election()
 
@@ -416,29 +423,31 @@ class MultiRaft:
             group.flush_commit()
         return False
 
-    def _flush_if_quiet(self, group_id: GroupId) -> bool:
+    def _flush_commit_if_idle(self, group_id: GroupId) -> bool:
         """Send an idle group's commit position. Return whether the group stays for the next round.
 
         A busy group stays, because its entries carry the commit position.
         """
         group = self._groups.get(group_id)
-        return group is not None and (group.sender.has_appended() or self._flush_commit(group_id))
+        return group is not None and (
+            group.sender.take_appended_flag() or self._flush_commit(group_id)
+        )
 
-    def _retry(self, group_id: GroupId) -> bool:
+    def _retry_unanswered(self, group_id: GroupId) -> bool:
         group = self._groups.get(group_id)
-        return group is not None and group.retry(self._clock.monotonic_ms())
+        return group is not None and group.retry_unanswered(self._clock.monotonic_ms())
 
     def _begin_install(self, group_id: GroupId, to: ReplicaId) -> None:
         if (group := self._groups.get(group_id)) is not None:
-            self._install_sender.begin(group, to)
+            self._install_sender.begin_install(group, to)
 
-    def _announce(self, announcement: Announcement) -> None:
-        self._directory.take(announcement)
+    def _announce_leader(self, announcement: Announcement) -> None:
+        self._leader_directory.record_announcement(announcement)
         self._peers.announce([announcement])
 
     # -- failures ------------------------------------------------------------------------------
 
-    def _group_failed(self, group_id: GroupId, error: Exception) -> None:
+    def _on_group_failed(self, group_id: GroupId, error: Exception) -> None:
         """Stop one group after a bug or a damaged log, or all groups after a disk failure."""
         if isinstance(error, StorageFailed):
             self.storage_failed(error)
@@ -446,11 +455,11 @@ class MultiRaft:
         group = self._groups.get(group_id)
         if group is not None:
             group.stop(error)
-            self._close(group)
+            self._forget_group(group)
         if self._on_failed is not None and not isinstance(error, LogCorrupt):
             self._on_failed(error)
 
-    def _task_failed(self, error: BaseException) -> None:
+    def _on_task_failed(self, error: BaseException) -> None:
         failure = error if isinstance(error, Exception) else StorageFailed("a task", str(error))
         if isinstance(failure, StorageFailed):
             self.storage_failed(failure)
@@ -472,7 +481,7 @@ class MultiRaft:
         for group_id, write in completed:
             group = self._groups.get(group_id)
             if group is not None:
-                group.write_completed(write)
+                group.on_write_completed(write)
         self._peers.flush_responses()
 
     def storage_failed(self, error: Exception) -> None:
@@ -489,61 +498,64 @@ class MultiRaft:
 
     # -- LivenessListener ----------------------------------------------------------------------
 
-    def follow_led(self, node_id: NodeId, led: LedGroup) -> Term | None:
+    def handle_leader_claim(self, node_id: NodeId, led: LedGroup) -> Term | None:
         group = self._groups.get(led.group_id)
-        return Term(0) if group is None else group.follow_led(node_id, led)
+        return Term(0) if group is None else group.handle_leader_claim(node_id, led)
 
-    def leader_lapsed(self, group_id: GroupId) -> None:
+    def on_leader_lost(self, group_id: GroupId) -> None:
         group = self._groups.get(group_id)
         if group is not None and group.failed is None:
-            group.following.lapsed()
+            group.election_timer.on_leader_lost()
 
-    def leader_dropped(self, group_id: GroupId) -> None:
+    def on_leader_stepped_down(self, group_id: GroupId) -> None:
         group = self._groups.get(group_id)
         if group is not None and group.failed is None:
-            group.following.dropped()
+            group.election_timer.on_leader_stepped_down()
 
-    def live_peers_changed(self, group_id: GroupId) -> None:
+    def on_live_peers_changed(self, group_id: GroupId) -> None:
         group = self._groups.get(group_id)
         if group is not None and group.role is Role.LEADER:
-            group.live_peers_changed()
+            group.update_live_peers()
 
-    def peer_restarted(self, node_id: NodeId, group_id: GroupId) -> None:
+    def on_peer_restarted(self, node_id: NodeId, group_id: GroupId) -> None:
         group = self._groups.get(group_id)
         if group is not None:
-            group.sender.peer_restarted(node_id)
+            group.sender.on_peer_restarted(node_id)
 
-    def higher_term_seen(self, group_id: GroupId, term: Term) -> None:
+    def on_higher_term_seen(self, group_id: GroupId, term: Term) -> None:
         group = self._groups.get(group_id)
         if group is not None:
-            group.higher_term_seen(term)
+            group.on_higher_term_seen(term)
 
-    def _before_beat(self, now_ms: float, lateness_ms: float) -> None:
+    def _before_heartbeat(self, now_ms: float, lateness_ms: float) -> None:
         """Refresh the peers, compare clocks, and step down if the disk is stalled."""
-        self._node.lost_leaderships.beat(now_ms, lateness_ms, self._groups)
+        self._node.lost_leaderships.on_heartbeat_timer(now_ms, lateness_ms, self._groups)
         if lateness_ms:
-            self._node.writes.shift(lateness_ms)
-        metadata, heard = self._groups.get(METADATA_GROUP), self._liveness.live_nodes()
-        self._mesh.beat(heard, leads_metadata=metadata is not None and metadata.role is Role.LEADER)
+            self._node.outstanding_writes.discount_pause(lateness_ms)
+        metadata = self._groups.get(METADATA_GROUP)
+        live_nodes = self._liveness.live_nodes()
+        self._mesh.update_neighbours(
+            live_nodes, leads_metadata=metadata is not None and metadata.role is Role.LEADER
+        )
         if self._mesh.is_reporting:
-            self._reports.beat([self._identity.node_id, *heard])
-        self._peers.refresh()
-        self._liveness.watch(self.neighbours())
-        self._clock.compare(self._addresses.nodes())
-        oldest_ms = self._node.writes.oldest_ms()
+            self._reports.begin_interval([self._identity.node_id, *live_nodes])
+        self._peers.refresh_links()
+        self._liveness.set_neighbours(self.neighbours())
+        self._clock.compare_clocks(self._addresses.nodes())
+        oldest_ms = self._node.outstanding_writes.oldest_ms()
         stalled = oldest_ms is not None and now_ms - oldest_ms >= self._settings.election_timeout_ms
         if stalled != self._node.disk_stalled:
             self._node.disk_stalled = stalled
             for group in list(self._groups.values()):
                 if group.role is Role.LEADER:
-                    group.live_peers_changed()
+                    group.update_live_peers()
 
     def _send_heartbeat(self, node_id: NodeId, heartbeat: Heartbeat) -> None:
         stamped = replace(
             heartbeat,
             sent_ms=int(self._clock.elapsed_ms()),
             durable_lsn=self._store.durable_lsn,
-            spare=self._mesh.is_spare(node_id),
+            spare=self._mesh.is_optional_neighbour(node_id),
             cursor=self._mesh.reports.cursor(node_id),
         )
         self._peers.send_heartbeat(node_id, stamped)
@@ -551,12 +563,12 @@ class MultiRaft:
     # -- PeerHandler ---------------------------------------------------------------------------
 
     def directories_of(self, node_id: NodeId) -> tuple[DirectoryId, ...]:
-        known = self._directories.get(node_id, {})
+        known = self._peer_directory_ids.get(node_id, {})
         return tuple(
             dict.fromkeys(d for directories in dict.fromkeys(known.values()) for d in directories)
         )
 
-    def check_own_journal(self, heard: HeardJournal) -> str | None:
+    def check_own_journal(self, heard: PeerJournalPosition) -> str | None:
         """Check a peer's record of this node's journal position, and stop if the data is outdated.
 
         If an earlier process of this node got further than the position from which this process
@@ -566,32 +578,34 @@ class MultiRaft:
             return None
         error = DirectoryOutdated(self._recovered_lsn, heard.lsn)
         if self._failure is None:
-            self._store.outdated(heard.lsn)
+            self._store.mark_directory_outdated(heard.lsn)
             self.storage_failed(error)
         return str(error)
 
-    def heartbeat_received(self, node_id: NodeId, heartbeat: Heartbeat) -> HeartbeatAnswer:
+    def handle_heartbeat(self, node_id: NodeId, heartbeat: Heartbeat) -> HeartbeatAnswer:
         if heartbeat.durable_lsn:
-            self._store.heard[node_id] = HeardJournal(heartbeat.boot_id, heartbeat.durable_lsn)
-        answer = self._liveness.heartbeat_received(node_id, heartbeat)
+            self._store.peer_journals[node_id] = PeerJournalPosition(
+                heartbeat.boot_id, heartbeat.durable_lsn
+            )
+        answer = self._liveness.handle_heartbeat(node_id, heartbeat)
         if not heartbeat.spare:
-            self._mesh.keep((node_id,))
+            self._mesh.keep_neighbours((node_id,))
         report = None
-        if self._mesh.reports_to(node_id) and self._failure is None:
-            report = self._reports.write(heartbeat.cursor, self._clock.majority_time_ms())
+        if self._mesh.should_report_to(node_id) and self._failure is None:
+            report = self._reports.build_report(heartbeat.cursor, self._clock.majority_time_ms())
         wall_ms = self._clock.own_wall_ms()
         return replace(answer, sent_ms=heartbeat.sent_ms, wall_ms=wall_ms, report=report)
 
-    def heartbeat_answered(self, node_id: NodeId, answer: HeartbeatAnswer) -> None:
-        self._clock.heard(node_id, answer.sent_ms, answer.wall_ms)
-        self._liveness.heartbeat_answered(node_id, answer)
+    def on_heartbeat_response(self, node_id: NodeId, answer: HeartbeatAnswer) -> None:
+        self._clock.record_peer_clock(node_id, answer.sent_ms, answer.wall_ms)
+        self._liveness.on_heartbeat_response(node_id, answer)
         if (report := answer.report) is not None:
             for announcement in decode_feed(report.leaders):
-                self.announcement_received(announcement)
-            self._clock.reported(node_id, answer.sent_ms, report.time_ms)
-            self._mesh.report_received(node_id, report)
+                self.on_announcement(announcement)
+            self._clock.record_controller_time(node_id, answer.sent_ms, report.time_ms)
+            self._mesh.on_report_received(node_id, report)
 
-    def message_received(self, node_id: NodeId, group_id: GroupId, message: Message) -> None:
+    def on_message(self, node_id: NodeId, group_id: GroupId, message: Message) -> None:
         """Route a message to its group. Drop it if the group is unknown, as the sender retries."""
         group = self._groups.get(group_id)
         if group is None:
@@ -599,7 +613,7 @@ class MultiRaft:
         else:
             group.receive(node_id, message)
 
-    def append_received(
+    def handle_append(
         self, node_id: NodeId, group_id: GroupId, message: AppendEntries, frames: bytes
     ) -> bool:
         group = self._groups.get(group_id)
@@ -611,16 +625,16 @@ class MultiRaft:
     def has_append_room(self) -> bool:
         return self._node.budget.has_room
 
-    async def append_room(self) -> None:
-        await self._node.budget.room()
+    async def wait_for_append_room(self) -> None:
+        await self._node.budget.wait_for_room()
 
-    def announcement_received(self, announcement: Announcement) -> None:
-        self._directory.take(announcement)
+    def on_announcement(self, announcement: Announcement) -> None:
+        self._leader_directory.record_announcement(announcement)
         group = self._groups.get(announcement.group_id)
         if group is not None:
-            group.leader_announced(announcement.term)
+            group.on_leader_announced(announcement.term)
 
-    def peer_connected(self, node_id: NodeId) -> None:
+    def on_peer_connected(self, node_id: NodeId) -> None:
         """Announce all of this node's leaderships to a peer whose control stream has come up."""
         self._refusals.pop(node_id, None)
         led = [
@@ -629,7 +643,7 @@ class MultiRaft:
             if group.role is Role.LEADER
         ]
         self._peers.announce(led, to=node_id)
-        if self._mesh.is_large:
+        if self._mesh.is_large_cluster:
             self._repeat_pre_votes(node_id)
 
     def _repeat_pre_votes(self, node_id: NodeId) -> None:
@@ -637,35 +651,35 @@ class MultiRaft:
 
         A new group campaigns before the streams to its other nodes are up.
         """
-        for group_id in self._directories.get(node_id, ()):
+        for group_id in self._peer_directory_ids.get(node_id, ()):
             group = self._groups.get(group_id)
             if group is not None and group.role is Role.PRE_CANDIDATE and not group.term:
-                self._node.elections.set(group_id, self._clock.monotonic_ms())
+                self._node.elections.set_deadline(group_id, self._clock.monotonic_ms())
 
-    def peer_heard(self, node_id: NodeId) -> None:
-        self._liveness.peer_answered(node_id)
+    def on_peer_response(self, node_id: NodeId) -> None:
+        self._liveness.record_response(node_id)
 
-    def appends_connected(self, node_id: NodeId) -> None:
-        self._appends_changed(node_id)
+    def on_append_stream_up(self, node_id: NodeId) -> None:
+        self._on_append_stream_changed(node_id)
 
-    def appends_lost(self, node_id: NodeId) -> None:
-        self._appends_changed(node_id)
+    def on_append_stream_lost(self, node_id: NodeId) -> None:
+        self._on_append_stream_changed(node_id)
 
-    def _appends_changed(self, node_id: NodeId) -> None:
-        for group_id in self._liveness.led_towards(node_id):
+    def _on_append_stream_changed(self, node_id: NodeId) -> None:
+        for group_id in self._liveness.led_groups_on(node_id):
             group = self._groups.get(group_id)
             if group is not None:
-                group.sender.stream_changed(node_id)
+                group.sender.on_stream_changed(node_id)
 
-    def inbound_lost(self, node_id: NodeId) -> None:
-        self._liveness.inbound_lost(node_id)
+    def on_inbound_stream_lost(self, node_id: NodeId) -> None:
+        self._liveness.mark_suspect(node_id)
 
-    def peer_refused(self, node_id: NodeId, reason: str) -> None:
+    def on_handshake_refused(self, node_id: NodeId, reason: str) -> None:
         self._refusals[node_id] = reason
 
-    def membership_claimed(self, claim: MembershipClaim) -> None:
+    def on_membership_claimed(self, claim: MembershipClaim) -> None:
         if self._on_claimed is not None:
             self._on_claimed(claim)
 
-    async def install_received(self, node_id: NodeId, bulk: BulkReceiver) -> None:
+    async def receive_install(self, node_id: NodeId, bulk: BulkReceiver) -> None:
         await self._install_receiver.receive(node_id, bulk)

@@ -10,7 +10,7 @@ disappear with the old log. For the same reason, it refuses a copy in these case
   may have acknowledged those entries.
 
 An interrupted install is not wasted. The received part is committed, so it replaces the log as a
-shorter copy if that loses nothing (`_may_keep`). The leader then continues with ordinary appends. A
+shorter copy if that loses nothing (`_may_install_partial_copy`). The leader then continues with ordinary appends. A
 large copy therefore does not restart when the network fails or the leader changes. A copy that is
 interrupted within its history is suspended instead (`suspended_installs`).
 
@@ -31,8 +31,8 @@ from replication.multiraft.settings import ReplicationSettings
 from replication.multiraft.suspended_installs import SuspendedInstalls
 from replication.ports import CallFailed, StatusCode
 from replication.raft.effects import Role
-from replication.raft.events import LeaderHeard
-from replication.tasks import TaskOwner, end
+from replication.raft.events import LeaderHeartbeatReceived
+from replication.tasks import TaskOwner, cancel_and_wait
 from replication.transport.messages import (
     BulkReceiver,
     InstallBegin,
@@ -44,48 +44,48 @@ from replication.types import GroupId, NodeId, Offset, Position
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from replication.multiraft.group import Group
+    from replication.multiraft.group import RaftGroup
 
 
 _LOG = logging.getLogger(__name__)
 
 
-class _Refused(Exception):
+class _CopyRefused(Exception):
     """The copy cannot be accepted. The message is returned to the sender."""
 
 
-class _Interrupted(_Refused):
+class _CopyInterrupted(_CopyRefused):
     """The sender ended the stream before the copy was complete."""
 
 
-class _Incoming:
+class _IncomingInstall:
     """The state of one incoming snapshot install."""
 
     def __init__(self, task: asyncio.Task[None] | None) -> None:
         self.task = task
-        self.finishing = False
+        self.is_finishing = False
         """Whether the copy is replacing the log, which cannot be cancelled."""
-        self.kept = False
+        self.is_partial_copy_kept = False
         """Whether a separate task is installing a partial copy, after the receiving task ended."""
 
 
 class InstallReceiver:
     """Receives the snapshot installs of all groups of a node.
 
-    Invariant: `_incoming` holds at most one running install per group. The group's `installing` is
+    Invariant: `_incoming` holds at most one running install per group. The group's `is_installing` is
     true exactly while it has one.
     """
 
     def __init__(
         self,
-        groups: Mapping[GroupId, Group],
+        groups: Mapping[GroupId, RaftGroup],
         settings: ReplicationSettings,
         tasks: TaskOwner,
     ) -> None:
         self._groups = groups
         self._settings = settings
         self._tasks = tasks
-        self._incoming: dict[GroupId, _Incoming] = {}
+        self._incoming: dict[GroupId, _IncomingInstall] = {}
         self._suspended = SuspendedInstalls(tasks)
 
     async def receive(self, node_id: NodeId, bulk: BulkReceiver) -> None:
@@ -95,115 +95,124 @@ class InstallReceiver:
             raise CallFailed(StatusCode.INVALID_ARGUMENT, "a copy starts with InstallBegin")
         group = self._groups.get(begin.group_id)
         if group is None or group.failed is not None:
-            await bulk.send(_failure(begin, group, "this node has no running replica of the group"))
+            await bulk.send(
+                _failure_message(begin, group, "this node has no running replica of the group")
+            )
             return
         older = self._incoming.get(begin.group_id)
         if older is not None:
-            if older.finishing:
+            if older.is_finishing:
                 await bulk.send(
-                    _failure(begin, group, "an earlier copy is still replacing the log")
+                    _failure_message(begin, group, "an earlier copy is still replacing the log")
                 )
                 return
-            await end(older.task)
+            await cancel_and_wait(older.task)
         ended: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         task = self._tasks.start(
-            self._take(group, node_id, begin, bulk, ended), f"receive group {begin.group_id}"
+            self._run_install(group, node_id, begin, bulk, ended), f"receive group {begin.group_id}"
         )
         try:
             await ended if task is not None else None
         finally:
             # A copy that is already replacing the log must run to completion.
             current = self._incoming.get(begin.group_id)
-            if current is None or current.task is not task or not current.finishing:
-                await end(task)
+            if current is None or current.task is not task or not current.is_finishing:
+                await cancel_and_wait(task)
 
-    async def _take(
+    async def _run_install(
         self,
-        group: Group,
+        group: RaftGroup,
         node_id: NodeId,
         begin: InstallBegin,
         bulk: BulkReceiver,
         ended: asyncio.Future[None],
     ) -> None:
-        incoming = _Incoming(asyncio.current_task())
+        incoming = _IncomingInstall(asyncio.current_task())
         try:
             if group.group_id in self._incoming:
-                raise _Refused("another copy is under way")
+                raise _CopyRefused("another copy is under way")
             self._incoming[group.group_id] = incoming
             try:
-                _admit(group, node_id, begin)
-                group.installing = True
-                await self._copy(group, begin, bulk, incoming)
+                _accept_install(group, node_id, begin)
+                group.is_installing = True
+                await self._receive_copy(group, begin, bulk, incoming)
             finally:
-                if not incoming.kept:
-                    self._forget(group)
-        except (_Refused, LogCorrupt) as refused:
-            await _try_to_send(bulk, _failure(begin, group, str(refused)))
+                if not incoming.is_partial_copy_kept:
+                    self._end_install(group)
+        except (_CopyRefused, LogCorrupt) as refused:
+            await _try_to_send(bulk, _failure_message(begin, group, str(refused)))
         except (CallFailed, ReplicationError):
             pass  # The stream broke, or the storage failed and reports that itself.
         finally:
             if not ended.done():
                 ended.set_result(None)
 
-    async def _copy(
-        self, group: Group, begin: InstallBegin, bulk: BulkReceiver, incoming: _Incoming
+    async def _receive_copy(
+        self, group: RaftGroup, begin: InstallBegin, bulk: BulkReceiver, incoming: _IncomingInstall
     ) -> None:
         received = 0
         snapshot = None
         chunk: InstallChunk | None = None
         if begin.snapshot_bytes is not None:
             if begin.snapshot_bytes > self._settings.install_snapshot_bytes_max:
-                raise _Refused(
+                raise _CopyRefused(
                     f"the snapshot has {begin.snapshot_bytes} bytes: at most "
                     f"{self._settings.install_snapshot_bytes_max} are accepted"
                 )
             parts: list[bytes] = []
             while received < begin.snapshot_bytes:
-                chunk = await _chunk(bulk, begin)
+                chunk = await _receive_chunk(bulk, begin)
                 if not chunk.snapshot:
-                    raise _Refused("the snapshot is shorter than its announced size")
+                    raise _CopyRefused("the snapshot is shorter than its announced size")
                 parts.append(chunk.data)
                 received += len(chunk.data)
-                await bulk.send(_progress(begin, group, received))
+                await bulk.send(_progress_message(begin, group, received))
             snapshot = b"".join(parts)
-        installer = await self._suspended.take(group, begin) or await group.log.begin_install(
+        installer = await self._suspended.resume_or_discard(
+            group, begin
+        ) or await group.log.begin_install(
             begin.start, begin.membership, begin.log_state, snapshot, begin.history
         )
         is_writing = False
         try:
             while True:
-                chunk = await _chunk(bulk, begin)
+                chunk = await _receive_chunk(bulk, begin)
                 if chunk.snapshot:
-                    raise _Refused("the snapshot is longer than its announced size")
+                    raise _CopyRefused("the snapshot is longer than its announced size")
                 is_writing = True
                 if chunk.history:
                     await installer.write_history(chunk.data)
                 elif chunk.data:
                     await installer.write(chunk.data)
-                is_writing, received = False, received + len(chunk.data)
+                is_writing = False
+                received = received + len(chunk.data)
                 if chunk.last:
                     break
-                await bulk.send(_progress(begin, group, received, installer.history_end))
+                await bulk.send(_progress_message(begin, group, received, installer.history_end))
             _check_may_replace(group, begin)
-        except (CallFailed, _Interrupted, asyncio.CancelledError):
-            is_kept = self._keep(group, begin, installer, incoming)
+        except (CallFailed, _CopyInterrupted, asyncio.CancelledError):
+            is_kept = self._install_partial_copy(group, begin, installer, incoming)
             if not is_kept and (is_writing or not self._suspended.add(group, begin, installer)):
                 await installer.abort()
             raise
         except BaseException:
             await installer.abort()
             raise
-        incoming.finishing = True
+        incoming.is_finishing = True
         await self._replace_log(group, installer)
-        await bulk.send(_progress(begin, group, received, done=True))
+        await bulk.send(_progress_message(begin, group, received, done=True))
 
-    def _keep(
-        self, group: Group, begin: InstallBegin, installer: LogInstaller, incoming: _Incoming
+    def _install_partial_copy(
+        self,
+        group: RaftGroup,
+        begin: InstallBegin,
+        installer: LogInstaller,
+        incoming: _IncomingInstall,
     ) -> bool:
         """Start installing the received part of an interrupted copy. Return False if it is
         unusable.
         """
-        if not _may_keep(group, begin, installer):
+        if not _may_install_partial_copy(group, begin, installer):
             return False
 
         async def work() -> None:
@@ -215,58 +224,61 @@ class InstallReceiver:
                 end = group.creation.offset_at(group.log.end.end)
                 _LOG.info("copy_kept", extra={"group": group.group_id, "end": end})
             finally:
-                self._forget(group)
+                self._end_install(group)
 
-        incoming.finishing = incoming.kept = True
+        incoming.is_finishing = incoming.is_partial_copy_kept = True
         if self._tasks.start(work(), f"keep the copy of group {group.group_id}") is None:
-            incoming.finishing = incoming.kept = False  # The node is stopping.
-        return incoming.kept
+            incoming.is_finishing = incoming.is_partial_copy_kept = False  # The node is stopping.
+        return incoming.is_partial_copy_kept
 
-    def _forget(self, group: Group) -> None:
-        group.installing = False
+    def _end_install(self, group: RaftGroup) -> None:
+        group.is_installing = False
         del self._incoming[group.group_id]
 
     @staticmethod
-    async def _replace_log(group: Group, installer: LogInstaller) -> None:
+    async def _replace_log(group: RaftGroup, installer: LogInstaller) -> None:
         await installer.finish()
-        group.log_installed()
+        group.on_log_installed()
 
 
-def _admit(group: Group, node_id: NodeId, begin: InstallBegin) -> None:
+def _accept_install(group: RaftGroup, node_id: NodeId, begin: InstallBegin) -> None:
     """Adopt the sender's term, and check that the copy may replace the log."""
     if begin.to != group.replica_id:
-        raise _Refused(f"replica {begin.to} is not here: replica {group.replica_id} is")
+        raise _CopyRefused(f"replica {begin.to} is not here: replica {group.replica_id} is")
     if begin.term < group.term or not group.accepts_from(begin.sender, node_id):
-        raise _Refused(f"term {begin.term} is over")
-    group.step(LeaderHeard(begin.sender, begin.term))
+        raise _CopyRefused(f"term {begin.term} is over")
+    group.step(LeaderHeartbeatReceived(begin.sender, begin.term))
     _check_may_replace(group, begin)
 
 
-def _check_may_replace(group: Group, begin: InstallBegin) -> None:
+def _check_may_replace(group: RaftGroup, begin: InstallBegin) -> None:
     log = group.log
     if group.failed is not None or group.role is not Role.FOLLOWER or group.term != begin.term:
-        raise _Refused(f"the replica is in term {group.term}")
+        raise _CopyRefused(f"the replica is in term {group.term}")
     if log.lost:
-        raise _Refused(f"replica {group.replica_id} is lost: a new replica must replace it")
+        raise _CopyRefused(f"replica {group.replica_id} is lost: a new replica must replace it")
     damaged = log.needs_install or group.core.needs_install
     if begin.unconfirmed and (damaged or _may_match_beyond_copy(log, begin)):
-        raise _Refused("more may be committed than the copy has, and acknowledged here")
+        raise _CopyRefused("more may be committed than the copy has, and acknowledged here")
     if damaged:
         return
     if begin.end < group.commit_end:
-        raise _Refused(f"the copy ends at {begin.end}, below the commit {group.commit_end}")
+        raise _CopyRefused(f"the copy ends at {begin.end}, below the commit {group.commit_end}")
     if log.end.term == begin.term and log.end.end > begin.end:
-        raise _Refused(f"the log ends at {log.end.end} in that term, beyond {begin.end}")
+        raise _CopyRefused(f"the log ends at {log.end.end} in that term, beyond {begin.end}")
 
 
-def _may_keep(group: Group, begin: InstallBegin, installer: LogInstaller) -> bool:
+def _may_install_partial_copy(
+    group: RaftGroup, begin: InstallBegin, installer: LogInstaller
+) -> bool:
     """Return whether the received part of a copy may replace the log.
 
     That part is committed, like the whole copy, so it need not be from the current term. It must
     extend beyond everything in the log, and include all that its history needs.
     A replica that has lost acknowledged entries needs the whole copy.
     """
-    log, end = group.log, installer.end.end
+    log = group.log
+    end = installer.end.end
     fit = group.failed is None and group.role is Role.FOLLOWER and not log.lost
     damaged = log.needs_install or group.core.needs_install
     behind = max(begin.start.end, log.end.end, group.commit_end)
@@ -284,17 +296,22 @@ def _may_match_beyond_copy(log: ReplicaLog, begin: InstallBegin) -> bool:
     return log.start.end > start.end or log.term_at(start.end) == start.term
 
 
-async def _chunk(bulk: BulkReceiver, begin: InstallBegin) -> InstallChunk:
+async def _receive_chunk(bulk: BulkReceiver, begin: InstallBegin) -> InstallChunk:
     chunk = await bulk.receive()
     if not isinstance(chunk, InstallChunk) or chunk.install_id != begin.install_id:
         if chunk is None:
-            raise _Interrupted("the copy was interrupted")
-        raise _Refused("the stream carries another copy")
+            raise _CopyInterrupted("the copy was interrupted")
+        raise _CopyRefused("the stream carries another copy")
     return chunk
 
 
-def _progress(
-    begin: InstallBegin, group: Group, received: int, history_end: int = 0, *, done: bool = False
+def _progress_message(
+    begin: InstallBegin,
+    group: RaftGroup,
+    received: int,
+    history_end: int = 0,
+    *,
+    done: bool = False,
 ) -> InstallProgress:
     return InstallProgress(
         begin.group_id,
@@ -308,7 +325,7 @@ def _progress(
     )
 
 
-def _failure(begin: InstallBegin, group: Group | None, reason: str) -> InstallProgress:
+def _failure_message(begin: InstallBegin, group: RaftGroup | None, reason: str) -> InstallProgress:
     return InstallProgress(
         begin.group_id,
         begin.to,

@@ -20,7 +20,7 @@ import logging
 from replication.errors import InvariantViolation, LogCorrupt, OffsetOutOfRange
 from replication.log import EntryCodec, HistoryCopy
 from replication.multiraft.context import DrivenReplica
-from replication.multiraft.copy_rate import CopyRate
+from replication.multiraft.copy_rate import CopyRateLimiter
 from replication.multiraft.settings import ReplicationSettings
 from replication.ports import CallFailed, Random
 from replication.raft.events import HigherTermSeen, InstallFailed, InstallSucceeded
@@ -31,7 +31,7 @@ from replication.transport.messages import (
     InstallChunk,
     InstallProgress,
 )
-from replication.transport.peers import Peers
+from replication.transport.peers import PeerConnections
 from replication.transport.wire import ProtocolError
 from replication.types import LogPosition, Membership, NodeId, Offset, Position, ReplicaId, Term
 
@@ -50,7 +50,7 @@ class InstallRefused(Exception):
 class InstallSender:
     """Sends the snapshot installs of all groups of a node.
 
-    Invariant: `_busy` holds a lock for each peer to which a copy was ever sent.
+    Invariant: `_peer_locks` holds a lock for each peer to which a copy was ever sent.
     """
 
     def __init__(
@@ -59,9 +59,9 @@ class InstallSender:
         settings: ReplicationSettings,
         codec: EntryCodec,
         random: Random,
-        peers: Peers,
+        peers: PeerConnections,
         tasks: TaskOwner,
-        copy_rate: CopyRate,
+        copy_rate: CopyRateLimiter,
     ) -> None:
         self._copy_rate = copy_rate
         self._settings = settings
@@ -70,20 +70,20 @@ class InstallSender:
         self._peers = peers
         self._tasks = tasks
         self._slots = asyncio.Semaphore(settings.installs_max)
-        self._busy: dict[NodeId, asyncio.Lock] = {}
-        self._quiet_until_s: dict[NodeId, float] = {}
+        self._peer_locks: dict[NodeId, asyncio.Lock] = {}
+        self._next_warning_at_s: dict[NodeId, float] = {}
 
-    def begin(self, group: DrivenReplica, to: ReplicaId) -> None:
+    def begin_install(self, group: DrivenReplica, to: ReplicaId) -> None:
         """Carry out BeginInstall in a task, which later steps InstallSucceeded or InstallFailed."""
-        self._tasks.start(self._copy(group, to, group.term), f"copy group {group.group_id}")
+        self._tasks.start(self._run_install(group, to, group.term), f"copy group {group.group_id}")
 
-    async def _copy(self, group: DrivenReplica, to: ReplicaId, term: Term) -> None:
+    async def _run_install(self, group: DrivenReplica, to: ReplicaId, term: Term) -> None:
         node_id = group.node_of(to)
         if node_id is not None:
-            lock = self._busy.setdefault(node_id, asyncio.Lock())
+            lock = self._peer_locks.setdefault(node_id, asyncio.Lock())
             try:
                 async with lock, self._slots:
-                    end = await self._copy_to(group, to, node_id, term)
+                    end = await self._prepare_and_send_copy(group, to, node_id, term)
             except (
                 CallFailed,
                 TimeoutError,
@@ -94,29 +94,29 @@ class InstallSender:
             ) as error:
                 self._log_failure(group, node_id, error)
             else:
-                if group.leads(term):
+                if group.is_leader_in(term):
                     group.step(InstallSucceeded(to, end))
                 return
         # The core retries as soon as the peer responds, so back off before reporting the failure.
         pause_ms = self._settings.retry_interval_ms * (1 + self._random.random())
         await asyncio.sleep(pause_ms / 1_000)
-        if group.leads(term):
+        if group.is_leader_in(term):
             group.step(InstallFailed(to))
 
     def _log_failure(self, group: DrivenReplica, node_id: NodeId, error: Exception) -> None:
         now_s = asyncio.get_running_loop().time()
-        if now_s >= self._quiet_until_s.get(node_id, now_s):
-            self._quiet_until_s[node_id] = now_s + _LOG_EVERY_S
+        if now_s >= self._next_warning_at_s.get(node_id, now_s):
+            self._next_warning_at_s[node_id] = now_s + _LOG_EVERY_S
             _LOG.warning(
                 "copy_failed",
                 extra={"group": group.group_id, "to_node": node_id, "reason": str(error)},
             )
 
-    async def _copy_to(
+    async def _prepare_and_send_copy(
         self, group: DrivenReplica, to: ReplicaId, node_id: NodeId, term: Term
     ) -> LogPosition:
         """Send one copy, and return the position at which it ends."""
-        self._check(group, term)
+        self._check_still_leading(group, term)
         snapshot = await group.log.load_snapshot()
         # This comes last, because a log without a history could get one during any later wait.
         history = await group.log.copy_history()
@@ -136,10 +136,12 @@ class InstallSender:
         history: HistoryCopy | None,
     ) -> LogPosition:
         log = group.log
-        self._check(group, term)
-        start, log_state = log.start, b""
+        self._check_still_leading(group, term)
+        start = log.start
+        log_state = b""
         if history is not None:
-            start, log_state = history.start, history.log_state
+            start = history.start
+            log_state = history.log_state
         elif snapshot is None or snapshot[0].end == start.end:
             log_state = log.log_state(start.end)
         else:
@@ -160,12 +162,12 @@ class InstallSender:
             membership=membership_at(group, start.end),
             log_state=log_state,
             snapshot_bytes=None if snapshot is None else len(snapshot[1]),
-            unconfirmed=not group.established,
+            unconfirmed=not group.is_established_leader,
             history=b"" if history is None else history.manifest,
         )
         bulk = await self._peers.open_bulk(node_id)
         try:
-            copy = _Copy(group, bulk, begin, self._settings.install_window_bytes)
+            copy = _OutgoingInstall(group, bulk, begin, self._settings.install_window_bytes)
             await bulk.send(begin)
             if snapshot is not None:
                 await self._send_snapshot(copy, snapshot[1])
@@ -174,50 +176,54 @@ class InstallSender:
             await self._send_log(copy)
             await copy.wait_done()
         finally:
-            group.copied.pop(to, None)
+            group.install_progress.pop(to, None)
             bulk.cancel()
         return LogPosition(end_term, end)
 
-    async def _send_snapshot(self, copy: _Copy, snapshot: bytes) -> None:
+    async def _send_snapshot(self, copy: _OutgoingInstall, snapshot: bytes) -> None:
         size = self._settings.install_chunk_bytes
         for at in range(0, len(snapshot), size):
             await copy.send(snapshot[at : at + size], snapshot=True)
 
-    async def _send_history(self, copy: _Copy, history: HistoryCopy) -> None:
-        group, begin, is_first = copy.group, copy.begin, True
+    async def _send_history(self, copy: _OutgoingInstall, history: HistoryCopy) -> None:
+        group = copy.group
+        begin = copy.begin
+        is_first = True
         while frames := await history.read(self._settings.install_chunk_bytes):
-            self._check(group, begin.term)
+            self._check_still_leading(group, begin.term)
             if not group.membership.is_voter(begin.to):
-                await self._copy_rate.take(len(frames))
+                await self._copy_rate.wait_to_send(len(frames))
             await copy.send(frames, history=True)
             if is_first:  # The receiver may have kept more from an interrupted attempt.
                 history.skip_to(await copy.history_end())
-            group.copied[begin.to], is_first = history.read_end, False
+            group.install_progress[begin.to] = history.read_end
+            is_first = False
 
-    async def _send_log(self, copy: _Copy) -> None:
-        group, begin = copy.group, copy.begin
+    async def _send_log(self, copy: _OutgoingInstall) -> None:
+        group = copy.group
+        begin = copy.begin
         at = begin.start.end
         while at < begin.end:
-            self._check(group, begin.term)
+            self._check_still_leading(group, begin.term)
             frames = await group.log.read(at, begin.end, self._settings.install_chunk_bytes)
             entries, _ = self._codec.split(group.creation, frames)
             if not entries or entries[0].base != at:
                 raise InvariantViolation(f"group {group.group_id}: nothing to copy at {at}")
             at = entries[-1].end
             if not group.membership.is_voter(begin.to):
-                await self._copy_rate.take(len(frames))
+                await self._copy_rate.wait_to_send(len(frames))
             await copy.send(frames, last=at >= begin.end)
-            group.copied[begin.to] = at
+            group.install_progress[begin.to] = at
         if begin.start.end >= begin.end:
             await copy.send(b"", last=True)
 
     @staticmethod
-    def _check(group: DrivenReplica, term: Term) -> None:
-        if not group.leads(term):
+    def _check_still_leading(group: DrivenReplica, term: Term) -> None:
+        if not group.is_leader_in(term):
             raise InstallRefused(f"this node does not lead in term {term} any more")
 
 
-class _Copy:
+class _OutgoingInstall:
     """The flow control state of one outgoing snapshot install.
 
     Invariant: `_sent - _received` never exceeds the window by more than one chunk.
@@ -230,34 +236,37 @@ class _Copy:
         self.begin = begin
         self._bulk = bulk
         self._window_bytes = window_bytes
-        self._sent = 0
-        self._received = 0
+        self._sent_bytes = 0
+        self._acknowledged_bytes = 0
 
     async def send(
         self, data: bytes, *, snapshot: bool = False, history: bool = False, last: bool = False
     ) -> None:
         """Send a chunk once the window has room."""
-        while self._sent and self._sent + len(data) - self._received > self._window_bytes:
-            await self._answer()
+        while (
+            self._sent_bytes
+            and self._sent_bytes + len(data) - self._acknowledged_bytes > self._window_bytes
+        ):
+            await self._receive_progress()
         begin = self.begin
-        self._sent += len(data)
+        self._sent_bytes += len(data)
         await self._bulk.send(
             InstallChunk(begin.group_id, begin.to, begin.install_id, snapshot, data, last, history)
         )
 
     async def history_end(self) -> Offset:
         """Wait for the answers to all chunks so far, and return how far the receiver's history reaches."""
-        progress = await self._answer()
-        while self._received < self._sent:
-            progress = await self._answer()
+        progress = await self._receive_progress()
+        while self._acknowledged_bytes < self._sent_bytes:
+            progress = await self._receive_progress()
         return progress.history_end
 
     async def wait_done(self) -> None:
         """Wait until the receiver has durably stored the whole copy."""
-        while not (await self._answer()).done:
+        while not (await self._receive_progress()).done:
             pass
 
-    async def _answer(self) -> InstallProgress:
+    async def _receive_progress(self) -> InstallProgress:
         async with asyncio.timeout(_ANSWER_TIMEOUT_S):
             progress = await self._bulk.receive()
         if progress is None:
@@ -266,7 +275,7 @@ class _Copy:
             self.group.step(HigherTermSeen(progress.term))
         if progress.failure or progress.install_id != self.begin.install_id:
             raise InstallRefused(progress.failure or "an answer to another copy")
-        self._received = max(self._received, progress.received_bytes)
+        self._acknowledged_bytes = max(self._acknowledged_bytes, progress.received_bytes)
         return progress
 
 

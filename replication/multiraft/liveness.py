@@ -20,7 +20,7 @@ import asyncio
 from collections.abc import Callable, Sequence
 from typing import Protocol
 
-from replication.multiraft.heartbeat_sets import FollowedSet, LedSet
+from replication.multiraft.heartbeat_sets import ReceivedHeartbeatSet, SentHeartbeatSet
 from replication.ports import Clock
 from replication.transport.messages import Heartbeat, HeartbeatAnswer, LedGroup
 from replication.types import GroupId, NodeId, ReplicaId, Term
@@ -32,7 +32,7 @@ _NEVER = float("-inf")
 class LivenessListener(Protocol):
     """Receives the consequences that changes in the liveness of nodes have for groups."""
 
-    def follow_led(self, node_id: NodeId, led: LedGroup) -> Term | None:
+    def handle_leader_claim(self, node_id: NodeId, led: LedGroup) -> Term | None:
         """Handle a node's claim to lead a group.
 
         Return None if the local replica follows that leader. Otherwise return the local replica's
@@ -40,59 +40,59 @@ class LivenessListener(Protocol):
         """
         ...
 
-    def leader_lapsed(self, group_id: GroupId) -> None:
+    def on_leader_lost(self, group_id: GroupId) -> None:
         """Schedule an early election, because the leader's node is silent or has restarted."""
         ...
 
-    def leader_dropped(self, group_id: GroupId) -> None:
+    def on_leader_stepped_down(self, group_id: GroupId) -> None:
         """Handle a report from the leader's node that it no longer leads the group."""
         ...
 
-    def live_peers_changed(self, group_id: GroupId) -> None:
+    def on_live_peers_changed(self, group_id: GroupId) -> None:
         """Handle a change in the live peers of a group that this node leads."""
         ...
 
-    def higher_term_seen(self, group_id: GroupId, term: Term) -> None:
+    def on_higher_term_seen(self, group_id: GroupId, term: Term) -> None:
         """Handle a report that a peer's replica is in a later term than the local leader."""
         ...
 
-    def peer_restarted(self, node_id: NodeId, group_id: GroupId) -> None:
+    def on_peer_restarted(self, node_id: NodeId, group_id: GroupId) -> None:
         """Handle the restart of a node that has a replica of a group which this node leads."""
         ...
 
 
-class _Peer:
+class _PeerLiveness:
     """The liveness state of one other node."""
 
     __slots__ = (
-        "answered_ms",
-        "answers",
         "boot_id",
-        "followed",
-        "heard_ms",
-        "hears",
-        "led",
-        "suspect_ms",
+        "is_heartbeating",
+        "is_responding",
+        "last_heartbeat_ms",
+        "last_response_ms",
+        "received_set",
+        "sent_set",
+        "suspect_since_ms",
     )
 
     def __init__(self) -> None:
-        self.led = LedSet()
-        self.followed = FollowedSet()
-        self.heard_ms = _NEVER
-        self.answered_ms = _NEVER
-        self.suspect_ms: float | None = None
+        self.sent_set = SentHeartbeatSet()
+        self.received_set = ReceivedHeartbeatSet()
+        self.last_heartbeat_ms = _NEVER
+        self.last_response_ms = _NEVER
+        self.suspect_since_ms: float | None = None
         self.boot_id = 0
         """The boot id in the node's last response, or 0 before the first."""
-        self.answers = False
+        self.is_responding = False
         """Whether the node had responded within the timeout, at the last check."""
-        self.hears = False
+        self.is_heartbeating = False
         """Whether a heartbeat of the node had arrived within the timeout, at the last check."""
 
 
-class Liveness:
+class FailureDetector:
     """Sends this node's heartbeats, and tracks which other nodes are live.
 
-    Invariant: a peer's `answers` and `hears` change only together with the calls that notify the
+    Invariant: a peer's `answers` and `is_heartbeating` change only together with the calls that notify the
     groups.
     """
 
@@ -105,7 +105,7 @@ class Liveness:
         heartbeat_interval_ms: float,
         listener: LivenessListener,
         send: Callable[[NodeId, Heartbeat], None],
-        before_beat: Callable[[float, float], None],
+        before_heartbeat: Callable[[float, float], None],
     ) -> None:
         self._boot_id = boot_id
         self._clock = clock
@@ -113,71 +113,75 @@ class Liveness:
         self._interval_ms = heartbeat_interval_ms
         self._listener = listener
         self._send = send
-        self._before_beat = before_beat
-        self._peers: dict[NodeId, _Peer] = {}
+        self._before_heartbeat = before_heartbeat
+        self._peers: dict[NodeId, _PeerLiveness] = {}
         self._timer: asyncio.TimerHandle | None = None
         self._last_beat_ms = 0.0
-        self._silent = False
+        self._is_stopped = False
 
     def start(self) -> None:
         """Start sending heartbeats."""
         self._last_beat_ms = self._clock.monotonic_ms()
-        self._beat()
+        self._on_heartbeat_timer()
 
     def stop(self) -> None:
         """Stop sending heartbeats."""
-        self._silent = True
+        self._is_stopped = True
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
 
     # -- updates from local groups -------------------------------------------------------------
 
-    def lead(
+    def add_led_group(
         self, group_id: GroupId, term: Term, leader: ReplicaId, nodes: tuple[NodeId, ...]
     ) -> None:
         """Add a group that this node leads to the heartbeats for exactly the given nodes."""
         for node_id in nodes:
-            self._peer(node_id).led.add(group_id, term, leader)
+            self._peer(node_id).sent_set.add(group_id, term, leader)
         for node_id, peer in self._peers.items():
             if node_id not in nodes:
-                peer.led.remove(group_id)
+                peer.sent_set.remove(group_id)
 
-    def unlead(self, group_id: GroupId) -> None:
+    def remove_led_group(self, group_id: GroupId) -> None:
         """Remove a group that this node no longer leads from all heartbeats."""
         for peer in self._peers.values():
-            peer.led.remove(group_id)
+            peer.sent_set.remove(group_id)
 
-    def unfollow(self, group_id: GroupId, node_id: NodeId) -> None:
+    def stop_following(self, group_id: GroupId, node_id: NodeId) -> None:
         """Record that the local replica no longer follows the leader on that node."""
-        self._peer(node_id).followed.unfollow(group_id)
+        self._peer(node_id).received_set.unfollow(group_id)
 
     # -- queries from local groups -------------------------------------------------------------
 
-    def heard(self, node_id: NodeId) -> bool:
+    def has_recent_heartbeat(self, node_id: NodeId) -> bool:
         """Return whether a heartbeat of the node has arrived within the election timeout."""
         peer = self._peers.get(node_id)
-        return peer is not None and self._hears(peer, self._clock.monotonic_ms())
+        return peer is not None and self._is_heartbeat_recent(peer, self._clock.monotonic_ms())
 
-    def boot_of(self, node_id: NodeId) -> int:
+    def boot_id_of(self, node_id: NodeId) -> int:
         """Return the boot id of the process that is sending the node's heartbeats, or 0 if none is.
 
         A process whose stream has ended does not count, because it may be dead.
         """
         peer = self._peers.get(node_id)
-        if peer is None or peer.suspect_ms is not None:
+        if peer is None or peer.suspect_since_ms is not None:
             return 0
-        return peer.followed.boot_id if self._hears(peer, self._clock.monotonic_ms()) else 0
+        return (
+            peer.received_set.boot_id
+            if self._is_heartbeat_recent(peer, self._clock.monotonic_ms())
+            else 0
+        )
 
-    def answers(self, node_id: NodeId, group_id: GroupId) -> bool:
+    def is_live_follower(self, node_id: NodeId, group_id: GroupId) -> bool:
         """Return whether the node responded within the election timeout and accepts the group."""
         peer = self._peers.get(node_id)
-        return peer is not None and peer.answers and group_id not in peer.led.refused
+        return peer is not None and peer.is_responding and group_id not in peer.sent_set.refused
 
-    def led_towards(self, node_id: NodeId) -> list[GroupId]:
+    def led_groups_on(self, node_id: NodeId) -> list[GroupId]:
         """Return the groups that this node leads and that have a replica on the other node."""
         peer = self._peers.get(node_id)
-        return [] if peer is None else peer.led.groups()
+        return [] if peer is None else peer.sent_set.groups()
 
     def live_nodes(self) -> list[NodeId]:
         """Return the nodes that sent a heartbeat or a response within the timeout."""
@@ -185,94 +189,96 @@ class Liveness:
         return [
             node_id
             for node_id, peer in self._peers.items()
-            if now_ms - max(peer.heard_ms, peer.answered_ms) < self._timeout_ms
+            if now_ms - max(peer.last_heartbeat_ms, peer.last_response_ms) < self._timeout_ms
         ]
 
     # -- incoming messages ---------------------------------------------------------------------
 
-    def heartbeat_received(self, node_id: NodeId, heartbeat: Heartbeat) -> HeartbeatAnswer:
+    def handle_heartbeat(self, node_id: NodeId, heartbeat: Heartbeat) -> HeartbeatAnswer:
         """Process a peer's heartbeat, and return the response."""
         peer = self._peer(node_id)
-        followed = peer.followed
+        followed = peer.received_set
         if followed.boot_id not in {0, heartbeat.boot_id}:
-            self._lapse(peer)
-        dropped = [] if followed.matches(heartbeat) else followed.agree(heartbeat)
+            self._drop_peer_leaderships(peer)
+        dropped = [] if followed.matches(heartbeat) else followed.update_from_heartbeat(heartbeat)
         if dropped is None:
             return HeartbeatAnswer(self._boot_id, 0)
-        self._heard(peer)
+        self._record_heartbeat(peer)
         for group_id in dropped:
-            self._listener.leader_dropped(group_id)
+            self._listener.on_leader_stepped_down(group_id)
         if not followed.refused:
-            return followed.answer(self._boot_id, ())
+            return followed.build_response(self._boot_id, ())
         refusals: list[LedGroup] = []
         for led in list(followed.refused.values()):
-            own_term = self._listener.follow_led(node_id, led)
+            own_term = self._listener.handle_leader_claim(node_id, led)
             if own_term is None:
                 followed.follow(led)
             else:
                 refusals.append(LedGroup(led.group_id, own_term))
-        return followed.answer(self._boot_id, refusals)
+        return followed.build_response(self._boot_id, refusals)
 
-    def heartbeat_answered(self, node_id: NodeId, answer: HeartbeatAnswer) -> None:
+    def on_heartbeat_response(self, node_id: NodeId, answer: HeartbeatAnswer) -> None:
         """Process a peer's response to this node's heartbeat."""
         peer = self._peer(node_id)
-        led = peer.led
+        led = peer.sent_set
         if peer.boot_id not in {0, answer.boot_id}:
             for group_id in led.groups():
-                self._listener.peer_restarted(node_id, group_id)
+                self._listener.on_peer_restarted(node_id, group_id)
         peer.boot_id = answer.boot_id
-        for group_id in led.answered(answer):
+        for group_id in led.on_response(answer):
             refused = led.refused.get(group_id)
             term = led.term_of(group_id)
             if refused is not None and term is not None and refused > term:
-                self._listener.higher_term_seen(group_id, refused)
+                self._listener.on_higher_term_seen(group_id, refused)
             else:
-                self._listener.live_peers_changed(group_id)
+                self._listener.on_live_peers_changed(group_id)
 
-    def peer_answered(self, node_id: NodeId) -> None:
+    def record_response(self, node_id: NodeId) -> None:
         """Record that the node sent a response of any kind on the control stream."""
         peer = self._peer(node_id)
-        peer.answered_ms = self._clock.monotonic_ms()
-        if not peer.answers:
-            peer.answers = True
-            for group_id in peer.led.groups():
-                self._listener.live_peers_changed(group_id)
+        peer.last_response_ms = self._clock.monotonic_ms()
+        if not peer.is_responding:
+            peer.is_responding = True
+            for group_id in peer.sent_set.groups():
+                self._listener.on_live_peers_changed(group_id)
 
-    def inbound_lost(self, node_id: NodeId) -> None:
+    def mark_suspect(self, node_id: NodeId) -> None:
         """Mark the node as suspect, because its control stream to this node has ended."""
         peer = self._peer(node_id)
-        if peer.suspect_ms is None:
-            peer.suspect_ms = self._clock.monotonic_ms()
+        if peer.suspect_since_ms is None:
+            peer.suspect_since_ms = self._clock.monotonic_ms()
 
     # -- the heartbeat timer -------------------------------------------------------------------
 
-    def _beat(self) -> None:
+    def _on_heartbeat_timer(self) -> None:
         now_ms = self._clock.monotonic_ms()
         lateness_ms = now_ms - self._last_beat_ms - self._interval_ms
         if lateness_ms <= self._interval_ms:
             lateness_ms = 0.0
         else:
             for peer in self._peers.values():
-                peer.heard_ms += lateness_ms
-                peer.answered_ms += lateness_ms
-                if peer.suspect_ms is not None:
-                    peer.suspect_ms += lateness_ms
+                peer.last_heartbeat_ms += lateness_ms
+                peer.last_response_ms += lateness_ms
+                if peer.suspect_since_ms is not None:
+                    peer.suspect_since_ms += lateness_ms
         self._last_beat_ms = now_ms
-        self._timer = asyncio.get_running_loop().call_later(self._interval_ms / 1_000, self._beat)
-        self._before_beat(now_ms, lateness_ms)
-        if self._silent:
+        self._timer = asyncio.get_running_loop().call_later(
+            self._interval_ms / 1_000, self._on_heartbeat_timer
+        )
+        self._before_heartbeat(now_ms, lateness_ms)
+        if self._is_stopped:
             return
         for node_id, peer in self._peers.items():
-            self._send(node_id, peer.led.heartbeat(self._boot_id))
+            self._send(node_id, peer.sent_set.build_heartbeat(self._boot_id))
         for peer in list(self._peers.values()):
-            if peer.hears and not self._hears(peer, now_ms):
-                self._lapse(peer)
-            if peer.answers and now_ms - peer.answered_ms >= self._timeout_ms:
-                peer.answers = False
-                for group_id in peer.led.groups():
-                    self._listener.live_peers_changed(group_id)
+            if peer.is_heartbeating and not self._is_heartbeat_recent(peer, now_ms):
+                self._drop_peer_leaderships(peer)
+            if peer.is_responding and now_ms - peer.last_response_ms >= self._timeout_ms:
+                peer.is_responding = False
+                for group_id in peer.sent_set.groups():
+                    self._listener.on_live_peers_changed(group_id)
 
-    def watch(self, neighbours: Sequence[NodeId]) -> None:
+    def set_neighbours(self, neighbours: Sequence[NodeId]) -> None:
         """Send heartbeats to these nodes, and forget other nodes once they have fallen silent."""
         for node_id in neighbours:
             self._peer(node_id)
@@ -280,29 +286,32 @@ class Liveness:
             self._peers = {
                 node_id: peer
                 for node_id, peer in self._peers.items()
-                if peer.hears or peer.answers or node_id in neighbours or peer.led.groups()
+                if peer.is_heartbeating
+                or peer.is_responding
+                or node_id in neighbours
+                or peer.sent_set.groups()
             }
 
-    def _peer(self, node_id: NodeId) -> _Peer:
+    def _peer(self, node_id: NodeId) -> _PeerLiveness:
         peer = self._peers.get(node_id)
         if peer is None:
-            peer = self._peers[node_id] = _Peer()
+            peer = self._peers[node_id] = _PeerLiveness()
         return peer
 
-    def _heard(self, peer: _Peer) -> None:
-        peer.heard_ms = self._clock.monotonic_ms()
-        peer.suspect_ms = None
-        peer.hears = True
+    def _record_heartbeat(self, peer: _PeerLiveness) -> None:
+        peer.last_heartbeat_ms = self._clock.monotonic_ms()
+        peer.suspect_since_ms = None
+        peer.is_heartbeating = True
 
-    def _hears(self, peer: _Peer, now_ms: float) -> bool:
-        if now_ms - peer.heard_ms >= self._timeout_ms:
+    def _is_heartbeat_recent(self, peer: _PeerLiveness, now_ms: float) -> bool:
+        if now_ms - peer.last_heartbeat_ms >= self._timeout_ms:
             return False
-        if peer.suspect_ms is None:
+        if peer.suspect_since_ms is None:
             return True
-        return now_ms - peer.suspect_ms < _SUSPICION_INTERVALS * self._interval_ms
+        return now_ms - peer.suspect_since_ms < _SUSPICION_INTERVALS * self._interval_ms
 
-    def _lapse(self, peer: _Peer) -> None:
+    def _drop_peer_leaderships(self, peer: _PeerLiveness) -> None:
         """Treat the groups that a silent or restarted node led as leaderless."""
-        peer.hears = False
-        for group_id in peer.followed.forget():
-            self._listener.leader_lapsed(group_id)
+        peer.is_heartbeating = False
+        for group_id in peer.received_set.forget():
+            self._listener.on_leader_lost(group_id)

@@ -23,7 +23,7 @@ PAUSE_BLAMED_TIMEOUTS: Final = 3
 _LOG = logging.getLogger(__name__)
 
 
-class Cause(StrEnum):
+class LeadershipLossCause(StrEnum):
     """The causes of a loss. If several apply, the first is reported, as it explains the others."""
 
     DISK_STALLED = "disk_stalled"
@@ -38,14 +38,16 @@ class LostLeaderships:
     def __init__(self, settings: ReplicationSettings) -> None:
         self._timeout_ms = settings.election_timeout_ms
         self._interval_ms = settings.heartbeat_interval_ms
-        self._lost: dict[GroupId, Cause] = {}
+        self._causes: dict[GroupId, LeadershipLossCause] = {}
         self._silent_nodes: dict[NodeId, None] = {}
         self._blamed_pause_ms = 0.0
-        self._due_ms, self._warned_ms = inf, -inf
-        self._beat_ms = inf
-        self._pause_ms, self._pause_ended_ms = 0.0, -inf
+        self._due_ms = inf
+        self._warned_ms = -inf
+        self._last_heartbeat_ms = inf
+        self._pause_ms = 0.0
+        self._pause_ended_ms = -inf
 
-    def note(
+    def record_loss(
         self,
         group_id: GroupId,
         now_ms: float,
@@ -56,56 +58,64 @@ class LostLeaderships:
     ) -> None:
         """Record a loss. `is_replaced` says that the replica has learned of a later term."""
         # After a pause, the peers' messages may be handled before the overdue heartbeat.
-        pause_ms = max(self._recent_pause_ms(now_ms), now_ms - self._beat_ms - self._interval_ms)
+        pause_ms = max(
+            self._recent_pause_ms(now_ms), now_ms - self._last_heartbeat_ms - self._interval_ms
+        )
         if disk_stalled:
-            cause = Cause.DISK_STALLED
+            cause = LeadershipLossCause.DISK_STALLED
         elif pause_ms >= self._timeout_ms / 2:
-            cause = Cause.PROCESS_PAUSED
+            cause = LeadershipLossCause.PROCESS_PAUSED
             self._blamed_pause_ms = max(self._blamed_pause_ms, pause_ms)
         elif is_replaced:
-            cause = Cause.REPLACED
+            cause = LeadershipLossCause.REPLACED
         else:
-            cause = Cause.QUORUM_LOST
+            cause = LeadershipLossCause.QUORUM_LOST
             self._silent_nodes.update(dict.fromkeys(silent_nodes))
-        self._lost[group_id] = cause
+        self._causes[group_id] = cause
         if self._due_ms == inf:
             self._due_ms = max(now_ms + self._timeout_ms, self._warned_ms + WARNING_INTERVAL_MS)
 
-    def beat(self, now_ms: float, lateness_ms: float, groups: Container[GroupId]) -> None:
+    def on_heartbeat_timer(
+        self, now_ms: float, lateness_ms: float, groups: Container[GroupId]
+    ) -> None:
         """Note how late this heartbeat is, and log the warning if it is due."""
-        self._beat_ms = now_ms
+        self._last_heartbeat_ms = now_ms
         if lateness_ms > self._recent_pause_ms(now_ms):
-            self._pause_ms, self._pause_ended_ms = lateness_ms, now_ms
+            self._pause_ms = lateness_ms
+            self._pause_ended_ms = now_ms
         if now_ms < self._due_ms:
             return
         # The leader of a deleted group loses its quorum if the followers are removed first.
-        lost = [cause for group_id, cause in self._lost.items() if group_id in groups]
-        if causes := [cause for cause in Cause if cause in lost]:
+        lost = [cause for group_id, cause in self._causes.items() if group_id in groups]
+        if causes := [cause for cause in LeadershipLossCause if cause in lost]:
             self._warned_ms = now_ms
-            reason = "; ".join(map(self._explain, causes))
+            reason = "; ".join(map(self._explain_cause, causes))
             _LOG.warning(
                 "leaderships_lost",
                 extra={"count": len(lost), "cause": ",".join(causes), "reason": reason},
             )
-        self._lost, self._silent_nodes, self._blamed_pause_ms, self._due_ms = {}, {}, 0.0, inf
+        self._causes = {}
+        self._silent_nodes = {}
+        self._blamed_pause_ms = 0.0
+        self._due_ms = inf
 
     def _recent_pause_ms(self, now_ms: float) -> float:
         is_recent = now_ms - self._pause_ended_ms < PAUSE_BLAMED_TIMEOUTS * self._timeout_ms
         return self._pause_ms if is_recent else 0.0
 
-    def _explain(self, cause: Cause) -> str:
+    def _explain_cause(self, cause: LeadershipLossCause) -> str:
         match cause:
-            case Cause.DISK_STALLED:
+            case LeadershipLossCause.DISK_STALLED:
                 return f"a write waited for the disk for more than {self._timeout_ms:.0f} ms"
-            case Cause.PROCESS_PAUSED:
+            case LeadershipLossCause.PROCESS_PAUSED:
                 return (
                     f"this node sent no heartbeats for {self._blamed_pause_ms:.0f} ms, because its"
                     " event loop was blocked or its process did not run"
                 )
-            case Cause.QUORUM_LOST:
+            case LeadershipLossCause.QUORUM_LOST:
                 nodes = ", ".join(f"node {node_id}" for node_id in sorted(self._silent_nodes))
                 return f"no majority of the replicas responded (no response from {nodes})"
-            case Cause.REPLACED:
+            case LeadershipLossCause.REPLACED:
                 return "the other replicas did not hear from this node, and held an election"
             case _:
                 assert_never(cause)

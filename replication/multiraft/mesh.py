@@ -28,7 +28,7 @@ from typing import Final
 
 from replication.group import AddressBook
 from replication.interning import interned
-from replication.multiraft.reports import ReportReader
+from replication.multiraft.reports import ClusterReportReader
 from replication.multiraft.settings import ReplicationSettings
 from replication.transport.messages import ClusterReport
 from replication.types import METADATA_GROUP, GroupId, Membership, NodeId
@@ -46,7 +46,7 @@ Hundreds of TLS handshakes at once would delay its heartbeats and cause election
 _log = logging.getLogger(__name__)
 
 
-class Mesh:
+class NeighbourMesh:
     """Tracks this node's neighbours, and which of the other nodes are reported as live.
 
     Its time advances with each heartbeat, and stands still while the process does not run.
@@ -60,12 +60,14 @@ class Mesh:
         may_report: Callable[[], bool],
         configured_controllers: Sequence[NodeId],
     ) -> None:
-        self.reports = ReportReader()
+        self.reports = ClusterReportReader()
         self.is_reporting = False
         """Whether this node is a controller that sends reports."""
-        self._node_id, self._addresses = node_id, addresses
-        self._settings, self._may_report = settings, may_report
-        self._configured = configured_controllers
+        self._node_id = node_id
+        self._addresses = addresses
+        self._settings = settings
+        self._may_report = may_report
+        self._configured_controllers = configured_controllers
         self._controllers: tuple[NodeId, ...] = ()
         self._members: dict[GroupId, tuple[NodeId, ...]] = {}
         self._partners: Counter[NodeId] = Counter()
@@ -74,7 +76,7 @@ class Mesh:
         self._needed_ms: dict[NodeId, float] = {}
         """When each neighbour last needed this node, or was needed by it."""
         self._now_ms = 0.0
-        self._informed_ms = 0.0
+        self._last_majority_report_ms = 0.0
         """When this node last had a majority's reports, or did not need any."""
         self._listening_since_ms = 0.0
         self._relies_on_reports = self._is_falling_back = False
@@ -82,109 +84,121 @@ class Mesh:
     # -- queries -------------------------------------------------------------------------------
 
     @property
-    def is_large(self) -> bool:
+    def is_large_cluster(self) -> bool:
         """Whether the cluster has too many nodes for a full mesh."""
         return len(self._addresses.nodes()) + 1 > self._settings.full_mesh_nodes_max
 
     def neighbours(self) -> Sequence[NodeId]:
         """Return the nodes to which this node should have streams."""
-        return list(self._added_ms) if self.is_large else self._addresses.nodes()
+        return list(self._added_ms) if self.is_large_cluster else self._addresses.nodes()
 
-    def is_spare(self, node_id: NodeId) -> bool:
+    def is_optional_neighbour(self, node_id: NodeId) -> bool:
         """Return whether this node has no need of its own to keep that node as a neighbour."""
         return self._relies_on_reports and not (
-            node_id in self._partners or node_id in self._controllers or node_id in self._configured
+            node_id in self._partners
+            or node_id in self._controllers
+            or node_id in self._configured_controllers
         )
 
-    def reports_to(self, node_id: NodeId) -> bool:
+    def should_report_to(self, node_id: NodeId) -> bool:
         """Return whether the responses to a node's heartbeats should carry reports."""
         return self.is_reporting and node_id not in self._controllers
 
-    def live_nodes(self, heard: Iterable[NodeId]) -> frozenset[NodeId]:
+    def live_nodes(self, live_neighbours: Iterable[NodeId]) -> frozenset[NodeId]:
         """Return this node, its live neighbours, and the other nodes that controllers report as live."""
-        live = frozenset([self._node_id, *heard])
-        if not self.reports.live:
+        live = frozenset([self._node_id, *live_neighbours])
+        if not self.reports.live_nodes:
             return live
         settled_ms = self._now_ms - CONNECT_TIMEOUTS * self._settings.election_timeout_ms
-        judged = [each for each, added_ms in self._added_ms.items() if added_ms <= settled_ms]
-        return live | self.reports.live.difference(judged)
+        monitored_nodes = [
+            each for each, added_ms in self._added_ms.items() if added_ms <= settled_ms
+        ]
+        return live | self.reports.live_nodes.difference(monitored_nodes)
 
     # -- events --------------------------------------------------------------------------------
 
-    def members_changed(self, group_id: GroupId, membership: Membership) -> bool:
+    def on_members_changed(self, group_id: GroupId, membership: Membership) -> bool:
         """Record the members of a local group. Return whether that has added a neighbour."""
         if group_id == METADATA_GROUP:
             voters = (*membership.voters, *membership.old_voters)
             nodes = self._controllers = tuple(dict.fromkeys(voter.node_id for voter in voters))
         else:
-            self.group_closed(group_id)
+            self.forget_group(group_id)
             nodes = tuple(r.node_id for r in membership.replicas())
             self._members[group_id] = interned(nodes)
             self._partners.update(nodes)
         before = len(self._added_ms)
-        self.keep(nodes)
-        return self.is_large and len(self._added_ms) > before
+        self.keep_neighbours(nodes)
+        return self.is_large_cluster and len(self._added_ms) > before
 
-    def group_closed(self, group_id: GroupId) -> None:
+    def forget_group(self, group_id: GroupId) -> None:
         """Forget the members of a group that no longer runs on this node."""
         for node_id in self._members.pop(group_id, ()):
             self._partners[node_id] -= 1
             if not self._partners[node_id]:
                 del self._partners[node_id]
 
-    def keep(self, node_ids: Iterable[NodeId]) -> None:
+    def keep_neighbours(self, node_ids: Iterable[NodeId]) -> None:
         """Make these nodes neighbours for at least LINGER_TIMEOUTS. Unknown nodes are ignored."""
         for node_id in node_ids:
             if node_id in self._added_ms or node_id in self._addresses.nodes():
                 self._added_ms.setdefault(node_id, self._now_ms)
                 self._needed_ms[node_id] = self._now_ms
 
-    def report_received(self, node_id: NodeId, report: ClusterReport) -> None:
+    def on_report_received(self, node_id: NodeId, report: ClusterReport) -> None:
         """Record the live nodes of a controller's report."""
-        self.reports.take(node_id, report, self._now_ms)
+        self.reports.record_report(node_id, report, self._now_ms)
 
-    def beat(self, heard: Sequence[NodeId], *, leads_metadata: bool) -> None:
-        """Choose the neighbours for the next heartbeat. `heard` are the nodes in recent contact.
+    def update_neighbours(self, live_neighbours: Sequence[NodeId], *, leads_metadata: bool) -> None:
+        """Choose the neighbours for the next heartbeat. `live_neighbours` are the nodes in recent contact.
 
         The leader of the metadata counts as a controller even while it removes itself as a voter.
         """
         self._now_ms += self._settings.heartbeat_interval_ms
-        timeout_ms, others = self._settings.election_timeout_ms, self._addresses.nodes()
-        recent_ms, is_large = self._now_ms - timeout_ms, self.is_large
+        timeout_ms = self._settings.election_timeout_ms
+        others = self._addresses.nodes()
+        recent_ms = self._now_ms - timeout_ms
+        is_large = self.is_large_cluster
         is_controller = leads_metadata or self._node_id in self._controllers
         # A controller that has just started, or was cut off, would report live nodes as dead.
-        hears_half = 2 * (len(heard) + 1) >= len(others) + 1
-        if not (is_controller and hears_half and self._may_report()):
+        reaches_half = 2 * (len(live_neighbours) + 1) >= len(others) + 1
+        if not (is_controller and reaches_half and self._may_report()):
             self._listening_since_ms = self._now_ms
         self.is_reporting = is_large and self._listening_since_ms <= recent_ms
 
         if is_controller or not is_large:
-            self._informed_ms, self._relies_on_reports = self._now_ms, False
-            self.keep(others)
+            self._last_majority_report_ms = self._now_ms
+            self._relies_on_reports = False
+            self.keep_neighbours(others)
         else:
             reported_ms = self.reports.majority_reported_ms(self._controllers)
-            self._informed_ms = max(self._informed_ms, reported_ms)
+            self._last_majority_report_ms = max(self._last_majority_report_ms, reported_ms)
             self._relies_on_reports = reported_ms >= recent_ms
-            self.keep((*self._controllers, *self._configured, *self._partners))
-        self._set_falling_back(self._informed_ms < recent_ms)
+            self.keep_neighbours(
+                (*self._controllers, *self._configured_controllers, *self._partners)
+            )
+        self._set_falling_back(self._last_majority_report_ms < recent_ms)
         if self._is_falling_back:
-            self._widen(others)  # The last reports stand for the nodes that are not reached yet.
+            self._add_fallback_neighbours(
+                others
+            )  # The last reports stand for the nodes that are not reached yet.
         else:
             self.reports.expire(recent_ms)
 
-        known, unneeded_ms = frozenset(others), self._now_ms - LINGER_TIMEOUTS * timeout_ms
+        known = frozenset(others)
+        unneeded_ms = self._now_ms - LINGER_TIMEOUTS * timeout_ms
         for node_id, needed_ms in list(self._needed_ms.items()):
             if needed_ms < unneeded_ms or node_id not in known:
                 del self._needed_ms[node_id], self._added_ms[node_id]
 
-    def _widen(self, others: Sequence[NodeId]) -> None:
+    def _add_fallback_neighbours(self, others: Sequence[NodeId]) -> None:
         """Add a few neighbours on the way to a full mesh.
 
         Each node begins after its own id, so that no node is called by all the others at once.
         """
         own = bisect(others, self._node_id)
         missing = (each for each in (*others[own:], *others[:own]) if each not in self._added_ms)
-        self.keep([*self._added_ms, *islice(missing, FALLBACK_NEIGHBOURS_PER_BEAT)])
+        self.keep_neighbours([*self._added_ms, *islice(missing, FALLBACK_NEIGHBOURS_PER_BEAT)])
 
     def _set_falling_back(self, is_falling_back: bool) -> None:
         if is_falling_back and not self._is_falling_back:

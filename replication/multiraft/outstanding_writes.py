@@ -13,35 +13,35 @@ from replication.types import GroupId
 class OutstandingWrites:
     """The groups that have writes which are not durable yet, with the time since which each waits.
 
-    Invariant: `_since` is ordered by time, because every change moves the group to the end.
+    Invariant: `_waiting_since_ms` is ordered by time, because every change moves the group to the end.
     """
 
     def __init__(self) -> None:
-        self._since: dict[GroupId, float] = {}
+        self._waiting_since_ms: dict[GroupId, float] = {}
 
     def __len__(self) -> int:
-        return len(self._since)
+        return len(self._waiting_since_ms)
 
-    def began(self, group_id: GroupId, now_ms: float) -> None:
+    def on_write_started(self, group_id: GroupId, now_ms: float) -> None:
         """Record a write of the group. If it is already waiting, the earlier time is kept."""
-        if group_id not in self._since:
-            self._since[group_id] = now_ms
+        if group_id not in self._waiting_since_ms:
+            self._waiting_since_ms[group_id] = now_ms
 
-    def completed(self, group_id: GroupId, now_ms: float, *, all_durable: bool) -> None:
+    def on_write_completed(self, group_id: GroupId, now_ms: float, *, all_durable: bool) -> None:
         """Record that some or all of the group's writes are durable."""
-        self._since.pop(group_id, None)
+        self._waiting_since_ms.pop(group_id, None)
         if not all_durable:
-            self._since[group_id] = now_ms
+            self._waiting_since_ms[group_id] = now_ms
 
     def forget(self, group_id: GroupId) -> None:
         """Stop tracking a group that has stopped."""
-        self._since.pop(group_id, None)
+        self._waiting_since_ms.pop(group_id, None)
 
     def oldest_ms(self) -> float | None:
         """Return the time at which the longest wait began, or None if no write is pending."""
-        return next(iter(self._since.values()), None)
+        return next(iter(self._waiting_since_ms.values()), None)
 
-    def shift(self, by_ms: float) -> None:
+    def discount_pause(self, by_ms: float) -> None:
         """Discount a period of `by_ms` in which the process did not run."""
-        for group_id in self._since:
-            self._since[group_id] += by_ms
+        for group_id in self._waiting_since_ms:
+            self._waiting_since_ms[group_id] += by_ms

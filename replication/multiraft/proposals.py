@@ -46,14 +46,16 @@ class PendingProposals:
 
     def fail(self, error: Callable[[], Exception]) -> int:
         """Fail all proposals, and return their total size in bytes."""
-        freed, self.uncommitted_bytes = self.uncommitted_bytes, 0
-        pending, self._pending = self._pending, []
+        freed = self.uncommitted_bytes
+        self.uncommitted_bytes = 0
+        pending = self._pending
+        self._pending = []
         for _, _, future in pending:
-            fail(future, error())
+            fail_future(future, error())
         return freed
 
 
-def fail(future: asyncio.Future[None] | asyncio.Future[Position], error: Exception) -> None:
+def fail_future(future: asyncio.Future[None] | asyncio.Future[Position], error: Exception) -> None:
     """Fail a future, and suppress asyncio's warning if nobody retrieves the exception."""
     if not future.done():
         future.set_exception(error)

@@ -23,13 +23,13 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import lru_cache
 from typing import assert_never
 
-from replication.errors import InvariantViolation, violate
+from replication.errors import InvariantViolation, raise_violation
 from replication.group import GroupObserver
 from replication.interning import VALUES_MAX
 from replication.log import EntryDraft, ReplicaLog
 from replication.multiraft.context import NodeContext
 from replication.multiraft.entry_sender import EntrySender
-from replication.multiraft.held_messages import HeldMessages
+from replication.multiraft.held_messages import MessagesAwaitingFsync
 from replication.raft.effects import (
     AppendControl,
     AppendProposal,
@@ -78,32 +78,32 @@ class ReplicaDriver(ABC):
     """Connects the Raft core of one replica to its log and to the network.
 
     Invariant: `role`, `term`, `leader_replica` and `commit_end` reflect the effects carried out so
-    far, in order. `_written` is the core's newest write and `_durable` its newest durable write, so
+    far, in order. `_last_write` is the core's newest write and `_last_durable_write` its newest durable write, so
     `_written >= _durable`.
     """
 
     # With more than 30 attributes, Python would give each replica a dict of 1.6 kB.
     __slots__ = (
         "_drafts",
-        "_drafts_control",
-        "_durable",
         "_events",
-        "_held",
-        "_learned",
+        "_held_messages",
+        "_is_control_draft",
+        "_last_durable_write",
+        "_last_write",
         "_nodes",
+        "_non_member_nodes",
         "_notifications",
         "_notifying",
         "_observers",
-        "_received",
         "_stepping",
-        "_written",
+        "_unsynced_appends",
         "commit_end",
-        "copied",
         "core",
         "creation",
-        "established",
         "failed",
         "group_id",
+        "install_progress",
+        "is_established_leader",
         "leader_replica",
         "log",
         "membership",
@@ -123,10 +123,10 @@ class ReplicaDriver(ABC):
         self.role = Role.FOLLOWER
         self.term: Term = log.hard_state.term
         self.leader_replica: ReplicaId | None = None
-        self.established = False
+        self.is_established_leader = False
         self.commit_end: Position = log.start.end
         self.failed: Exception | None = None
-        self.copied: dict[ReplicaId, Position] = {}
+        self.install_progress: dict[ReplicaId, Position] = {}
         """For each running snapshot install, the end of the entries sent so far."""
         self.core = RaftReplica(
             self.replica_id,
@@ -143,13 +143,13 @@ class ReplicaDriver(ABC):
         self.membership: Membership = self.core.membership
         self.sender = EntrySender(self)
         self._nodes: Mapping[ReplicaId, NodeId] = {}
-        self._learned: dict[ReplicaId, NodeId] = {}
+        self._non_member_nodes: dict[ReplicaId, NodeId] = {}
         self._remember_members()
-        self._written = WriteSequence(0)
-        self._durable = WriteSequence(0)
-        self._held = HeldMessages()
-        self._received: list[tuple[WriteSequence, int]] = []
-        self._drafts_control = False
+        self._last_write = WriteSequence(0)
+        self._last_durable_write = WriteSequence(0)
+        self._held_messages = MessagesAwaitingFsync()
+        self._unsynced_appends: list[tuple[WriteSequence, int]] = []
+        self._is_control_draft = False
         """Whether `_drafts` is one control entry, rather than batches of records."""
         self._drafts: Sequence[EntryDraft] = ()
         self._events: list[tuple[Event, Frames]] = []
@@ -168,26 +168,26 @@ class ReplicaDriver(ABC):
         if self._stepping:
             return
         self._stepping = True
-        counted = self.node.stepped
+        on_step = self.node.on_step
         try:
             while self._events:
                 event, frames = self._events.pop(0)
-                if counted is not None:
-                    counted(event)
+                if on_step is not None:
+                    on_step(event)
                 for effect in self.core.step(event):
-                    self._carry_out(effect, event, frames)
+                    self._carry_out_effect(effect, event, frames)
         except Exception as error:  # The replica must not continue after a partial step.
             self._events.clear()
-            self.node.group_failed(self.group_id, error)
+            self.node.on_group_failed(self.group_id, error)
         finally:
             self._stepping = False
         if self._notifications and not self._notifying:
             self._notify_observers()
 
-    def _carry_out(self, effect: Effect, event: Event, frames: Frames) -> None:
+    def _carry_out_effect(self, effect: Effect, event: Event, frames: Frames) -> None:
         match effect:
             case Send():
-                self._send(effect)
+                self._send_or_hold(effect)
             case SendEntries():
                 self.sender.send(effect)
             case AppendProposal():
@@ -196,72 +196,78 @@ class ReplicaDriver(ABC):
                 self._append_received(effect, event, frames)
             case CommitAdvanced():
                 self.commit_end = effect.end
-                self._commit_advanced(effect.end)
-                self._queue_notification(lambda observer: observer.committed(effect.end))
+                self._on_commit_advanced(effect.end)
+                self._queue_notification(lambda observer: observer.on_commit_advanced(effect.end))
             case NotifyCommit() if self.group_id == METADATA_GROUP:
                 self.node.commit_rounds.add(self.group_id)
             case NotifyCommit():
                 self.node.data_commit_rounds.add(self.group_id)
             case PersistHardState():
-                self._wrote(effect.write)
+                self._record_write(effect.write)
                 self.log.save_hard_state(effect.write, effect.state)
             case AppendControl():
                 self._append_control(effect)
             case TruncateLog():
-                self._wrote(effect.write)
+                self._record_write(effect.write)
                 self.log.truncate(effect.write, effect.end)
             case RoleChanged():
-                self._role_changed(effect)
+                self._on_role_changed(effect)
             case LeadershipEstablished():
-                self.established = True
-                self._leadership_established()
+                self.is_established_leader = True
+                self._on_leadership_established()
                 self._queue_notification(
-                    lambda observer: observer.leadership_established(effect.term)
+                    lambda observer: observer.on_leadership_established(effect.term)
                 )
             case MembershipChanged():
                 self.membership = effect.membership
                 self._remember_members()
-                self._membership_changed(effect)
+                self._on_membership_changed(effect)
                 self._queue_notification(
-                    lambda observer: observer.membership_changed(
+                    lambda observer: observer.on_membership_changed(
                         effect.membership, effect.committed
                     )
                 )
             case LogStartCommitted():
                 self.log.log_start_committed(effect.start)
-                self._log_start_committed(effect.start)
+                self._on_log_start_committed(effect.start)
             case BeginInstall():
                 self.node.begin_install(self.group_id, effect.to)
             case MembershipChangeRejected():
-                self._membership_change_rejected(effect.reason)
+                self._on_membership_change_rejected(effect.reason)
             case ReadReady():
-                self._read_ready(effect.context, effect.commit_end)
+                self._on_read_ready(effect.context, effect.commit_end)
             case ReadRefused():
-                self._read_refused(effect.context)
+                self._on_read_refused(effect.context)
             case _:
                 assert_never(effect)
 
     # -- writes --------------------------------------------------------------------------------
 
-    def _wrote(self, write: WriteSequence) -> None:
-        if write != self._written + 1:
-            violate(
+    def _record_write(self, write: WriteSequence) -> None:
+        if write != self._last_write + 1:
+            raise_violation(
                 "writes are numbered without gaps",
                 group_id=self.group_id,
                 write=write,
-                before=self._written,
+                before=self._last_write,
             )
-        if self._written == self._durable:
-            self.node.writes.began(self.group_id, self.node.clock.monotonic_ms())
-        self._written = write
+        if self._last_write == self._last_durable_write:
+            self.node.outstanding_writes.on_write_started(
+                self.group_id, self.node.clock.monotonic_ms()
+            )
+        self._last_write = write
 
     def _append_proposal(self, effect: AppendProposal) -> None:
-        drafts, self._drafts = self._drafts, ()
+        drafts = self._drafts
+        self._drafts = ()
         frames: list[bytes] = []
         entries: list[EntryMeta] = []
-        end, term, control = effect.base, effect.term, self._drafts_control
+        end = effect.base
+        term = effect.term
+        control = self._is_control_draft
         for draft in drafts:
-            base, end = end, effect.end if control else self.creation.batch_end(end, draft.span)
+            base = end
+            end = effect.end if control else self.creation.batch_end(end, draft.span)
             frame = draft.frame(base, term, slot_bits=self.creation.slot_bits)
             frames.append(frame)
             entries.append(EntryMeta(base, end, term, len(frame), control))
@@ -270,10 +276,10 @@ class ReplicaDriver(ABC):
         size_bytes = sum(map(len, frames))
         if effect.send_to:  # The followers can work while this node stores the entries.
             self.sender.send_proposal(effect, b"".join(frames))
-        self._wrote(effect.write)
+        self._record_write(effect.write)
         self.log.append(effect.write, frames, entries)
-        self.sender.appended(EntryMeta(effect.base, end, term, size_bytes))
-        self._proposal_appended(effect, size_bytes)
+        self.sender.record_appended(EntryMeta(effect.base, end, term, size_bytes))
+        self._on_proposal_appended(effect, size_bytes)
 
     def _append_control(self, effect: AppendControl) -> None:
         body = effect.body
@@ -288,48 +294,49 @@ class ReplicaDriver(ABC):
             membership=body if isinstance(body, Membership) else None,
             log_start=body.start if isinstance(body, LogStartMoved) else None,
         )
-        self._wrote(effect.write)
+        self._record_write(effect.write)
         self.log.append(effect.write, (frame,), (entry,))
-        self.sender.appended(entry)
+        self.sender.record_appended(entry)
 
     def _append_received(self, effect: AppendReceived, event: Event, frames: Frames) -> None:
         message = event.message if isinstance(event, MessageReceived) else None
         if not isinstance(message, AppendEntries) or len(frames) != len(message.entries):
             raise InvariantViolation(f"group {self.group_id}: {effect} answers no AppendEntries")
-        taken, entries = frames[effect.first :], message.entries[effect.first :]
-        self._wrote(effect.write)
+        taken = frames[effect.first :]
+        entries = message.entries[effect.first :]
+        self._record_write(effect.write)
         self.log.append(effect.write, taken, entries)
         size = sum(map(len, taken))
-        self._received.append((effect.write, size))
-        self.node.budget.received(size)
+        self._unsynced_appends.append((effect.write, size))
+        self.node.budget.add_unsynced_bytes(size)
 
-    def write_completed(self, write: WriteSequence) -> None:
+    def on_write_completed(self, write: WriteSequence) -> None:
         """Handle the completion of this write and all earlier ones, and release held messages."""
-        if self.failed is not None or write <= self._durable:
+        if self.failed is not None or write <= self._last_durable_write:
             return
-        self._durable = write
-        self.node.writes.completed(
+        self._last_durable_write = write
+        self.node.outstanding_writes.on_write_completed(
             self.group_id,
             self.node.clock.monotonic_ms(),
-            all_durable=write >= self._written,
+            all_durable=write >= self._last_write,
         )
-        received = self._received
+        received = self._unsynced_appends
         done = bisect_left(received, (write + 1,))
         for _, size_bytes in received[:done]:
-            self.node.budget.synced(size_bytes)
+            self.node.budget.release_unsynced_bytes(size_bytes)
         del received[:done]
-        self._held.release(write, self.term, self._dispatch)
+        self._held_messages.release(write, self.term, self._send_now)
         self.step(WriteCompleted(write))
 
     # -- messages ------------------------------------------------------------------------------
 
-    def _send(self, effect: Send) -> None:
-        if effect.after <= self._durable:
-            self._dispatch(effect.message)
+    def _send_or_hold(self, effect: Send) -> None:
+        if effect.after <= self._last_durable_write:
+            self._send_now(effect.message)
         else:
-            self._held.hold(effect.after, effect.message)
+            self._held_messages.hold(effect.after, effect.message)
 
-    def _dispatch(self, message: Message) -> None:
+    def _send_now(self, message: Message) -> None:
         node_id = self.node_of(message.to)
         if node_id is None:
             return
@@ -341,22 +348,22 @@ class ReplicaDriver(ABC):
     def node_of(self, replica_id: ReplicaId) -> NodeId | None:
         """Return a replica's node, from the configuration or from the replica's own messages."""
         node_id = self._nodes.get(replica_id)
-        return self._learned.get(replica_id) if node_id is None else node_id
+        return self._non_member_nodes.get(replica_id) if node_id is None else node_id
 
     def accepts_from(self, sender: ReplicaId, node_id: NodeId) -> bool:
         """Return whether the sender is on that node. A sender that is not a member is trusted."""
         known = self._nodes.get(sender)
         if known is not None:
             return known == node_id
-        if self._learned.get(sender) != node_id:
-            if len(self._learned) >= _LEARNED_NODES_MAX:
-                del self._learned[next(iter(self._learned))]
-            self._learned[sender] = node_id
+        if self._non_member_nodes.get(sender) != node_id:
+            if len(self._non_member_nodes) >= _LEARNED_NODES_MAX:
+                del self._non_member_nodes[next(iter(self._non_member_nodes))]
+            self._non_member_nodes[sender] = node_id
         return True
 
     def _remember_members(self) -> None:
         self._nodes = _nodes_of(self.membership)
-        self.node.members_changed(self.group_id, self.membership)
+        self.node.on_members_changed(self.group_id, self.membership)
 
     # -- observers -----------------------------------------------------------------------------
 
@@ -393,7 +400,7 @@ class ReplicaDriver(ABC):
         """Send the commit position to the followers."""
 
     @abstractmethod
-    def retry(self, now_ms: float) -> bool:
+    def retry_unanswered(self, now_ms: float) -> bool:
         """Repeat unanswered requests, and return whether any response is still outstanding."""
 
     @abstractmethod
@@ -401,35 +408,35 @@ class ReplicaDriver(ABC):
         """Stop the replica."""
 
     @abstractmethod
-    def leads(self, term: Term) -> bool:
+    def is_leader_in(self, term: Term) -> bool:
         """Return whether this replica still leads in `term`."""
 
     @abstractmethod
-    def _role_changed(self, effect: RoleChanged) -> None: ...
+    def _on_role_changed(self, effect: RoleChanged) -> None: ...
 
     @abstractmethod
-    def _leadership_established(self) -> None: ...
+    def _on_leadership_established(self) -> None: ...
 
     @abstractmethod
-    def _commit_advanced(self, end: Position) -> None: ...
+    def _on_commit_advanced(self, end: Position) -> None: ...
 
     @abstractmethod
-    def _proposal_appended(self, effect: AppendProposal, size_bytes: int) -> None: ...
+    def _on_proposal_appended(self, effect: AppendProposal, size_bytes: int) -> None: ...
 
     @abstractmethod
-    def _membership_changed(self, effect: MembershipChanged) -> None: ...
+    def _on_membership_changed(self, effect: MembershipChanged) -> None: ...
 
     @abstractmethod
-    def _log_start_committed(self, start: Position) -> None: ...
+    def _on_log_start_committed(self, start: Position) -> None: ...
 
     @abstractmethod
-    def _membership_change_rejected(self, reason: str) -> None: ...
+    def _on_membership_change_rejected(self, reason: str) -> None: ...
 
     @abstractmethod
-    def _read_ready(self, context: int, commit_end: Position) -> None: ...
+    def _on_read_ready(self, context: int, commit_end: Position) -> None: ...
 
     @abstractmethod
-    def _read_refused(self, context: int) -> None: ...
+    def _on_read_refused(self, context: int) -> None: ...
 
 
 @lru_cache(VALUES_MAX)

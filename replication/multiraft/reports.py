@@ -29,16 +29,17 @@ LEADERS_OVER_BUDGET: Final = 100
 _NEVER: Final = float("-inf")
 
 
-class ReportWriter:
+class ClusterReportWriter:
     """Builds the reports on live nodes and leaders that a controller adds to heartbeat responses."""
 
     def __init__(self, boot_id: int, directory: LeaderDirectory) -> None:
-        self._boot_id, self._directory = boot_id, directory
+        self._boot_id = boot_id
+        self._directory = directory
         self._live: tuple[NodeId, ...] = ()
         self._live_hash = 0
         self._leaders_left = 0
 
-    def beat(self, live: Iterable[NodeId]) -> None:
+    def begin_interval(self, live: Iterable[NodeId]) -> None:
         """Begin a heartbeat interval, in which these nodes are reported as live."""
         self._leaders_left = LEADERS_PER_BEAT
         if (ordered := tuple(sorted(live))) != self._live:
@@ -46,7 +47,7 @@ class ReportWriter:
             digest = blake2b(repr(ordered).encode(), digest_size=8).digest()
             self._live_hash = int.from_bytes(digest, "little")
 
-    def write(self, cursor: ReportCursor | None, time_ms: int) -> ClusterReport:
+    def build_report(self, cursor: ReportCursor | None, time_ms: int) -> ClusterReport:
         """Return the report for a node that has sent this cursor."""
         if cursor is None or cursor.boot_id != self._boot_id:
             cursor = ReportCursor(self._boot_id, 0, 0)
@@ -60,7 +61,7 @@ class ReportWriter:
 
 
 @dataclass(slots=True)
-class _Source:
+class _ControllerReport:
     """One controller's latest report, and the time at which it arrived."""
 
     cursor: ReportCursor
@@ -68,28 +69,28 @@ class _Source:
     reported_ms: float = _NEVER
 
 
-class ReportReader:
+class ClusterReportReader:
     """Combines the reports on live nodes that a node has received from the controllers."""
 
     def __init__(self) -> None:
-        self.live: frozenset[NodeId] = frozenset()
+        self.live_nodes: frozenset[NodeId] = frozenset()
         """The nodes that at least one controller reports as live."""
-        self._sources: dict[NodeId, _Source] = {}
+        self._sources: dict[NodeId, _ControllerReport] = {}
 
     def cursor(self, node_id: NodeId) -> ReportCursor | None:
         """Return the cursor for the next heartbeat to a node, or None if it has never reported."""
         source = self._sources.get(node_id)
         return None if source is None else source.cursor
 
-    def take(self, node_id: NodeId, report: ClusterReport, now_ms: float) -> None:
+    def record_report(self, node_id: NodeId, report: ClusterReport, now_ms: float) -> None:
         """Record a controller's report. The caller handles its leaders and its time."""
         cursor = report.cursor
         source = self._sources.get(node_id)
         if source is None:
-            source = self._sources[node_id] = _Source(ReportCursor(0, 0, 0))
+            source = self._sources[node_id] = _ControllerReport(ReportCursor(0, 0, 0))
         if report.live_node_ids:
             source.live = report.live_node_ids
-            self._combine()
+            self._merge_live_nodes()
         elif cursor.live_hash != source.cursor.live_hash:
             # The report answers an old heartbeat, and omits a list that is no longer here.
             cursor = _without_live_nodes(cursor)
@@ -108,10 +109,10 @@ class ReportReader:
         for source in self._sources.values():
             if source.live and source.reported_ms < before_ms:
                 source.live, source.cursor = (), _without_live_nodes(source.cursor)
-                self._combine()
+                self._merge_live_nodes()
 
-    def _combine(self) -> None:
-        self.live = frozenset().union(*(source.live for source in self._sources.values()))
+    def _merge_live_nodes(self) -> None:
+        self.live_nodes = frozenset().union(*(source.live for source in self._sources.values()))
 
 
 def _without_live_nodes(cursor: ReportCursor) -> ReportCursor:

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from replication.types import GroupId
 
 
-class Rounds:
+class GroupRoundTimer:
     """Calls `act` for each group that has joined the next round, after a delay.
 
     `act` returns whether the group also joins the following round. No timer runs while no group has
@@ -17,7 +17,7 @@ class Rounds:
 
     def __init__(self, delay_ms: float, act: Callable[[GroupId], bool]) -> None:
         self._delay_s = delay_ms / 1_000
-        self._act = act
+        self._run_for_group = act
         self._groups: dict[GroupId, None] = {}
         self._timer: asyncio.TimerHandle | None = None
         self._stopped = False
@@ -31,7 +31,7 @@ class Rounds:
             return
         self._groups[group_id] = None
         if self._timer is None:
-            self._timer = asyncio.get_running_loop().call_later(self._delay_s, self._fire)
+            self._timer = asyncio.get_running_loop().call_later(self._delay_s, self._run_round)
 
     def discard(self, group_id: GroupId) -> None:
         """Remove the group from the next round."""
@@ -45,9 +45,10 @@ class Rounds:
             self._timer.cancel()
             self._timer = None
 
-    def _fire(self) -> None:
+    def _run_round(self) -> None:
         self._timer = None
-        groups, self._groups = self._groups, {}
+        groups = self._groups
+        self._groups = {}
         for group_id in groups:
-            if self._act(group_id):
+            if self._run_for_group(group_id):
                 self.add(group_id)

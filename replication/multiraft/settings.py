@@ -12,7 +12,10 @@ class SettingOutOfRange(ValueError):
     """A setting lies outside its range."""
 
     def __init__(self, name: str, value: float, low: float, high: float) -> None:
-        self.name, self.value, self.low, self.high = name, value, low, high
+        self.name = name
+        self.value = value
+        self.low = low
+        self.high = high
         super().__init__(f"{name} is {value}: it must be {low:g} to {high:g}")
 
 

@@ -16,32 +16,33 @@ from typing import TYPE_CHECKING, Final
 
 from replication.errors import ReplicationError
 from replication.log import LogInstaller
-from replication.tasks import TaskOwner, end
+from replication.tasks import TaskOwner, cancel_and_wait
 from replication.transport.messages import InstallBegin
 from replication.types import GroupId
 
 if TYPE_CHECKING:
-    from replication.multiraft.group import Group
+    from replication.multiraft.group import RaftGroup
 
-CHECK_S: Final = 0.25
-KEEP_S: Final = 120.0
+CHECK_INTERVAL_S: Final = 0.25
+KEEP_SUSPENDED_S: Final = 120.0
 
 
 @dataclass(slots=True)
-class _Suspended:
-    group: Group
+class _SuspendedInstall:
+    group: RaftGroup
     begin: InstallBegin
     installer: LogInstaller | None
     """The staged copy, or None once another attempt has taken it or its deletion has begun."""
     task: asyncio.Task[None] | None = None
 
-    def is_continued_by(self, group: Group, begin: InstallBegin) -> bool:
+    def is_continued_by(self, group: RaftGroup, begin: InstallBegin) -> bool:
         own = self.begin
         attempt = replace(begin, install_id=own.install_id, term=own.term, end=own.end)
         return group is self.group and replace(attempt, unconfirmed=own.unconfirmed) == own
 
     async def delete(self) -> None:
-        installer, self.installer = self.installer, None
+        installer = self.installer
+        self.installer = None
         if installer is not None:
             with suppress(ReplicationError):  # The storage reports its own failure.
                 await installer.abort()
@@ -52,23 +53,23 @@ class SuspendedInstalls:
 
     def __init__(self, tasks: TaskOwner) -> None:
         self._tasks = tasks
-        self._suspended: dict[GroupId, _Suspended] = {}
+        self._suspended: dict[GroupId, _SuspendedInstall] = {}
 
-    def add(self, group: Group, begin: InstallBegin, installer: LogInstaller) -> bool:
+    def add(self, group: RaftGroup, begin: InstallBegin, installer: LogInstaller) -> bool:
         """Keep an interrupted install for a later attempt. Return False if it cannot be resumed.
 
         The installer's last write must have completed.
         """
         if not installer.history_end or installer.end != begin.start or begin.snapshot_bytes:
             return False
-        suspended = _Suspended(group, begin, installer)
+        suspended = _SuspendedInstall(group, begin, installer)
         name = f"keep a part of the history of group {group.group_id}"
-        suspended.task = self._tasks.start(self._keep(suspended), name)
+        suspended.task = self._tasks.start(self._keep_until_expired(suspended), name)
         if suspended.task is not None:
             self._suspended[group.group_id] = suspended
         return suspended.task is not None
 
-    async def take(self, group: Group, begin: InstallBegin) -> LogInstaller | None:
+    async def resume_or_discard(self, group: RaftGroup, begin: InstallBegin) -> LogInstaller | None:
         """Return the installer that this attempt continues, or else delete the group's staged part."""
         if (suspended := self._suspended.get(group.group_id)) is None:
             return None
@@ -77,16 +78,17 @@ class SuspendedInstalls:
             suspended.installer = None
             suspended.task.cancel()
         else:
-            await end(suspended.task)
+            await cancel_and_wait(suspended.task)
             await suspended.delete()  # A task that is cancelled before its first step does nothing.
         self._suspended.pop(group.group_id, None)
         return installer
 
-    async def _keep(self, suspended: _Suspended) -> None:
-        group, log_end = suspended.group, suspended.group.log.end
+    async def _keep_until_expired(self, suspended: _SuspendedInstall) -> None:
+        group = suspended.group
+        log_end = suspended.group.log.end
         try:
-            for _ in range(int(KEEP_S / CHECK_S)):
-                await asyncio.sleep(CHECK_S)
+            for _ in range(int(KEEP_SUSPENDED_S / CHECK_INTERVAL_S)):
+                await asyncio.sleep(CHECK_INTERVAL_S)
                 if group.failed is not None or group.log.end != log_end:
                     break
         finally:

@@ -46,7 +46,7 @@ The driver's duties
    after NotifyCommit. Apply a timeout to reads, because a lost probe is not repeated.
 7. Track the liveness of nodes, and pass `leader_live` with every message. Step:
    - LivePeersChanged whenever the set changes, and once after RoleChanged to leader;
-   - LeaderHeard when a node heartbeat names a leader that this replica does not follow in that
+   - LeaderHeartbeatReceived when a node heartbeat names a leader that this replica does not follow in that
      term;
    - HigherTermSeen when a peer rejects this replica's heartbeat;
    - LeaderAnnounced when a node announces that it leads the group in a later recovery epoch.
@@ -60,7 +60,7 @@ The driver's duties
    - The receiver finishes an install only if the copy ends at or above its `commit_end`, or if it
      `needs_install`. It steps LogInstalled in the same turn in which the log is replaced, with no
      write effect of this core outstanding in between.
-   - Step CopyWanted when part of the log can be repaired in no other way. Step it again if no copy
+   - Step InstallRequested when part of the log can be repaired in no other way. Step it again if no copy
      arrives.
    - A receiver rejects a copy from a leader that is not `established` if the receiver
      `needs_install`, or if its log extends beyond the copy and may still match the leader's. It

@@ -8,14 +8,14 @@ from __future__ import annotations
 
 from replication.raft.effects import Role
 from replication.raft.messages import VoteRequest, VoteResponse
-from replication.raft.pending_writes import SENT_AT_ONCE
+from replication.raft.pending_writes import NO_WRITE
 from replication.raft.quorum import has_quorum
 from replication.raft.recovery_epochs import (
     is_left_behind,
     newest_recovery_epoch,
     recovery_epoch_of,
 )
-from replication.raft.replica_state import ReplicaState
+from replication.raft.replica_state import RaftReplicaState
 from replication.types import ReplicaId, Term, WriteSequence
 
 
@@ -29,66 +29,69 @@ class Campaign:
     __slots__ = ("_granted", "own_write", "pre_vote", "term")
 
     def __init__(self, term: Term, *, pre_vote: bool, own_write: WriteSequence) -> None:
-        self.term, self.pre_vote, self.own_write = term, pre_vote, own_write
+        self.term = term
+        self.pre_vote = pre_vote
+        self.own_write = own_write
         self._granted: dict[ReplicaId, None] = {}
 
-    def grant(self, voter: ReplicaId) -> None:
+    def record_vote(self, voter: ReplicaId) -> None:
         """Record a granted vote or pre-vote."""
         self._granted[voter] = None
 
-    def won(self, state: ReplicaState) -> bool:
+    def is_won(self, state: RaftReplicaState) -> bool:
         """Return whether a majority of each current configuration has granted its vote."""
         return has_quorum(state.memberships.current, self._granted)
 
 
-def may_campaign(state: ReplicaState) -> bool:
+def may_campaign(state: RaftReplicaState) -> bool:
     """Return whether the replica's log is intact and it is a voter, or may still be needed as one.
 
     If only the removed replica has the entry that removes it, no other replica can be elected. It
     therefore keeps campaigning until that entry is known to be committed (section 4.2.2).
     """
-    memberships, own = state.memberships, state.replica_id
+    memberships = state.memberships
+    own = state.replica_id
     if state.needs_install or is_left_behind(state):
         return False
     return memberships.current.is_voter(own) or memberships.before_current.is_voter(own)
 
 
-def ask_pre_votes(state: ReplicaState) -> Campaign:
+def request_pre_votes(state: RaftReplicaState) -> Campaign:
     """Start a pre-vote round for the next term. Nothing is written or promised."""
-    state.become(Role.PRE_CANDIDATE, None)
-    campaign = Campaign(Term(state.term + 1), pre_vote=True, own_write=SENT_AT_ONCE)
-    campaign.grant(state.replica_id)
-    _ask(state, campaign, transfer=False)
+    state.change_role(Role.PRE_CANDIDATE, None)
+    campaign = Campaign(Term(state.term + 1), pre_vote=True, own_write=NO_WRITE)
+    campaign.record_vote(state.replica_id)
+    _send_vote_requests(state, campaign, transfer=False)
     return campaign
 
 
-def ask_votes(state: ReplicaState, *, transfer: bool) -> Campaign:
+def request_votes(state: RaftReplicaState, *, transfer: bool) -> Campaign:
     """Increment the term, vote for this replica, and request votes once both are durable.
 
     `transfer` means that the leader asked for this election. Voters then grant their votes even
     though the leader is alive.
     """
-    state.persist(Term(state.term + 1), state.replica_id)
-    state.become(Role.CANDIDATE, None)
+    state.persist_hard_state(Term(state.term + 1), state.replica_id)
+    state.change_role(Role.CANDIDATE, None)
     campaign = Campaign(state.term, pre_vote=False, own_write=state.hard_state_write)
-    _ask(state, campaign, transfer=transfer)
+    _send_vote_requests(state, campaign, transfer=transfer)
     return campaign
 
 
-def campaign_alone(state: ReplicaState) -> Campaign:
+def campaign_among_survivors(state: RaftReplicaState) -> Campaign:
     """Start the election among the survivors of a forced recovery.
 
     The requests and the candidate's own vote wait until the entry that names the survivors is
     durable.
     """
-    state.become(Role.CANDIDATE, None)
-    written = state.writes.covering(state.terms.end.end)
+    state.change_role(Role.CANDIDATE, None)
+    written = state.writes.write_covering(state.terms.end.end)
     campaign = Campaign(state.term, pre_vote=False, own_write=written)
-    _ask(state, campaign, transfer=False)
+    _send_vote_requests(state, campaign, transfer=False)
     return campaign
 
 
-def _ask(state: ReplicaState, campaign: Campaign, *, transfer: bool) -> None:
+def _send_vote_requests(state: RaftReplicaState, campaign: Campaign, *, transfer: bool) -> None:
     membership = state.memberships.current
     for member in membership.replicas():
         peer = member.replica_id
@@ -99,7 +102,7 @@ def _ask(state: ReplicaState, campaign: Campaign, *, transfer: bool) -> None:
             state.send(request, campaign.own_write)
 
 
-def log_is_up_to_date(state: ReplicaState, request: VoteRequest) -> bool:
+def log_is_up_to_date(state: RaftReplicaState, request: VoteRequest) -> bool:
     """Return whether the candidate's log is at least as up to date as this one (section 3.6.1).
 
     The result is False if this log needs an install, or if the candidate's log is from an outdated
@@ -112,15 +115,15 @@ def log_is_up_to_date(state: ReplicaState, request: VoteRequest) -> bool:
     )
 
 
-def answer_pre_vote(state: ReplicaState, request: VoteRequest, *, leader_live: bool) -> None:
+def answer_pre_vote(state: RaftReplicaState, request: VoteRequest, *, leader_live: bool) -> None:
     """Reply whether the vote would be granted, without changing the term or the vote."""
     granted = request.term > state.term and not leader_live and log_is_up_to_date(state, request)
     term = request.term if granted else state.term
     response = VoteResponse(state.replica_id, request.sender, term, granted, pre_vote=True)
-    state.send(response, SENT_AT_ONCE if granted else state.hard_state_write)
+    state.send(response, NO_WRITE if granted else state.hard_state_write)
 
 
-def answer_vote(state: ReplicaState, request: VoteRequest) -> None:
+def answer_vote(state: RaftReplicaState, request: VoteRequest) -> None:
     """Grant or deny a vote. The caller must already have adopted the request's term if it is
     higher.
     """
@@ -130,12 +133,12 @@ def answer_vote(state: ReplicaState, request: VoteRequest) -> None:
         and log_is_up_to_date(state, request)
     )
     if granted and state.vote is None:
-        state.persist(state.term, request.sender)
+        state.persist_hard_state(state.term, request.sender)
     response = VoteResponse(state.replica_id, request.sender, state.term, granted, pre_vote=False)
     state.send(response, state.hard_state_write)
 
 
-def refuse_vote(state: ReplicaState, request: VoteRequest) -> None:
+def refuse_vote(state: RaftReplicaState, request: VoteRequest) -> None:
     """Deny a vote without adopting its term, because the leader is alive (section 4.2.3)."""
     response = VoteResponse(state.replica_id, request.sender, state.term, False, request.pre_vote)
     state.send(response, state.hard_state_write)

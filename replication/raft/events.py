@@ -36,7 +36,7 @@ class ElectionTimeout:
 
 
 @value_object
-class LeaderHeard:
+class LeaderHeartbeatReceived:
     """A node heartbeat named `leader` as the leader of this group in `term`."""
 
     leader: ReplicaId
@@ -197,7 +197,7 @@ class LogInstalled:
 
 
 @value_object
-class CopyWanted:
+class InstallRequested:
     """Part of this log is damaged and the peers have deleted that part, so ask for a snapshot
     install.
 
@@ -215,7 +215,7 @@ class LogReleased:
 Event = (
     MessageReceived
     | ElectionTimeout
-    | LeaderHeard
+    | LeaderHeartbeatReceived
     | HigherTermSeen
     | LivePeersChanged
     | WriteCompleted
@@ -233,6 +233,6 @@ Event = (
     | InstallSucceeded
     | InstallFailed
     | LogInstalled
-    | CopyWanted
+    | InstallRequested
     | LogReleased
 )

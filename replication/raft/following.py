@@ -13,50 +13,51 @@ the commit position, or cannot be compared there, the follower asks for a snapsh
 
 from __future__ import annotations
 
-from replication.errors import invariant, violate
+from replication.errors import invariant, raise_violation
 from replication.raft.effects import AppendReceived
 from replication.raft.messages import AppendEntries, AppendEntriesResponse
 from replication.raft.recovery_epochs import recovery_epoch_of
-from replication.raft.replica_state import ReplicaState
+from replication.raft.replica_state import RaftReplicaState
 from replication.types import EntryMeta, LogPosition, Position
 
 
-def receive_entries(state: ReplicaState, message: AppendEntries) -> None:
+def receive_entries(state: RaftReplicaState, message: AppendEntries) -> None:
     """Handle an AppendEntries from the leader of the current term, and respond."""
     if state.needs_install:
-        _refuse(state, message, LogPosition(state.terms.start.term, state.terms.start.end))
+        _reject_append(state, message, LogPosition(state.terms.start.term, state.terms.start.end))
         return
     terms = state.terms
-    previous, end = message.previous, terms.end
+    previous = message.previous
+    end = terms.end
     entries = message.entries
     other_recovery_epoch = recovery_epoch_of(end.term) < recovery_epoch_of(message.term)
-    if other_recovery_epoch and not _joins_recovery_epoch(state, message):
+    if other_recovery_epoch and not _can_join_recovery_epoch(state, message):
         state.needs_install = True
-        _refuse(state, message, terms.start)
+        _reject_append(state, message, terms.start)
         return
     if previous.end == end.end and previous.term == end.term:
         first = 0
-    elif previous.end < state.commit_end or terms.holds(previous):
-        first = _skip_known(state, entries)
+    elif previous.end < state.commit_end or terms.has_position(previous):
+        first = _skip_known_entries(state, entries)
     else:
         hint = terms.latest_at_or_below(previous)
         if hint is None or hint.end < state.commit_end:
-            violate(
+            raise_violation(
                 "a leader's log parts from this one below the commit",
                 append=message,
                 commit_end=state.commit_end,
                 end=end,
             )
-        _refuse(state, message, hint)
+        _reject_append(state, message, hint)
         return
     match_end = entries[-1].end if entries else previous.end
     if not other_recovery_epoch:
         match_end = max(match_end, state.commit_end)
     if first < len(entries):
-        _append(state, entries, first)
+        _append_new_entries(state, entries, first)
     writes = state.writes
     # Writes become durable in order, so the later of the two covers both.
-    after = max(writes.covering(match_end), state.hard_state_write)
+    after = max(writes.write_covering(match_end), state.hard_state_write)
     state.send(
         AppendEntriesResponse(state.replica_id, message.sender, state.term, True, match_end), after
     )
@@ -65,7 +66,7 @@ def receive_entries(state: ReplicaState, message: AppendEntries) -> None:
         state.advance_commit(commit_end)
 
 
-def ask_for_copy(state: ReplicaState) -> None:
+def request_install(state: RaftReplicaState) -> None:
     """Ask the leader, if there is one, to replace this log through a snapshot install."""
     if state.leader is not None:
         state.send(
@@ -80,13 +81,15 @@ def ask_for_copy(state: ReplicaState) -> None:
         )
 
 
-def _joins_recovery_epoch(state: ReplicaState, message: AppendEntries) -> bool:
+def _can_join_recovery_epoch(state: RaftReplicaState, message: AppendEntries) -> bool:
     """Return whether this log can be continued into the leader's recovery epoch.
 
     It cannot if entries that are committed or already deleted here differ from the leader's.
     """
-    terms, commit_end, previous = state.terms, state.commit_end, message.previous
-    if not terms.holds(previous):
+    terms = state.terms
+    commit_end = state.commit_end
+    previous = message.previous
+    if not terms.has_position(previous):
         hint = terms.latest_at_or_below(previous)
         return hint is not None and hint.end >= commit_end
     for entry in message.entries:
@@ -97,9 +100,10 @@ def _joins_recovery_epoch(state: ReplicaState, message: AppendEntries) -> bool:
     return True
 
 
-def _skip_known(state: ReplicaState, entries: tuple[EntryMeta, ...]) -> int:
+def _skip_known_entries(state: RaftReplicaState, entries: tuple[EntryMeta, ...]) -> int:
     """Return the index of the first entry that this log lacks, and truncate conflicting entries."""
-    terms, commit_end = state.terms, state.commit_end
+    terms = state.terms
+    commit_end = state.commit_end
     for index, entry in enumerate(entries):
         if entry.end <= commit_end:
             continue
@@ -111,7 +115,9 @@ def _skip_known(state: ReplicaState, entries: tuple[EntryMeta, ...]) -> int:
     return len(entries)
 
 
-def _append(state: ReplicaState, entries: tuple[EntryMeta, ...], first: int) -> None:
+def _append_new_entries(
+    state: RaftReplicaState, entries: tuple[EntryMeta, ...], first: int
+) -> None:
     terms = state.terms
     invariant(
         entries[first].base == terms.end.end,
@@ -119,7 +125,8 @@ def _append(state: ReplicaState, entries: tuple[EntryMeta, ...], first: int) -> 
         entry=entries[first],
         end=terms.end,
     )
-    term, controls = entries[first].term, False
+    term = entries[first].term
+    controls = False
     for index in range(first, len(entries)):
         entry = entries[index]
         if entry.term != term:
@@ -132,12 +139,12 @@ def _append(state: ReplicaState, entries: tuple[EntryMeta, ...], first: int) -> 
     if controls:
         for entry in entries[first:]:
             if entry.membership is not None:
-                state.take_membership(entry.base, entry.membership)
+                state.apply_membership(entry.base, entry.membership)
             if entry.log_start is not None:
-                state.take_log_start(entry.base, entry.log_start)
+                state.record_pending_log_start(entry.base, entry.log_start)
 
 
-def _refuse(state: ReplicaState, message: AppendEntries, hint: LogPosition) -> None:
+def _reject_append(state: RaftReplicaState, message: AppendEntries, hint: LogPosition) -> None:
     state.send(
         AppendEntriesResponse(
             state.replica_id,

@@ -18,7 +18,11 @@ from replication.raft.effects import (
     ReadRefused,
 )
 from replication.raft.events import Propose
-from replication.raft.membership_change import enter_change, leave_joint, refusal
+from replication.raft.membership_change import (
+    change_refusal_reason,
+    first_membership_of_change,
+    leave_joint,
+)
 from replication.raft.messages import (
     AppendEntriesResponse,
     LeadershipEcho,
@@ -26,17 +30,17 @@ from replication.raft.messages import (
     TimeoutNow,
 )
 from replication.raft.progress import REPLICATE, PeerProgress
-from replication.raft.quorum import has_quorum, joint_end
+from replication.raft.quorum import has_quorum, joint_majority_end
 from replication.raft.reads import PendingReads
-from replication.raft.replica_state import ReplicaState
+from replication.raft.replica_state import RaftReplicaState
 from replication.raft.replication_flow import ReplicationFlow
 from replication.types import LogPosition, Membership, Position, ReplicaId
 
 
-class Leadership:
+class RaftLeadership:
     """The state and behaviour that a replica has only while it leads.
 
-    Invariant: `established` is true exactly when an entry of the term is committed. `own.match` is
+    Invariant: `is_established` is true exactly when an entry of the term is committed. `own_progress.match` is
     the durable end of the leader's log, so the leader's copy counts like any other.
     """
 
@@ -46,39 +50,44 @@ class Leadership:
         "_state",
         "_timeout_now_sent",
         "_voters",
-        "established",
-        "first",
+        "first_position",
         "flow",
-        "own",
-        "retired",
+        "is_established",
+        "must_step_down",
+        "own_progress",
         "transfer_target",
     )
 
-    def __init__(self, state: ReplicaState) -> None:
+    def __init__(self, state: RaftReplicaState) -> None:
         self._state = state
-        self.first: Position = state.terms.end.end
+        self.first_position: Position = state.terms.end.end
         """Position of the term's first entry."""
-        self.established = False
-        self.retired = False
+        self.is_established = False
+        self.must_step_down = False
         """Whether a configuration without this voter has committed, so that it must step down."""
         self.transfer_target: ReplicaId | None = None
         self._timeout_now_sent = False
         self._reads = PendingReads(state.limits.pending_reads_max)
         self.flow = ReplicationFlow(state)
-        self.own = PeerProgress(state.replica_id, state.terms.end)
-        self.own.match = state.writes.durable_end
+        self.own_progress = PeerProgress(state.replica_id, state.terms.end)
+        self.own_progress.match = state.writes.durable_end
         self._voters: tuple[PeerProgress, ...] = ()
         self._old_voters: tuple[PeerProgress, ...] = ()
-        self._take_members(state.terms.end)
+        self._update_members(state.terms.end)
 
-    def _take_members(self, next_position: LogPosition) -> None:
+    def _update_members(self, next_position: LogPosition) -> None:
         """Update the tracked peers and voters after a change of the configuration."""
-        membership, flow = self._state.memberships.current, self.flow
+        membership = self._state.memberships.current
+        flow = self.flow
         flow.set_members(membership, next_position)
-        self._voters = tuple(flow.find(v.replica_id) or self.own for v in membership.voters)
-        self._old_voters = tuple(flow.find(v.replica_id) or self.own for v in membership.old_voters)
+        self._voters = tuple(
+            flow.find_peer(v.replica_id) or self.own_progress for v in membership.voters
+        )
+        self._old_voters = tuple(
+            flow.find_peer(v.replica_id) or self.own_progress for v in membership.old_voters
+        )
 
-    def begin(self) -> None:
+    def append_no_op(self) -> None:
         """Append the term's first entry."""
         self._state.append_control(LeaderNoOp())
 
@@ -98,68 +107,70 @@ class Leadership:
         send_to = self.flow.send_proposal(base, event)
         write = state.writes.append(end)
         state.effects.append(AppendProposal(write, event.token, base, end, state.term, send_to))
-        self.flow.send_new()
+        self.flow.send_new_entries()
 
     def propose_log_start(self, start: Position) -> None:
         """Append an entry that moves the log's start, if `start` is ahead of it and committed."""
         if self._state.terms.start.end < start <= self._state.commit_end:
             self._state.append_control(LogStartMoved(start))
-            self.flow.send_new()
+            self.flow.send_new_entries()
 
-    def own_writes_durable(self) -> None:
+    def on_own_writes_durable(self) -> None:
         """Update the leader's own match position after an fsync, and try to commit."""
-        self.own.match = self._state.writes.durable_end
-        self.commit()
+        self.own_progress.match = self._state.writes.durable_end
+        self.commit_if_quorum()
 
-    def answered(self, answer: AppendEntriesResponse) -> None:
+    def on_append_response(self, answer: AppendEntriesResponse) -> None:
         """Handle a peer's response to an AppendEntries of this term."""
-        peer = self.flow.find(answer.sender)
+        peer = self.flow.find_peer(answer.sender)
         if peer is None:
             return
         if not answer.accepted:
-            self.flow.refused(peer, answer)
+            self.flow.on_append_rejected(peer, answer)
             return
-        if self.flow.accepted(peer, answer.match_end):
+        if self.flow.on_append_accepted(peer, answer.match_end):
             self._hand_over_if_ready(peer)
-            self.commit()
+            self.commit_if_quorum()
 
-    def commit(self) -> None:
+    def commit_if_quorum(self) -> None:
         """Commit what a majority has fsynced, if it is of this term (section 3.6.2)."""
         state = self._state
-        end = joint_end([p.match for p in self._voters], [p.match for p in self._old_voters])
-        if end <= state.commit_end or end <= self.first:
+        end = joint_majority_end(
+            [p.match for p in self._voters], [p.match for p in self._old_voters]
+        )
+        if end <= state.commit_end or end <= self.first_position:
             return
         log_start = state.terms.start.end
         membership_committed = state.advance_commit(end)
-        if not self.established:
-            self._establish()
-        self.flow.begin_installs()
+        if not self.is_established:
+            self._mark_established()
+        self.flow.begin_waiting_installs()
         if state.terms.start.end != log_start:
-            self.flow.log_trimmed()
+            self.flow.on_log_trimmed()
         memberships = state.memberships
-        if memberships.settled and memberships.current.joint:
+        if memberships.is_committed and memberships.current.joint:
             self._append_membership(leave_joint(memberships.current))
         if (
             membership_committed
-            and memberships.settled
+            and memberships.is_committed
             and not memberships.current.is_voter(state.replica_id)
         ):
-            self._retire()
+            self._hand_over_after_removal()
         else:
-            self.flow.ask_flush()
+            self.flow.request_commit_flush()
 
-    def _establish(self) -> None:
+    def _mark_established(self) -> None:
         state = self._state
-        self.established = True
+        self.is_established = True
         state.effects.append(LeadershipEstablished(state.term))
         for context in self._reads.unpark():
-            self.read(context)
+            self.begin_read(context)
 
-    def _retire(self) -> None:
+    def _hand_over_after_removal(self) -> None:
         """Send the final commit position, and ask the most up-to-date voter to take over (4.2.2)."""
-        self.retired = True
+        self.must_step_down = True
         self.flow.flush_commit(stepping_down=True)
-        ready = [p for p in self._voters if p is not self.own and p.state is REPLICATE]
+        ready = [p for p in self._voters if p is not self.own_progress and p.state is REPLICATE]
         if ready:
             best = max(ready, key=lambda p: (p.match, -p.replica_id))
             self._send_timeout_now(best.replica_id)
@@ -173,38 +184,39 @@ class Leadership:
         if reason is not None:
             state.effects.append(MembershipChangeRejected(reason))
             return
-        self._append_membership(enter_change(state.memberships.current, target))
+        self._append_membership(first_membership_of_change(state.memberships.current, target))
 
     def _change_refusal(self, target: Membership) -> str | None:
         memberships = self._state.memberships
-        if not self.established:
+        if not self.is_established:
             return "no entry of the leader's term is committed yet"
-        if not memberships.settled or memberships.current.joint:
+        if not memberships.is_committed or memberships.current.joint:
             return "another change is under way"
         if self.transfer_target is not None:
             return f"leadership is being handed over to replica {self.transfer_target}"
         following = [p.replica_id for p in self.flow.peers if p.state is REPLICATE]
-        return refusal(memberships.current, target, following)
+        return change_refusal_reason(memberships.current, target, following)
 
     def _append_membership(self, membership: Membership) -> None:
         before = self._state.terms.end
         self._state.append_control(membership)
-        self._take_members(before)
+        self._update_members(before)
         if self.transfer_target is not None and not membership.is_voter(self.transfer_target):
-            self.transfer_expired()
-        self.flow.send_new()
+            self.abort_transfer()
+        self.flow.send_new_entries()
 
     # Leadership transfer (section 3.10) -------------------------------------------------------
 
-    def transfer(self, to: ReplicaId) -> None:
+    def begin_transfer(self, to: ReplicaId) -> None:
         """Stop accepting proposals, and transfer leadership once the target has the whole log."""
-        peer = self.flow.find(to)
+        peer = self.flow.find_peer(to)
         if peer is None or not any(p is peer for p in self._voters) or to == self.transfer_target:
             return
-        self.transfer_target, self._timeout_now_sent = to, False
+        self.transfer_target = to
+        self._timeout_now_sent = False
         self._hand_over_if_ready(peer)
 
-    def transfer_expired(self) -> None:
+    def abort_transfer(self) -> None:
         """Accept proposals again. The target may still win an election and depose this leader."""
         self.transfer_target = None
 
@@ -222,10 +234,10 @@ class Leadership:
 
     # Reads (section 6.4) ----------------------------------------------------------------------
 
-    def read(self, context: int) -> None:
+    def begin_read(self, context: int) -> None:
         """Confirm leadership for a read. Defer it until an entry of this term has committed."""
         state = self._state
-        if not self.established:
+        if not self.is_established:
             self._refuse_read(self._reads.park(context))
             return
         if has_quorum(state.memberships.current, (state.replica_id,)):
@@ -244,10 +256,10 @@ class Leadership:
         if context is not None:
             self._state.effects.append(ReadRefused(context))
 
-    def echoed(self, echo: LeadershipEcho) -> None:
+    def on_leadership_echo(self, echo: LeadershipEcho) -> None:
         """Handle a replica's confirmation that it is still in this term."""
         state = self._state
-        for context, commit_end in self._reads.echo(
+        for context, commit_end in self._reads.record_confirmation(
             echo.sender, echo.context, state.replica_id, state.memberships.current
         ):
             state.effects.append(ReadReady(context, commit_end))
@@ -262,13 +274,14 @@ class Leadership:
     def has_live_quorum(self) -> bool:
         """Return whether a majority of each configuration is live (CheckQuorum, section 6.2)."""
         state = self._state
-        return has_quorum(state.memberships.current, state.live | {state.replica_id})
+        return has_quorum(state.memberships.current, state.live_peers | {state.replica_id})
 
-    def peers_returned(self, before: frozenset[ReplicaId]) -> None:
+    def probe_returned_peers(self, before: frozenset[ReplicaId]) -> None:
         """Probe the peers that are live again, because messages to them may have been lost."""
-        live, newest_read = self._state.live, self._reads.newest
+        live = self._state.live_peers
+        newest_read = self._reads.newest
         for peer in self.flow.peers:
             if peer.replica_id in live and peer.replica_id not in before:
-                self.flow.lost(peer, driver_forgot=False)
+                self.flow.on_messages_lost(peer, driver_forgot=False)
                 if newest_read is not None:
                     self._probe_for_read(peer.replica_id, newest_read)

@@ -14,7 +14,9 @@ from replication.errors import invariant
 from replication.types import Membership, Position, ReplicaId
 
 
-def refusal(current: Membership, target: Membership, following: Container[ReplicaId]) -> str | None:
+def change_refusal_reason(
+    current: Membership, target: Membership, following: Container[ReplicaId]
+) -> str | None:
     """Return why the change is not allowed, or None if it is allowed.
 
     Args:
@@ -47,7 +49,7 @@ def refusal(current: Membership, target: Membership, following: Container[Replic
     return None
 
 
-def enter_change(current: Membership, target: Membership) -> Membership:
+def first_membership_of_change(current: Membership, target: Membership) -> Membership:
     """Return the configuration to append first: joint if the voters change, else the target."""
     if target.voters == current.voters:
         return target
@@ -76,7 +78,7 @@ class MembershipHistory:
         """The configuration that is in effect, committed or not."""
 
     @property
-    def settled(self) -> bool:
+    def is_committed(self) -> bool:
         """Whether the current configuration is committed."""
         return len(self._history) == 1
 

@@ -15,7 +15,7 @@ from bisect import bisect_left
 from replication.errors import invariant
 from replication.types import Position, WriteSequence
 
-SENT_AT_ONCE = WriteSequence(0)
+NO_WRITE = WriteSequence(0)
 """The value of `Send.after` for a message that waits for no write."""
 
 
@@ -26,23 +26,23 @@ class PendingWrites:
     `durable_write`, every end is above `durable_end`, and no end exceeds the log's end.
     """
 
-    __slots__ = ("_issued", "_pending", "durable_end", "durable_write")
+    __slots__ = ("_last_issued", "_pending", "durable_end", "durable_write")
 
     def __init__(self, durable_end: Position) -> None:
         self.durable_end = durable_end
-        self.durable_write = SENT_AT_ONCE
-        self._issued = 0
+        self.durable_write = NO_WRITE
+        self._last_issued = 0
         self._pending: list[tuple[WriteSequence, Position]] = []
 
-    def issue(self) -> WriteSequence:
+    def next_write_number(self) -> WriteSequence:
         """Return the number for a write that does not change the entries."""
-        self._issued += 1
-        return WriteSequence(self._issued)
+        self._last_issued += 1
+        return WriteSequence(self._last_issued)
 
     def append(self, end: Position) -> WriteSequence:
         """Return the number for a write that extends the log to `end`."""
-        self._issued += 1
-        write = WriteSequence(self._issued)
+        self._last_issued += 1
+        write = WriteSequence(self._last_issued)
         self._pending.append((write, end))
         return write
 
@@ -57,15 +57,15 @@ class PendingWrites:
             self.durable_end = cut
         elif lowered is not None and self.durable_end < cut:
             pending.append((lowered, cut))
-        return self.issue()
+        return self.next_write_number()
 
     def complete(self, write: WriteSequence) -> bool:
         """Mark `write` and all earlier writes as durable. Return whether the durable end moved."""
         invariant(
-            write <= self._issued,
+            write <= self._last_issued,
             "a write completed that was never asked for",
             write=write,
-            issued=self._issued,
+            issued=self._last_issued,
         )
         if write <= self.durable_write:
             return False
@@ -77,11 +77,11 @@ class PendingWrites:
             del pending[:done]
         return done > 0
 
-    def covering(self, end: Position) -> WriteSequence:
+    def write_covering(self, end: Position) -> WriteSequence:
         """Return the write that makes [.., end) durable, or 0 if that range is already durable."""
         if end <= self.durable_end:
-            return SENT_AT_ONCE
-        found = SENT_AT_ONCE
+            return NO_WRITE
+        found = NO_WRITE
         for write, reached in reversed(self._pending):
             if reached < end:
                 break
@@ -89,9 +89,9 @@ class PendingWrites:
         invariant(found, "nothing pending covers an end of the log", end=end)
         return found
 
-    def outstanding(self, write: WriteSequence) -> WriteSequence:
+    def if_not_durable(self, write: WriteSequence) -> WriteSequence:
         """Return `write` if it is not durable yet, and 0 otherwise."""
-        return write if write > self.durable_write else SENT_AT_ONCE
+        return write if write > self.durable_write else NO_WRITE
 
     def replace(self, durable_end: Position) -> None:
         """Forget all pending appends, because a durable copy has replaced the log."""

@@ -25,7 +25,9 @@ class ProgressState(Enum):
     INSTALL = "install"
 
 
-PROBE, REPLICATE, INSTALL = ProgressState.PROBE, ProgressState.REPLICATE, ProgressState.INSTALL
+PROBE = ProgressState.PROBE
+REPLICATE = ProgressState.REPLICATE
+INSTALL = ProgressState.INSTALL
 
 
 class PeerProgress:
@@ -67,7 +69,7 @@ class PeerProgress:
         self._inflight: list[tuple[Position, int]] = []
         self.inflight_bytes = 0
 
-    def sent(self, last: LogPosition, size_bytes: int) -> None:
+    def record_sent(self, last: LogPosition, size_bytes: int) -> None:
         """Record that the entries up to `last` are in flight, in state REPLICATE."""
         self.next = last
         self._inflight.append((last.end, size_bytes))
@@ -87,21 +89,22 @@ class PeerProgress:
         del inflight[:done]
         return True
 
-    def probe(self, position: LogPosition) -> None:
+    def become_probe(self, position: LogPosition) -> None:
         """Enter state PROBE at `position`. Messages in flight are treated as lost."""
-        self._restart(PROBE, position)
+        self._reset_state(PROBE, position)
 
-    def replicate(self, position: LogPosition) -> None:
+    def become_replicate(self, position: LogPosition) -> None:
         """Enter state REPLICATE at `position`, up to which the logs agree."""
-        self._restart(REPLICATE, position)
+        self._reset_state(REPLICATE, position)
 
-    def install(self, floor: Position | None) -> None:
+    def become_install(self, floor: Position | None) -> None:
         """Enter state INSTALL. The install may begin once the commit position has reached `floor`."""
-        self._restart(INSTALL, self.next)
+        self._reset_state(INSTALL, self.next)
         self.install_floor = floor
 
-    def _restart(self, state: ProgressState, position: LogPosition) -> None:
-        self.state, self.next = state, position
+    def _reset_state(self, state: ProgressState, position: LogPosition) -> None:
+        self.state = state
+        self.next = position
         self.probe_in_flight = False
         self.sent_commit = Position(0)
         self.install_floor = None

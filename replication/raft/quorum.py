@@ -19,7 +19,7 @@ def majority_end(ends: list[Position]) -> Position:
     return ends[(len(ends) - 1) // 2]
 
 
-def joint_end(ends: list[Position], old_ends: list[Position]) -> Position:
+def joint_majority_end(ends: list[Position], old_ends: list[Position]) -> Position:
     """Return the greatest end that a majority of each configuration has reached.
 
     `old_ends` is empty if the configuration is not joint.
@@ -30,10 +30,10 @@ def joint_end(ends: list[Position], old_ends: list[Position]) -> Position:
 
 def has_quorum(membership: Membership, agreeing: Container[int]) -> bool:
     """Return whether the replica ids in `agreeing` include a majority of each configuration."""
-    return _majority(membership.voters, agreeing) and (
-        not membership.old_voters or _majority(membership.old_voters, agreeing)
+    return _has_majority(membership.voters, agreeing) and (
+        not membership.old_voters or _has_majority(membership.old_voters, agreeing)
     )
 
 
-def _majority(voters: tuple[Replica, ...], agreeing: Container[int]) -> bool:
+def _has_majority(voters: tuple[Replica, ...], agreeing: Container[int]) -> bool:
     return 2 * sum(voter.replica_id in agreeing for voter in voters) > len(voters)

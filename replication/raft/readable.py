@@ -5,17 +5,17 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from replication.raft.effects import Role
-from replication.raft.leadership import Leadership
-from replication.raft.recovery_epochs import force_refusal, is_ignored, is_left_behind
-from replication.raft.replica_state import ReplicaState
+from replication.raft.leadership import RaftLeadership
+from replication.raft.recovery_epochs import forced_recovery_refusal, is_ignored, is_left_behind
+from replication.raft.replica_state import RaftReplicaState
 from replication.types import LogPosition, Membership, Position, ReplicaId, Term
 
 
 class ReadableReplica:
     """Exposes a replica's state without changing it. It is the base class of `RaftReplica`."""
 
-    _state: ReplicaState
-    _leadership: Leadership | None
+    _state: RaftReplicaState
+    _leadership: RaftLeadership | None
 
     @property
     def replica_id(self) -> ReplicaId:
@@ -74,7 +74,7 @@ class ReadableReplica:
     @property
     def membership_committed(self) -> bool:
         """Whether the current configuration is known to be committed."""
-        return self._state.memberships.settled
+        return self._state.memberships.is_committed
 
     @property
     def lost(self) -> bool:
@@ -87,28 +87,28 @@ class ReadableReplica:
         return self._state.needs_install
 
     @property
-    def left_behind(self) -> bool:
+    def is_left_behind_by_recovery(self) -> bool:
         """Whether the log predates a known forced recovery. See `recovery_epochs`."""
         return is_left_behind(self._state)
 
-    def force_refusal(self, survivors: Sequence[ReplicaId]) -> str | None:
+    def forced_recovery_refusal(self, survivors: Sequence[ReplicaId]) -> str | None:
         """Return why ForceMembership would be rejected, or None if it would be accepted."""
-        return force_refusal(self._state, survivors)
+        return forced_recovery_refusal(self._state, survivors)
 
     def is_ignored(self, sender: ReplicaId, term: Term) -> bool:
         """Return whether messages of that sender and term are ignored. See `recovery_epochs`."""
         return is_ignored(self._state, sender, term)
 
     @property
-    def live(self) -> frozenset[ReplicaId]:
+    def live_peers(self) -> frozenset[ReplicaId]:
         """The peers whose nodes responded recently, as last reported by the driver."""
-        return self._state.live
+        return self._state.live_peers
 
     @property
-    def established(self) -> bool:
+    def is_established_leader(self) -> bool:
         """Whether this replica leads and has committed an entry of its own term."""
         leadership = self._leadership
-        return leadership is not None and leadership.established
+        return leadership is not None and leadership.is_established
 
     @property
     def accepts_proposals(self) -> bool:
@@ -130,5 +130,5 @@ class ReadableReplica:
             return {}
         every = [*leadership.flow.peers]
         if self.membership.find(self.replica_id) is not None:
-            every.append(leadership.own)
+            every.append(leadership.own_progress)
         return {p.replica_id: p.match for p in sorted(every, key=lambda p: p.replica_id)}

@@ -15,9 +15,9 @@ from replication.types import Membership, Position, ReplicaId
 
 
 @dataclass(slots=True)
-class _Read:
+class _PendingRead:
     commit_end: Position
-    echoed: dict[ReplicaId, None] = field(default_factory=dict)
+    confirmed_by: dict[ReplicaId, None] = field(default_factory=dict)
 
 
 class PendingReads:
@@ -27,7 +27,7 @@ class PendingReads:
     distinct.
     """
 
-    __slots__ = ("_limit", "_parked", "_probed")
+    __slots__ = ("_awaiting_confirmation", "_limit", "_parked")
 
     def __init__(self, limit: int) -> None:
         self._limit = limit
@@ -35,22 +35,23 @@ class PendingReads:
         """Reads that arrived before an entry of the term committed. Until then, the leader's commit
         position may be stale.
         """
-        self._probed: dict[int, _Read] = {}
+        self._awaiting_confirmation: dict[int, _PendingRead] = {}
 
     @property
     def newest(self) -> int | None:
         """Context of the newest read that is being confirmed."""
-        return next(reversed(self._probed), None)
+        return next(reversed(self._awaiting_confirmation), None)
 
     def park(self, context: int) -> int | None:
         """Hold a read until an entry of the term commits. Return the context it evicted, if any."""
-        evicted = self._make_room(context)
+        evicted = self._evict_if_full(context)
         self._parked[context] = None
         return evicted
 
     def unpark(self) -> tuple[int, ...]:
         """Remove and return the parked reads, oldest first."""
-        parked, self._parked = tuple(self._parked), {}
+        parked = tuple(self._parked)
+        self._parked = {}
         return parked
 
     def begin(self, context: int, commit_end: Position) -> int | None:
@@ -59,45 +60,46 @@ class PendingReads:
         When there is no room, the oldest read is evicted, because its probe is the most likely to
         have been lost.
         """
-        evicted = self._make_room(context)
-        self._probed[context] = _Read(commit_end)
+        evicted = self._evict_if_full(context)
+        self._awaiting_confirmation[context] = _PendingRead(commit_end)
         return evicted
 
-    def echo(
+    def record_confirmation(
         self, sender: ReplicaId, context: int, own: ReplicaId, membership: Membership
     ) -> list[tuple[int, Position]]:
         """Record a voter's echo. Return the confirmed reads and commit positions, oldest first."""
-        read = self._probed.get(context)
+        read = self._awaiting_confirmation.get(context)
         if read is None:
             return []
-        read.echoed[sender] = None
-        read.echoed[own] = None
-        if not has_quorum(membership, read.echoed):
+        read.confirmed_by[sender] = None
+        read.confirmed_by[own] = None
+        if not has_quorum(membership, read.confirmed_by):
             return []
         ready: list[tuple[int, Position]] = []
-        for earlier in tuple(self._probed):
-            ready.append((earlier, self._probed.pop(earlier).commit_end))
+        for earlier in tuple(self._awaiting_confirmation):
+            ready.append((earlier, self._awaiting_confirmation.pop(earlier).commit_end))
             if earlier == context:
                 break
         return ready
 
     def drain(self) -> tuple[int, ...]:
         """Remove and return the contexts of all reads, oldest first."""
-        every = (*self._probed, *self._parked)
-        self._probed, self._parked = {}, {}
+        every = (*self._awaiting_confirmation, *self._parked)
+        self._awaiting_confirmation = {}
+        self._parked = {}
         return every
 
-    def _make_room(self, context: int) -> int | None:
+    def _evict_if_full(self, context: int) -> int | None:
         invariant(
-            context not in self._parked and context not in self._probed,
+            context not in self._parked and context not in self._awaiting_confirmation,
             "a read's context is in use",
             context=context,
         )
-        if len(self._parked) + len(self._probed) < self._limit:
+        if len(self._parked) + len(self._awaiting_confirmation) < self._limit:
             return None
-        if self._probed:
-            evicted = next(iter(self._probed))
-            del self._probed[evicted]
+        if self._awaiting_confirmation:
+            evicted = next(iter(self._awaiting_confirmation))
+            del self._awaiting_confirmation[evicted]
         else:
             evicted = next(iter(self._parked))
             del self._parked[evicted]

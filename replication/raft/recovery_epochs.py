@@ -34,7 +34,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from replication.raft.messages import Message
-from replication.raft.replica_state import ReplicaState
+from replication.raft.replica_state import RaftReplicaState
 from replication.types import Membership, ReplicaId, Term
 
 RECOVERY_EPOCH_BITS: Final = 32
@@ -55,12 +55,12 @@ def first_term_after(term: Term, replica_id: ReplicaId) -> Term:
     return Term((recovery_epoch_of(term) + 1) << RECOVERY_EPOCH_BITS | (replica_id & 0xFFFF) << 16)
 
 
-def newest_recovery_epoch(state: ReplicaState) -> int:
+def newest_recovery_epoch(state: RaftReplicaState) -> int:
     """Return the newest recovery epoch that the replica knows."""
-    return max(recovery_epoch_of(state.term), recovery_epoch_of(state.heard_term))
+    return max(recovery_epoch_of(state.term), recovery_epoch_of(state.announced_term))
 
 
-def is_left_behind(state: ReplicaState) -> bool:
+def is_left_behind(state: RaftReplicaState) -> bool:
     """Return whether the replica knows a newer recovery epoch than that of its log.
 
     The log then lacks the entry with which that recovery epoch began.
@@ -68,7 +68,7 @@ def is_left_behind(state: ReplicaState) -> bool:
     return recovery_epoch_of(state.terms.end.term) < newest_recovery_epoch(state)
 
 
-def is_ignored(state: ReplicaState, sender: ReplicaId, term: Term) -> bool:
+def is_ignored(state: RaftReplicaState, sender: ReplicaId, term: Term) -> bool:
     """Return whether a forced recovery removed the sender, so that it must be ignored."""
     return (
         recovery_epoch_of(term) < recovery_epoch_of(state.term)
@@ -76,12 +76,12 @@ def is_ignored(state: ReplicaState, sender: ReplicaId, term: Term) -> bool:
     )
 
 
-def ignores(state: ReplicaState, message: Message) -> bool:
+def is_message_ignored(state: RaftReplicaState, message: Message) -> bool:
     """Return whether `is_ignored` applies to the message's sender and term."""
     return message.term < state.term and is_ignored(state, message.sender, message.term)
 
 
-def force_refusal(state: ReplicaState, survivors: Sequence[ReplicaId]) -> str | None:
+def forced_recovery_refusal(state: RaftReplicaState, survivors: Sequence[ReplicaId]) -> str | None:
     """Return why this replica cannot force a recovery with `survivors`, or None if it can."""
     membership = state.memberships.current
     if state.needs_install and not state.lost:
@@ -98,7 +98,7 @@ def force_refusal(state: ReplicaState, survivors: Sequence[ReplicaId]) -> str | 
     return None
 
 
-def surviving_membership(state: ReplicaState, survivors: Sequence[ReplicaId]) -> Membership:
+def surviving_membership(state: RaftReplicaState, survivors: Sequence[ReplicaId]) -> Membership:
     """Return the configuration in which the survivors are the voters and the only members."""
     membership = state.memberships.current
     found = (membership.find(survivor) for survivor in sorted(set(survivors)))

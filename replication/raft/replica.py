@@ -10,12 +10,12 @@ means that the replica adopts the higher term and becomes a follower.
 | pre-vote majority  | –               | candidate       | –               | –                 |
 | vote majority      | –               | –               | leader          | –                 |
 | TimeoutNow         | candidate       | candidate       | adopt, candidate| –                 |
-| AppendEntries, LeadershipProbe, LeaderHeard of its term | process | follower | follower | violation |
+| AppendEntries, LeadershipProbe, LeaderHeartbeatReceived of its term | process | follower | follower | violation |
 | any higher term    | adopt           | adopt           | adopt           | adopt             |
 | LivePeersChanged   | recorded        | recorded        | recorded        | no quorum: follower |
 | own removal commits| –               | –               | –               | follower          |
 | ForceMembership    | candidate       | candidate       | candidate       | candidate         |
-| CopyWanted         | ask the leader  | –               | –               | –                 |
+| InstallRequested         | ask the leader  | –               | –               | –                 |
 | LeaderAnnounced in a later recovery epoch | recorded | follower   | follower        | follower          |
 
 A higher term is adopted from every message, with two exceptions: a pre-vote request or granted
@@ -35,26 +35,26 @@ from replication.raft.elections import (
     Campaign,
     answer_pre_vote,
     answer_vote,
-    ask_pre_votes,
-    ask_votes,
-    campaign_alone,
+    campaign_among_survivors,
     log_is_up_to_date,
     may_campaign,
     refuse_vote,
+    request_pre_votes,
+    request_votes,
 )
 from replication.raft.events import (
     ChangeMembership,
     CommitFlush,
-    CopyWanted,
     ElectionTimeout,
     EntriesSent,
     Event,
     ForceMembership,
     HigherTermSeen,
     InstallFailed,
+    InstallRequested,
     InstallSucceeded,
     LeaderAnnounced,
-    LeaderHeard,
+    LeaderHeartbeatReceived,
     LivePeersChanged,
     LogInstalled,
     LogReleased,
@@ -67,8 +67,8 @@ from replication.raft.events import (
     TransferLeadership,
     WriteCompleted,
 )
-from replication.raft.following import ask_for_copy, receive_entries
-from replication.raft.leadership import Leadership
+from replication.raft.following import receive_entries, request_install
+from replication.raft.leadership import RaftLeadership
 from replication.raft.limits import RaftLimits
 from replication.raft.messages import (
     AppendEntries,
@@ -82,13 +82,13 @@ from replication.raft.messages import (
 from replication.raft.readable import ReadableReplica
 from replication.raft.recovery_epochs import (
     first_term_after,
-    force_refusal,
-    ignores,
+    forced_recovery_refusal,
     is_left_behind,
+    is_message_ignored,
     recovery_epoch_of,
     surviving_membership,
 )
-from replication.raft.replica_state import ReplicaState
+from replication.raft.replica_state import RaftReplicaState
 from replication.raft.term_table import TermTable
 from replication.types import (
     HardState,
@@ -138,7 +138,7 @@ class RaftReplica(ReadableReplica):
             lost: Votes may have been forgotten, so the replica must not participate again except
                 through a forced recovery.
         """
-        self._state = ReplicaState(
+        self._state = RaftReplicaState(
             replica_id=replica_id,
             hard_state=hard_state,
             terms=TermTable(start, end, terms),
@@ -148,7 +148,7 @@ class RaftReplica(ReadableReplica):
             lost=lost,
             limits=limits or RaftLimits(),
         )
-        self._leadership: Leadership | None = None
+        self._leadership: RaftLeadership | None = None
         self._campaign: Campaign | None = None
 
     def step(self, event: Event) -> list[Effect]:
@@ -160,19 +160,22 @@ class RaftReplica(ReadableReplica):
         state = self._state
         effects: list[Effect] = []
         state.effects = effects
-        self._on_event[type(event)](self, event)
+        self._event_handlers[type(event)](self, event)
         return effects
 
     # Roles and terms --------------------------------------------------------------------------
 
-    def _follow(self, term: Term, leader: ReplicaId | None, vote: ReplicaId | None = None) -> None:
+    def _become_follower(
+        self, term: Term, leader: ReplicaId | None, vote: ReplicaId | None = None
+    ) -> None:
         """Become a follower in the current or a later term. `vote` is cast only in a later term."""
         state = self._state
         self._campaign = None
-        leadership, self._leadership = self._leadership, None
+        leadership = self._leadership
+        self._leadership = None
         if term > state.term:
-            state.persist(term, vote)
-        state.become(Role.FOLLOWER, leader)
+            state.persist_hard_state(term, vote)
+        state.change_role(Role.FOLLOWER, leader)
         if leadership is not None:
             leadership.refuse_reads()
 
@@ -190,137 +193,142 @@ class RaftReplica(ReadableReplica):
                 other=leader,
                 replica_id=state.replica_id,
             )
-            self._follow(term, leader)
+            self._become_follower(term, leader)
         return True
 
     def _lead_if_won(self) -> None:
-        state, campaign = self._state, self._campaign
-        if campaign is None or not campaign.won(state):
+        state = self._state
+        campaign = self._campaign
+        if campaign is None or not campaign.is_won(state):
             return
         if campaign.pre_vote:
-            self._campaign = ask_votes(state, transfer=False)
+            self._campaign = request_votes(state, transfer=False)
             return
         self._campaign = None
         # Append the no-op before observers learn of the new role and can propose.
-        self._leadership = leadership = Leadership(state)
-        leadership.begin()
-        state.become(Role.LEADER, state.replica_id)
-        leadership.flow.send_new()
+        self._leadership = leadership = RaftLeadership(state)
+        leadership.append_no_op()
+        state.change_role(Role.LEADER, state.replica_id)
+        leadership.flow.send_new_entries()
 
-    def _retire_if_removed(self, leadership: Leadership) -> None:
-        if leadership.retired:
-            self._follow(self._state.term, None)
+    def _step_down_if_removed(self, leadership: RaftLeadership) -> None:
+        if leadership.must_step_down:
+            self._become_follower(self._state.term, None)
 
     # Events -----------------------------------------------------------------------------------
 
-    def _election_timeout(self, _: ElectionTimeout) -> None:
+    def _on_election_timeout(self, _: ElectionTimeout) -> None:
         state = self._state
         if state.role is not Role.LEADER and may_campaign(state):
-            self._campaign = ask_pre_votes(state)
+            self._campaign = request_pre_votes(state)
             self._lead_if_won()
 
-    def _leader_heard(self, event: LeaderHeard) -> None:
+    def _on_leader_heartbeat(self, event: LeaderHeartbeatReceived) -> None:
         self._accept_leader(event.term, event.leader)
 
-    def _higher_term_seen(self, event: HigherTermSeen) -> None:
+    def _on_higher_term_seen(self, event: HigherTermSeen) -> None:
         if event.term > self._state.term and self._state.role is not Role.FOLLOWER:
-            self._follow(event.term, None)
+            self._become_follower(event.term, None)
 
-    def _live_peers_changed(self, event: LivePeersChanged) -> None:
-        before, self._state.live = self._state.live, event.live
+    def _on_live_peers_changed(self, event: LivePeersChanged) -> None:
+        before = self._state.live_peers
+        self._state.live_peers = event.live
         leadership = self._leadership
         if leadership is None:
             return
         if not leadership.has_live_quorum():
-            self._follow(self._state.term, None)
+            self._become_follower(self._state.term, None)
             return
-        leadership.peers_returned(before)
+        leadership.probe_returned_peers(before)
 
-    def _write_completed(self, event: WriteCompleted) -> None:
+    def _on_write_completed(self, event: WriteCompleted) -> None:
         moved = self._state.writes.complete(event.write)
-        leadership, campaign = self._leadership, self._campaign
+        leadership = self._leadership
+        campaign = self._campaign
         if leadership is not None:
             if moved:
-                leadership.own_writes_durable()
-                self._retire_if_removed(leadership)
+                leadership.on_own_writes_durable()
+                self._step_down_if_removed(leadership)
         elif campaign is not None and not campaign.pre_vote and campaign.own_write <= event.write:
-            campaign.grant(self._state.replica_id)
+            campaign.record_vote(self._state.replica_id)
             self._lead_if_won()
 
-    def _propose(self, event: Propose) -> None:
+    def _on_propose(self, event: Propose) -> None:
         leadership = self._leadership
         if leadership is not None and leadership.transfer_target is None:
             leadership.propose(event)
 
-    def _propose_log_start(self, event: ProposeLogStart) -> None:
+    def _on_propose_log_start(self, event: ProposeLogStart) -> None:
         if self._leadership is not None and self._leadership.accepts_proposals:
             self._leadership.propose_log_start(event.start)
 
-    def _entries_sent(self, event: EntriesSent) -> None:
+    def _on_entries_sent(self, event: EntriesSent) -> None:
         if self._leadership is not None:
-            self._leadership.flow.entries_sent(event)
+            self._leadership.flow.on_entries_sent(event)
 
-    def _peer_disconnected(self, event: PeerDisconnected) -> None:
+    def _on_peer_disconnected(self, event: PeerDisconnected) -> None:
         leadership = self._leadership
-        peer = None if leadership is None else leadership.flow.find(event.peer)
+        peer = None if leadership is None else leadership.flow.find_peer(event.peer)
         if leadership is not None and peer is not None:
-            leadership.flow.lost(peer, driver_forgot=True)
+            leadership.flow.on_messages_lost(peer, driver_forgot=True)
 
-    def _commit_flush(self, _: CommitFlush) -> None:
+    def _on_commit_flush(self, _: CommitFlush) -> None:
         if self._leadership is not None:
             self._leadership.flow.flush_commit()
 
-    def _read_requested(self, event: ReadRequested) -> None:
+    def _on_read_requested(self, event: ReadRequested) -> None:
         if self._leadership is None:
             self._state.effects.append(ReadRefused(event.context))
         else:
-            self._leadership.read(event.context)
+            self._leadership.begin_read(event.context)
 
-    def _transfer_leadership(self, event: TransferLeadership) -> None:
+    def _on_transfer_leadership(self, event: TransferLeadership) -> None:
         if self._leadership is not None:
-            self._leadership.transfer(event.to)
+            self._leadership.begin_transfer(event.to)
 
-    def _transfer_expired(self, _: TransferExpired) -> None:
+    def _on_transfer_expired(self, _: TransferExpired) -> None:
         if self._leadership is not None:
-            self._leadership.transfer_expired()
+            self._leadership.abort_transfer()
 
-    def _change_membership(self, event: ChangeMembership) -> None:
+    def _on_change_membership(self, event: ChangeMembership) -> None:
         if self._leadership is not None:
             self._leadership.change_membership(event.target)
 
-    def _force_membership(self, event: ForceMembership) -> None:
+    def _on_force_membership(self, event: ForceMembership) -> None:
         state = self._state
-        reason = force_refusal(state, event.survivors)
+        reason = forced_recovery_refusal(state, event.survivors)
         if reason is not None:
             state.effects.append(MembershipChangeRejected(reason))
             return
         membership = surviving_membership(state, event.survivors)
         # Any forgotten votes belong to the recovery epoch that ends here.
         state.needs_install = state.lost = False
-        self._follow(first_term_after(state.term, state.replica_id), None, vote=state.replica_id)
+        self._become_follower(
+            first_term_after(state.term, state.replica_id), None, vote=state.replica_id
+        )
         state.append_control(membership)
-        self._campaign = campaign_alone(state)
+        self._campaign = campaign_among_survivors(state)
 
-    def _leader_announced(self, event: LeaderAnnounced) -> None:
+    def _on_leader_announced(self, event: LeaderAnnounced) -> None:
         state = self._state
-        if recovery_epoch_of(event.term) > recovery_epoch_of(state.heard_term):
-            state.heard_term = event.term
+        if recovery_epoch_of(event.term) > recovery_epoch_of(state.announced_term):
+            state.announced_term = event.term
             if state.role is not Role.FOLLOWER and is_left_behind(state):
-                self._follow(state.term, None)
+                self._become_follower(state.term, None)
 
-    def _install_succeeded(self, event: InstallSucceeded) -> None:
+    def _on_install_succeeded(self, event: InstallSucceeded) -> None:
         leadership = self._leadership
-        peer = None if leadership is None else leadership.flow.find(event.peer)
+        peer = None if leadership is None else leadership.flow.find_peer(event.peer)
         if leadership is not None and peer is not None:
-            leadership.flow.install_succeeded(peer, event.end)
+            leadership.flow.on_install_succeeded(peer, event.end)
 
-    def _install_failed(self, event: InstallFailed) -> None:
+    def _on_install_failed(self, event: InstallFailed) -> None:
         leadership = self._leadership
-        peer = None if leadership is None else leadership.flow.find(event.peer)
+        peer = None if leadership is None else leadership.flow.find_peer(event.peer)
         if leadership is not None and peer is not None:
-            leadership.flow.install_failed(peer)
+            leadership.flow.on_install_failed(peer)
 
-    def _log_installed(self, event: LogInstalled) -> None:
+    def _on_log_installed(self, event: LogInstalled) -> None:
         invariant(self._leadership is None, "a leader's log was replaced", event=event)
         state = self._state
         invariant(not state.lost, "a lost replica took a copy", event=event)
@@ -330,33 +338,33 @@ class RaftReplica(ReadableReplica):
         if forgot and state.vote is None and state.leader is not None:
             # The replica may have lost a vote of this term along with its log. Record a vote for
             # the leader, so that it cannot vote a second time.
-            state.persist(state.term, state.leader)
+            state.persist_hard_state(state.term, state.leader)
 
-    def _copy_wanted(self, _: CopyWanted) -> None:
+    def _on_install_requested(self, _: InstallRequested) -> None:
         if self._state.role is Role.FOLLOWER:
-            ask_for_copy(self._state)
+            request_install(self._state)
 
-    def _log_released(self, event: LogReleased) -> None:
+    def _on_log_released(self, event: LogReleased) -> None:
         start = event.start.end
         if start > self._state.commit_end:
             # A snapshot covers it: it was known to be committed before this process began.
             self._state.advance_commit(start)
-        self._state.release(start)
+        self._state.release_log_below(start)
         if self._leadership is not None:
-            self._leadership.flow.log_trimmed()
+            self._leadership.flow.on_log_trimmed()
 
     # Messages ---------------------------------------------------------------------------------
 
-    def _message_received(self, event: MessageReceived) -> None:
+    def _on_message_received(self, event: MessageReceived) -> None:
         message = event.message
-        if message.to != self._state.replica_id or ignores(self._state, message):
+        if message.to != self._state.replica_id or is_message_ignored(self._state, message):
             return
         if isinstance(message, VoteRequest):
-            self._vote_request(message, leader_live=event.leader_live)
+            self._on_vote_request(message, leader_live=event.leader_live)
         else:
-            self._on_message[type(message)](self, message)
+            self._message_handlers[type(message)](self, message)
 
-    def _vote_request(self, request: VoteRequest, *, leader_live: bool) -> None:
+    def _on_vote_request(self, request: VoteRequest, *, leader_live: bool) -> None:
         state = self._state
         # A leader counts itself as live, because it steps down when it loses its quorum.
         live = (leader_live or state.role is Role.LEADER) and not request.leadership_transfer
@@ -367,23 +375,24 @@ class RaftReplica(ReadableReplica):
         else:
             if request.term > state.term:
                 vote = request.sender if log_is_up_to_date(state, request) else None
-                self._follow(request.term, None, vote)
+                self._become_follower(request.term, None, vote)
             answer_vote(state, request)
 
-    def _vote_response(self, response: VoteResponse) -> None:
-        state, campaign = self._state, self._campaign
+    def _on_vote_response(self, response: VoteResponse) -> None:
+        state = self._state
+        campaign = self._campaign
         if response.term > state.term and not (response.pre_vote and response.granted):
-            self._follow(response.term, None)
+            self._become_follower(response.term, None)
         elif (
             campaign is not None
             and response.granted
             and response.pre_vote == campaign.pre_vote
             and response.term == campaign.term
         ):
-            campaign.grant(response.sender)
+            campaign.record_vote(response.sender)
             self._lead_if_won()
 
-    def _append_entries(self, message: AppendEntries) -> None:
+    def _on_append_entries(self, message: AppendEntries) -> None:
         state = self._state
         if message.term < state.term:
             # The response tells a deposed leader about the newer term.
@@ -396,20 +405,21 @@ class RaftReplica(ReadableReplica):
             self._accept_leader(message.term, message.sender)
         receive_entries(state, message)
 
-    def _append_response(self, response: AppendEntriesResponse) -> None:
-        leadership, term = self._leadership, self._state.term
+    def _on_append_response(self, response: AppendEntriesResponse) -> None:
+        leadership = self._leadership
+        term = self._state.term
         if response.term != term:
             if response.term > term:
-                self._follow(response.term, None)
+                self._become_follower(response.term, None)
         elif leadership is not None:
-            leadership.answered(response)
-            self._retire_if_removed(leadership)
+            leadership.on_append_response(response)
+            self._step_down_if_removed(leadership)
 
-    def _timeout_now(self, message: TimeoutNow) -> None:
+    def _on_timeout_now(self, message: TimeoutNow) -> None:
         if self._accept_leader(message.term, message.sender) and may_campaign(self._state):
-            self._campaign = ask_votes(self._state, transfer=True)
+            self._campaign = request_votes(self._state, transfer=True)
 
-    def _leadership_probe(self, probe: LeadershipProbe) -> None:
+    def _on_leadership_probe(self, probe: LeadershipProbe) -> None:
         state = self._state
         self._accept_leader(probe.term, probe.sender)
         if not state.needs_install:
@@ -418,43 +428,44 @@ class RaftReplica(ReadableReplica):
                 state.hard_state_write,
             )
 
-    def _leadership_echo(self, echo: LeadershipEcho) -> None:
-        leadership, term = self._leadership, self._state.term
+    def _on_leadership_echo(self, echo: LeadershipEcho) -> None:
+        leadership = self._leadership
+        term = self._state.term
         if echo.term > term:
-            self._follow(echo.term, None)
+            self._become_follower(echo.term, None)
         elif echo.term == term and leadership is not None:
-            leadership.echoed(echo)
+            leadership.on_leadership_echo(echo)
 
     # Handlers by exact type: the unions are closed, and a test compares their members.
-    _on_event: ClassVar[dict[type[Any], Callable[[RaftReplica, Any], None]]] = {
-        MessageReceived: _message_received,
-        ElectionTimeout: _election_timeout,
-        LeaderHeard: _leader_heard,
-        HigherTermSeen: _higher_term_seen,
-        LivePeersChanged: _live_peers_changed,
-        WriteCompleted: _write_completed,
-        Propose: _propose,
-        ProposeLogStart: _propose_log_start,
-        EntriesSent: _entries_sent,
-        PeerDisconnected: _peer_disconnected,
-        CommitFlush: _commit_flush,
-        ReadRequested: _read_requested,
-        TransferLeadership: _transfer_leadership,
-        TransferExpired: _transfer_expired,
-        ChangeMembership: _change_membership,
-        ForceMembership: _force_membership,
-        LeaderAnnounced: _leader_announced,
-        InstallSucceeded: _install_succeeded,
-        InstallFailed: _install_failed,
-        LogInstalled: _log_installed,
-        CopyWanted: _copy_wanted,
-        LogReleased: _log_released,
+    _event_handlers: ClassVar[dict[type[Any], Callable[[RaftReplica, Any], None]]] = {
+        MessageReceived: _on_message_received,
+        ElectionTimeout: _on_election_timeout,
+        LeaderHeartbeatReceived: _on_leader_heartbeat,
+        HigherTermSeen: _on_higher_term_seen,
+        LivePeersChanged: _on_live_peers_changed,
+        WriteCompleted: _on_write_completed,
+        Propose: _on_propose,
+        ProposeLogStart: _on_propose_log_start,
+        EntriesSent: _on_entries_sent,
+        PeerDisconnected: _on_peer_disconnected,
+        CommitFlush: _on_commit_flush,
+        ReadRequested: _on_read_requested,
+        TransferLeadership: _on_transfer_leadership,
+        TransferExpired: _on_transfer_expired,
+        ChangeMembership: _on_change_membership,
+        ForceMembership: _on_force_membership,
+        LeaderAnnounced: _on_leader_announced,
+        InstallSucceeded: _on_install_succeeded,
+        InstallFailed: _on_install_failed,
+        LogInstalled: _on_log_installed,
+        InstallRequested: _on_install_requested,
+        LogReleased: _on_log_released,
     }
-    _on_message: ClassVar[dict[type[Any], Callable[[RaftReplica, Any], None]]] = {
-        VoteResponse: _vote_response,
-        AppendEntries: _append_entries,
-        AppendEntriesResponse: _append_response,
-        TimeoutNow: _timeout_now,
-        LeadershipProbe: _leadership_probe,
-        LeadershipEcho: _leadership_echo,
+    _message_handlers: ClassVar[dict[type[Any], Callable[[RaftReplica, Any], None]]] = {
+        VoteResponse: _on_vote_response,
+        AppendEntries: _on_append_entries,
+        AppendEntriesResponse: _on_append_response,
+        TimeoutNow: _on_timeout_now,
+        LeadershipProbe: _on_leadership_probe,
+        LeadershipEcho: _on_leadership_echo,
     }

@@ -27,7 +27,7 @@ from replication.raft.effects import (
 from replication.raft.limits import RaftLimits
 from replication.raft.membership_change import MembershipHistory
 from replication.raft.messages import Message
-from replication.raft.pending_writes import SENT_AT_ONCE, PendingWrites
+from replication.raft.pending_writes import NO_WRITE, PendingWrites
 from replication.raft.term_table import TermTable
 from replication.types import (
     HardState,
@@ -48,7 +48,7 @@ TRANSITIONS: dict[Role, tuple[Role, ...]] = {
 """
 
 
-class ReplicaState:
+class RaftReplicaState:
     """The state of one replica, which all roles share.
 
     Invariant: the term and the commit position never decrease, except that a log which needs an
@@ -57,15 +57,15 @@ class ReplicaState:
     """
 
     __slots__ = (
-        "_announced",
         "_hard_state_write",
+        "_last_role_change",
         "_log_starts",
+        "announced_term",
         "commit_end",
         "effects",
-        "heard_term",
         "leader",
         "limits",
-        "live",
+        "live_peers",
         "lost",
         "memberships",
         "needs_install",
@@ -95,8 +95,8 @@ class ReplicaState:
         self.vote: ReplicaId | None = hard_state.vote
         self.role = Role.FOLLOWER
         self.leader: ReplicaId | None = None
-        self._announced = RoleChanged(self.role, self.term, self.leader)
-        self.live: frozenset[ReplicaId] = interned(frozenset())
+        self._last_role_change = RoleChanged(self.role, self.term, self.leader)
+        self.live_peers: frozenset[ReplicaId] = interned(frozenset())
         """The peers whose nodes responded recently, as last reported by the driver."""
         self.needs_install = needs_install or lost
         self.lost = lost
@@ -112,14 +112,14 @@ class ReplicaState:
         self._log_starts: list[tuple[Position, Position]] = list(log_starts)
         """(entry position, new start) for each uncommitted control entry that moves the log's start.
         """
-        self._hard_state_write = SENT_AT_ONCE
-        self.heard_term: Term = hard_state.term
+        self._hard_state_write = NO_WRITE
+        self.announced_term: Term = hard_state.term
         """The newest term for which a leader was announced. Only its recovery epoch matters."""
         self.effects: list[Effect] = []
 
     # Hard state and role ----------------------------------------------------------------------
 
-    def persist(self, term: Term, vote: ReplicaId | None) -> None:
+    def persist_hard_state(self, term: Term, vote: ReplicaId | None) -> None:
         """Set the term and the vote, and request that they be written."""
         invariant(
             term > self.term or (term == self.term and self.vote in {None, vote}),
@@ -129,16 +129,17 @@ class ReplicaState:
             new_term=term,
             new_vote=vote,
         )
-        self.term, self.vote = term, vote
-        self._hard_state_write = self.writes.issue()
+        self.term = term
+        self.vote = vote
+        self._hard_state_write = self.writes.next_write_number()
         self.effects.append(PersistHardState(self._hard_state_write, HardState(term, vote)))
 
     @property
     def hard_state_write(self) -> WriteSequence:
         """The write that makes the term and the vote durable, or 0 if they already are."""
-        return self.writes.outstanding(self._hard_state_write)
+        return self.writes.if_not_durable(self._hard_state_write)
 
-    def become(self, role: Role, leader: ReplicaId | None) -> None:
+    def change_role(self, role: Role, leader: ReplicaId | None) -> None:
         """Change the role or the known leader in the current term, which may just have been set."""
         invariant(
             role in TRANSITIONS[self.role],
@@ -148,13 +149,14 @@ class ReplicaState:
             replica_id=self.replica_id,
             term=self.term,
         )
-        self.role, self.leader = role, leader
+        self.role = role
+        self.leader = leader
         changed = RoleChanged(role, self.term, leader)
-        if changed != self._announced:
-            self._announced = changed
+        if changed != self._last_role_change:
+            self._last_role_change = changed
             self.effects.append(changed)
 
-    def send(self, message: Message, after: WriteSequence = SENT_AT_ONCE) -> None:
+    def send(self, message: Message, after: WriteSequence = NO_WRITE) -> None:
         """Send a message once a write is durable."""
         self.effects.append(Send(message, after))
 
@@ -167,17 +169,17 @@ class ReplicaState:
         self.terms.append(self.term, end)
         self.effects.append(AppendControl(self.writes.append(end), base, self.term, body))
         if isinstance(body, Membership):
-            self.take_membership(base, body)
+            self.apply_membership(base, body)
         elif isinstance(body, LogStartMoved):
-            self.take_log_start(base, body.start)
+            self.record_pending_log_start(base, body.start)
         return base
 
-    def take_membership(self, offset: Position, membership: Membership) -> None:
+    def apply_membership(self, offset: Position, membership: Membership) -> None:
         """Put into effect the configuration of the entry that was just appended at `offset`."""
         self.memberships.append(offset, membership)
         self.effects.append(MembershipChanged(membership, committed=False))
 
-    def take_log_start(self, offset: Position, start: Position) -> None:
+    def record_pending_log_start(self, offset: Position, start: Position) -> None:
         """Record that the entry just appended at `offset` moves the log's start when it commits."""
         self._log_starts.append((offset, start))
 
@@ -197,7 +199,7 @@ class ReplicaState:
             self._log_starts.pop()
         if self.memberships.truncate(cut):
             self.effects.append(
-                MembershipChanged(self.memberships.current, committed=self.memberships.settled)
+                MembershipChanged(self.memberships.current, committed=self.memberships.is_committed)
             )
 
     def advance_commit(self, end: Position) -> bool:
@@ -213,17 +215,17 @@ class ReplicaState:
         self.effects.append(CommitAdvanced(end))
         while self._log_starts and self._log_starts[0][0] < end:
             self._move_start(self._log_starts.pop(0)[1])
-        if self.memberships.settled or not self.memberships.commit(end):
+        if self.memberships.is_committed or not self.memberships.commit(end):
             return False
         self.effects.append(MembershipChanged(self.memberships.committed, committed=True))
         return True
 
     def _move_start(self, start: Position) -> None:
         if start > self.terms.start.end:
-            self.release(start)
+            self.release_log_below(start)
             self.effects.append(LogStartCommitted(start))
 
-    def release(self, start: Position) -> None:
+    def release_log_below(self, start: Position) -> None:
         """Move the log's start forward to a committed position. An earlier position is ignored."""
         if start > self.terms.start.end:
             invariant(
@@ -232,7 +234,7 @@ class ReplicaState:
                 start=start,
                 commit_end=self.commit_end,
             )
-            self.terms = self.terms.released(start)
+            self.terms = self.terms.without_positions_below(start)
 
     def replace_log(
         self,
@@ -249,7 +251,8 @@ class ReplicaState:
             commit_end=self.commit_end,
         )
         advanced = end > self.commit_end
-        self.terms, self.commit_end = terms, end
+        self.terms = terms
+        self.commit_end = end
         self.memberships = MembershipHistory(memberships)
         self.memberships.commit(end)
         self.writes.replace(end)

@@ -12,7 +12,7 @@ from replication.raft.effects import BeginInstall, NotifyCommit, SendEntries
 from replication.raft.events import EntriesSent, Propose
 from replication.raft.messages import AppendEntries, AppendEntriesResponse
 from replication.raft.progress import INSTALL, PROBE, REPLICATE, PeerProgress
-from replication.raft.replica_state import ReplicaState
+from replication.raft.replica_state import RaftReplicaState
 from replication.types import LogPosition, Membership, Position, ReplicaId
 
 
@@ -23,18 +23,18 @@ class ReplicationFlow:
     an entry boundary of the leader's log. It lies below the log's start only in state INSTALL.
     """
 
-    __slots__ = ("_by_id", "_first", "_flush_requested", "_state", "peers")
+    __slots__ = ("_by_id", "_first_position", "_flush_requested", "_state", "peers")
 
-    def __init__(self, state: ReplicaState) -> None:
+    def __init__(self, state: RaftReplicaState) -> None:
         self._state = state
-        self._first = state.terms.end.end
+        self._first_position = state.terms.end.end
         """Position of the leader's first entry."""
         self._by_id: dict[ReplicaId, PeerProgress] = {}
         self.peers: tuple[PeerProgress, ...] = ()
         """All members but the leader, by replica id."""
         self._flush_requested = False
 
-    def find(self, replica_id: ReplicaId) -> PeerProgress | None:
+    def find_peer(self, replica_id: ReplicaId) -> PeerProgress | None:
         """Return the peer with this id, or None."""
         return self._by_id.get(replica_id)
 
@@ -51,10 +51,10 @@ class ReplicationFlow:
 
     # Sending ----------------------------------------------------------------------------------
 
-    def send_new(self) -> None:
+    def send_new_entries(self) -> None:
         """Send newly appended entries to every peer that can accept them."""
         for peer in self.peers:
-            self._pump(peer)
+            self._send_if_ready(peer)
 
     def send_proposal(self, base: Position, event: Propose) -> tuple[ReplicaId, ...]:
         """Count a new proposal as sent to the ready peers that lack nothing else, and return them.
@@ -74,12 +74,12 @@ class ReplicationFlow:
                 and peer.pending_send is None
                 and peer.inflight_bytes < state.limits.inflight_bytes_max
             ):
-                peer.sent(state.terms.end, event.size_bytes)
+                peer.record_sent(state.terms.end, event.size_bytes)
                 peer.sent_commit = state.commit_end
                 send_to.append(peer.replica_id)
         return tuple(send_to)
 
-    def _pump(self, peer: PeerProgress) -> None:
+    def _send_if_ready(self, peer: PeerProgress) -> None:
         if peer.pending_send is not None:
             return
         state = self._state
@@ -92,12 +92,12 @@ class ReplicationFlow:
         elif peer.state is INSTALL or peer.probe_in_flight:
             return
         if peer.next.end < state.terms.start.end:
-            self._install(peer)
+            self._begin_install(peer)
             return
         peer.pending_send = peer.next
         state.effects.append(SendEntries(peer.replica_id, peer.next, state.limits.append_bytes_max))
 
-    def entries_sent(self, event: EntriesSent) -> None:
+    def on_entries_sent(self, event: EntriesSent) -> None:
         """Update a peer's progress after the driver has carried out a SendEntries."""
         peer = self._by_id.get(event.to)
         if peer is None or peer.pending_send is None or peer.pending_send != event.previous:
@@ -106,9 +106,10 @@ class ReplicationFlow:
         if peer.state is INSTALL:
             return
         if peer.next != event.previous:
-            self._pump(peer)
+            self._send_if_ready(peer)
             return
-        last, state = event.last, self._state
+        last = event.last
+        state = self._state
         invariant(
             event.previous.end <= last.end <= state.terms.end.end,
             "entries were sent that are not in the log",
@@ -123,9 +124,9 @@ class ReplicationFlow:
             return
         if nothing:
             return
-        peer.sent(last, event.size_bytes)
+        peer.record_sent(last, event.size_bytes)
         peer.sent_commit = min(state.commit_end, last.end)
-        self._pump(peer)
+        self._send_if_ready(peer)
 
     def _send_empty(self, peer: PeerProgress) -> None:
         state = self._state
@@ -143,7 +144,7 @@ class ReplicationFlow:
 
     # Responses --------------------------------------------------------------------------------
 
-    def accepted(self, peer: PeerProgress, match_end: Position) -> bool:
+    def on_append_accepted(self, peer: PeerProgress, match_end: Position) -> bool:
         """Handle a successful append response. Return whether the peer's match position advanced."""
         if peer.state is INSTALL:
             # The peer sent this response before it reported that it needs an install.
@@ -158,37 +159,37 @@ class ReplicationFlow:
         )
         advanced = peer.acknowledge(match_end)
         if peer.state is PROBE or peer.next.end < peer.match:
-            point = self._position(peer.match)
+            point = self._log_position_at(peer.match)
             if point is None:
-                self._install(peer)
+                self._begin_install(peer)
                 return advanced
-            peer.replicate(point)
-            self.ask_flush()
-        self._pump(peer)
+            peer.become_replicate(point)
+            self.request_commit_flush()
+        self._send_if_ready(peer)
         return advanced
 
-    def refused(self, peer: PeerProgress, answer: AppendEntriesResponse) -> None:
+    def on_append_rejected(self, peer: PeerProgress, answer: AppendEntriesResponse) -> None:
         """Handle a rejected append: probe at an earlier position, or start a snapshot install."""
         if answer.needs_install:
-            self._install_damaged(peer)
+            self._install_for_damaged_peer(peer)
             return
         if answer.wants_copy:
-            self._install_wanted(peer)
+            self._install_on_request(peer)
             return
         if peer.state is INSTALL or answer.refused_end <= peer.match:
             return
         if peer.state is PROBE and answer.refused_end != peer.next.end:
             return
-        point = self._state.terms.greatest_common(answer.hint)
+        point = self._state.terms.next_probe_position(answer.hint)
         if point is not None and point.end < peer.match:
-            point = self._position(peer.match)
+            point = self._log_position_at(peer.match)
         if point is None:
-            self._install(peer)
+            self._begin_install(peer)
             return
-        peer.probe(point)
-        self._pump(peer)
+        peer.become_probe(point)
+        self._send_if_ready(peer)
 
-    def lost(self, peer: PeerProgress, *, driver_forgot: bool) -> None:
+    def on_messages_lost(self, peer: PeerProgress, *, driver_forgot: bool) -> None:
         """Probe the peer from its match position, because messages or responses may have been lost.
 
         `driver_forgot` means that the driver has also dropped the outstanding SendEntries.
@@ -198,28 +199,28 @@ class ReplicationFlow:
         if peer.state is INSTALL:
             return
         if peer.match or peer.state is REPLICATE:
-            point = self._position(peer.match)
+            point = self._log_position_at(peer.match)
             if point is None:
-                self._install(peer)
+                self._begin_install(peer)
                 return
-            peer.probe(point)
+            peer.become_probe(point)
         else:
             # The peer's log is unknown, so repeat the probe at the same position.
-            peer.probe(peer.next)
-        self._pump(peer)
+            peer.become_probe(peer.next)
+        self._send_if_ready(peer)
 
-    def _position(self, end: Position) -> LogPosition | None:
+    def _log_position_at(self, end: Position) -> LogPosition | None:
         """Return the position that ends at `end`, or None if it is below the log's start."""
         term = self._state.terms.term_at(end)
         return None if term is None else LogPosition(term, end)
 
     # Installs ---------------------------------------------------------------------------------
 
-    def _install(self, peer: PeerProgress) -> None:
-        peer.install(None)
+    def _begin_install(self, peer: PeerProgress) -> None:
+        peer.become_install(None)
         self._state.effects.append(BeginInstall(peer.replica_id))
 
-    def _install_damaged(self, peer: PeerProgress) -> None:
+    def _install_for_damaged_peer(self, peer: PeerProgress) -> None:
         """Schedule an install for a peer that lost entries which it had acknowledged.
 
         The copy must contain all of those entries. Those from earlier terms are committed once an
@@ -227,60 +228,63 @@ class ReplicationFlow:
         """
         if peer.state is INSTALL:
             return
-        floor = self._floor(peer)
+        floor = self._commit_needed_for_install(peer)
         peer.match = Position(0)
-        peer.install(floor)
-        self.begin_installs()
+        peer.become_install(floor)
+        self.begin_waiting_installs()
 
-    def _install_wanted(self, peer: PeerProgress) -> None:
+    def _install_on_request(self, peer: PeerProgress) -> None:
         """Start the install that a working peer requested, if all it acknowledged is committed.
 
         The copy must contain every entry that the peer acknowledged. If the commit position is not
         there yet, the peer keeps replicating and asks again later, because the commit position might
         never get there without this peer.
         """
-        if peer.state is not INSTALL and self._floor(peer) <= self._state.commit_end:
-            self._install(peer)
+        if (
+            peer.state is not INSTALL
+            and self._commit_needed_for_install(peer) <= self._state.commit_end
+        ):
+            self._begin_install(peer)
 
-    def _floor(self, peer: PeerProgress) -> Position:
-        return max(peer.match, Position(self._first + 1))
+    def _commit_needed_for_install(self, peer: PeerProgress) -> Position:
+        return max(peer.match, Position(self._first_position + 1))
 
-    def begin_installs(self) -> None:
+    def begin_waiting_installs(self) -> None:
         """Begin the installs that were waiting for the commit position to advance."""
         for peer in self.peers:
             if peer.install_floor is not None and peer.install_floor <= self._state.commit_end:
-                self._install(peer)
+                self._begin_install(peer)
 
-    def install_succeeded(self, peer: PeerProgress, end: LogPosition) -> None:
+    def on_install_succeeded(self, peer: PeerProgress, end: LogPosition) -> None:
         """Resume replication to a peer that now has a durable copy up to `end`."""
         if peer.state is not INSTALL:
             return
-        peer.probe(end)
+        peer.become_probe(end)
         peer.acknowledge(end.end)
-        self._pump(peer)
+        self._send_if_ready(peer)
 
-    def install_failed(self, peer: PeerProgress) -> None:
+    def on_install_failed(self, peer: PeerProgress) -> None:
         """Probe the peer after a failed install. Its next response starts another install."""
         if peer.state is INSTALL:
-            peer.probe(self._state.terms.end)
-            self._pump(peer)
+            peer.become_probe(self._state.terms.end)
+            self._send_if_ready(peer)
 
-    def log_trimmed(self) -> None:
+    def on_log_trimmed(self) -> None:
         """Start an install for each peer that needs entries below the log's new start."""
         start = self._state.terms.start.end
         for peer in self.peers:
             if peer.state is not INSTALL and peer.next.end < start:
-                self._install(peer)
+                self._begin_install(peer)
 
     # Sending the commit position ----------------------------------------------------------------
 
-    def ask_flush(self) -> None:
+    def request_commit_flush(self) -> None:
         """Request a CommitFlush if no pending message would give some peer the commit position."""
         if self._flush_requested:
             return
         commit_end = self._state.commit_end
         for peer in self.peers:
-            if peer.pending_send is None and _behind(peer, commit_end):
+            if peer.pending_send is None and _lacks_commit_position(peer, commit_end):
                 self._flush_requested = True
                 self._state.effects.append(NotifyCommit())
                 return
@@ -294,11 +298,13 @@ class ReplicationFlow:
         self._flush_requested = False
         commit_end = self._state.commit_end
         for peer in self.peers:
-            if (stepping_down or peer.pending_send is None) and _behind(peer, commit_end):
+            if (stepping_down or peer.pending_send is None) and _lacks_commit_position(
+                peer, commit_end
+            ):
                 self._send_empty(peer)
 
 
-def _behind(peer: PeerProgress, commit_end: Position) -> bool:
+def _lacks_commit_position(peer: PeerProgress, commit_end: Position) -> bool:
     return (
         peer.state is REPLICATE
         and peer.sent_commit < commit_end

@@ -4,7 +4,7 @@ A log consists of a few runs of entries, one per term. The first position of eac
 look up the term at any position. It is also enough to find, from one rejected AppendEntries, where a
 follower's log diverges from the leader's. The Raft thesis (end of section 5.3) backs up by one
 entry or one term per round trip. Here a divergence within one conflicting run costs one round trip
-(see `greatest_common`).
+(see `next_probe_position`).
 
 An entry can occupy several positions, and a position inside an entry must never be sent as
 `previous`. The table does not know all entry boundaries, but it knows enough of them: both ends of
@@ -18,42 +18,47 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Iterable
 from itertools import pairwise
 
-from replication.errors import invariant, violate
+from replication.errors import invariant, raise_violation
 from replication.types import LogPosition, Position, Term
 
 
 class TermTable:
     """The terms of the positions in [start.end, end.end), stored as runs.
 
-    Invariant: `_terms` and `_firsts` are strictly ascending and have the same length. `_firsts[0]`
+    Invariant: `_terms` and `_first_positions` are strictly ascending and have the same length. `_firsts[0]`
     is `start.end`. Both lists are empty exactly when the log is. `end.term` is the last run's term,
     or `start.term` for an empty log.
     """
 
-    __slots__ = ("_firsts", "_terms", "end", "start")
+    __slots__ = ("_first_positions", "_terms", "end", "start")
 
     def __init__(
         self, start: LogPosition, end: LogPosition, runs: Iterable[tuple[Term, Position]]
     ) -> None:
         """Build the table from ascending (term, first position) pairs, clipped at `start`."""
-        self.start, self.end = start, end
+        self.start = start
+        self.end = end
         self._terms: list[Term] = []
-        self._firsts: list[Position] = []
+        self._first_positions: list[Position] = []
         for term, first in runs:
             if first >= end.end:
                 break
             if first <= start.end:
-                self._terms, self._firsts = [term], [start.end]
+                self._terms = [term]
+                self._first_positions = [start.end]
             else:
                 self._terms.append(term)
-                self._firsts.append(first)
+                self._first_positions.append(first)
         if start.end == end.end:
-            self._terms, self._firsts = [], []
-        self._check()
+            self._terms = []
+            self._first_positions = []
+        self._check_invariants()
 
-    def _check(self) -> None:
-        terms, firsts = self._terms, self._firsts
-        start, end = self.start, self.end
+    def _check_invariants(self) -> None:
+        terms = self._terms
+        firsts = self._first_positions
+        start = self.start
+        end = self.end
         invariant(start.end <= end.end, "a log ends before it starts", start=start, end=end)
         if not terms:
             invariant(start == end, "a log has entries but no terms", start=start, end=end)
@@ -76,7 +81,7 @@ class TermTable:
     @property
     def runs(self) -> tuple[tuple[Term, Position], ...]:
         """(term, first position) of each run, ascending; the first begins at `start.end`."""
-        return tuple(zip(self._terms, self._firsts, strict=True))
+        return tuple(zip(self._terms, self._first_positions, strict=True))
 
     def append(self, term: Term, end: Position) -> None:
         """Extend the log to `end` (exclusive) with entries of `term`."""
@@ -84,7 +89,7 @@ class TermTable:
         if term != last.term or not self._terms:
             invariant(term >= last.term, "terms of a log must not fall", term=term, end=last)
             self._terms.append(term)
-            self._firsts.append(last.end)
+            self._first_positions.append(last.end)
         self.end = LogPosition(term, end)
 
     def truncate(self, cut: Position) -> None:
@@ -96,15 +101,15 @@ class TermTable:
             start=self.start,
             end=self.end,
         )
-        keep = bisect_left(self._firsts, cut)
-        del self._terms[keep:], self._firsts[keep:]
+        keep = bisect_left(self._first_positions, cut)
+        del self._terms[keep:], self._first_positions[keep:]
         self.end = LogPosition(self._terms[-1], cut) if keep else self.start
 
-    def released(self, start: Position) -> TermTable:
+    def without_positions_below(self, start: Position) -> TermTable:
         """Return the table that remains when the positions below `start` are deleted."""
         term = self.term_at(start)
         if term is None:
-            violate("a start lies outside the log", start=start, log=(self.start, self.end))
+            raise_violation("a start lies outside the log", start=start, log=(self.start, self.end))
         return TermTable(LogPosition(term, start), self.end, self.runs)
 
     def term_at(self, end: Position) -> Term | None:
@@ -120,9 +125,9 @@ class TermTable:
             return start.term if end == start.end else None
         if end > last.end:
             return None
-        return self._terms[bisect_left(self._firsts, end) - 1]
+        return self._terms[bisect_left(self._first_positions, end) - 1]
 
-    def holds(self, position: LogPosition) -> bool:
+    def has_position(self, position: LogPosition) -> bool:
         """Return whether the log has `position.term` just below `position.end`, or starts there."""
         return self.term_at(position.end) == position.term
 
@@ -136,13 +141,14 @@ class TermTable:
         if position.end < start.end or position.term < start.term:
             return None
         index = min(
-            bisect_right(self._terms, position.term), bisect_left(self._firsts, position.end)
+            bisect_right(self._terms, position.term),
+            bisect_left(self._first_positions, position.end),
         )
         if index == 0:
             return start
         return LogPosition(self._terms[index - 1], min(position.end, self._run_end(index - 1)))
 
-    def greatest_common(self, hint: LogPosition) -> LogPosition | None:
+    def next_probe_position(self, hint: LogPosition) -> LogPosition | None:
         """Return the position that a leader probes next after a follower's hint.
 
         If this log has a run of the hint's term, the two logs share that run up to the shorter of
@@ -161,12 +167,17 @@ class TermTable:
         index = bisect_right(self._terms, hint.term) - 1
         if index < 0:
             return start
-        term, run_end = self._terms[index], self._run_end(index)
+        term = self._terms[index]
+        run_end = self._run_end(index)
         if term < hint.term:
             return LogPosition(term, run_end)
-        if hint.end <= self._firsts[index]:
-            return LogPosition(self._terms[index - 1], self._firsts[index])
+        if hint.end <= self._first_positions[index]:
+            return LogPosition(self._terms[index - 1], self._first_positions[index])
         return LogPosition(term, min(hint.end, run_end))
 
     def _run_end(self, index: int) -> Position:
-        return self._firsts[index + 1] if index + 1 < len(self._firsts) else self.end.end
+        return (
+            self._first_positions[index + 1]
+            if index + 1 < len(self._first_positions)
+            else self.end.end
+        )

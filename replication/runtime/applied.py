@@ -28,7 +28,7 @@ from replication.background import is_defect, start_background
 from replication.errors import DiskFull, LogCorrupt, StateMachineFailed, invariant
 from replication.group import ReplicatedGroup
 from replication.log import EntryCodec
-from replication.ports import Worker
+from replication.ports import ComputeWorker
 from replication.runtime.limits import RuntimeLimits
 from replication.runtime.machine import StateMachine
 from replication.types import LogPosition, Position, Term
@@ -47,7 +47,7 @@ REPAIR_PAUSE_MS: Final = 100.0
 class AppliedListener(Protocol[StateSeen, RecordSeen]):
     """Receives applied records synchronously and in order. Its methods must not block or raise."""
 
-    def records_applied(
+    def on_records_applied(
         self, records: Sequence[tuple[Position, RecordSeen]], state: StateSeen, end: Position
     ) -> None:
         """Handle committed records that resulted in `state`. Everything below `end` is applied.
@@ -56,7 +56,7 @@ class AppliedListener(Protocol[StateSeen, RecordSeen]):
         """
         ...
 
-    def state_replaced(self, state: StateSeen, end: Position) -> None:
+    def on_state_replaced(self, state: StateSeen, end: Position) -> None:
         """Handle a state restored from a snapshot, which may skip any number of records."""
         ...
 
@@ -70,23 +70,27 @@ class AppliedState(Generic[State, Record]):
         machine: StateMachine[State, Any, Record],
         codec: EntryCodec,
         limits: RuntimeLimits,
-        worker: Worker,
+        worker: ComputeWorker,
         on_failure: Callable[[StateMachineFailed], None],
     ) -> None:
-        self._group, self._machine, self._codec, self._limits = group, machine, codec, limits
-        self._worker, self._on_failure = worker, on_failure
+        self._group = group
+        self._machine = machine
+        self._codec = codec
+        self._limits = limits
+        self._worker = worker
+        self._on_failure = on_failure
         self.state: State = machine.initial()
         self.end = Position(0)
         self._end_term = Term(0)
         self.failure: StateMachineFailed | None = None
         self._listeners: list[AppliedListener[State, Record]] = []
         self._wake = Wakeup()
-        self._replaced = False
-        self._replacements = 0
-        self._needs_copy = False
+        self._is_log_replaced = False
+        self._log_replacements = 0
+        self._needs_install = False
         """Whether the snapshot is damaged, so that replay must wait for a snapshot install."""
         self._snapshot_end = Position(0)
-        self._snapshot_wanted = False
+        self._is_snapshot_requested = False
         """Whether to save the intact state because the stored snapshot or applied log is damaged.
         """
         self._bytes_since_snapshot = self._snapshot_size = 0
@@ -100,10 +104,10 @@ class AppliedState(Generic[State, Record]):
     async def start(self) -> None:
         """Restore the newest snapshot and start replaying. Raises StateMachineFailed."""
         try:
-            await self._restore()
+            await self._restore_snapshot()
         except Exception as error:
-            raise self._fail(error) from error
-        self._task = start_background(self._run(), "replay of a state machine")
+            raise self._record_failure(error) from error
+        self._task = start_background(self._replay_forever(), "replay of a state machine")
 
     async def stop(self) -> None:
         """Stop replaying. The state keeps its current value."""
@@ -116,29 +120,29 @@ class AppliedState(Generic[State, Record]):
         """Wake the replay task, for example because the commit position has advanced."""
         self._wake.notify()
 
-    def log_replaced(self) -> None:
+    def on_log_replaced(self) -> None:
         """Restart from the snapshot of a newly installed log, unless the state still matches it."""
-        self._replaced = True
-        self._replacements += 1
+        self._is_log_replaced = True
+        self._log_replacements += 1
         self.wake()
 
     def save_snapshot_soon(self, through: Position) -> bool:
         """Schedule a snapshot. See `SnapshotSource.save_snapshot_soon`."""
         is_followed = self._task is not None and not self._task.done()
-        if not is_followed or self._needs_copy or self.end < through:
+        if not is_followed or self._needs_install or self.end < through:
             return False
-        self._snapshot_wanted = True
+        self._is_snapshot_requested = True
         self.wake()
         return True
 
-    async def _run(self) -> None:
+    async def _replay_forever(self) -> None:
         try:
             while True:
-                if self._replaced:
-                    await self._restore()
-                elif self._needs_copy:
+                if self._is_log_replaced:
+                    await self._restore_snapshot()
+                elif self._needs_install:
                     await self._wake.wait()
-                elif self._snapshot_wanted:
+                elif self._is_snapshot_requested:
                     await self._save_snapshot()
                 elif self.end < self._group.commit_end:
                     await self._apply_chunk()
@@ -146,11 +150,11 @@ class AppliedState(Generic[State, Record]):
                 else:
                     await self._wake.wait()
         except Exception as error:
-            self._on_failure(self.failure or self._fail(error))
+            self._on_failure(self.failure or self._record_failure(error))
             if is_defect(error):
                 raise
 
-    def _fail(self, error: Exception) -> StateMachineFailed:
+    def _record_failure(self, error: Exception) -> StateMachineFailed:
         self.failure = StateMachineFailed(self._group.creation.group_id, self.end, error)
         return self.failure
 
@@ -161,31 +165,33 @@ class AppliedState(Generic[State, Record]):
         By log matching, it does if it has the same term at the applied position. The state is then
         kept, because restoring the copy's snapshot would show readers an older state.
         """
-        return self._replaced and self._group.log.term_at(self.end) == self._end_term
+        return self._is_log_replaced and self._group.log.term_at(self.end) == self._end_term
 
-    async def _restore(self) -> None:
+    async def _restore_snapshot(self) -> None:
         """Load the newest snapshot, or the initial state if the log was never trimmed."""
         if self._matches_new_log():
-            self._needs_copy = self._replaced = False
+            self._needs_install = self._is_log_replaced = False
             return
-        generation = self._replacements
+        generation = self._log_replacements
         try:
             loaded = await self._group.log.load_snapshot()
         except LogCorrupt:
-            if generation == self._replacements:
+            if generation == self._log_replacements:
                 group = self._group
                 if not group.log.needs_install and len(group.membership.replicas()) == 1:
                     raise
                 # A snapshot install will bring another snapshot. Do not wait for it here, because
                 # it may depend on what the node does next: a node that must register gets no
                 # install before it has registered.
-                self._needs_copy, self._replaced = True, False
+                self._needs_install = True
+                self._is_log_replaced = False
             return
-        start, state = self._group.log.start.end, self._machine.initial()
-        if loaded is not None and generation == self._replacements:
+        start = self._group.log.start.end
+        state = self._machine.initial()
+        if loaded is not None and generation == self._log_replacements:
             state = await self._worker.run(partial(self._machine.restore, loaded[1]))
-        if generation != self._replacements:
-            return  # The log was replaced again. `_replaced` is set, so the loop retries.
+        if generation != self._log_replacements:
+            return  # The log was replaced again. `_is_log_replaced` is set, so the loop retries.
         if loaded is None:
             invariant(start == 0, "a trimmed log has no snapshot", start=start)
             self.state, self.end = state, Position(0)
@@ -195,17 +201,19 @@ class AppliedState(Generic[State, Record]):
             invariant(start <= through.end, "the snapshot ends below the log", start=start)
             self.state, self.end = state, through.end
             self._end_term = through.term
-        self._needs_copy = self._replaced = False
+        self._needs_install = self._is_log_replaced = False
         self._snapshot_end = self.end
         self._bytes_since_snapshot = self._records_since_snapshot = 0
         for listener in self._listeners:
-            listener.state_replaced(self.state, self.end)
+            listener.on_state_replaced(self.state, self.end)
 
     async def _apply_chunk(self) -> None:
-        group, generation = self._group, self._replacements
-        begin, end = self.end, group.commit_end
+        group = self._group
+        generation = self._log_replacements
+        begin = self.end
+        end = group.commit_end
         if begin < group.log.start.end:
-            # An install replaced the log. `log_replaced` follows once that is durable.
+            # An install replaced the log. `on_log_replaced` follows once that is durable.
             await self._wake.wait()
             return
         try:
@@ -215,7 +223,7 @@ class AppliedState(Generic[State, Record]):
         except LogCorrupt:
             await asyncio.sleep(REPAIR_PAUSE_MS / 1_000)
             return
-        if generation != self._replacements:
+        if generation != self._log_replacements:
             return
         entries, _ = self._codec.split(group.creation, frames)
         invariant(entries, "committed entries can not be read", begin=begin, end=end)
@@ -225,13 +233,13 @@ class AppliedState(Generic[State, Record]):
             records = [(offset, decode(value)) for offset, value in self._codec.values(frames)]
         except Exception as error:
             # A newer version may have written the record, so this is no defect of the node.
-            raise self._fail(error) from error
+            raise self._record_failure(error) from error
         state = self._machine.replay_all(self.state, records)
         self.state, self.end, self._end_term = state, entries[-1].end, entries[-1].term
         self._bytes_since_snapshot += len(frames)
         self._records_since_snapshot += len(records)
         for listener in self._listeners:
-            listener.records_applied(records, self.state, self.end)
+            listener.on_records_applied(records, self.state, self.end)
         # A large state is saved less often, or saving it would cost far more than its changes do.
         if (
             self._bytes_since_snapshot >= max(self._limits.snapshot_bytes, self._snapshot_size)
@@ -242,17 +250,19 @@ class AppliedState(Generic[State, Record]):
     async def _save_snapshot(self) -> None:
         """Save a snapshot and release the log below it. No records are applied meanwhile."""
         self._bytes_since_snapshot = self._records_since_snapshot = 0
-        is_wanted, self._snapshot_wanted = self._snapshot_wanted, False
+        is_wanted = self._is_snapshot_requested
+        self._is_snapshot_requested = False
         term = self._group.log.term_at(self.end)
         is_newer = self.end > self._snapshot_end
-        if term is None or self._replaced or not (is_newer or is_wanted):
+        if term is None or self._is_log_replaced or not (is_newer or is_wanted):
             return
         position = LogPosition(term, self.end)
         data = await self._worker.run(partial(self._machine.snapshot, self.state))
-        if self._replaced or self._group.log.term_at(self.end) != term:
+        if self._is_log_replaced or self._group.log.term_at(self.end) != term:
             return  # An install has brought another log meanwhile, with its own snapshot.
         try:
             await self._group.log.save_snapshot(position, data)
         except DiskFull:
             return  # Keep the log for now, and retry after another snapshot interval.
-        self._snapshot_end, self._snapshot_size = position.end, len(data)
+        self._snapshot_end = position.end
+        self._snapshot_size = len(data)

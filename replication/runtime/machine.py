@@ -25,7 +25,7 @@ Record = TypeVar("Record")
 
 
 @dataclass(frozen=True, slots=True)
-class Decision(Generic[Record]):
+class CommandDecision(Generic[Record]):
     """The records that a command appends, and the response to return once they commit."""
 
     records: tuple[Record, ...]
@@ -39,7 +39,7 @@ class StateMachine(Protocol[State, Command, Record]):
         """Return the state of an empty log."""
         ...
 
-    def decide(self, state: State, command: Command) -> Decision[Record]:
+    def decide(self, state: State, command: Command) -> CommandDecision[Record]:
         """Return the records and the response that the command produces in this state.
 
         Raise a domain error to refuse the command, in which case nothing is appended. If there are

@@ -22,30 +22,30 @@ from __future__ import annotations
 from replication.group import MembershipClaim
 from replication.transport.identity import NodeIdentity
 from replication.types import (
-    NOTHING_HEARD,
+    NO_JOURNAL_POSITION,
     DirectoryId,
-    HeardJournal,
     NodeId,
-    halves,
-    whole,
+    PeerJournalPosition,
+    join_128_bits,
+    split_128_bits,
 )
 from replication.v1 import peer_service_pb2 as pb
 
 PROTOCOL_VERSION = 1
 
 
-def hello_of(
+def build_hello(
     identity: NodeIdentity,
     called_member: NodeId | None = None,
-    heard: HeardJournal = NOTHING_HEARD,
+    heard: PeerJournalPosition = NO_JOURNAL_POSITION,
 ) -> pb.Hello:
     """Build this node's Hello.
 
     `called_member` is the called node, if it is a member of this node's groups. `heard` is the last
     known journal position of the other side.
     """
-    cluster_high, cluster_low = halves(identity.cluster_id)
-    directory_high, directory_low = halves(identity.directory_id)
+    cluster_high, cluster_low = split_128_bits(identity.cluster_id)
+    directory_high, directory_low = split_128_bits(identity.directory_id)
     return pb.Hello(
         protocol_version=PROTOCOL_VERSION,
         cluster_id_high=cluster_high,
@@ -60,23 +60,23 @@ def hello_of(
     )
 
 
-def heard_in(hello: pb.Hello) -> HeardJournal:
+def journal_position_in(hello: pb.Hello) -> PeerJournalPosition:
     """Return the sender's last known position of the receiver's journal."""
-    return HeardJournal(hello.heard_boot_id, hello.heard_lsn)
+    return PeerJournalPosition(hello.heard_boot_id, hello.heard_lsn)
 
 
-def claim_of(hello: pb.Hello, identity: NodeIdentity) -> MembershipClaim | None:
+def membership_claim_in(hello: pb.Hello, identity: NodeIdentity) -> MembershipClaim | None:
     """Return the claim if a peer of another cluster considers this node its member, else None.
 
     If this node has not joined a cluster yet, every peer's cluster counts as another cluster.
     """
-    cluster_id = whole(hello.cluster_id_high, hello.cluster_id_low)
+    cluster_id = join_128_bits(hello.cluster_id_high, hello.cluster_id_low)
     if hello.called_member_id != identity.node_id or cluster_id in {0, identity.cluster_id}:
         return None
     return MembershipClaim(NodeId(hello.node_id), cluster_id)
 
 
-def refusal(
+def handshake_refusal_reason(
     hello: pb.Hello,
     identity: NodeIdentity,
     expected_node: NodeId | None,
@@ -102,13 +102,13 @@ def refusal(
         return f"node id {hello.node_id} is this node's own: two nodes were given one id"
     if expected_node is not None and hello.node_id != expected_node:
         return f"node {expected_node} was called and node {hello.node_id} answered"
-    cluster_id = whole(hello.cluster_id_high, hello.cluster_id_low)
+    cluster_id = join_128_bits(hello.cluster_id_high, hello.cluster_id_low)
     if cluster_id and identity.cluster_id and cluster_id != identity.cluster_id:
         return (
             f"node {hello.node_id} belongs to cluster {cluster_id:032x}, "
             f"node {identity.node_id} to cluster {identity.cluster_id:032x}"
         )
-    directory_id = whole(hello.directory_id_high, hello.directory_id_low)
+    directory_id = join_128_bits(hello.directory_id_high, hello.directory_id_low)
     if known_directories and directory_id not in known_directories:
         known = ", ".join(f"{directory:032x}" for directory in known_directories)
         return (

@@ -15,10 +15,15 @@ from typing import TypeVar
 
 from replication.errors import LogCorrupt
 from replication.ports import CallFailed, ServerStream, Service, StatusCode
-from replication.streams import Outbox, receive_each
-from replication.tasks import TaskOwner, end
+from replication.streams import StreamOutbox, receive_each
+from replication.tasks import TaskOwner, cancel_and_wait
 from replication.transport import wire
-from replication.transport.handshake import claim_of, heard_in, hello_of, refusal
+from replication.transport.handshake import (
+    build_hello,
+    handshake_refusal_reason,
+    journal_position_in,
+    membership_claim_in,
+)
 from replication.transport.identity import NodeIdentity
 from replication.transport.link import SERVICE
 from replication.transport.messages import (
@@ -27,14 +32,14 @@ from replication.transport.messages import (
     InstallProgress,
     PeerHandler,
 )
-from replication.transport.outbox import AppendReplies, ControlReplies
+from replication.transport.outbox import AppendReplyOutbox, ControlReplyOutbox
 from replication.transport.settings import TransportSettings
 from replication.types import NodeId
 from replication.v1 import peer_service_pb2 as pb
 from replication.v1.peer_service_mapping import announcement_from_proto, heartbeat_from_proto
 
-_OFFERS_MAX = 200
-_OFFER_PAUSE_S = 0.005
+_APPEND_ATTEMPTS_MAX = 200
+_APPEND_RETRY_PAUSE_S = 0.005
 """The pause between attempts to append entries while the disk is behind.
 
 After about a second of attempts the entries are dropped, and their leader resends them.
@@ -47,10 +52,10 @@ _APPENDS_PER_TURN = 128
 _Request = TypeVar("_Request", pb.ControlRequest, pb.AppendRequest, pb.BulkRequest)
 
 
-class _Session:
+class _InboundSession:
     """One stream that a peer has opened. It ends when the future `ended` completes."""
 
-    def __init__(self, outbox: Outbox) -> None:
+    def __init__(self, outbox: StreamOutbox) -> None:
         self.outbox = outbox
         self.ended: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
@@ -67,35 +72,42 @@ class _Session:
 class _AppendReader:
     """Passes the messages of one append stream to the handler, in order."""
 
-    def __init__(self, node_id: NodeId, handler: PeerHandler, session: _Session) -> None:
-        self._node_id, self._handler, self._session = node_id, handler, session
+    def __init__(self, node_id: NodeId, handler: PeerHandler, session: _InboundSession) -> None:
+        self._node_id = node_id
+        self._handler = handler
+        self._session = session
         self._appends_left = _APPENDS_PER_TURN
 
     async def read(self, stream: ServerStream) -> None:
         """Read until the stream or the session ends. Raises CallFailed, ProtocolError, LogCorrupt."""
         ended = self._session.ended
-        while (rest := await receive_each(stream, self._take)) is not None and not ended.done():
+        while (
+            rest := await receive_each(stream, self._handle_message)
+        ) is not None and not ended.done():
             offers = 0
             while rest and not ended.done():
-                is_refused, self._appends_left = self._appends_left > 0, _APPENDS_PER_TURN
-                await asyncio.sleep(_OFFER_PAUSE_S if is_refused else 0)
-                before, rest = len(rest), self._offer(rest)
+                is_refused = self._appends_left > 0
+                self._appends_left = _APPENDS_PER_TURN
+                await asyncio.sleep(_APPEND_RETRY_PAUSE_S if is_refused else 0)
+                before = len(rest)
+                rest = self._offer_appends(rest)
                 offers = offers + 1 if len(rest) == before else 0
-                if offers == _OFFERS_MAX:
-                    offers, rest = 0, self._offer(rest[1:])
-            await self._handler.append_room()
+                if offers == _APPEND_ATTEMPTS_MAX:
+                    offers = 0
+                    rest = self._offer_appends(rest[1:])
+            await self._handler.wait_for_append_room()
 
-    def _take(self, data: bytes) -> Sequence[pb.AppendEntries] | None:
+    def _handle_message(self, data: bytes) -> Sequence[pb.AppendEntries] | None:
         """Handle one message. Return its unhandled appends if `read` must wait, and otherwise None."""
         if self._session.ended.done():
             return ()
-        rest = self._offer(wire.parse(pb.AppendRequest(), data).appends)
+        rest = self._offer_appends(wire.parse(pb.AppendRequest(), data).appends)
         return rest if rest or not self._handler.has_append_room() else None
 
-    def _offer(self, appends: Sequence[pb.AppendEntries]) -> Sequence[pb.AppendEntries]:
+    def _offer_appends(self, appends: Sequence[pb.AppendEntries]) -> Sequence[pb.AppendEntries]:
         """Offer appends until one is refused or it is time to yield, and return the others."""
         for number, append in enumerate(appends):
-            if not self._appends_left or not self._handler.append_received(
+            if not self._appends_left or not self._handler.handle_append(
                 self._node_id, *wire.read_append(append)
             ):
                 return appends[number:]
@@ -115,16 +127,16 @@ class InboundStreams:
         settings: TransportSettings,
         handler: PeerHandler,
         tasks: TaskOwner,
-        heard_from: Callable[[NodeId], None],
+        on_peer_contact: Callable[[NodeId], None],
     ) -> None:
         self._identity = identity
         self._settings = settings
         self._handler = handler
         self._tasks = tasks
-        self._heard_from = heard_from
-        self._control: dict[NodeId, tuple[_Session, ControlReplies]] = {}
-        self._appends: dict[NodeId, tuple[_Session, AppendReplies]] = {}
-        self._open = False
+        self._on_peer_contact = on_peer_contact
+        self._control_sessions: dict[NodeId, tuple[_InboundSession, ControlReplyOutbox]] = {}
+        self._append_sessions: dict[NodeId, tuple[_InboundSession, AppendReplyOutbox]] = {}
+        self._is_open = False
 
     def service(self) -> Service:
         """Return the service that the node offers to its peers."""
@@ -139,86 +151,88 @@ class InboundStreams:
             nodes_only=True,
         )
 
-    def control_replies(self, node_id: NodeId) -> ControlReplies | None:
+    def control_replies(self, node_id: NodeId) -> ControlReplyOutbox | None:
         """Return the outbox for responses on the peer's control stream, or None if it has none."""
-        current = self._control.get(node_id)
+        current = self._control_sessions.get(node_id)
         return None if current is None else current[1]
 
-    def append_replies(self, node_id: NodeId) -> AppendReplies | None:
+    def append_replies(self, node_id: NodeId) -> AppendReplyOutbox | None:
         """Return the outbox for responses on the peer's append stream, or None if it has none."""
-        current = self._appends.get(node_id)
+        current = self._append_sessions.get(node_id)
         return None if current is None else current[1]
 
     def open(self) -> None:
         """Start accepting streams from peers that pass the handshake."""
-        self._open = True
+        self._is_open = True
 
     def close(self) -> None:
         """Refuse new streams, and end the open control and append streams."""
-        self._open = False
+        self._is_open = False
         closing = CallFailed(StatusCode.UNAVAILABLE, "the node is stopping")
-        for session, _ in [*self._control.values(), *self._appends.values()]:
+        for session, _ in [*self._control_sessions.values(), *self._append_sessions.values()]:
             session.finish(closing)
 
     # -- handlers ----------------------------------------------------------------------------
 
     async def _serve_control(self, stream: ServerStream) -> None:
-        node_id = self._admit((await self._first(stream, pb.ControlRequest())).hello)
+        node_id = self._check_hello((await self._receive_hello(stream, pb.ControlRequest())).hello)
         await stream.send(pb.ControlResponse(hello=self._hello_to(node_id)).SerializeToString())
-        replies = ControlReplies(self._settings.replies_queue_messages_max)
-        session = _Session(replies)
-        self._supersede(self._control.get(node_id))
-        self._control[node_id] = (session, replies)
-        self._heard_from(node_id)
+        replies = ControlReplyOutbox(self._settings.replies_queue_messages_max)
+        session = _InboundSession(replies)
+        self._end_older_session(self._control_sessions.get(node_id))
+        self._control_sessions[node_id] = (session, replies)
+        self._on_peer_contact(node_id)
 
         def take(data: bytes) -> bool | None:
             if session.ended.done():
                 return True
-            self._control_request(node_id, replies, data)
+            self._handle_control_request(node_id, replies, data)
             return None
 
         try:
-            await self._serve(stream, session, partial(receive_each, stream, take))
+            await self._serve_session(stream, session, partial(receive_each, stream, take))
         finally:
-            if self._control.get(node_id) == (session, replies):
-                del self._control[node_id]
-                self._handler.inbound_lost(node_id)
+            if self._control_sessions.get(node_id) == (session, replies):
+                del self._control_sessions[node_id]
+                self._handler.on_inbound_stream_lost(node_id)
 
     async def _serve_append(self, stream: ServerStream) -> None:
-        node_id = self._admit((await self._first(stream, pb.AppendRequest())).hello)
+        node_id = self._check_hello((await self._receive_hello(stream, pb.AppendRequest())).hello)
         await stream.send(pb.AppendResponse(hello=self._hello_to(node_id)).SerializeToString())
-        replies = AppendReplies(self._settings.replies_queue_messages_max)
-        session = _Session(replies)
-        self._supersede(self._appends.get(node_id))
-        self._appends[node_id] = (session, replies)
+        replies = AppendReplyOutbox(self._settings.replies_queue_messages_max)
+        session = _InboundSession(replies)
+        self._end_older_session(self._append_sessions.get(node_id))
+        self._append_sessions[node_id] = (session, replies)
         reader = _AppendReader(node_id, self._handler, session)
         try:
-            await self._serve(stream, session, partial(reader.read, stream))
+            await self._serve_session(stream, session, partial(reader.read, stream))
         finally:
-            if self._appends.get(node_id) == (session, replies):
-                del self._appends[node_id]
+            if self._append_sessions.get(node_id) == (session, replies):
+                del self._append_sessions[node_id]
 
     async def _serve_bulk(self, stream: ServerStream) -> None:
-        node_id = self._admit((await self._first(stream, pb.BulkRequest())).hello)
+        node_id = self._check_hello((await self._receive_hello(stream, pb.BulkRequest())).hello)
         await stream.send(pb.BulkResponse(hello=self._hello_to(node_id)).SerializeToString())
         try:
-            await self._handler.install_received(node_id, _BulkServer(stream))
+            await self._handler.receive_install(node_id, _BulkServer(stream))
         except (wire.ProtocolError, LogCorrupt) as error:
-            raise _data_loss(error) from error
+            raise _data_loss_error(error) from error
 
-    def _control_request(self, node_id: NodeId, replies: ControlReplies, data: bytes) -> None:
+    def _handle_control_request(
+        self, node_id: NodeId, replies: ControlReplyOutbox, data: bytes
+    ) -> None:
         request = wire.parse(pb.ControlRequest(), data)
         if request.HasField("heartbeat"):
             heartbeat = heartbeat_from_proto(request.heartbeat)
-            replies.put_answer(self._handler.heartbeat_received(node_id, heartbeat))
+            replies.put_answer(self._handler.handle_heartbeat(node_id, heartbeat))
         for group_id, message in wire.read_control(request):
-            self._handler.message_received(node_id, group_id, message)
+            self._handler.on_message(node_id, group_id, message)
         for announcement in request.announcements:
-            self._handler.announcement_received(announcement_from_proto(announcement))
+            self._handler.on_announcement(announcement_from_proto(announcement))
 
     # -- the life of a stream ----------------------------------------------------------------
 
-    async def _first(self, stream: ServerStream, request: _Request) -> _Request:
+    async def _receive_hello(self, stream: ServerStream, request: _Request) -> _Request:
         """Receive the first message, which must carry the Hello. Raises CallFailed."""
         try:
             async with asyncio.timeout(self._settings.connect_timeout_ms / 1_000):
@@ -231,49 +245,52 @@ class InboundStreams:
             raise CallFailed(StatusCode.INVALID_ARGUMENT, str(error)) from error
         if not parsed.HasField("hello"):
             raise CallFailed(StatusCode.INVALID_ARGUMENT, "the first message must be a Hello")
-        certified, said = stream.call.principal.name, parsed.hello.node_id
-        if certified not in {"", str(said)}:
-            reason = f"node {said} came with the certificate of node {certified}"
-            self._handler.peer_refused(NodeId(int(certified)), reason)
+        certified = stream.call.principal.name
+        claimed_node_id = parsed.hello.node_id
+        if certified not in {"", str(claimed_node_id)}:
+            reason = f"node {claimed_node_id} came with the certificate of node {certified}"
+            self._handler.on_handshake_refused(NodeId(int(certified)), reason)
             raise CallFailed(StatusCode.FAILED_PRECONDITION, reason)
         return parsed
 
-    def _admit(self, hello: pb.Hello) -> NodeId:
+    def _check_hello(self, hello: pb.Hello) -> NodeId:
         """Check the Hello and return the caller's node id. Raises CallFailed to refuse it."""
-        claim = claim_of(hello, self._identity)
+        claim = membership_claim_in(hello, self._identity)
         if claim is not None:
-            self._handler.membership_claimed(claim)
-        if not self._open:
+            self._handler.on_membership_claimed(claim)
+        if not self._is_open:
             raise CallFailed(StatusCode.UNAVAILABLE, "the node is starting or stopping")
         node_id = NodeId(hello.node_id)
         known = self._handler.directories_of(node_id)
-        reason = refusal(hello, self._identity, None, known)
-        heard = self._handler.boot_of(node_id)
-        if reason is None and heard not in {0, hello.boot_id}:
+        reason = handshake_refusal_reason(hello, self._identity, None, known)
+        known_boot_id = self._handler.boot_id_of(node_id)
+        if reason is None and known_boot_id not in {0, hello.boot_id}:
             reason = (
                 f"node {node_id} is heard from another process: two run on one data directory, or "
                 "on a copy of it"
             )
-        reason = reason or self._handler.check_own_journal(heard_in(hello))
+        reason = reason or self._handler.check_own_journal(journal_position_in(hello))
         if reason is not None:
-            self._handler.peer_refused(node_id, reason)
+            self._handler.on_handshake_refused(node_id, reason)
             raise CallFailed(StatusCode.FAILED_PRECONDITION, reason)
         return node_id
 
     def _hello_to(self, node_id: NodeId) -> pb.Hello:
-        return hello_of(self._identity, heard=self._handler.heard_of(node_id))
+        return build_hello(self._identity, heard=self._handler.journal_position_of(node_id))
 
     @staticmethod
-    def _supersede(
-        current: tuple[_Session, ControlReplies] | tuple[_Session, AppendReplies] | None,
+    def _end_older_session(
+        current: tuple[_InboundSession, ControlReplyOutbox]
+        | tuple[_InboundSession, AppendReplyOutbox]
+        | None,
     ) -> None:
         if current is not None:
             current[0].finish(CallFailed(StatusCode.ABORTED, "a newer stream took over"))
 
-    async def _serve(
+    async def _serve_session(
         self,
         stream: ServerStream,
-        session: _Session,
+        session: _InboundSession,
         receive: Callable[[], Awaitable[object]],
     ) -> None:
         """Read and respond until the peer ends the stream, it fails, or it is replaced."""
@@ -285,7 +302,7 @@ class InboundStreams:
             except CallFailed as failure:
                 session.finish(failure)
             except (wire.ProtocolError, LogCorrupt) as error:
-                session.finish(_data_loss(error))
+                session.finish(_data_loss_error(error))
 
         async def write() -> None:
             try:
@@ -300,11 +317,11 @@ class InboundStreams:
         try:
             await session.ended
         finally:
-            await end(reader)
-            await end(writer)
+            await cancel_and_wait(reader)
+            await cancel_and_wait(writer)
 
 
-def _data_loss(error: Exception) -> CallFailed:
+def _data_loss_error(error: Exception) -> CallFailed:
     return CallFailed(StatusCode.DATA_LOSS, str(error))
 
 
@@ -319,4 +336,4 @@ class _BulkServer:
         return None if data is None else wire.read_bulk_request(data)
 
     async def send(self, progress: InstallProgress) -> None:
-        await self._stream.send(wire.bulk_response(progress))
+        await self._stream.send(wire.encode_bulk_response(progress))

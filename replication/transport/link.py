@@ -3,7 +3,7 @@ install.
 
 Each stream begins with a Hello in both directions. A broken stream is reopened after a backoff that
 doubles up to one second. While a stream is down, its messages are dropped as on a lossy network,
-and `appends_lost` and `appends_connected` notify the groups.
+and `on_append_stream_lost` and `on_append_stream_up` notify the groups.
 
 If the control stream gets no response within the stall timeout, the whole link is reconnected.
 Otherwise a connection whose other end has vanished would retransmit for minutes, and the end of a
@@ -16,11 +16,15 @@ import asyncio
 from collections.abc import Awaitable, Callable
 
 from replication.group import AddressBook
-from replication.ports import CallFailed, Channel, ClientStream, Network, Random, StatusCode
-from replication.streams import Outbox, receive_each
-from replication.tasks import TaskOwner, end, settled
+from replication.ports import CallFailed, ClientStream, Network, NetworkChannel, Random, StatusCode
+from replication.streams import StreamOutbox, receive_each
+from replication.tasks import TaskOwner, cancel_and_wait, wait_until_ended
 from replication.transport import wire
-from replication.transport.handshake import heard_in, hello_of, refusal
+from replication.transport.handshake import (
+    build_hello,
+    handshake_refusal_reason,
+    journal_position_in,
+)
 from replication.transport.identity import NodeIdentity
 from replication.transport.messages import (
     BulkSender,
@@ -71,36 +75,36 @@ class PeerLink:
         self._settings = settings
         self._handler = handler
         self._tasks = tasks
-        self._runners: list[asyncio.Task[None]] = []
+        self._stream_tasks: list[asyncio.Task[None]] = []
         self._control_stream: ClientStream | None = None
         self._append_stream: ClientStream | None = None
         self._prefers_fallback = False
         """Whether to try the fallback address next. Each failed handshake flips this flag."""
         self._stopping = False
-        self._poked = asyncio.Event()
+        self._reconnect_requested = asyncio.Event()
 
     def start(self) -> None:
         """Connect, and stay connected."""
         for work, name in ((self._run_control(), "control"), (self._run_appends(), "append")):
             task = self._tasks.start(work, f"{name} stream to node {self.node_id}")
             if task is not None:
-                self._runners.append(task)
+                self._stream_tasks.append(task)
 
     async def stop(self) -> None:
         """Close the streams. Pending sends and receives end as for a cancelled call."""
         self._stopping = True
-        self.poke()
+        self.reconnect_now()
         for stream in (self._control_stream, self._append_stream):
             if stream is not None:
                 stream.cancel()
-        for task in self._runners:
-            await settled(task)
-        self._runners.clear()
+        for task in self._stream_tasks:
+            await wait_until_ended(task)
+        self._stream_tasks.clear()
 
-    def poke(self) -> None:
+    def reconnect_now(self) -> None:
         """Reconnect now instead of after the backoff, because the peer has just called."""
-        self._poked.set()
-        self._poked.clear()
+        self._reconnect_requested.set()
+        self._reconnect_requested.clear()
 
     async def open_bulk(self) -> BulkSender:
         """Open a stream for one snapshot install. Raises CallFailed."""
@@ -112,7 +116,7 @@ class PeerLink:
         channel, hello = reached
         stream = channel.stream(f"/{SERVICE}/Bulk")
         try:
-            await self._greet(stream, pb.BulkRequest(hello=hello), pb.BulkResponse())
+            await self._exchange_hellos(stream, pb.BulkRequest(hello=hello), pb.BulkResponse())
         except BaseException:
             stream.cancel()
             await channel.close()
@@ -121,32 +125,34 @@ class PeerLink:
 
     # -- the life of a stream ----------------------------------------------------------------
 
-    def _prepare_call(self) -> tuple[Channel, pb.Hello] | None:
+    def _prepare_call(self) -> tuple[NetworkChannel, pb.Hello] | None:
         """Return a channel to the peer and the Hello to send, or None if its address is unknown.
 
         The Hello claims the peer as a member only at an address that the peer itself registered.
         """
-        fallback = self._addresses.fallback_of(self.node_id) if self._prefers_fallback else None
+        fallback = (
+            self._addresses.fallback_address_of(self.node_id) if self._prefers_fallback else None
+        )
         address = fallback or self._addresses.address_of(self.node_id)
         if address is None:
             return None
         known = self._handler.directories_of(self.node_id)
-        member = known and not fallback and self._addresses.registered(self.node_id)
-        hello = hello_of(
+        member = known and not fallback and self._addresses.is_self_registered(self.node_id)
+        hello = build_hello(
             self._identity,
             self.node_id if member else None,
-            self._handler.heard_of(self.node_id),
+            self._handler.journal_position_of(self.node_id),
         )
         return self._network.connect(address, self.node_id), hello
 
     async def _run_control(self) -> None:
-        await self._stay_connected(self._control_session)
+        await self._stay_connected(self._run_control_session)
 
     async def _run_appends(self) -> None:
-        await self._stay_connected(self._append_session)
+        await self._stay_connected(self._run_append_session)
 
     async def _stay_connected(
-        self, session: Callable[[Channel, pb.Hello], Awaitable[bool]]
+        self, session: Callable[[NetworkChannel, pb.Hello], Awaitable[bool]]
     ) -> None:
         """Run sessions one after the other, pausing between them."""
         pause_ms = self._settings.backoff_min_ms
@@ -163,28 +169,28 @@ class PeerLink:
                     await channel.close()
             if self._stopping:
                 return
-            if self._addresses.founded_alone(self.node_id):
+            if self._addresses.is_sole_founder(self.node_id):
                 pause_ms = min(pause_ms, self._settings.founder_backoff_max_ms)
             jittered_ms = pause_ms * (0.5 + 0.5 * self._random.random())
             try:
                 async with asyncio.timeout(jittered_ms / 1_000):
-                    await self._poked.wait()
+                    await self._reconnect_requested.wait()
             except TimeoutError:
                 pass
             pause_ms = min(2 * pause_ms, self._settings.backoff_max_ms)
 
-    async def _control_session(self, channel: Channel, hello: pb.Hello) -> bool:
+    async def _run_control_session(self, channel: NetworkChannel, hello: pb.Hello) -> bool:
         """Run the control stream until it fails. Return whether the handshake succeeded."""
         stream = self._control_stream = channel.stream(f"/{SERVICE}/Control")
         greeted = False
         try:
             request = pb.ControlRequest(hello=hello)
-            await self._greet(stream, request, pb.ControlResponse())
+            await self._exchange_hellos(stream, request, pb.ControlResponse())
             greeted = True
             self.control.clear()
             self.control_up = True
-            self._handler.peer_connected(self.node_id)
-            await self._exchange(stream, self.control, self._control_answers(stream))
+            self._handler.on_peer_connected(self.node_id)
+            await self._send_and_receive(stream, self.control, self._read_control_responses(stream))
         except (CallFailed, TimeoutError, wire.ProtocolError):
             pass  # The caller reconnects after a backoff.
         finally:
@@ -198,18 +204,20 @@ class PeerLink:
                 self._append_stream.cancel()
         return greeted
 
-    async def _append_session(self, channel: Channel, hello: pb.Hello) -> bool:
+    async def _run_append_session(self, channel: NetworkChannel, hello: pb.Hello) -> bool:
         """Run the append stream until it fails. Return whether the handshake succeeded."""
         stream = self._append_stream = channel.stream(f"/{SERVICE}/Append")
         greeted = False
         try:
             request = pb.AppendRequest(hello=hello)
-            await self._greet(stream, request, pb.AppendResponse())
+            await self._exchange_hellos(stream, request, pb.AppendResponse())
             greeted = True
             self.appends.clear()
             self.appends_up = True
-            self._handler.appends_connected(self.node_id)
-            await self._exchange(stream, self.appends, receive_each(stream, self._take_answers))
+            self._handler.on_append_stream_up(self.node_id)
+            await self._send_and_receive(
+                stream, self.appends, receive_each(stream, self._handle_append_responses)
+            )
         except (CallFailed, TimeoutError, wire.ProtocolError):
             pass
         finally:
@@ -218,10 +226,10 @@ class PeerLink:
             self.appends_up = False
             self.appends.clear()
             if greeted:
-                self._handler.appends_lost(self.node_id)
+                self._handler.on_append_stream_lost(self.node_id)
         return greeted
 
-    async def _greet(
+    async def _exchange_hellos(
         self,
         stream: ClientStream,
         request: pb.ControlRequest | pb.AppendRequest | pb.BulkRequest,
@@ -234,20 +242,20 @@ class PeerLink:
                 data = await stream.receive()
             except CallFailed as failure:
                 if failure.code is StatusCode.FAILED_PRECONDITION:
-                    self._handler.peer_refused(self.node_id, failure.message)
+                    self._handler.on_handshake_refused(self.node_id, failure.message)
                 raise
         if data is None:
             raise CallFailed(StatusCode.UNAVAILABLE, "the peer ended the stream")
         hello = wire.parse(response, data).hello
         known = self._handler.directories_of(self.node_id)
-        reason = refusal(hello, self._identity, self.node_id, known)
-        reason = reason or self._handler.check_own_journal(heard_in(hello))
+        reason = handshake_refusal_reason(hello, self._identity, self.node_id, known)
+        reason = reason or self._handler.check_own_journal(journal_position_in(hello))
         if reason is not None:
-            self._handler.peer_refused(self.node_id, reason)
+            self._handler.on_handshake_refused(self.node_id, reason)
             raise CallFailed(StatusCode.FAILED_PRECONDITION, reason)
 
-    async def _exchange(
-        self, stream: ClientStream, outbox: Outbox, answers: Awaitable[None]
+    async def _send_and_receive(
+        self, stream: ClientStream, outbox: StreamOutbox, answers: Awaitable[None]
     ) -> None:
         """Send the outbox's messages and receive the responses, until either direction fails."""
 
@@ -261,38 +269,38 @@ class PeerLink:
         try:
             await answers
         finally:
-            await end(sender)
+            await cancel_and_wait(sender)
 
-    async def _control_answers(self, stream: ClientStream) -> None:
+    async def _read_control_responses(self, stream: ClientStream) -> None:
         stall_s = self._settings.stall_timeout_ms / 1_000
         loop = asyncio.get_running_loop()
         async with asyncio.timeout(stall_s) as stall:
             while (data := await stream.receive()) is not None:
                 stall.reschedule(loop.time() + stall_s)
                 response = wire.parse(pb.ControlResponse(), data)
-                self._handler.peer_heard(self.node_id)
+                self._handler.on_peer_response(self.node_id)
                 if response.HasField("heartbeat"):
                     answer = heartbeat_answer_from_proto(response.heartbeat)
-                    self._handler.heartbeat_answered(self.node_id, answer)
+                    self._handler.on_heartbeat_response(self.node_id, answer)
                 for group_id, message in wire.read_control_reply(response):
-                    self._handler.message_received(self.node_id, group_id, message)
+                    self._handler.on_message(self.node_id, group_id, message)
 
-    def _take_answers(self, data: bytes) -> None:
+    def _handle_append_responses(self, data: bytes) -> None:
         for answer in wire.parse(pb.AppendResponse(), data).responses:
             group_id, message = wire.read_append_reply(answer)
-            self._handler.message_received(self.node_id, group_id, message)
+            self._handler.on_message(self.node_id, group_id, message)
 
 
 class _BulkClient:
     """The BulkSender of one outgoing snapshot install."""
 
-    def __init__(self, stream: ClientStream, channel: Channel, tasks: TaskOwner) -> None:
+    def __init__(self, stream: ClientStream, channel: NetworkChannel, tasks: TaskOwner) -> None:
         self._stream = stream
         self._channel = channel
         self._tasks = tasks
 
     async def send(self, message: InstallBegin | InstallChunk) -> None:
-        await self._stream.send(wire.bulk_request(message))
+        await self._stream.send(wire.encode_bulk_request(message))
 
     async def receive(self) -> InstallProgress | None:
         data = await self._stream.receive()

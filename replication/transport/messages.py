@@ -10,11 +10,11 @@ from replication.raft.messages import AppendEntries, Message
 from replication.types import (
     DirectoryId,
     GroupId,
-    HeardJournal,
     LogPosition,
     Membership,
     NodeId,
     Offset,
+    PeerJournalPosition,
     Position,
     ReplicaId,
     Term,
@@ -193,34 +193,34 @@ class PeerHandler(Protocol):
         """Return the data directories that Raft configurations name for the node, if any."""
         ...
 
-    def boot_of(self, node_id: NodeId) -> int:
+    def boot_id_of(self, node_id: NodeId) -> int:
         """Return the boot id of the process that now uses the node's id, or 0 if none does."""
         ...
 
-    def heard_of(self, node_id: NodeId) -> HeardJournal:
+    def journal_position_of(self, node_id: NodeId) -> PeerJournalPosition:
         """Return the journal position that the node last reported. Each Hello repeats it."""
         ...
 
-    def check_own_journal(self, heard: HeardJournal) -> str | None:
+    def check_own_journal(self, known_position: PeerJournalPosition) -> str | None:
         """Check a peer's record of this node's journal position.
 
         Return why this node must not continue, or None if it may.
         """
         ...
 
-    def heartbeat_received(self, node_id: NodeId, heartbeat: Heartbeat) -> HeartbeatAnswer:
+    def handle_heartbeat(self, node_id: NodeId, heartbeat: Heartbeat) -> HeartbeatAnswer:
         """Handle a peer's heartbeat, and return the response."""
         ...
 
-    def heartbeat_answered(self, node_id: NodeId, answer: HeartbeatAnswer) -> None:
+    def on_heartbeat_response(self, node_id: NodeId, answer: HeartbeatAnswer) -> None:
         """Handle a peer's response to this node's heartbeat."""
         ...
 
-    def message_received(self, node_id: NodeId, group_id: GroupId, message: Message) -> None:
+    def on_message(self, node_id: NodeId, group_id: GroupId, message: Message) -> None:
         """Handle any Raft message other than AppendEntries."""
         ...
 
-    def append_received(
+    def handle_append(
         self, node_id: NodeId, group_id: GroupId, message: AppendEntries, frames: bytes
     ) -> bool:
         """Handle an AppendEntries whose entries are still in `frames`, not yet validated.
@@ -231,48 +231,48 @@ class PeerHandler(Protocol):
         ...
 
     def has_append_room(self) -> bool:
-        """Return whether `append_room` would return without waiting."""
+        """Return whether `wait_for_append_room` would return without waiting."""
         ...
 
-    async def append_room(self) -> None:
+    async def wait_for_append_room(self) -> None:
         """Wait until the node can accept more entries."""
         ...
 
-    def announcement_received(self, announcement: Announcement) -> None:
+    def on_announcement(self, announcement: Announcement) -> None:
         """Handle a leader announcement."""
         ...
 
-    def peer_connected(self, node_id: NodeId) -> None:
+    def on_peer_connected(self, node_id: NodeId) -> None:
         """Handle the opening of this node's control stream to the peer."""
         ...
 
-    def peer_heard(self, node_id: NodeId) -> None:
+    def on_peer_response(self, node_id: NodeId) -> None:
         """Handle a response of any kind on this node's control stream to the peer."""
         ...
 
-    def appends_connected(self, node_id: NodeId) -> None:
+    def on_append_stream_up(self, node_id: NodeId) -> None:
         """Handle the opening or reopening of this node's append stream to the peer."""
         ...
 
-    def appends_lost(self, node_id: NodeId) -> None:
+    def on_append_stream_lost(self, node_id: NodeId) -> None:
         """Handle a break of the append stream. Queued and in-flight messages may be lost."""
         ...
 
-    def inbound_lost(self, node_id: NodeId) -> None:
+    def on_inbound_stream_lost(self, node_id: NodeId) -> None:
         """Handle the end of the peer's control stream to this node. Its process may have exited."""
         ...
 
-    def peer_refused(self, node_id: NodeId, reason: str) -> None:
+    def on_handshake_refused(self, node_id: NodeId, reason: str) -> None:
         """Handle a handshake that either side refused."""
         ...
 
-    def membership_claimed(self, claim: MembershipClaim) -> None:
+    def on_membership_claimed(self, claim: MembershipClaim) -> None:
         """Handle a claim by a peer of another cluster that this node is its member.
 
         That peer is also refused.
         """
         ...
 
-    async def install_received(self, node_id: NodeId, bulk: BulkReceiver) -> None:
+    async def receive_install(self, node_id: NodeId, bulk: BulkReceiver) -> None:
         """Receive a snapshot install."""
         ...

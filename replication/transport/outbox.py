@@ -1,7 +1,7 @@
 """The send queues of the peer streams, which batch their contents into few messages.
 
 Every outbox is bounded. The outboxes for control requests and for responses drop and count messages
-above their limit, and the requester retries. The append outbox instead reports `full`, and groups
+above their limit, and the requester retries. The append outbox instead reports `is_full`, and groups
 wait for room.
 """
 
@@ -12,7 +12,7 @@ from collections import deque
 from collections.abc import Callable
 
 from replication.raft.messages import AppendEntries, AppendEntriesResponse
-from replication.streams import Outbox
+from replication.streams import StreamOutbox
 from replication.transport import wire
 from replication.transport.messages import Announcement, Heartbeat, HeartbeatAnswer
 from replication.types import GroupId
@@ -27,7 +27,7 @@ _MESSAGES_PER_SEND = 2_000
 """The most Raft messages in one batch. This keeps a batch below 100 KB and a few milliseconds."""
 
 
-class PeerOutbox(Outbox):
+class PeerOutbox(StreamOutbox):
     """The base class of the send queues of the peer streams."""
 
     dropped = 0
@@ -50,20 +50,20 @@ class ControlOutbox(PeerOutbox):
 
     def put_heartbeat(self, heartbeat: Heartbeat) -> None:
         self._heartbeat = heartbeat
-        self._queued()
+        self._schedule_send()
 
     def put(self, group_id: GroupId, message: wire.ControlMessage) -> None:
         if len(self._messages) >= self._messages_max:
             self.dropped += 1
             return
         self._messages.append((group_id, message))
-        self._queued()
+        self._schedule_send()
 
     def announce(self, announcement: Announcement) -> None:
         self._announcements[announcement.group_id] = announcement
-        self._queued()
+        self._schedule_send()
 
-    def take(self) -> bytes | None:
+    def take_next_message(self) -> bytes | None:
         if self._heartbeat is None and not self._messages and not self._announcements:
             return None
         request = pb.ControlRequest()
@@ -82,7 +82,7 @@ class ControlOutbox(PeerOutbox):
         self._announcements.clear()
 
 
-class ControlReplies(PeerOutbox):
+class ControlReplyOutbox(PeerOutbox):
     """Queues responses for a peer's control stream."""
 
     def __init__(self, messages_max: int) -> None:
@@ -93,16 +93,16 @@ class ControlReplies(PeerOutbox):
 
     def put_answer(self, answer: HeartbeatAnswer) -> None:
         self._answer = answer
-        self._queued()
+        self._schedule_send()
 
     def put(self, group_id: GroupId, message: wire.ControlReply) -> None:
         if len(self._messages) >= self._messages_max:
             self.dropped += 1
             return
         self._messages.append((group_id, message))
-        self._queued()
+        self._schedule_send()
 
-    def take(self) -> bytes | None:
+    def take_next_message(self) -> bytes | None:
         if self._answer is None and not self._messages:
             return None
         response = pb.ControlResponse()
@@ -121,8 +121,8 @@ class ControlReplies(PeerOutbox):
 class AppendOutbox(PeerOutbox):
     """Queues AppendEntries for one peer.
 
-    Invariant: `queued_bytes` is the size of the queued frames, and `full` is true at or above the
-    limit. When the size falls below the limit, the callbacks of `when_room` run, oldest first.
+    Invariant: `queued_bytes` is the size of the queued frames, and `is_full` is true at or above the
+    limit. When the size falls below the limit, the callbacks of `call_when_room` run, oldest first.
     """
 
     def __init__(self, queue_bytes_max: int, message_bytes_max: int) -> None:
@@ -130,17 +130,17 @@ class AppendOutbox(PeerOutbox):
         self._queue_bytes_max = queue_bytes_max
         self._message_bytes_max = message_bytes_max
         self._appends: deque[tuple[GroupId, AppendEntries, bytes]] = deque()
-        self._waiting: deque[Callable[[], None]] = deque()
+        self._room_callbacks: deque[Callable[[], None]] = deque()
         self.queued_bytes = 0
 
     @property
-    def full(self) -> bool:
+    def is_full(self) -> bool:
         """Whether the queue has reached its limit."""
         return self.queued_bytes >= self._queue_bytes_max
 
-    def when_room(self, resume: Callable[[], None]) -> None:
+    def call_when_room(self, resume: Callable[[], None]) -> None:
         """Call `resume` once when there is room. At most one callback waits per group and peer."""
-        self._waiting.append(resume)
+        self._room_callbacks.append(resume)
 
     def put(
         self, group_id: GroupId, message: AppendEntries, frames: bytes, *, at_once: bool = False
@@ -148,9 +148,9 @@ class AppendOutbox(PeerOutbox):
         """Queue a message. With `at_once`, the first of an iteration does not wait for others."""
         self._appends.append((group_id, message, frames))
         self.queued_bytes += len(frames)
-        self._queued(at_once=at_once)
+        self._schedule_send(at_once=at_once)
 
-    def take(self) -> bytes | None:
+    def take_next_message(self) -> bytes | None:
         if not self._appends:
             return None
         taken: list[tuple[GroupId, AppendEntries, bytes]] = []
@@ -162,17 +162,17 @@ class AppendOutbox(PeerOutbox):
             taken.append(self._appends.popleft())
             size += following
         self.queued_bytes -= size
-        while self._waiting and not self.full:
-            self._waiting.popleft()()
-        return wire.append_request(taken)
+        while self._room_callbacks and not self.is_full:
+            self._room_callbacks.popleft()()
+        return wire.encode_append_request(taken)
 
     def clear(self) -> None:
         self._appends.clear()
-        self._waiting.clear()
+        self._room_callbacks.clear()
         self.queued_bytes = 0
 
 
-class AppendReplies(PeerOutbox):
+class AppendReplyOutbox(PeerOutbox):
     """Queues responses for a peer's append stream."""
 
     def __init__(self, messages_max: int) -> None:
@@ -185,9 +185,9 @@ class AppendReplies(PeerOutbox):
             self.dropped += 1
             return
         self._responses.append((group_id, message))
-        self._queued()
+        self._schedule_send()
 
-    def take(self) -> bytes | None:
+    def take_next_message(self) -> bytes | None:
         if not self._responses:
             return None
         response = pb.AppendResponse()

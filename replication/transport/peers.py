@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import NamedTuple, assert_never
 
-from replication.errors import violate
+from replication.errors import raise_violation
 from replication.group import AddressBook
 from replication.ports import CallFailed, Network, Random, Service, StatusCode
 from replication.raft.messages import (
@@ -22,7 +22,7 @@ from replication.raft.messages import (
     VoteRequest,
     VoteResponse,
 )
-from replication.streams import Outbox
+from replication.streams import StreamOutbox
 from replication.tasks import TaskOwner
 from replication.transport.identity import NodeIdentity
 from replication.transport.inbound import InboundStreams
@@ -46,7 +46,7 @@ class PeerLinkStatus(NamedTuple):
     """The size of the entries that wait for the append stream."""
 
 
-class Peers:
+class PeerConnections:
     """Sends messages to peers by node id.
 
     `neighbours` returns the nodes to keep links to. `handler` receives everything that arrives.
@@ -74,8 +74,10 @@ class Peers:
         self._handler = handler
         self._tasks = TaskOwner(on_failure, handles_defects=True)
         self._links: dict[NodeId, PeerLink] = {}
-        self._inbound = InboundStreams(identity, settings, handler, self._tasks, self._heard_from)
-        self._responding: dict[NodeId, Outbox] = {}
+        self._inbound = InboundStreams(
+            identity, settings, handler, self._tasks, self._on_peer_contact
+        )
+        self._outboxes_to_flush: dict[NodeId, StreamOutbox] = {}
         """The outboxes that got a response to AppendEntries since the last `flush_responses`."""
         self._running = False
 
@@ -87,9 +89,9 @@ class Peers:
         """Accept incoming streams and connect to every neighbour."""
         self._running = True
         self._inbound.open()
-        self.refresh()
+        self.refresh_links()
 
-    def refresh(self) -> None:
+    def refresh_links(self) -> None:
         """Connect to new neighbours, and disconnect from former ones."""
         if not self._running:
             return
@@ -127,12 +129,12 @@ class Peers:
             for node_id, link in self._links.items()
         }
 
-    def _heard_from(self, node_id: NodeId) -> None:
+    def _on_peer_contact(self, node_id: NodeId) -> None:
         link = self._links.get(node_id)
         if link is None:
-            self.refresh()
+            self.refresh_links()
         else:
-            link.poke()
+            link.reconnect_now()
 
     # -- sending -----------------------------------------------------------------------------
 
@@ -145,7 +147,7 @@ class Peers:
                     link.control.put(group_id, message)
             case AppendEntries():
                 if message.entries:
-                    violate("entries are sent with their frames", group_id=group_id)
+                    raise_violation("entries are sent with their frames", group_id=group_id)
                 self.send_entries(node_id, group_id, message, b"")
             case VoteResponse() | LeadershipEcho():
                 replies = self._inbound.control_replies(node_id)
@@ -155,7 +157,7 @@ class Peers:
                 answers = self._inbound.append_replies(node_id)
                 if answers is not None:
                     answers.put(group_id, message)
-                    self._responding[node_id] = answers
+                    self._outboxes_to_flush[node_id] = answers
             case _:
                 assert_never(message)
 
@@ -178,15 +180,15 @@ class Peers:
 
     def flush_responses(self) -> None:
         """Send the queued responses to AppendEntries without waiting for further ones."""
-        while self._responding:
-            self._responding.popitem()[1].flush()
+        while self._outboxes_to_flush:
+            self._outboxes_to_flush.popitem()[1].flush()
 
-    def takes_entries(self, node_id: NodeId | None) -> bool:
+    def can_send_entries(self, node_id: NodeId | None) -> bool:
         """Return whether the append stream to the peer is up and its queue has room."""
         link = None if node_id is None else self._links.get(node_id)
-        return link is not None and link.appends_up and not link.appends.full
+        return link is not None and link.appends_up and not link.appends.is_full
 
-    def appends_up(self, node_id: NodeId) -> bool:
+    def is_append_stream_up(self, node_id: NodeId) -> bool:
         """Return whether the append stream to the peer is up."""
         link = self._links.get(node_id)
         return link is not None and link.appends_up
@@ -194,11 +196,11 @@ class Peers:
     def has_room(self, node_id: NodeId) -> bool:
         """Return whether the peer's append queue is below its limit, or its stream is down."""
         link = self._links.get(node_id)
-        return link is None or not link.appends_up or not link.appends.full
+        return link is None or not link.appends_up or not link.appends.is_full
 
-    def when_room(self, node_id: NodeId, resume: Callable[[], None]) -> None:
+    def call_when_room(self, node_id: NodeId, resume: Callable[[], None]) -> None:
         """Call `resume` once there is room. The callback is discarded if the stream breaks."""
-        self._links[node_id].appends.when_room(resume)
+        self._links[node_id].appends.call_when_room(resume)
 
     def send_heartbeat(self, node_id: NodeId, heartbeat: Heartbeat) -> None:
         """Queue a heartbeat ahead of all other control messages."""

@@ -91,7 +91,7 @@ def read_control_reply(reply: pb.ControlResponse) -> list[tuple[GroupId, Message
     ]
 
 
-def append_request(appends: Sequence[tuple[GroupId, AppendEntries, bytes]]) -> bytes:
+def encode_append_request(appends: Sequence[tuple[GroupId, AppendEntries, bytes]]) -> bytes:
     """Serialize an AppendRequest. The frames are copied only once, into the result."""
     parts: list[bytes] = []
     for group_id, message, frames in appends:
@@ -133,7 +133,7 @@ def read_append_reply(wire: pb.AppendEntriesResponse) -> tuple[GroupId, AppendEn
     return GroupId(wire.group_id), mapping.append_entries_response_from_proto(wire)
 
 
-def bulk_request(message: InstallBegin | InstallChunk) -> bytes:
+def encode_bulk_request(message: InstallBegin | InstallChunk) -> bytes:
     """Serialize a message as a BulkRequest."""
     request = pb.BulkRequest()
     match message:
@@ -156,7 +156,7 @@ def read_bulk_request(data: bytes) -> InstallBegin | InstallChunk:
     raise ProtocolError("a BulkRequest with neither begin nor chunk")
 
 
-def bulk_response(progress: InstallProgress) -> bytes:
+def encode_bulk_response(progress: InstallProgress) -> bytes:
     """Serialize the receiver's progress as a BulkResponse."""
     response = pb.BulkResponse()
     mapping.install_progress_to_proto(progress, response.progress)

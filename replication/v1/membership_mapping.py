@@ -13,10 +13,10 @@ from replication.types import (
     NodeId,
     Replica,
     ReplicaId,
-    halves,
+    join_128_bits,
     shared_replica,
     sorted_membership,
-    whole,
+    split_128_bits,
 )
 from replication.v1 import membership_pb2 as pb
 
@@ -81,7 +81,7 @@ def replica_from_proto(message: pb.Replica) -> Replica:
     return shared_replica(
         ReplicaId(message.replica_id),
         NodeId(message.node_id),
-        DirectoryId(whole(message.directory_id_high, message.directory_id_low)),
+        DirectoryId(join_128_bits(message.directory_id_high, message.directory_id_low)),
     )
 
 
@@ -91,5 +91,5 @@ def replica_to_proto(value: Replica, message: pb.Replica | None = None) -> pb.Re
         message = pb.Replica()
     message.replica_id = value.replica_id
     message.node_id = value.node_id
-    message.directory_id_high, message.directory_id_low = halves(value.directory_id)
+    message.directory_id_high, message.directory_id_low = split_128_bits(value.directory_id)
     return message

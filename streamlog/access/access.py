@@ -8,22 +8,22 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
-from replication.intervals import run_rounds
-from replication.ports import Clock, Random, Worker
+from replication.intervals import run_periodically
+from replication.ports import Clock, ComputeWorker, Random
 from replication.tasks import TaskOwner
-from streamlog.access.audit import JOIN_MS, Audit
+from streamlog.access.audit import AGGREGATION_INTERVAL_MS, AccessAudit
 from streamlog.access.authenticator import Authenticator
 from streamlog.access.control import AccessControl
-from streamlog.access.login import Logins
-from streamlog.access.passwords import Passwords
+from streamlog.access.login import LoginService
+from streamlog.access.passwords import PasswordChecker
 from streamlog.access.ports import AccessPorts
 from streamlog.access.quotas import Quotas
-from streamlog.access.session import Session
+from streamlog.access.session import LoginSession
 from streamlog.cluster.cluster import Cluster
 from streamlog.cluster.metadata.records import AlterAccess
 from streamlog.model.access.entries import (
-    FIRST_RESOURCE_TYPES,
-    ROLE,
+    ORIGINAL_RESOURCE_TYPES,
+    ROLE_PREFIX,
     Acl,
     Operation,
     ResourceType,
@@ -37,8 +37,8 @@ ADMIN: Final = "admin"
 """The name of the first user and of its role."""
 EXPIRY_CHECK_MS: Final = 1_000
 """The longest time that a stream can outlive its JWT or API key."""
-RETRY_MS: Final = 200
-_NOT_THE_FIRST_USER: Final = (
+CREATE_ADMIN_RETRY_MS: Final = 200
+_ADMIN_FILE_IGNORED_MESSAGE: Final = (
     "admin.password.file is ignored because the cluster has had users or ACLs before, and nobody"
     " may administer it. Run `streamlog user create admin --role admin --new-password-file FILE`"
     " and `streamlog acl allow Role:admin --operation all --cluster --topic '*' --group '*'`."
@@ -57,40 +57,53 @@ class Access:
         cluster: Cluster,
         clock: Clock,
         random: Random,
-        worker: Worker,
+        worker: ComputeWorker,
         ports: AccessPorts,
         on_failure: Callable[[Exception], None],
     ) -> None:
         """Create and connect the parts. `on_failure` is called if a bug stops a background task."""
-        config, view = settings.now, cluster.view
-        self._cluster, self._ports, self._on_failure = cluster, ports, on_failure
-        self._is_on = config.authentication != "off"
-        self.audit = Audit(config.node_id, clock, ports.audit)
+        config = settings.current
+        view = cluster.view
+        self._cluster = cluster
+        self._ports = ports
+        self._on_failure = on_failure
+        self._is_authentication_on = config.authentication != "off"
+        self.audit = AccessAudit(config.node_id, clock, ports.audit)
         self._authenticator = Authenticator(view, clock, random, ports, self.audit)
-        self._tasks = TaskOwner(self._task_failed)
+        self._tasks = TaskOwner(self._on_task_failed)
         self.quotas = Quotas(view, clock)
-        passwords = Passwords(random, worker, self._tasks)
-        self.logins = Logins(settings, view, random, passwords, self._authenticator, self.audit)
+        passwords = PasswordChecker(random, worker, self._tasks)
+        self.logins = LoginService(
+            settings, view, random, passwords, self._authenticator, self.audit
+        )
         parts = (config.authentication, view, self._authenticator, self.quotas, self.audit)
         self.control = AccessControl(*parts)
-        self.session = partial(Session, *parts)
+        self.create_session = partial(LoginSession, *parts)
 
     async def start(self) -> None:
         """Start the background tasks, and return once users can log in."""
-        if self._is_on:
+        if self._is_authentication_on:
             await self._cluster.caught_up.wait()
-            self._tasks.start(run_rounds(self._expire, lambda: EXPIRY_CHECK_MS), "expiry of logins")
-        if self._is_on or self._ports.audit is not None:
-            self._tasks.start(run_rounds(self._tidy, lambda: JOIN_MS), "audit")
+            self._tasks.start(
+                run_periodically(self._end_expired_streams, lambda: EXPIRY_CHECK_MS),
+                "expiry of logins",
+            )
+        if self._is_authentication_on or self._ports.audit is not None:
+            self._tasks.start(
+                run_periodically(
+                    self._flush_audit_and_idle_quotas, lambda: AGGREGATION_INTERVAL_MS
+                ),
+                "audit",
+            )
         if self._ports.admin_credentials:
             await self._create_admin()
-        elif self._is_on and not self._cluster.view.policy.users:
+        elif self._is_authentication_on and not self._cluster.view.policy.users:
             _LOG.warning("no_admin", extra={"reason": "set admin.password.file on a node"})
-        self._authenticator.ready = True
+        self._authenticator.is_ready = True
 
     async def stop(self) -> None:
         """Refuse further logins and flush the audit log."""
-        self._authenticator.ready = False
+        self._authenticator.is_ready = False
         await self._tasks.stop()
         self.audit.flush()
 
@@ -100,7 +113,7 @@ class Access:
         A restart must not restore a user or a permission that was revoked.
         """
         user = User(ADMIN, self._ports.admin_credentials)
-        rights = (Acl(ROLE + ADMIN, Operation.ALL, each) for each in FIRST_RESOURCE_TYPES)
+        rights = (Acl(ROLE_PREFIX + ADMIN, Operation.ALL, each) for each in ORIGINAL_RESOURCE_TYPES)
         command = AlterAccess((user, RoleMember(ADMIN, ADMIN), *rights), only_first=True)
         while (state := self._cluster.view.state) is None or not state.decoy_key:
             try:
@@ -109,24 +122,24 @@ class Access:
                 _LOG.warning("no_admin", extra={"reason": error.message})
                 if not error.reason.info.retriable and not error.reason.info.indefinite:
                     return
-                await asyncio.sleep(RETRY_MS / 1_000)
+                await asyncio.sleep(CREATE_ADMIN_RETRY_MS / 1_000)
             else:
                 if change.added:
                     _LOG.info("admin_created")
         policy = self._cluster.view.policy
         if not any(
             policy.decide(principals, Operation.ALTER, ResourceType.CLUSTER).allowed
-            for principals in policy.everybody()
+            for principals in policy.all_principal_sets()
         ):
-            _LOG.warning("no_admin", extra={"reason": _NOT_THE_FIRST_USER})
+            _LOG.warning("no_admin", extra={"reason": _ADMIN_FILE_IGNORED_MESSAGE})
 
-    async def _expire(self) -> None:
+    async def _end_expired_streams(self) -> None:
         self.control.check_streams()
 
-    async def _tidy(self) -> None:
+    async def _flush_audit_and_idle_quotas(self) -> None:
         self.audit.flush()
-        self.quotas.forget_idle()
+        self.quotas.drop_idle_buckets()
 
-    def _task_failed(self, error: BaseException) -> None:
+    def _on_task_failed(self, error: BaseException) -> None:
         if isinstance(error, Exception):
             self._on_failure(error)

@@ -17,11 +17,11 @@ from typing import Any, Final
 
 from google.protobuf.message import Message
 
-from replication.ports import Call, Clock
-from streamlog.model.redaction import REDACTED, is_secret_name, redacted_start
+from replication.ports import Clock, IncomingCall
+from streamlog.model.redaction import REDACTED, is_secret_name, redact_and_truncate
 
-JOIN_MS: Final = 60_000
-DISTINCT_MAX: Final = 1_000
+AGGREGATION_INTERVAL_MS: Final = 60_000
+DISTINCT_EVENTS_MAX: Final = 1_000
 """The most distinct events per kind, principal and minute. Further ones are only counted."""
 TEXT_CHARACTERS_MAX: Final = 600
 ITEMS_MAX: Final = 1_000
@@ -31,28 +31,32 @@ _Fields = tuple[tuple[str, str], ...]
 _LOG = logging.getLogger(__name__)
 
 
-def address_of(call: Call) -> str:
+def caller_host(call: IncomingCall) -> str:
     """Return the caller's host, without the port."""
     host, _, port = call.peer.rpartition(":")
     return host if port.isdigit() else call.peer
 
 
-class Audit:
+class AccessAudit:
     """Formats and aggregates the audit events of a node, and passes them to `write`."""
 
     def __init__(
         self, node_id: int, clock: Clock, write: Callable[[Mapping[str, object]], None] | None
     ) -> None:
-        self._node_id, self._clock, self._sink = node_id, clock, write
+        self._node_id = node_id
+        self._clock = clock
+        self._sink = write
         self._repeats: dict[tuple[str, str], Counter[_Fields]] = {}
 
-    def login(self, call: Call, principal: str, mechanism: str, key_id: str) -> None:
+    def record_login(self, call: IncomingCall, principal: str, mechanism: str, key_id: str) -> None:
         """Record a successful login."""
-        self._joined("login", call, principal=principal, mechanism=mechanism, key_id=key_id)
+        self._write_unless_repeated(
+            "login", call, principal=principal, mechanism=mechanism, key_id=key_id
+        )
 
-    def refusal(self, event: str, call: Call, principal: str, reason: str) -> None:
+    def record_refusal(self, event: str, call: IncomingCall, principal: str, reason: str) -> None:
         """Record a refusal. `reason` may contain details that the caller does not receive."""
-        if self._joined(event, call, principal, method=call.method, reason=reason):
+        if self._write_unless_repeated(event, call, principal, method=call.method, reason=reason):
             _LOG.warning(
                 "access_refused",
                 extra={
@@ -63,31 +67,36 @@ class Audit:
                 },
             )
 
-    def change(self, call: Call, request: Message | Mapping[str, object], outcome: str) -> None:
+    def record_change(
+        self, call: IncomingCall, request: Message | Mapping[str, object], outcome: str
+    ) -> None:
         """Record the outcome of a call that changes something, unless it was a dry run."""
         if self._sink is not None and not any(
             getattr(request, preview, False) for preview in ("validate_only", "dry_run")
         ):
-            fields = _fields(call, principal=str(call.principal), method=call.method)
-            self._write("change", fields, request=_plain(request), outcome=outcome)
+            fields = _event_fields(call, principal=str(call.principal), method=call.method)
+            self._write("change", fields, request=_to_redacted_json(request), outcome=outcome)
 
     def flush(self) -> None:
         """Write the counts of repeated events, and start a new interval."""
-        repeats, self._repeats = self._repeats, {}
+        repeats = self._repeats
+        self._repeats = {}
         for (event, _), counts in repeats.items():
             for fields, count in counts.items():
                 if count:
                     self._write(event, fields, repeated=count)
 
-    def _joined(self, event: str, call: Call, principal: str, **values: str) -> bool:
+    def _write_unless_repeated(
+        self, event: str, call: IncomingCall, principal: str, **values: str
+    ) -> bool:
         """Write the event, or only count it if it is a repeat. Return whether it was written."""
-        fields = _fields(call, principal=principal, **values)
+        fields = _event_fields(call, principal=principal, **values)
         counts = self._repeats.setdefault((event, principal), Counter())
-        if fields in counts or len(counts) >= DISTINCT_MAX:
+        if fields in counts or len(counts) >= DISTINCT_EVENTS_MAX:
             counts[fields if fields in counts else (("principal", principal),)] += 1
             return False
         counts[fields] = 0
-        self._write(event, fields, client_id=_text(call.client_id))
+        self._write(event, fields, client_id=_redacted_text(call.client_id))
         return True
 
     def _write(self, event: str, fields: _Fields, **more: object) -> None:
@@ -99,16 +108,16 @@ class Audit:
             )
 
 
-def _text(text: str) -> str:
-    return redacted_start(text, TEXT_CHARACTERS_MAX)
+def _redacted_text(text: str) -> str:
+    return redact_and_truncate(text, TEXT_CHARACTERS_MAX)
 
 
-def _fields(call: Call, **values: str) -> _Fields:
-    values |= {"listener": call.listener, "address": address_of(call)}
-    return tuple((key, _text(value)) for key, value in values.items() if value)
+def _event_fields(call: IncomingCall, **values: str) -> _Fields:
+    values |= {"listener": call.listener, "address": caller_host(call)}
+    return tuple((key, _redacted_text(value)) for key, value in values.items() if value)
 
 
-def _plain(value: Any, field: Any = None) -> object:
+def _to_redacted_json(value: Any, field: Any = None) -> object:
     """Return a request as JSON of bounded size, without secrets.
 
     The cluster's own secrets are all in fields of bytes. Text may hold URLs with passwords, and a
@@ -117,9 +126,9 @@ def _plain(value: Any, field: Any = None) -> object:
     match value:
         case Message():
             shown = (pair for pair in value.ListFields() if pair[0].type != pair[0].TYPE_BYTES)
-            return {field.name: _plain(part, field) for field, part in shown}
+            return {field.name: _to_redacted_json(part, field) for field, part in shown}
         case str():
-            return _text(value)
+            return _redacted_text(value)
         case int():
             named = field and field.enum_type and field.enum_type.values_by_number.get(value)
             return named.name if named else value
@@ -127,9 +136,11 @@ def _plain(value: Any, field: Any = None) -> object:
             return value if math.isfinite(value) else str(value)
         case Mapping():
             return {
-                _plain(key): REDACTED if is_secret_name(str(key)) else _plain(value[key])
+                _to_redacted_json(key): REDACTED
+                if is_secret_name(str(key))
+                else _to_redacted_json(value[key])
                 for key in sorted(islice(value, ITEMS_MAX))
             }
         case _:
             rest = [f"and {len(value) - ITEMS_MAX} more"] if len(value) > ITEMS_MAX else []
-            return [*(_plain(item, field) for item in value[:ITEMS_MAX]), *rest]
+            return [*(_to_redacted_json(item, field) for item in value[:ITEMS_MAX]), *rest]

@@ -16,22 +16,34 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import Final, TypeVar
 
-from replication.ports import Call, Clock, PrincipalKind, Random
-from streamlog.access.audit import Audit
-from streamlog.access.ports import AccessPorts, Claims, KeysUnavailable, TokenExpired, TokenRefused
+from replication.ports import Clock, IncomingCall, PrincipalKind, Random
+from streamlog.access.audit import AccessAudit
+from streamlog.access.ports import (
+    AccessPorts,
+    JwtClaims,
+    KeysUnavailable,
+    TokenExpired,
+    TokenRefused,
+)
 from streamlog.cluster.view import ClusterView
-from streamlog.model.access.entries import API_KEY, OIDC, USER, ApiKey, token_hash
+from streamlog.model.access.entries import (
+    API_KEY_PREFIX,
+    OIDC_PREFIX,
+    USER_PREFIX,
+    ApiKey,
+    token_hash,
+)
 from streamlog.model.access.scram import ScramCredential
-from streamlog.model.access.signatures import Signature
+from streamlog.model.access.signatures import SharedAccessSignature
 from streamlog.model.errors import Reason, StreamlogError
 
-SESSION: Final = "sls_"
-_SIGNATURE: Final = "shared access signature"
-REMEMBERED_MAX: Final = 10_000
+SESSION_TOKEN_PREFIX: Final = "sls_"  # noqa: S105
+_SIGNATURE_MECHANISM: Final = "shared access signature"
+CACHE_ENTRIES_MAX: Final = 10_000
 """The most verified JWTs, and the most audited logins, that a node remembers."""
-REMEMBERED_CHARACTERS_MAX: Final = 16 << 20
+CACHED_JWT_CHARACTERS_MAX: Final = 16 << 20
 """The total length of the JWTs whose claims are remembered. One may list hundreds of roles."""
-_TOLD: Final = {
+_PUBLIC_MESSAGES: Final = {
     Reason.AUTHENTICATION_REQUIRED: "the cluster requires a login",
     Reason.AUTHENTICATION_FAILED: "the credentials are wrong, have expired or were revoked",
     Reason.SESSION_EXPIRED: "the session has ended; log in again",
@@ -44,66 +56,78 @@ ValueT = TypeVar("ValueT")
 
 
 @dataclass(frozen=True, slots=True)
-class Identity:
+class AuthenticatedUser:
     """An authenticated user and the credential that it presented."""
 
     user: str
     mechanism: str
-    proof: ScramCredential | ApiKey | Claims | None = None
+    credential: ScramCredential | ApiKey | JwtClaims | None = None
     """The credential, or None for a client certificate."""
 
     @property
     def given_roles(self) -> tuple[str, ...]:
         """The roles that the OpenID provider assigned."""
-        return self.proof.roles if isinstance(self.proof, Claims) else ()
+        return self.credential.roles if isinstance(self.credential, JwtClaims) else ()
 
 
 class Authenticator:
     """Verifies callers' credentials. It audits each refusal and raises it as StreamlogError."""
 
     def __init__(
-        self, view: ClusterView, clock: Clock, random: Random, ports: AccessPorts, audit: Audit
+        self,
+        view: ClusterView,
+        clock: Clock,
+        random: Random,
+        ports: AccessPorts,
+        audit: AccessAudit,
     ) -> None:
-        self._view, self._clock, self._random = view, clock, random
-        self._verify_jwt, self._audit = ports.verify_jwt, audit
-        self._jwts: dict[bytes, tuple[Claims, int]] = {}
+        self._view = view
+        self._clock = clock
+        self._random = random
+        self._verify_jwt = ports.verify_jwt
+        self._audit = audit
+        self._jwt_cache: dict[bytes, tuple[JwtClaims, int]] = {}
         """The claims and the length of each verified token, by its hash and oldest first."""
         self._jwt_characters = 0
-        self._audited: dict[tuple[str, str, str, str], None] = {}
-        self.ready = False
+        self._audited_logins: dict[tuple[str, str, str, str], None] = {}
+        self.is_ready = False
         """Whether the metadata includes all revocations made while the node was down."""
 
     def check_ready(self) -> None:
         """Raise METADATA_UNAVAILABLE unless the node can authenticate callers."""
-        if not self.ready:
+        if not self.is_ready:
             raise StreamlogError(
                 Reason.METADATA_UNAVAILABLE,
                 "the node has not joined its cluster yet, or is stopping",
                 retry_after_ms=200,
             )
 
-    async def identify(self, call: Call) -> Identity:
+    async def identify(self, call: IncomingCall) -> AuthenticatedUser:
         """Authenticate the caller.
 
         A token overrides a certificate. An invalid token is refused even with a valid certificate.
         """
         if not has_credentials(call):
-            raise self.refusal(call, "no credentials", told=Reason.AUTHENTICATION_REQUIRED)
+            raise self.audited_refusal(
+                call, "no credentials", public_reason=Reason.AUTHENTICATION_REQUIRED
+            )
         self.check_ready()
         scheme, _, token = call.authorization.partition(" ")
         if not call.authorization:
-            identity = Identity(call.principal.name, "certificate")
+            identity = AuthenticatedUser(call.principal.name, "certificate")
         elif scheme.lower() != "bearer" or not token.isascii():
-            raise self.refusal(call, "the authorization header is not a bearer token")
-        elif token.startswith(SESSION):
-            return self._of_session(call, token)
-        elif token.startswith(API_KEY):
-            identity = self._of_api_key(call, token)
+            raise self.audited_refusal(call, "the authorization header is not a bearer token")
+        elif token.startswith(SESSION_TOKEN_PREFIX):
+            return self._identify_by_session_token(call, token)
+        elif token.startswith(API_KEY_PREFIX):
+            identity = self._identify_by_api_key(call, token)
         else:
-            identity = await self._of_jwt(call, token)
-        return self._accepted(call, identity)
+            identity = await self._identify_by_jwt(call, token)
+        return self._verify_and_audit(call, identity)
 
-    def identify_signer(self, call: Call, signature: Signature) -> Identity:
+    def identify_signer(
+        self, call: IncomingCall, signature: SharedAccessSignature
+    ) -> AuthenticatedUser:
         """Authenticate by a shared access signature.
 
         The identity lasts as long as the key. The caller must enforce the signature's resource, and
@@ -111,47 +135,60 @@ class Authenticator:
         """
         self.check_ready()
         if (key := self._view.policy.api_keys.get(signature.key_id)) is None:
-            raise self.refusal(call, "there is no such API key")
+            raise self.audited_refusal(call, "there is no such API key")
         if not signature.is_made_with(key):
-            raise self.refusal(call, f"wrong signature for the {key.key}", key.user)
+            raise self.audited_refusal(call, f"wrong signature for the {key.key}", key.user)
         if not key.shared_access:
-            raise self.refusal(call, f"the {key.key} was created without shared access", key.user)
+            raise self.audited_refusal(
+                call, f"the {key.key} was created without shared access", key.user
+            )
         if signature.expires_at_ms <= self._clock.wall_ms():
-            raise self.refusal(call, f"the signature of the {key.key} has expired", key.user)
-        return self._accepted(call, Identity(key.user, _SIGNATURE, key))
+            raise self.audited_refusal(
+                call, f"the signature of the {key.key} has expired", key.user
+            )
+        return self._verify_and_audit(call, AuthenticatedUser(key.user, _SIGNATURE_MECHANISM, key))
 
-    def _accepted(self, call: Call, identity: Identity) -> Identity:
+    def _verify_and_audit(
+        self, call: IncomingCall, identity: AuthenticatedUser
+    ) -> AuthenticatedUser:
         """Check that an identity is still valid, and audit its first login from this peer."""
         self.verify(call, identity)
-        key_id = identity.proof.key_id if isinstance(identity.proof, ApiKey) else ""
-        if (login := (call.peer, identity.user, identity.mechanism, key_id)) not in self._audited:
-            _remember(self._audited, login, None)
-            self._audit.login(call, USER + identity.user, identity.mechanism, key_id)
+        key_id = identity.credential.key_id if isinstance(identity.credential, ApiKey) else ""
+        if (
+            login := (call.peer, identity.user, identity.mechanism, key_id)
+        ) not in self._audited_logins:
+            _put_bounded(self._audited_logins, login, None)
+            self._audit.record_login(call, USER_PREFIX + identity.user, identity.mechanism, key_id)
         return identity
 
-    def verify(self, call: Call, identity: Identity) -> None:
+    def verify(self, call: IncomingCall, identity: AuthenticatedUser) -> None:
         """Raise StreamlogError if the identity has expired or been revoked."""
-        policy, user = self._view.policy, identity.user
-        match identity.proof:
-            case Claims() as claims:
+        policy = self._view.policy
+        user = identity.user
+        match identity.credential:
+            case JwtClaims() as claims:
                 if claims.expires_at_ms <= self._clock.wall_ms():
-                    raise self.refusal(call, "the JWT has expired", user, Reason.SESSION_EXPIRED)
+                    raise self.audited_refusal(
+                        call, "the JWT has expired", user, Reason.SESSION_EXPIRED
+                    )
                 if not claims.is_trusted():
                     why = "the key of the JWT was withdrawn"
-                    raise self.refusal(call, why, user, Reason.SESSION_EXPIRED)
+                    raise self.audited_refusal(call, why, user, Reason.SESSION_EXPIRED)
             case _ if user not in policy.users:
-                raise self.refusal(call, "there is no such user", user)
+                raise self.audited_refusal(call, "there is no such user", user)
             case ScramCredential() as credential:
                 if credential not in policy.users[user].credentials:
-                    raise self.refusal(call, "the password was changed", user)
+                    raise self.audited_refusal(call, "the password was changed", user)
             case ApiKey() as proved:
                 key = policy.api_keys.get(proved.key_id)
                 if key is None or (key.user, key.token_hash) != (user, proved.token_hash):
-                    raise self.refusal(call, f"the {proved.key} was deleted", user)
+                    raise self.audited_refusal(call, f"the {proved.key} was deleted", user)
                 if key.expires_at_ms and key.expires_at_ms <= self._clock.wall_ms():
-                    raise self.refusal(call, f"the {key.key} has expired", user)
-                if identity.mechanism == _SIGNATURE and not key.shared_access:
-                    raise self.refusal(call, f"the {key.key} has lost its shared access", user)
+                    raise self.audited_refusal(call, f"the {key.key} has expired", user)
+                if identity.mechanism == _SIGNATURE_MECHANISM and not key.shared_access:
+                    raise self.audited_refusal(
+                        call, f"the {key.key} has lost its shared access", user
+                    )
 
     def credential_of(self, user: str, mechanism: str) -> ScramCredential | None:
         """Return the user's stored credential for this mechanism, if there is one."""
@@ -161,79 +198,92 @@ class Authenticator:
                 return credential
         return None
 
-    def session_token(self, user: str, credential: ScramCredential, lifetime_ms: int) -> str:
+    def issue_session_token(self, user: str, credential: ScramCredential, lifetime_ms: int) -> str:
         """Issue a session token to a user whose password has been verified."""
         expiry_ms = int(self._clock.monotonic_ms()) + lifetime_ms
-        text = f"{SESSION}{credential.mechanism}:{user}:{expiry_ms}"
-        return f"{text}:{self._mac(text, credential)}"
+        text = f"{SESSION_TOKEN_PREFIX}{credential.mechanism}:{user}:{expiry_ms}"
+        return f"{text}:{self._session_mac(text, credential)}"
 
-    def refusal(
-        self, call: Call, why: str, user: str = "", told: Reason = Reason.AUTHENTICATION_FAILED
+    def audited_refusal(
+        self,
+        call: IncomingCall,
+        why: str,
+        user: str = "",
+        public_reason: Reason = Reason.AUTHENTICATION_FAILED,
     ) -> StreamlogError:
         """Log the detailed reason `why`, and return a generic error for the caller."""
-        self._audit.refusal("login_refused", call, user and USER + user, why)
-        return StreamlogError(told, _TOLD[told])
+        self._audit.record_refusal("login_refused", call, user and USER_PREFIX + user, why)
+        return StreamlogError(public_reason, _PUBLIC_MESSAGES[public_reason])
 
     @cached_property
     def _session_key(self) -> bytes:
         return self._random.getrandbits(256).to_bytes(32)
 
-    def _mac(self, text: str, credential: ScramCredential | None) -> str:
+    def _session_mac(self, text: str, credential: ScramCredential | None) -> str:
         signed = f"{text}:{credential.stored_key.hex() if credential else ''}".encode()
         return hashlib.blake2b(signed, key=self._session_key, digest_size=32).hexdigest()
 
-    def _of_session(self, call: Call, token: str) -> Identity:
+    def _identify_by_session_token(self, call: IncomingCall, token: str) -> AuthenticatedUser:
         text, _, mac = token.rpartition(":")
-        mechanism, _, rest = text.removeprefix(SESSION).partition(":")
+        mechanism, _, rest = text.removeprefix(SESSION_TOKEN_PREFIX).partition(":")
         user, _, expiry_ms = rest.partition(":")
         credential = self.credential_of(user, mechanism)
-        if not hmac.compare_digest(mac, self._mac(text, credential)) or credential is None:
+        if not hmac.compare_digest(mac, self._session_mac(text, credential)) or credential is None:
             why = "the session token was issued by another process or for an old password"
-            raise self.refusal(call, why, told=Reason.SESSION_EXPIRED)
+            raise self.audited_refusal(call, why, public_reason=Reason.SESSION_EXPIRED)
         if int(expiry_ms) <= self._clock.monotonic_ms():
-            raise self.refusal(call, "the session has expired", user, Reason.SESSION_EXPIRED)
-        return Identity(user, mechanism, credential)
+            raise self.audited_refusal(
+                call, "the session has expired", user, Reason.SESSION_EXPIRED
+            )
+        return AuthenticatedUser(user, mechanism, credential)
 
-    def _of_api_key(self, call: Call, token: str) -> Identity:
+    def _identify_by_api_key(self, call: IncomingCall, token: str) -> AuthenticatedUser:
         hashed = token_hash(token)
-        key = self._view.policy.api_keys.get(token.removeprefix(API_KEY).partition("_")[0])
+        key = self._view.policy.api_keys.get(token.removeprefix(API_KEY_PREFIX).partition("_")[0])
         if key is None:
-            raise self.refusal(call, "there is no such API key")
+            raise self.audited_refusal(call, "there is no such API key")
         if not hmac.compare_digest(hashed, key.token_hash):
-            raise self.refusal(call, f"wrong secret for the {key.key}", key.user)
-        return Identity(key.user, "API key", key)
+            raise self.audited_refusal(call, f"wrong secret for the {key.key}", key.user)
+        return AuthenticatedUser(key.user, "API key", key)
 
-    async def _of_jwt(self, call: Call, token: str) -> Identity:
+    async def _identify_by_jwt(self, call: IncomingCall, token: str) -> AuthenticatedUser:
         if self._verify_jwt is None:
-            raise self.refusal(call, "the token is not an API key, and oidc.issuer is not set")
-        claims, _ = self._jwts.get(hashed := token_hash(token), (None, 0))
+            raise self.audited_refusal(
+                call, "the token is not an API key, and oidc.issuer is not set"
+            )
+        claims, _ = self._jwt_cache.get(hashed := token_hash(token), (None, 0))
         if claims is None or not claims.is_trusted():
             try:
                 claims = await self._verify_jwt(token, self._clock.wall_ms())
             except TokenExpired as error:
-                raise self.refusal(call, str(error), told=Reason.SESSION_EXPIRED) from None
+                raise self.audited_refusal(
+                    call, str(error), public_reason=Reason.SESSION_EXPIRED
+                ) from None
             except TokenRefused as error:
-                raise self.refusal(call, str(error)) from None
+                raise self.audited_refusal(call, str(error)) from None
             except KeysUnavailable as error:
-                told = Reason.AUTHENTICATION_UNAVAILABLE
-                raise self.refusal(call, str(error), told=told) from None
-            self._remember_jwt(hashed, claims, len(token))
-        return Identity(OIDC + claims.user, "OIDC", claims)
+                public_reason = Reason.AUTHENTICATION_UNAVAILABLE
+                raise self.audited_refusal(call, str(error), public_reason=public_reason) from None
+            self._cache_jwt(hashed, claims, len(token))
+        return AuthenticatedUser(OIDC_PREFIX + claims.user, "OIDC", claims)
 
-    def _remember_jwt(self, hashed: bytes, claims: Claims, characters: int) -> None:
-        if hashed not in self._jwts:
+    def _cache_jwt(self, hashed: bytes, claims: JwtClaims, characters: int) -> None:
+        if hashed not in self._jwt_cache:
             self._jwt_characters += characters
-        self._jwts[hashed] = claims, characters
-        while len(self._jwts) > REMEMBERED_MAX or self._jwt_characters > REMEMBERED_CHARACTERS_MAX:
-            self._jwt_characters -= self._jwts.pop(next(iter(self._jwts)))[1]
+        self._jwt_cache[hashed] = claims, characters
+        while (
+            len(self._jwt_cache) > CACHE_ENTRIES_MAX
+            or self._jwt_characters > CACHED_JWT_CHARACTERS_MAX
+        ):
+            self._jwt_characters -= self._jwt_cache.pop(next(iter(self._jwt_cache)))[1]
 
 
-def has_credentials(call: Call) -> bool:
+def has_credentials(call: IncomingCall) -> bool:
     """Return whether the call carries a token or a user's certificate."""
     return bool(call.authorization) or call.principal.kind is PrincipalKind.USER
 
 
-def _remember(memory: dict[KeyT, ValueT], key: KeyT, value: ValueT) -> None:
-    if len(memory) >= REMEMBERED_MAX:
+def _put_bounded(memory: dict[KeyT, ValueT], key: KeyT, value: ValueT) -> None:
+    if len(memory) >= CACHE_ENTRIES_MAX:
         del memory[next(iter(memory))]
     memory[key] = value

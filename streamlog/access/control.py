@@ -24,8 +24,8 @@ from google.protobuf.message import Message
 
 from replication.errors import invariant
 from replication.ports import (
-    Call,
     CallFailed,
+    IncomingCall,
     Principal,
     PrincipalKind,
     ServerStream,
@@ -33,22 +33,22 @@ from replication.ports import (
     StreamHandler,
     UnaryHandler,
 )
-from streamlog.access.audit import Audit
+from streamlog.access.audit import AccessAudit
 from streamlog.access.authenticator import Authenticator, has_credentials
 from streamlog.access.permit import UserPermit
 from streamlog.access.quotas import KEEP_ALIVE_METHODS, Quotas
 from streamlog.access.stream_throttle import StreamThrottle
-from streamlog.cluster.calls import decoded, reason_of, to_call_failed
+from streamlog.cluster.calls import decode_request, failure_reason_of, to_call_failed
 from streamlog.cluster.view import ClusterView
-from streamlog.model.access.entries import USER
-from streamlog.model.access.rules import RULES, Callers, Rule, Usage
+from streamlog.model.access.entries import USER_PREFIX
+from streamlog.model.access.rules import RULES, AccessRule, AllowedCallers, QuotaKind
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.queue import RECEIVE_WAIT_MS_MAX
 from streamlog.v1.queue_service_pb2 import ReceiveRequest, ReceiveResponse
 
 STREAMS_PER_USER_MAX: Final = 9_000
 """The most streams of one user. It is below a listener's limit, so an administrator can still connect."""
-RECEIVE: Final = "/streamlog.v1.QueueService/Receive"
+RECEIVE_METHOD: Final = "/streamlog.v1.QueueService/Receive"
 
 
 class AccessControl:
@@ -60,28 +60,34 @@ class AccessControl:
         view: ClusterView,
         authenticator: Authenticator,
         quotas: Quotas,
-        audit: Audit,
+        audit: AccessAudit,
     ) -> None:
-        self._is_on, self._is_required = authentication != "off", authentication == "required"
-        self._view, self._authenticator = view, authenticator
-        self._quotas, self._audit = quotas, audit
+        self._is_authentication_on = authentication != "off"
+        self._is_login_required = authentication == "required"
+        self._view = view
+        self._authenticator = authenticator
+        self._quotas = quotas
+        self._audit = audit
         self._streams: dict[_UserStream, None] = {}
         self._stream_counts: Counter[str] = Counter()
         view.on_policy_changed(partial(self.check_streams, rights=True))
 
-    def guarded(self, service: Service) -> Service:
+    def wrap_service(self, service: Service) -> Service:
         """Return the service with its rules applied. Raises if a method has no rule."""
         rules = RULES.get(service.name, {})
-        unary, streams = dict(service.unary), dict(service.streams)
+        unary = dict(service.unary)
+        streams = dict(service.streams)
         for name in (*unary, *streams):
             invariant(name in rules, "a method has no rule", service=service.name, method=name)
         for name, handler in service.unary.items():
-            if rules[name].usage is Usage.CHANGE:
-                unary[name] = partial(self._audited, handler)
-        if self._is_on:
-            unary = {name: partial(self._call, rules[name], unary[name]) for name in unary}
-            streams = {name: partial(self._serve, rules[name], streams[name]) for name in streams}
-        admit = partial(self._admit, service.name) if self._is_required else None
+            if rules[name].quota_kind is QuotaKind.CHANGE:
+                unary[name] = partial(self._call_and_audit, handler)
+        if self._is_authentication_on:
+            unary = {name: partial(self._serve_unary, rules[name], unary[name]) for name in unary}
+            streams = {
+                name: partial(self._serve_stream, rules[name], streams[name]) for name in streams
+            }
+        admit = partial(self._identify_caller, service.name) if self._is_login_required else None
         return replace(service, unary=unary, streams=streams, admit=admit)
 
     def check_streams(self, *, rights: bool = False) -> None:
@@ -95,12 +101,12 @@ class AccessControl:
                 except StreamlogError as error:
                     stream.end(to_call_failed(error))
 
-    def _is_exempt(self, rule: Rule, call: Call) -> bool:
-        if rule.callers is Callers.ANYBODY or call.principal.kind is PrincipalKind.NODE:
+    def _is_exempt(self, rule: AccessRule, call: IncomingCall) -> bool:
+        if rule.callers is AllowedCallers.ANYBODY or call.principal.kind is PrincipalKind.NODE:
             return True
-        return not self._is_required and not has_credentials(call)
+        return not self._is_login_required and not has_credentials(call)
 
-    async def _admit(self, service: str, call: Call) -> str:
+    async def _identify_caller(self, service: str, call: IncomingCall) -> str:
         if self._is_exempt(RULES[service][call.method.rpartition("/")[2]], call):
             return str(call.principal) if call.principal.kind is PrincipalKind.NODE else ""
         try:
@@ -108,41 +114,47 @@ class AccessControl:
         except StreamlogError as error:
             raise to_call_failed(error) from None
 
-    async def _enter(self, rule: Rule, call: Call) -> tuple[Call, UserPermit]:
+    async def _authenticate(
+        self, rule: AccessRule, call: IncomingCall
+    ) -> tuple[IncomingCall, UserPermit]:
         """Authenticate a call, and return it with its principal and permit. Raises StreamlogError."""
-        if isinstance(call.permit, UserPermit):  # It is part of a call of a `Session`.
+        if isinstance(call.permit, UserPermit):  # It is part of a call of a `LoginSession`.
             identity = call.permit.identity
             self._authenticator.verify(call, identity)
         else:
             identity = await self._authenticator.identify(call)
         user = identity.user
-        if rule.callers is Callers.NODES:
+        if rule.callers is AllowedCallers.NODES:
             why = "only a node's certificate may call this, on the port for nodes"
-            self._audit.refusal("access_denied", call, USER + user, why)
+            self._audit.record_refusal("access_denied", call, USER_PREFIX + user, why)
             raise StreamlogError(Reason.PERMISSION_DENIED, f"{why}: give --node-certs-dir")
         permit = UserPermit(call, identity, rule, self._view, self._audit, self._quotas)
         principal = Principal(PrincipalKind.USER, user)
         return replace(call, principal=principal, authorization="", permit=permit), permit
 
-    async def _take_turn(self, rule: Rule, call: Call, user: str, size_bytes: int) -> None:
+    async def _wait_for_quota(
+        self, rule: AccessRule, call: IncomingCall, user: str, size_bytes: int
+    ) -> None:
         """Wait briefly until the user's quotas allow the call. Raises QUOTA_EXCEEDED.
 
-        `call` is the original call, and not the one that `_enter` returns.
+        `call` is the original call, and not the one that `_authenticate` returns.
         """
         quotas = self._quotas
         if call.method in KEEP_ALIVE_METHODS:
             return
-        if not isinstance(call.permit, UserPermit):  # A `Session` has counted its own call.
-            await quotas.take_soon(user, Usage.CALL, 1)
+        if not isinstance(call.permit, UserPermit):  # A `LoginSession` has counted its own call.
+            await quotas.take_or_refuse(user, QuotaKind.CALL, 1)
         elif call.permit.method in KEEP_ALIVE_METHODS:
-            if rule.usage is Usage.CHANGE:  # A share group's first heartbeat creates its queue.
-                quotas.charge(user, Usage.CHANGE, 1)
+            if (
+                rule.quota_kind is QuotaKind.CHANGE
+            ):  # A share group's first heartbeat creates its queue.
+                quotas.charge(user, QuotaKind.CHANGE, 1)
             return
-        if rule.usage is not Usage.CALL:
-            amounts = {Usage.CHANGE: 1, Usage.PRODUCE: size_bytes, Usage.FETCH: 0}
-            await quotas.take_soon(user, rule.usage, amounts[rule.usage])
+        if rule.quota_kind is not QuotaKind.CALL:
+            amounts = {QuotaKind.CHANGE: 1, QuotaKind.PRODUCE: size_bytes, QuotaKind.FETCH: 0}
+            await quotas.take_or_refuse(user, rule.quota_kind, amounts[rule.quota_kind])
 
-    async def _poll_for_turn(self, permit: UserPermit, poll: ReceiveRequest) -> bool:
+    async def _wait_for_quota_in_poll(self, permit: UserPermit, poll: ReceiveRequest) -> bool:
         """Wait for the quotas, and shorten the long poll by that time. Return False if it is used up."""
         now_s = asyncio.get_running_loop().time
         end_s = now_s() + poll.wait_ms / 1_000
@@ -154,46 +166,56 @@ class AccessControl:
         poll.wait_ms = max(1, round(1_000 * (end_s - now_s())))
         return True
 
-    async def _call(self, rule: Rule, handler: UnaryHandler, call: Call, request: bytes) -> bytes:
+    async def _serve_unary(
+        self, rule: AccessRule, handler: UnaryHandler, call: IncomingCall, request: bytes
+    ) -> bytes:
         if self._is_exempt(rule, call):
             return await handler(call, request)
         try:
-            given, (call, permit) = call, await self._enter(rule, call)
-            has_turn, user = True, permit.identity.user
-            if self._quotas.apply_to(user):
-                if (poll := _long_poll(call, request)) is not None:
-                    has_turn = await self._poll_for_turn(permit, poll)
+            original_call, (call, permit) = call, await self._authenticate(rule, call)
+            has_turn = True
+            user = permit.identity.user
+            if self._quotas.has_quota(user):
+                if (poll := _parse_if_long_poll(call, request)) is not None:
+                    has_turn = await self._wait_for_quota_in_poll(permit, poll)
                     request = poll.SerializeToString()
                 else:
-                    await self._take_turn(rule, given, user, len(request))
-                self._authenticator.verify(given, permit.identity)  # It may have expired.
-            if rule.needs:
-                permit.check_request(_parsed(call, request))
+                    await self._wait_for_quota(rule, original_call, user, len(request))
+                self._authenticator.verify(original_call, permit.identity)  # It may have expired.
+            if rule.permissions:
+                permit.check_request(_parse_request(call, request))
             if not has_turn:
                 return ReceiveResponse().SerializeToString()
             response = await handler(call, request)
-            if rule.usage is Usage.FETCH:  # A long poll may outlast a login or a permission.
+            if (
+                rule.quota_kind is QuotaKind.FETCH
+            ):  # A long poll may outlast a login or a permission.
                 self._authenticator.verify(call, permit.identity)
                 permit.check_again()
-                self._quotas.charge(user, Usage.FETCH, len(response))
+                self._quotas.charge(user, QuotaKind.FETCH, len(response))
             return response
         except StreamlogError as error:
             raise to_call_failed(error) from None
 
-    async def _serve(self, rule: Rule, handler: StreamHandler, stream: ServerStream) -> None:
+    async def _serve_stream(
+        self, rule: AccessRule, handler: StreamHandler, stream: ServerStream
+    ) -> None:
         if self._is_exempt(rule, stream.call):
             await handler(stream)
             return
         try:
-            call, permit = await self._enter(rule, stream.call)
-            if rule.usage is not Usage.CALL:  # Its first message waits, so nobody has to reconnect.
-                self._quotas.charge(permit.identity.user, Usage.CALL, 1)
-            elif self._quotas.apply_to(permit.identity.user):
-                await self._take_turn(rule, stream.call, permit.identity.user, 0)
+            call, permit = await self._authenticate(rule, stream.call)
+            if (
+                rule.quota_kind is not QuotaKind.CALL
+            ):  # Its first message waits, so nobody has to reconnect.
+                self._quotas.charge(permit.identity.user, QuotaKind.CALL, 1)
+            elif self._quotas.has_quota(permit.identity.user):
+                await self._wait_for_quota(rule, stream.call, permit.identity.user, 0)
                 self._authenticator.verify(stream.call, permit.identity)  # It may have expired.
         except StreamlogError as error:
             raise to_call_failed(error) from None
-        user, counts = permit.identity.user, self._stream_counts
+        user = permit.identity.user
+        counts = self._stream_counts
         if counts[user] >= STREAMS_PER_USER_MAX:
             why = f"{user} has {counts[user]} streams at this node, and may have no more"
             raise to_call_failed(StreamlogError(Reason.OVERLOADED, why, retry_after_ms=1_000))
@@ -208,36 +230,45 @@ class AccessControl:
             if not counts[user]:
                 del counts[user]
 
-    async def _audited(self, handler: UnaryHandler, call: Call, request: bytes) -> bytes:
+    async def _call_and_audit(
+        self, handler: UnaryHandler, call: IncomingCall, request: bytes
+    ) -> bytes:
         outcome = "UNKNOWN"  # A call that is given up may still take effect.
         try:
             response = await handler(call, request)
             outcome = "OK"
             return response
         except CallFailed as failure:
-            outcome = reason_of(failure)
+            outcome = failure_reason_of(failure)
             raise
         finally:
             if outcome != Reason.MALFORMED_MESSAGE.name:
-                self._audit.change(call, _parsed(call, request), outcome)
+                self._audit.record_change(call, _parse_request(call, request), outcome)
 
 
 class _UserStream:
     """A `ServerStream` that checks and throttles each message, and ends on a revocation."""
 
     def __init__(
-        self, stream: ServerStream, call: Call, rule: Rule, permit: UserPermit, quotas: Quotas
+        self,
+        stream: ServerStream,
+        call: IncomingCall,
+        rule: AccessRule,
+        permit: UserPermit,
+        quotas: Quotas,
     ) -> None:
-        self.call, self.permit = call, permit
+        self.call = call
+        self.permit = permit
         self.refusal: CallFailed | None = None
-        self._stream, self._rule = stream, rule
-        self._throttle = StreamThrottle(stream, permit.identity.user, rule.usage, quotas)
-        self._running = asyncio.timeout(None)
+        self._stream = stream
+        self._rule = rule
+        self._throttle = StreamThrottle(stream, permit.identity.user, rule.quota_kind, quotas)
+        self._run_interrupter = asyncio.timeout(None)
         """A timeout that `end` expires, to interrupt the handler wherever it is waiting."""
 
     async def run(self, handler: StreamHandler) -> None:
         try:
-            async with self._running:
+            async with self._run_interrupter:
                 await handler(self)
         except Exception:
             if self.refusal is None:
@@ -246,16 +277,16 @@ class _UserStream:
 
     def end(self, refusal: CallFailed) -> None:
         self.refusal = refusal
-        self._running.reschedule(asyncio.get_running_loop().time())
+        self._run_interrupter.reschedule(asyncio.get_running_loop().time())
 
     async def receive(self) -> bytes | None:
         if (message := await self._stream.receive()) is None:
             return None
         await self._throttle.admit(message)
         self._check_open()
-        if self._rule.needs:
+        if self._rule.permissions:
             try:
-                self.permit.check_request(_parsed(self.call, message))
+                self.permit.check_request(_parse_request(self.call, message))
             except StreamlogError as error:
                 self.end(to_call_failed(error))
             except CallFailed as malformed:
@@ -273,16 +304,16 @@ class _UserStream:
             raise self.refusal
 
 
-def _long_poll(call: Call, request: bytes) -> ReceiveRequest | None:
+def _parse_if_long_poll(call: IncomingCall, request: bytes) -> ReceiveRequest | None:
     """Return the request if it is a valid Receive that may wait for messages."""
-    if call.method != RECEIVE:
+    if call.method != RECEIVE_METHOD:
         return None
-    poll = decoded(ReceiveRequest, request)
+    poll = decode_request(ReceiveRequest, request)
     return poll if 0 < poll.wait_ms <= RECEIVE_WAIT_MS_MAX else None
 
 
-def _parsed(call: Call, request: bytes) -> Message:
-    return decoded(request_class(call.method), request)
+def _parse_request(call: IncomingCall, request: bytes) -> Message:
+    return decode_request(request_class(call.method), request)
 
 
 @cache

@@ -7,14 +7,20 @@ needs.
 
 from __future__ import annotations
 
-from replication.ports import Call
+from replication.ports import IncomingCall
 from streamlog.access.permit import UserPermit
 from streamlog.cluster.view import ClusterView
-from streamlog.model.access.entries import OIDC, USER, Operation, ResourceType, resource_text
+from streamlog.model.access.entries import (
+    OIDC_PREFIX,
+    USER_PREFIX,
+    Operation,
+    ResourceType,
+    describe_resource,
+)
 from streamlog.queues.v1.owner_pb2 import Owner
 
 
-def owner_of(call: Call) -> Owner | None:
+def owner_of(call: IncomingCall) -> Owner | None:
     """Return the user who makes the call, or None for a node or a caller who has not logged in."""
     if not isinstance(call.permit, UserPermit):
         return None
@@ -22,7 +28,7 @@ def owner_of(call: Call) -> Owner | None:
     return Owner(user=identity.user, given_roles=identity.given_roles)
 
 
-def lacking(
+def why_owner_denied(
     view: ClusterView,
     owner: Owner | None,
     operation: Operation,
@@ -36,10 +42,10 @@ def lacking(
     if owner is None or not owner.user:
         return ""
     policy = view.policy
-    if owner.user not in policy.users and not owner.user.startswith(OIDC):
-        return f"the owner {USER}{owner.user} has been deleted"
+    if owner.user not in policy.users and not owner.user.startswith(OIDC_PREFIX):
+        return f"the owner {USER_PREFIX}{owner.user} has been deleted"
     principals = policy.principals_of(owner.user, owner.given_roles)
     if policy.decide(principals, operation, resource_type, name).allowed:
         return ""
-    resource = resource_text(resource_type, name)
-    return f"the owner {USER}{owner.user} may not {operation.name} {resource}"
+    resource = describe_resource(resource_type, name)
+    return f"the owner {USER_PREFIX}{owner.user} may not {operation.name} {resource}"

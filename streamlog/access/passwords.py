@@ -18,79 +18,82 @@ from dataclasses import dataclass, field
 from functools import cached_property, partial
 from typing import Final
 
-from replication.ports import Random, Worker
+from replication.ports import ComputeWorker, Random
 from replication.tasks import TaskOwner
-from streamlog.model.access.scram import ScramCredential, derive
+from streamlog.model.access.scram import ScramCredential, derive_credential
 
-REMEMBERED_MAX: Final = 20_000
+CACHED_PASSWORDS_MAX: Final = 20_000
 HASHES_PER_JOB: Final = 4
 """The most passwords per job of the worker. On a busy node, starting a job takes longer than a hash."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class _Check:
+class _PasswordCheck:
     stored: ScramCredential
     password: str = field(repr=False)
     mac: bytes = field(repr=False)
     result: asyncio.Future[tuple[bool, float]]
 
 
-class Passwords:
+class PasswordChecker:
     """Hashes one password at a time, so that unauthenticated callers cannot occupy the worker."""
 
-    def __init__(self, random: Random, worker: Worker, tasks: TaskOwner) -> None:
-        self._random, self._worker, self._tasks = random, worker, tasks
-        self._accepted: OrderedDict[bytes, None] = OrderedDict()
-        self._line: deque[_Check] = deque()
+    def __init__(self, random: Random, worker: ComputeWorker, tasks: TaskOwner) -> None:
+        self._random = random
+        self._worker = worker
+        self._tasks = tasks
+        self._accepted_macs: OrderedDict[bytes, None] = OrderedDict()
+        self._pending_checks: deque[_PasswordCheck] = deque()
         """The waiting checks. The login slots bound their number."""
         self._is_running = False
 
     async def check(self, stored: ScramCredential, password: str) -> tuple[bool, float]:
         """Return whether the password is right, and the loop's time at which its check began."""
         signed = f"{stored.stored_key.hex()}:{password}".encode()
-        mac = hashlib.blake2b(signed, key=self._key, digest_size=32).digest()
-        check = _Check(stored, password, mac, asyncio.get_running_loop().create_future())
-        self._line.append(check)
+        mac = hashlib.blake2b(signed, key=self._mac_key, digest_size=32).digest()
+        check = _PasswordCheck(stored, password, mac, asyncio.get_running_loop().create_future())
+        self._pending_checks.append(check)
         if not self._is_running:
             self._is_running = True
-            self._tasks.start(self._run(), "password checks")
+            self._tasks.start(self._run_pending_checks(), "password checks")
         try:
             return await check.result
         except asyncio.CancelledError:
-            if check in self._line:
-                self._line.remove(check)
+            if check in self._pending_checks:
+                self._pending_checks.remove(check)
             raise
 
     @cached_property
-    def _key(self) -> bytes:
+    def _mac_key(self) -> bytes:
         return self._random.getrandbits(256).to_bytes(32)
 
-    async def _run(self) -> None:
-        while self._line:
-            await self._answer_some()
+    async def _run_pending_checks(self) -> None:
+        while self._pending_checks:
+            await self._check_next_batch()
         self._is_running = False
 
-    async def _answer_some(self) -> None:
-        began_s, checks = asyncio.get_running_loop().time(), []
-        unknown: list[_Check] = []
-        while self._line and len(unknown) < HASHES_PER_JOB:
-            checks.append(check := self._line.popleft())
-            if check.mac not in self._accepted:
+    async def _check_next_batch(self) -> None:
+        began_s = asyncio.get_running_loop().time()
+        checks = []
+        unknown: list[_PasswordCheck] = []
+        while self._pending_checks and len(unknown) < HASHES_PER_JOB:
+            checks.append(check := self._pending_checks.popleft())
+            if check.mac not in self._accepted_macs:
                 unknown.append(check)
         if unknown:
-            for mac in await self._worker.run(partial(_right_ones, unknown)):
-                self._accepted[mac] = None
+            for mac in await self._worker.run(partial(_macs_of_correct_passwords, unknown)):
+                self._accepted_macs[mac] = None
         for check in checks:
             if not check.result.done():
-                check.result.set_result((check.mac in self._accepted, began_s))
-        while len(self._accepted) > REMEMBERED_MAX:
-            self._accepted.popitem(last=False)
+                check.result.set_result((check.mac in self._accepted_macs, began_s))
+        while len(self._accepted_macs) > CACHED_PASSWORDS_MAX:
+            self._accepted_macs.popitem(last=False)
 
 
-def _right_ones(checks: list[_Check]) -> list[bytes]:
-    return [each.mac for each in checks if _matches(each.stored, each.password)]
+def _macs_of_correct_passwords(checks: list[_PasswordCheck]) -> list[bytes]:
+    return [each.mac for each in checks if _is_correct_password(each.stored, each.password)]
 
 
-def _matches(stored: ScramCredential, password: str) -> bool:
-    derived = derive(stored.mechanism, password, stored.salt, stored.iterations)
+def _is_correct_password(stored: ScramCredential, password: str) -> bool:
+    derived = derive_credential(stored.mechanism, password, stored.salt, stored.iterations)
     return hmac.compare_digest(derived.stored_key, stored.stored_key)

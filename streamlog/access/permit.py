@@ -14,18 +14,18 @@ from google.protobuf.message import Message
 from consumer_groups.errors import GroupError
 from consumer_groups.patterns import literal_prefixes
 from replication.errors import invariant
-from replication.ports import Call, Permit
-from streamlog.access.audit import Audit
-from streamlog.access.authenticator import Identity
+from replication.ports import IncomingCall, Permit
+from streamlog.access.audit import AccessAudit
+from streamlog.access.authenticator import AuthenticatedUser
 from streamlog.access.quotas import Quotas
 from streamlog.cluster.view import ClusterView
-from streamlog.model.access.entries import ANY, USER, ResourceType, resource_text
-from streamlog.model.access.rules import Right, Rule, Usage
-from streamlog.model.access.topic_filters import other_spelling
+from streamlog.model.access.entries import ANY, USER_PREFIX, ResourceType, describe_resource
+from streamlog.model.access.rules import AccessRule, QuotaKind, RequiredPermission
+from streamlog.model.access.topic_filters import routing_key_hint
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.model.redaction import redacted_start
+from streamlog.model.redaction import redact_and_truncate
 
-ALLOWED_MAX: Final = 10_000
+CACHED_RESOURCES_MAX: Final = 10_000
 """The most allowed resources that one call caches."""
 NAME_CHARACTERS_MAX: Final = 255
 
@@ -35,81 +35,93 @@ class UserPermit(Permit):
 
     def __init__(
         self,
-        call: Call,
-        identity: Identity,
-        rule: Rule,
+        call: IncomingCall,
+        identity: AuthenticatedUser,
+        rule: AccessRule,
         view: ClusterView,
-        audit: Audit,
+        audit: AccessAudit,
         quotas: Quotas,
     ) -> None:
-        self.identity, self.method = identity, call.method
-        self._call, self._rule, self._view, self._audit = call, rule, view, audit
+        self.identity = identity
+        self.method = call.method
+        self._call = call
+        self._rule = rule
+        self._view = view
+        self._audit = audit
         self._quotas = quotas
-        self._edition: object = None
+        self._policy_edition: object = None
         self._principals: list[str] = []
-        self._allowed: set[str | int] = set()
-        self._needed: dict[Right, list[str | int]] = {}
+        self._allowed_resources: set[str | int] = set()
+        self._resources_by_right: dict[RequiredPermission, list[str | int]] = {}
         """The resources that the call named last. A stream ends if it loses a permission on them."""
-        self._changed: Callable[[], None] | None = None
+        self._on_policy_changed: Callable[[], None] | None = None
 
     def allows(self, resource: str | int) -> bool:
-        if self._edition is self._view.policy.edition and resource in self._allowed:
+        if (
+            self._policy_edition is self._view.policy.cache_token
+            and resource in self._allowed_resources
+        ):
             return True
         name = self._name_of(resource)
-        if name is None or not self._has(self._each, name):
+        if name is None or not self._has_right(self._per_entry_right, name):
             return False
-        if len(self._allowed) < ALLOWED_MAX and len(name) <= NAME_CHARACTERS_MAX:
-            self._allowed.add(resource)
+        if len(self._allowed_resources) < CACHED_RESOURCES_MAX and len(name) <= NAME_CHARACTERS_MAX:
+            self._allowed_resources.add(resource)
         return True
 
     def require(self, resource: str | int) -> None:
         if not self.allows(resource):
-            raise self._denial(self._each, resource)
+            raise self._audited_denial(self._per_entry_right, resource)
 
     def watch(self, changed: Callable[[], None]) -> None:
-        self._changed = changed
+        self._on_policy_changed = changed
 
     def take_turn_now(self) -> bool:
-        user, take_now = self.identity.user, self._quotas.take_now
-        return take_now(user, Usage.FETCH, 0) and take_now(user, Usage.CALL, 1)
+        user = self.identity.user
+        take_now = self._quotas.try_take
+        return take_now(user, QuotaKind.FETCH, 0) and take_now(user, QuotaKind.CALL, 1)
 
     async def take_turn(self) -> None:
-        await self._quotas.take(self.identity.user, Usage.CALL, 1)
-        await self._quotas.take(self.identity.user, Usage.FETCH, 0)
+        await self._quotas.take(self.identity.user, QuotaKind.CALL, 1)
+        await self._quotas.take(self.identity.user, QuotaKind.FETCH, 0)
 
     def check_request(self, request: object) -> None:
         """Raise unless the user has every permission that the rule requires for this request."""
-        for right in self._rule.needs:
-            if resources := _resources(right, request):
+        for right in self._rule.permissions:
+            if resources := _resources_needing(right, request):
                 self.check(right, resources)
-                self._needed[right] = resources
+                self._resources_by_right[right] = resources
 
     def check_again(self) -> None:
         """Recheck the call against the current policy, and raise if it must end."""
-        for right, resources in self._needed.items():
+        for right, resources in self._resources_by_right.items():
             self.check(right, resources)
-        if self._changed is not None:
-            self._changed()
+        if self._on_policy_changed is not None:
+            self._on_policy_changed()
 
     def audit_denial(self, denial: StreamlogError) -> None:
         """Record a denial that another node has decided for this call."""
-        principal = USER + self.identity.user
+        principal = USER_PREFIX + self.identity.user
         why = denial.message.removeprefix(f"{principal} ")
-        self._audit.refusal("access_denied", self._call, principal, why)
+        self._audit.record_refusal("access_denied", self._call, principal, why)
 
     @property
-    def _each(self) -> Right:
-        invariant(self._rule.each is not None, "no rule for entries", method=self._call.method)
-        assert self._rule.each is not None
-        return self._rule.each
+    def _per_entry_right(self) -> RequiredPermission:
+        invariant(
+            self._rule.per_entry_permission is not None,
+            "no rule for entries",
+            method=self._call.method,
+        )
+        assert self._rule.per_entry_permission is not None
+        return self._rule.per_entry_permission
 
-    def check(self, right: Right, resources: Iterable[str | int]) -> None:
+    def check(self, right: RequiredPermission, resources: Iterable[str | int]) -> None:
         """Raise PERMISSION_DENIED unless the user has the permission on each of the resources."""
         state = self._view.state
         for resource in resources:
             if (name := self._name_of(resource)) is not None:
-                if not self._has(right, name):
-                    raise self._denial(right, resource)
+                if not self._has_right(right, name):
+                    raise self._audited_denial(right, resource)
             elif state is None or int(resource) >= state.next_topic_id:
                 # The handler might learn the id a moment later. It reports deleted ids itself.
                 raise StreamlogError(
@@ -124,26 +136,29 @@ class UserPermit(Permit):
         topic = self._view.topic_by_id(resource)
         return None if topic is None else topic.name
 
-    def _has(self, right: Right, name: str) -> bool:
+    def _has_right(self, right: RequiredPermission, name: str) -> bool:
         policy = self._view.policy
-        if policy.edition is not self._edition:
-            self._edition, self._allowed = policy.edition, set()
+        if policy.cache_token is not self._policy_edition:
+            self._policy_edition = policy.cache_token
+            self._allowed_resources = set()
             self._principals = policy.principals_of(self.identity.user, self.identity.given_roles)
         return policy.decide(
             self._principals, right.operation, right.resource_type, name, prefixed=right.is_pattern
         ).allowed
 
-    def _denial(self, right: Right, resource: str | int) -> StreamlogError:
+    def _audited_denial(self, right: RequiredPermission, resource: str | int) -> StreamlogError:
         if (name := self._name_of(resource)) is None:
             return StreamlogError(Reason.UNKNOWN_TOPIC, f"no topic has the id {resource}")
-        name, principal = redacted_start(name, NAME_CHARACTERS_MAX), USER + self.identity.user
-        what = resource_text(right.resource_type, name, prefixed=right.is_pattern)
+        name = redact_and_truncate(name, NAME_CHARACTERS_MAX)
+        principal = USER_PREFIX + self.identity.user
+        what = describe_resource(right.resource_type, name, prefixed=right.is_pattern)
         denied = f"may not {right.operation.name}"
-        self._audit.refusal("access_denied", self._call, principal, f"{denied} {what}")
+        self._audit.record_refusal("access_denied", self._call, principal, f"{denied} {what}")
         if isinstance(resource, int):
-            name, what = "", f"the topic with the id {resource}"
+            name = ""
+            what = f"the topic with the id {resource}"
         elif right.resource_type is ResourceType.MQTT_TOPIC:
-            what += other_spelling(name)
+            what += routing_key_hint(name)
         because = ", which its pattern may match" if right.is_pattern else ""
         return StreamlogError(
             Reason.PERMISSION_DENIED,
@@ -157,20 +172,20 @@ class UserPermit(Permit):
         )
 
 
-def require(call: Call, right: Right, name: str) -> None:
+def require_permission(call: IncomingCall, right: RequiredPermission, name: str) -> None:
     """Raise PERMISSION_DENIED unless the caller has a permission that only some requests need."""
     if isinstance(call.permit, UserPermit):
         call.permit.check(right, (name,))
 
 
-def _resources(right: Right, request: object) -> list[str | int]:
+def _resources_needing(right: RequiredPermission, request: object) -> list[str | int]:
     """Return the distinct resources of the request that need this permission."""
     if not right.field:
         return [ANY]
     values: list[Any] = [request]
     path, _, key = right.field.removesuffix("]").partition("[")
     for name in path.split("."):
-        values = [value for message in values for value in _values(message, name)]
+        values = [value for message in values for value in _field_values(message, name)]
     if key:
         values = [each[key] for each in values if each.get(key)]
     if right.is_pattern:
@@ -181,7 +196,7 @@ def _resources(right: Right, request: object) -> list[str | int]:
     return list(dict.fromkeys(values))
 
 
-def _values(message: Any, name: str) -> Iterable[Any]:
+def _field_values(message: Any, name: str) -> Iterable[Any]:
     if (value := getattr(message, name)) is None:  # Kafka's null is checked as an empty name.
         value = ""
     if isinstance(value, Message):

@@ -12,7 +12,7 @@ from streamlog.model.access.scram import ScramCredential
 
 
 @dataclass(frozen=True, slots=True)
-class Claims:
+class JwtClaims:
     """The claims of a verified JWT."""
 
     user: str
@@ -42,7 +42,7 @@ class AccessPorts:
 
     audit: Callable[[Mapping[str, object]], None] | None = None
     """Writes an event that is serializable as JSON. It never blocks or raises."""
-    verify_jwt: Callable[[str, int], Awaitable[Claims]] | None = None
+    verify_jwt: Callable[[str, int], Awaitable[JwtClaims]] | None = None
     """Verifies a token at a time in Unix milliseconds. Raises TokenRefused or KeysUnavailable."""
     admin_credentials: tuple[ScramCredential, ...] = ()
     """The credentials derived from the password in admin.password.file."""

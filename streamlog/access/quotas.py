@@ -18,12 +18,12 @@ from typing import Final
 
 from replication.ports import Clock
 from streamlog.cluster.view import ClusterView
-from streamlog.model.access.rules import Usage
+from streamlog.model.access.rules import QuotaKind
 from streamlog.model.errors import Reason, StreamlogError
 
-CALL_WAIT_MS: Final = 1_000
+CALL_WAIT_MS_MAX: Final = 1_000
 """A call that would wait longer is refused. Messages on streams wait without a limit."""
-LOOK_MS: Final = 250
+QUOTA_RECHECK_MS: Final = 250
 """How often a waiting caller checks whether its quota was changed."""
 KEEP_ALIVE_METHODS: Final = frozenset(
     {
@@ -50,129 +50,132 @@ member commits before it gives up a partition, so OffsetCommit is among them.
 
 
 @dataclass(slots=True)
-class _Bucket:
+class _TokenBucket:
     """The token bucket of one user and one rate. Its tokens are negative while the user is in debt."""
 
     tokens: float
-    filled_ms: float
-    charged: int = 0
+    refilled_at_ms: float
+    total_charged: int = 0
     """The total amount that was ever charged to the bucket."""
-    takers: int = 0
-    turn: asyncio.Lock = field(default_factory=asyncio.Lock)
+    waiter_count: int = 0
+    turn_lock: asyncio.Lock = field(default_factory=asyncio.Lock)
 
-    def fill(self, rate: int, now_ms: float) -> float:
-        self.tokens = min(rate, self.tokens + rate * (now_ms - self.filled_ms) / 1_000)
-        self.filled_ms = now_ms
+    def refill(self, rate: int, now_ms: float) -> float:
+        self.tokens = min(rate, self.tokens + rate * (now_ms - self.refilled_at_ms) / 1_000)
+        self.refilled_at_ms = now_ms
         return self.tokens
 
     def charge(self, amount: int) -> None:
         self.tokens -= amount
-        self.charged += amount
+        self.total_charged += amount
 
 
-class Place:
+class QuotaLinePosition:
     """A position in the waiting line for a quota.
 
     Its turn comes when the quota's rate has covered everything that was charged before it.
     """
 
-    def __init__(self, bucket: _Bucket, rate: Callable[[], int], clock: Clock) -> None:
-        self._bucket, self._rate, self._clock = bucket, rate, clock
-        self._charged_before = bucket.charged
+    def __init__(self, bucket: _TokenBucket, rate: Callable[[], int], clock: Clock) -> None:
+        self._bucket = bucket
+        self._rate = rate
+        self._clock = clock
+        self._charged_before = bucket.total_charged
 
-    def owed(self) -> float:
+    def debt_ahead(self) -> float:
         """Return how many bytes or calls that were charged before this position are not covered yet."""
         if not (rate := self._rate()):
             return 0
-        charged_later = self._bucket.charged - self._charged_before
-        return max(0, -self._bucket.fill(rate, self._clock.monotonic_ms()) - charged_later)
+        charged_later = self._bucket.total_charged - self._charged_before
+        return max(0, -self._bucket.refill(rate, self._clock.monotonic_ms()) - charged_later)
 
     def wait_ms(self) -> int:
         """Return how long this position must wait at the current rate, or 0 if its turn has come."""
-        return math.ceil(1_000 * owed / self._rate()) if (owed := self.owed()) else 0
+        return math.ceil(1_000 * owed / self._rate()) if (owed := self.debt_ahead()) else 0
 
 
 class Quotas:
     """The quotas of all users at one node."""
 
     def __init__(self, view: ClusterView, clock: Clock) -> None:
-        self._view, self._clock = view, clock
-        self._buckets: dict[tuple[str, Usage], _Bucket] = {}
-        self.throttled_ms: Counter[Usage] = Counter()
+        self._view = view
+        self._clock = clock
+        self._buckets: dict[tuple[str, QuotaKind], _TokenBucket] = {}
+        self.throttled_ms: Counter[QuotaKind] = Counter()
         """The total time for which users were throttled."""
 
-    def apply_to(self, user: str) -> bool:
+    def has_quota(self, user: str) -> bool:
         """Return whether the user has a quota."""
         return self._view.policy.quota_of(user) is not None
 
-    async def take(self, user: str, usage: Usage, amount: int) -> None:
+    async def take(self, user: str, usage: QuotaKind, amount: int) -> None:
         """Wait until the user's quota is out of debt, and then charge the amount."""
         if not self.rate(user, usage):
             return
         bucket = self._bucket(user, usage)
-        bucket.takers += 1
+        bucket.waiter_count += 1
         try:
-            async with bucket.turn:
-                place = self.last_place(user, usage)
-                while pause_ms := min(LOOK_MS, place.wait_ms()):
+            async with bucket.turn_lock:
+                place = self.end_of_line(user, usage)
+                while pause_ms := min(QUOTA_RECHECK_MS, place.wait_ms()):
                     await asyncio.sleep(pause_ms / 1_000)
                     self.throttled_ms[usage] += pause_ms
                 self.charge(user, usage, amount)
         finally:
-            bucket.takers -= 1
+            bucket.waiter_count -= 1
 
-    def take_now(self, user: str, usage: Usage, amount: int) -> bool:
+    def try_take(self, user: str, usage: QuotaKind, amount: int) -> bool:
         """Charge the amount if the user need not wait, and return whether it was charged."""
         if rate := self.rate(user, usage):
             bucket = self._bucket(user, usage)
-            if bucket.takers or bucket.fill(rate, self._clock.monotonic_ms()) < 0:
+            if bucket.waiter_count or bucket.refill(rate, self._clock.monotonic_ms()) < 0:
                 return False
             bucket.charge(amount)
         return True
 
-    async def take_soon(self, user: str, usage: Usage, amount: int) -> None:
+    async def take_or_refuse(self, user: str, usage: QuotaKind, amount: int) -> None:
         """Charge the amount after waiting at most CALL_WAIT_MS. Raises QUOTA_EXCEEDED."""
         try:
-            async with asyncio.timeout(CALL_WAIT_MS / 1_000):
+            async with asyncio.timeout(CALL_WAIT_MS_MAX / 1_000):
                 await self.take(user, usage, amount)
         except TimeoutError:
-            raise self.refusal(user, usage) from None
+            raise self.exceeded_error(user, usage) from None
 
-    def refusal(self, user: str, usage: Usage) -> StreamlogError:
+    def exceeded_error(self, user: str, usage: QuotaKind) -> StreamlogError:
         """Return the error for a call that cannot wait for this quota any longer."""
         return StreamlogError(
             Reason.QUOTA_EXCEEDED,
             f"{user} is over its quota: {usage.value} is {self.rate(user, usage)}",
             {"quota": usage.value},
-            retry_after_ms=CALL_WAIT_MS,
+            retry_after_ms=CALL_WAIT_MS_MAX,
         )
 
-    def last_place(self, user: str, usage: Usage) -> Place:
+    def end_of_line(self, user: str, usage: QuotaKind) -> QuotaLinePosition:
         """Return the position in the line behind everything that the user has been charged so far."""
         rate = partial(self.rate, user, usage)
-        return Place(self._bucket(user, usage), rate, self._clock)
+        return QuotaLinePosition(self._bucket(user, usage), rate, self._clock)
 
-    def charge(self, user: str, usage: Usage, amount: int) -> None:
+    def charge(self, user: str, usage: QuotaKind, amount: int) -> None:
         """Charge the amount without waiting. The user's next call waits for any debt."""
         if rate := self.rate(user, usage):
             bucket = self._bucket(user, usage)
-            bucket.fill(rate, self._clock.monotonic_ms())
+            bucket.refill(rate, self._clock.monotonic_ms())
             bucket.charge(amount)
 
-    def forget_idle(self) -> None:
+    def drop_idle_buckets(self) -> None:
         """Remove the buckets that are full and unused, because a new bucket starts full anyway."""
         for key, bucket in list(self._buckets.items()):
             rate = self.rate(*key)
-            is_full = not rate or bucket.fill(rate, self._clock.monotonic_ms()) >= rate
-            if is_full and not bucket.takers:
+            is_full = not rate or bucket.refill(rate, self._clock.monotonic_ms()) >= rate
+            if is_full and not bucket.waiter_count:
                 del self._buckets[key]
 
-    def _bucket(self, user: str, usage: Usage) -> _Bucket:
+    def _bucket(self, user: str, usage: QuotaKind) -> _TokenBucket:
         if (user, usage) not in self._buckets:  # It begins full, whatever the rate will be.
-            self._buckets[user, usage] = _Bucket(math.inf, self._clock.monotonic_ms())
+            self._buckets[user, usage] = _TokenBucket(math.inf, self._clock.monotonic_ms())
         return self._buckets[user, usage]
 
-    def rate(self, user: str, usage: Usage) -> int:
+    def rate(self, user: str, usage: QuotaKind) -> int:
         """Return the user's limit per second, or 0 if there is none."""
         quota = self._view.policy.quota_of(user)
         return 0 if quota is None else int(getattr(quota, usage.value))
@@ -182,12 +185,13 @@ class UserQuotas:
     """The quotas of one user, for a connection that decides by itself when to wait."""
 
     def __init__(self, quotas: Quotas, user: str) -> None:
-        self.user, self._throttled_ms = user, quotas.throttled_ms
+        self.user = user
+        self._throttled_ms = quotas.throttled_ms
         self.rate = partial(quotas.rate, user)
         self.charge = partial(quotas.charge, user)
-        self.last_place = partial(quotas.last_place, user)
-        self.refusal = partial(quotas.refusal, user)
+        self.end_of_line = partial(quotas.end_of_line, user)
+        self.exceeded_error = partial(quotas.exceeded_error, user)
 
-    def count_pause(self, usage: Usage, pause_ms: int) -> None:
+    def count_pause(self, usage: QuotaKind, pause_ms: int) -> None:
         """Add a pause that a client was asked to make to the node's metrics."""
         self._throttled_ms[usage] += pause_ms

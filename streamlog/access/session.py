@@ -10,17 +10,17 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 
-from replication.ports import Call, Principal, PrincipalKind
-from streamlog.access.audit import Audit
-from streamlog.access.authenticator import Authenticator, Identity, has_credentials
+from replication.ports import IncomingCall, Principal, PrincipalKind
+from streamlog.access.audit import AccessAudit
+from streamlog.access.authenticator import AuthenticatedUser, Authenticator, has_credentials
 from streamlog.access.permit import UserPermit
 from streamlog.access.quotas import Quotas, UserQuotas
 from streamlog.cluster.view import ClusterView
-from streamlog.model.access.entries import USER
-from streamlog.model.access.rules import Rule
+from streamlog.model.access.entries import USER_PREFIX
+from streamlog.model.access.rules import AccessRule
 
 
-class Session:
+class LoginSession:
     """The login state of one connection. Refusals are audited and raised as StreamlogError."""
 
     def __init__(
@@ -29,40 +29,49 @@ class Session:
         view: ClusterView,
         authenticator: Authenticator,
         quotas: Quotas,
-        audit: Audit,
-        connection: Call,
+        audit: AccessAudit,
+        connection: IncomingCall,
     ) -> None:
-        self._view, self._authenticator = view, authenticator
-        self._quotas, self._audit, self._connection = quotas, audit, connection
-        self._is_on, self._is_required = authentication != "off", authentication == "required"
-        self._identity: Identity | None = None
-        self._calls: dict[str, Call] = {}
+        self._view = view
+        self._authenticator = authenticator
+        self._quotas = quotas
+        self._audit = audit
+        self._connection = connection
+        self._is_authentication_on = authentication != "off"
+        self._is_login_required = authentication == "required"
+        self._identity: AuthenticatedUser | None = None
+        self._call_by_method: dict[str, IncomingCall] = {}
         """The last call of each method, which is reused because its permit caches decisions."""
 
     @property
     def must_log_in(self) -> bool:
         """Whether authentication is required and the connection has no login or certificate."""
-        return self._is_required and not self._identity and not has_credentials(self._connection)
+        return (
+            self._is_login_required and not self._identity and not has_credentials(self._connection)
+        )
 
     @property
     def user(self) -> str:
         """The name of the connection's user, or "" while it has none."""
         return self._identity.user if self._identity else ""
 
-    def logged_in(self, call: Call, identity: Identity) -> None:
+    def record_login(self, call: IncomingCall, identity: AuthenticatedUser) -> None:
         """Record a login or a reauthentication. A login overrides a certificate not yet used."""
         if self._identity is not None and self._identity.user != identity.user:
             why = f"the connection already belongs to {self._identity.user}"
-            raise self._authenticator.refusal(call, why, identity.user)
-        if self._is_on:
-            self._identity, self._calls = identity, {}
+            raise self._authenticator.audited_refusal(call, why, identity.user)
+        if self._is_authentication_on:
+            self._identity = identity
+            self._call_by_method = {}
 
-    async def admit(self, method: str) -> None:
+    async def authenticate_if_needed(self, method: str) -> None:
         """Authenticate by certificate if there was no login. Call this before reading a request."""
-        may_have_user = self._is_required or (self._is_on and has_credentials(self._connection))
+        may_have_user = self._is_login_required or (
+            self._is_authentication_on and has_credentials(self._connection)
+        )
         if self._identity is None and may_have_user:
             call = replace(self._connection, method=method)
-            self.logged_in(call, await self._authenticator.identify(call))
+            self.record_login(call, await self._authenticator.identify(call))
 
     def verify(self) -> None:
         """Raise StreamlogError if the login has expired or been revoked."""
@@ -72,30 +81,30 @@ class Session:
     @property
     def has_quota(self) -> bool:
         """Whether the connection has a user who currently has a quota."""
-        return self._identity is not None and self._quotas.apply_to(self._identity.user)
+        return self._identity is not None and self._quotas.has_quota(self._identity.user)
 
     def quotas(self) -> UserQuotas:
         """Return the quotas of the connection's user, who must have logged in."""
         assert self._identity is not None
         return UserQuotas(self._quotas, self._identity.user)
 
-    def audit_change(self, call: Call, request: Mapping[str, object], outcome: str) -> None:
+    def audit_change(self, call: IncomingCall, request: Mapping[str, object], outcome: str) -> None:
         """Audit a change that was made without a native method, which would have audited it."""
-        self._audit.change(call, request, outcome)
+        self._audit.record_change(call, request, outcome)
 
     def audit_refusal(self, event: str, method: str, why: str) -> None:
         """Audit a refusal that comes from the protocol's own rules."""
         call = replace(self._connection, method=method)
-        self._audit.refusal(event, call, self.user and USER + self.user, why)
+        self._audit.record_refusal(event, call, self.user and USER_PREFIX + self.user, why)
 
-    def call(self, method: str, rule: Rule, client_id: str) -> Call:
-        """Return the `Call` for a handler, with the user's principal and permit."""
-        call = self._calls.get(method)
+    def call_for_method(self, method: str, rule: AccessRule, client_id: str) -> IncomingCall:
+        """Return the `IncomingCall` for a handler, with the user's principal and permit."""
+        call = self._call_by_method.get(method)
         if call is None or call.client_id != client_id:
             call = replace(self._connection, method=method, client_id=client_id)
             if (identity := self._identity) is not None:
                 permit = UserPermit(call, identity, rule, self._view, self._audit, self._quotas)
                 principal = Principal(PrincipalKind.USER, identity.user)
                 call = replace(call, principal=principal, permit=permit)
-            self._calls[method] = call
+            self._call_by_method[method] = call
         return call

@@ -16,68 +16,83 @@ from typing import Final
 from google.protobuf.message import DecodeError
 
 from replication.ports import ServerStream
-from replication.tasks import end
+from replication.tasks import cancel_and_wait
 from streamlog.access.quotas import Quotas
-from streamlog.model.access.rules import Usage
+from streamlog.model.access.rules import QuotaKind
 from streamlog.v1.log_service_pb2 import ProduceRequest, ProduceResponse
 
-PRODUCE: Final = "/streamlog.v1.LogService/Produce"
-CONSUME: Final = "/streamlog.v1.QueueService/Consume"
-REPORT_MS: Final = 500
+PRODUCE_METHOD: Final = "/streamlog.v1.LogService/Produce"
+CONSUME_METHOD: Final = "/streamlog.v1.QueueService/Consume"
+REPORT_INTERVAL_MS: Final = 500
 
 
 class StreamThrottle:
     """Delays the messages of one stream. It never refuses one."""
 
-    def __init__(self, stream: ServerStream, user: str, usage: Usage, quotas: Quotas) -> None:
-        self._stream, self._user, self._usage, self._quotas = stream, user, usage, quotas
-        self._unreported_ms, self._is_consume = 0.0, stream.call.method == CONSUME
-        self._sending = asyncio.Lock()
+    def __init__(self, stream: ServerStream, user: str, usage: QuotaKind, quotas: Quotas) -> None:
+        self._stream = stream
+        self._user = user
+        self._usage = usage
+        self._quotas = quotas
+        self._unreported_ms = 0.0
+        self._is_consume = stream.call.method == CONSUME_METHOD
+        self._send_lock = asyncio.Lock()
         """Serializes sends, because the handler sends from another task and gRPC allows only one."""
 
     async def admit(self, request: bytes) -> None:
         """Wait until a request that has arrived may be handled."""
-        if self._usage is Usage.CALL or self._is_consume or not self._quotas.apply_to(self._user):
+        if (
+            self._usage is QuotaKind.CALL
+            or self._is_consume
+            or not self._quotas.has_quota(self._user)
+        ):
             return
-        size_bytes = len(request) if self._usage is Usage.PRODUCE else 0
-        for usage, amount in ((Usage.CALL, 1), (Usage.PRODUCE, size_bytes)):
-            if amount and not self._quotas.take_now(self._user, usage, amount):
-                take = self._take_reporting if self._wants_reports(request) else self._take
+        size_bytes = len(request) if self._usage is QuotaKind.PRODUCE else 0
+        for usage, amount in ((QuotaKind.CALL, 1), (QuotaKind.PRODUCE, size_bytes)):
+            if amount and not self._quotas.try_take(self._user, usage, amount):
+                take = (
+                    self._wait_and_report_throttling
+                    if self._wants_reports(request)
+                    else self._wait_for_quota
+                )
                 await take(usage, amount)
 
     async def wait_to_send(self, response: bytes) -> None:
         """Wait until the user's quota allows a response to be sent, and charge it."""
         if self._is_consume:
-            self._quotas.charge(self._user, Usage.FETCH, len(response))
-        elif self._usage is Usage.FETCH and self._quotas.apply_to(self._user):
-            await self._take(Usage.FETCH, len(response))
+            self._quotas.charge(self._user, QuotaKind.FETCH, len(response))
+        elif self._usage is QuotaKind.FETCH and self._quotas.has_quota(self._user):
+            await self._wait_for_quota(QuotaKind.FETCH, len(response))
 
     async def send(self, response: bytes) -> None:
         """Send a response, after any throttling report that is being sent."""
-        async with self._sending:
+        async with self._send_lock:
             await self._stream.send(response)
 
     def _wants_reports(self, request: bytes) -> bool:
         with suppress(DecodeError):  # The handler refuses it.
-            if self._stream.call.method == PRODUCE:
+            if self._stream.call.method == PRODUCE_METHOD:
                 return ProduceRequest.FromString(request).report_throttling
         return False
 
-    async def _take(self, usage: Usage, amount: int) -> None:
+    async def _wait_for_quota(self, usage: QuotaKind, amount: int) -> None:
         await self._quotas.take(self._user, usage, amount)
 
-    async def _take_reporting(self, usage: Usage, amount: int) -> None:
+    async def _wait_and_report_throttling(self, usage: QuotaKind, amount: int) -> None:
         now_s = asyncio.get_running_loop().time
-        taking, counted_s = asyncio.ensure_future(self._take(usage, amount)), now_s()
+        taking = asyncio.ensure_future(self._wait_for_quota(usage, amount))
+        counted_s = now_s()
         try:
             while not taking.done():
-                await asyncio.wait([taking], timeout=(1 + REPORT_MS - self._unreported_ms) / 1_000)
+                await asyncio.wait(
+                    [taking], timeout=(1 + REPORT_INTERVAL_MS - self._unreported_ms) / 1_000
+                )
                 before_s, counted_s = counted_s, now_s()
                 self._unreported_ms += 1_000 * (counted_s - before_s)
-                if self._unreported_ms >= REPORT_MS:
+                if self._unreported_ms >= REPORT_INTERVAL_MS:
                     report = ProduceResponse(throttled_ms=round(self._unreported_ms))
                     self._unreported_ms = 0
                     await self.send(report.SerializeToString())
             taking.result()
         finally:
-            await end(taking)
+            await cancel_and_wait(taking)

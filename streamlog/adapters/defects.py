@@ -19,8 +19,8 @@ from typing import Any, Final
 
 from replication.background import DEFECT_IN
 
-_CALLS_CALLBACKS: Final = ("asyncio/events.py", "uvloop/cbhandles.pyx")
-_SERVES_CONNECTIONS: Final = re.compile(
+_CALLBACK_RUNNER_FILES: Final = ("asyncio/events.py", "uvloop/cbhandles.pyx")
+_CONNECTION_HANDLER_FILES: Final = re.compile(
     r"(^|/)(grpc/|uvloop/(handles/|sslproto)|asyncio/(sslproto|selector_events))"
 )
 """Matches the source files in which the libraries handle the events of a connection."""
@@ -38,10 +38,11 @@ class BackgroundDefect(Exception):
 def defects_reported_to(on_defect: Callable[[BackgroundDefect], None]) -> Iterator[None]:
     """Call `on_defect` on the running loop for each unexpected background exception in the block."""
     loop = asyncio.get_running_loop()
-    handler_before, hook_before = loop.get_exception_handler(), threading.excepthook
+    handler_before = loop.get_exception_handler()
+    hook_before = threading.excepthook
 
     def on_loop_error(_: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
-        if work := _failed_work(context):
+        if work := _failed_work_name(context):
             on_defect(BackgroundDefect(work, context["exception"]))
         elif not _is_abandoned_handshake(context):
             loop.default_exception_handler(context)
@@ -66,7 +67,7 @@ def _is_abandoned_handshake(context: dict[str, Any]) -> bool:
     return "future" in context and isinstance(error, ConnectionError) and not error.__traceback__
 
 
-def _failed_work(context: dict[str, Any]) -> str:
+def _failed_work_name(context: dict[str, Any]) -> str:
     """Name the task or callback that an event loop error is about, or return "" for other errors."""
     if DEFECT_IN in context:
         return f"the task {context[DEFECT_IN]!r}"
@@ -75,7 +76,7 @@ def _failed_work(context: dict[str, Any]) -> str:
         return ""
     for frame, _ in traceback.walk_tb(context["exception"].__traceback__):
         code = frame.f_code
-        if not code.co_filename.endswith(_CALLS_CALLBACKS):
-            is_connection = _SERVES_CONNECTIONS.search(code.co_filename)
+        if not code.co_filename.endswith(_CALLBACK_RUNNER_FILES):
+            is_connection = _CONNECTION_HANDLER_FILES.search(code.co_filename)
             return "" if is_connection else f"the callback {code.co_qualname}"
     return "a callback"

@@ -18,54 +18,54 @@ import sys
 from collections.abc import Callable
 from typing import Final
 
-YOUNG_OBJECTS: Final = 5_000
+YOUNG_COLLECTION_THRESHOLD: Final = 5_000
 """The number of new objects between young collections. Python's default of 700 is fewer than one
 message between nodes creates, so a collection would find them all still in use.
 """
 UNFROZEN_OBJECTS_MAX: Final = 50_000
 """The number of old objects above which they are frozen. Visiting this many takes about 30 ms."""
-GROWTH_MAX: Final = 2
-REPLICA_BLOCKS: Final = 500
+HEAP_GROWTH_FACTOR_MAX: Final = 2
+BLOCKS_PER_REPLICA: Final = 500
 """The memory blocks that are allowed for each new replica before they count as heap growth.
 
 A replica with a queue and a consumer needs about 400.
 """
-_OLDEST: Final = 2
+_OLDEST_GENERATION: Final = 2
 
 
-class _Policy:
+class _FreezePolicy:
     """A `gc.callbacks` hook that freezes old objects, and unfreezes them once the heap has doubled."""
 
     def __init__(self) -> None:
         self.count_replicas: Callable[[], int] = lambda: 0
-        self._visited_blocks = self._visited_replicas = 0
-        self._visits_all = False
+        self._blocks_at_full_scan = self._replicas_at_full_scan = 0
+        self._is_full_scan = False
 
     def __call__(self, phase: str, info: dict[str, int]) -> None:
-        if info["generation"] != _OLDEST:
+        if info["generation"] != _OLDEST_GENERATION:
             return
         if phase == "start":
-            new_replicas = max(0, self.count_replicas() - self._visited_replicas)
-            blocks = sys.getallocatedblocks() - REPLICA_BLOCKS * new_replicas
-            self._visits_all = blocks >= GROWTH_MAX * self._visited_blocks
-            if self._visits_all:
+            new_replicas = max(0, self.count_replicas() - self._replicas_at_full_scan)
+            blocks = sys.getallocatedblocks() - BLOCKS_PER_REPLICA * new_replicas
+            self._is_full_scan = blocks >= HEAP_GROWTH_FACTOR_MAX * self._blocks_at_full_scan
+            if self._is_full_scan:
                 gc.unfreeze()
-        elif self._visits_all:
-            self._visited_blocks = sys.getallocatedblocks()
-            self._visited_replicas = self.count_replicas()
+        elif self._is_full_scan:
+            self._blocks_at_full_scan = sys.getallocatedblocks()
+            self._replicas_at_full_scan = self.count_replicas()
             gc.freeze()
-        elif len(gc.get_objects(_OLDEST)) > UNFROZEN_OBJECTS_MAX:
+        elif len(gc.get_objects(_OLDEST_GENERATION)) > UNFROZEN_OBJECTS_MAX:
             gc.freeze()
 
 
-def shorten_pauses() -> None:
+def install_gc_policy() -> None:
     """Install the collection policy. Call this once per process."""
-    gc.set_threshold(YOUNG_OBJECTS, 3, 3)
-    gc.callbacks.append(_Policy())
+    gc.set_threshold(YOUNG_COLLECTION_THRESHOLD, 3, 3)
+    gc.callbacks.append(_FreezePolicy())
 
 
-def allow_for_replicas(count: Callable[[], int]) -> None:
+def set_replica_counter(count: Callable[[], int]) -> None:
     """Tell the policy, if it is installed, how to count replicas. Any thread may call `count`."""
     for each in gc.callbacks:
-        if isinstance(each, _Policy):
+        if isinstance(each, _FreezePolicy):
             each.count_replicas = count

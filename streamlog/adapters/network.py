@@ -21,8 +21,8 @@ from typing import Final
 from google.protobuf.message import DecodeError
 
 from replication.ports import (
-    Call,
     CallFailed,
+    IncomingCall,
     ServerStream,
     Service,
     StatusCode,
@@ -34,18 +34,22 @@ from streamlog.adapters.grpc import server as grpc_server
 from streamlog.adapters.grpc.options import CONNECTIONS_MAX, MESSAGE_BYTES_MAX, MESSAGE_SLACK_BYTES
 from streamlog.adapters.grpc.server import GrpcListener, split_address
 from streamlog.adapters.peers.client import PeerChannel
-from streamlog.adapters.peers.endpoints import ENDPOINT, SERVICE, Endpoints
+from streamlog.adapters.peers.endpoints import (
+    PEER_ENDPOINT_METHOD,
+    PEER_SERVICE_NAME,
+    PeerEndpointCache,
+)
 from streamlog.adapters.peers.frames import VERSION
-from streamlog.adapters.peers.server import NodeListener
+from streamlog.adapters.peers.server import PeerPortListener
 from streamlog.adapters.peers.trust import PeerTrust
 from streamlog.adapters.tcp.listener import TcpListener
 from streamlog.adapters.tcp.pool import ConnectionPool
-from streamlog.adapters.tls.certificates import Certificates
-from streamlog.model.settings.address import CLIENTS, GRPC, KAFKA
+from streamlog.adapters.tls.certificates import NodeCertificates
+from streamlog.model.settings.address import CLIENTS_LISTENER, GRPC, KAFKA
 from streamlog.model.settings.node import NodeConfig
 
 PORT_SETTING: Final = "peer.port"
-MISSED_MS: Final = 30_000
+UNREACHABLE_REPORT_TTL_MS: Final = 30_000
 """How long another node's report that the peer port is unreachable stays valid.
 
 A node that still cannot connect repeats its report much sooner.
@@ -77,39 +81,41 @@ class NodeNetwork:
         self._message_bytes_max = message_bytes_max
         self._config = config = config or NodeConfig()
         self.pool = ConnectionPool(config, connections_max)
-        self.certificates = Certificates(config)
+        self.certificates = NodeCertificates(config)
         self.trust = PeerTrust(self.certificates, required=config.peer_tls == "required")
-        self._endpoints = Endpoints(self.certificates, tls_first=config.bind_protocol != GRPC)
+        self._endpoints = PeerEndpointCache(
+            self.certificates, tls_first=config.bind_protocol != GRPC
+        )
         self._kafka_addresses: dict[str, str] = {}
-        self._missed: tuple[int, float] | None = None
+        self._unreachable_report: tuple[int, float] | None = None
         """The port that another node could not reach, and the loop's time when it reported that."""
 
     @property
     def unreachable_port(self) -> int | None:
         """The peer port if another node has recently reported it as unreachable, or else None."""
-        if self._missed is None:
+        if self._unreachable_report is None:
             return None
-        port, reported_s = self._missed
-        lately = asyncio.get_running_loop().time() - reported_s < MISSED_MS / 1_000
+        port, reported_s = self._unreachable_report
+        lately = asyncio.get_running_loop().time() - reported_s < UNREACHABLE_REPORT_TTL_MS / 1_000
         return port if lately else None
 
     async def listen(
-        self, address: str, services: Sequence[Service], name: str = CLIENTS
+        self, address: str, services: Sequence[Service], name: str = CLIENTS_LISTENER
     ) -> GrpcListener | NodeAndClientListener | TcpListener:
         """Start the listener with this name. An OSError about the peer port names `peer.port`."""
-        if name == CLIENTS:
-            return await self._listen_to_all(address, services)
+        if name == CLIENTS_LISTENER:
+            return await self._open_client_and_peer_ports(address, services)
         for each in self._config.listeners:
             if each.name == name and each.api != GRPC:
-                tls = self.certificates.for_listeners
+                tls = self.certificates.listener_tls
                 listener = TcpListener(each, services, self._config, self.pool, tls)
                 await listener.listen(address)
                 if each.api == KAFKA:
                     self._kafka_addresses[name] = each.advertised or listener.address
                 return listener
-        return await self._listen_to_clients(address, services, name)
+        return await self._open_grpc_listener(address, services, name)
 
-    async def _listen_to_clients(
+    async def _open_grpc_listener(
         self, address: str, services: Sequence[Service], name: str
     ) -> GrpcListener:
         config = self._config
@@ -118,27 +124,33 @@ class NodeNetwork:
             address,
             [service for service in services if not service.nodes_only],
             self._message_bytes_max,
-            self.pool.grpc_share,
+            self.pool.grpc_connections_max,
             name,
             protocol=protocols.get(name, config.bind_protocol),
-            tls=self.certificates.for_listeners,
+            tls=self.certificates.listener_tls,
             handshake_timeout_ms=config.handshake_timeout_ms,
             connections_per_address=config.open_connections_per_address,
             kafka_addresses=self._kafka_addresses.values,
         )
 
-    async def _listen_to_all(
+    async def _open_client_and_peer_ports(
         self, address: str, services: Sequence[Service]
     ) -> NodeAndClientListener:
         """Start the main gRPC listener at `address`, and the listener for other nodes at `peer.port`."""
         bound: asyncio.Future[pb.PeerEndpointResponse]
         bound = asyncio.get_running_loop().create_future()
         # Bind the client port first, so that the system cannot choose it as the peer port.
-        endpoint_service = Service(SERVICE, {ENDPOINT: partial(self._answer_endpoint, bound)}, {})
-        public = await self._listen_to_clients(address, [*services, endpoint_service], CLIENTS)
-        nodes = NodeListener(
-            _streams(services),
-            _unary(services),
+        endpoint_service = Service(
+            PEER_SERVICE_NAME,
+            {PEER_ENDPOINT_METHOD: partial(self._handle_peer_endpoint, bound)},
+            {},
+        )
+        public = await self._open_grpc_listener(
+            address, [*services, endpoint_service], CLIENTS_LISTENER
+        )
+        nodes = PeerPortListener(
+            _stream_handlers(services),
+            _unary_handlers(services),
             self._message_bytes_max + MESSAGE_SLACK_BYTES,
             self.trust,
             self._config.handshake_timeout_ms,
@@ -157,7 +169,7 @@ class NodeNetwork:
             version=VERSION,
             listener_id=nodes.listener_id,
             tls=self.trust.tls is not None,
-            tls_required=self.trust.required,
+            tls_required=self.trust.is_tls_required,
         )
         bound.set_result(endpoint)
         return NodeAndClientListener(public, nodes, endpoint)
@@ -165,12 +177,12 @@ class NodeNetwork:
     def connect(self, address: str, node_id: int | None = None) -> PeerChannel:
         return PeerChannel(address, self._message_bytes_max, self._endpoints, self.trust, node_id)
 
-    async def _answer_endpoint(
-        self, bound: asyncio.Future[pb.PeerEndpointResponse], _: Call, request: bytes
+    async def _handle_peer_endpoint(
+        self, bound: asyncio.Future[pb.PeerEndpointResponse], _: IncomingCall, request: bytes
     ) -> bytes:
         """Answer `PeerEndpoint` once the peer port is bound."""
         try:
-            asked = pb.PeerEndpointRequest.FromString(request)
+            parsed_request = pb.PeerEndpointRequest.FromString(request)
         except DecodeError as error:
             raise CallFailed(StatusCode.INVALID_ARGUMENT, str(error)) from error
         await asyncio.wait((bound,))
@@ -179,38 +191,42 @@ class NodeNetwork:
         endpoint = bound.result()
         # Anybody can send this report, and it makes the node unready, so a secured node ignores it.
         is_unsecured = not endpoint.tls and self._config.authentication == "off"
-        if is_unsecured and asked.unreachable_port == endpoint.port:
-            self._missed = endpoint.port, asyncio.get_running_loop().time()
+        if is_unsecured and parsed_request.unreachable_port == endpoint.port:
+            self._unreachable_report = endpoint.port, asyncio.get_running_loop().time()
         return endpoint.SerializeToString()
 
 
 class NodeAndClientListener:
-    """Combines the listeners of `bind` and `peer.port` into one `replication.ports.Listener`."""
+    """Combines the listeners of `bind` and `peer.port` into one `replication.ports.NetworkListener`."""
 
     def __init__(
-        self, public: GrpcListener, nodes: NodeListener, bound: pb.PeerEndpointResponse
+        self, public: GrpcListener, nodes: PeerPortListener, bound: pb.PeerEndpointResponse
     ) -> None:
-        self._public, self._nodes = public, nodes
-        self.bound = bound
+        self._client_listener = public
+        self._peer_listener = nodes
+        self.peer_endpoint = bound
         """The peer endpoint that other nodes are given."""
 
     @property
     def address(self) -> str:
-        return self._public.address
+        return self._client_listener.address
 
     async def close(self, grace_ms: float) -> None:
-        await asyncio.gather(self._nodes.close(grace_ms), self._public.close(grace_ms))
+        await asyncio.gather(
+            self._peer_listener.close(grace_ms), self._client_listener.close(grace_ms)
+        )
 
 
-def _unary(services: Sequence[Service]) -> dict[str, UnaryHandler]:
+def _unary_handlers(services: Sequence[Service]) -> dict[str, UnaryHandler]:
     """Return the unary handlers by "/package.Service/Method"."""
     return {f"/{each.name}/{name}": one for each in services for name, one in each.unary.items()}
 
 
-def _streams(services: Sequence[Service]) -> dict[str, StreamHandler]:
+def _stream_handlers(services: Sequence[Service]) -> dict[str, StreamHandler]:
     """Return the handlers by "/package.Service/Method", with unary methods wrapped as streams."""
     found: dict[str, StreamHandler] = {
-        method: partial(_answer, unary) for method, unary in _unary(services).items()
+        method: partial(_serve_unary_as_stream, unary)
+        for method, unary in _unary_handlers(services).items()
     }
     for service in services:
         for name, stream in service.streams.items():
@@ -218,5 +234,5 @@ def _streams(services: Sequence[Service]) -> dict[str, StreamHandler]:
     return found
 
 
-async def _answer(handler: UnaryHandler, stream: ServerStream) -> None:
-    await stream.send(await grpc_server.answer_of(handler, stream))
+async def _serve_unary_as_stream(handler: UnaryHandler, stream: ServerStream) -> None:
+    await stream.send(await grpc_server.run_unary_on_stream(handler, stream))

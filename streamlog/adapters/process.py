@@ -14,10 +14,10 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, TypeVar
 
-from streamlog.adapters.garbage_collection import shorten_pauses
+from streamlog.adapters.garbage_collection import install_gc_policy
 from streamlog.adapters.grpc.options import CONNECTIONS_MAX
 
-SWITCH_INTERVAL_SECONDS = 0.0001
+GIL_SWITCH_INTERVAL_SECONDS = 0.0001
 """How long a disk thread waits for the GIL while the event loop is busy. With Python's default of 5
 ms, flushes under load took seconds instead of 0.9 ms.
 """
@@ -31,13 +31,13 @@ built in fresh pages, which doubles its CPU cost.
 CONNECTIONS_MIN = 128
 """The fewest connections that a node must have descriptors for."""
 OTHER_DESCRIPTORS_MIN = 128
-OTHER_DESCRIPTORS_SHARE = 16
+OTHER_DESCRIPTORS_DIVISOR = 16
 """The divisor that gives the descriptors reserved for the journal, peer streams and other uses.
 
 The reserve is the descriptors not needed for segment files divided by this number, but at least
 OTHER_DESCRIPTORS_MIN.
 """
-OUT_OF_DESCRIPTORS = frozenset({errno.EMFILE, errno.ENFILE})
+OUT_OF_DESCRIPTORS_ERRNOS = frozenset({errno.EMFILE, errno.ENFILE})
 """The errors that mean that the process or the machine is temporarily out of descriptors."""
 
 Result = TypeVar("Result")
@@ -47,17 +47,18 @@ class TooFewDescriptors(Exception):
     """The limit on open files is too low for the settings."""
 
     def __init__(self, needed: int, limit: int, settings: str) -> None:
-        self.needed, self.limit = needed, limit
+        self.needed = needed
+        self.limit = limit
         super().__init__(
             f"{needed} open files are needed and {limit} are allowed:"
             f" raise the limit (ulimit -n), or lower {settings} by {needed - limit}"
         )
 
 
-def run(main: Callable[[], Coroutine[Any, Any, Result]]) -> Result:
+def run_event_loop(main: Callable[[], Coroutine[Any, Any, Result]]) -> Result:
     """Tune the interpreter, and run the coroutine on uvloop if it is installed, or else on asyncio."""
-    sys.setswitchinterval(SWITCH_INTERVAL_SECONDS)
-    shorten_pauses()
+    sys.setswitchinterval(GIL_SWITCH_INTERVAL_SECONDS)
+    install_gc_policy()
     bytes(HEAP_BLOCK_BYTES)
     with asyncio.Runner(loop_factory=_loop_factory()) as runner:
         return runner.run(main())
@@ -97,16 +98,19 @@ def reserve_descriptors(open_files: int, open_connections: int = 0) -> int:
     if open_connections or allowed == resource.RLIM_INFINITY:
         return open_connections or CONNECTIONS_MAX
     left = allowed - open_files
-    return min(CONNECTIONS_MAX, left - max(OTHER_DESCRIPTORS_MIN, left // OTHER_DESCRIPTORS_SHARE))
+    return min(
+        CONNECTIONS_MAX, left - max(OTHER_DESCRIPTORS_MIN, left // OTHER_DESCRIPTORS_DIVISOR)
+    )
 
 
-def open_connections(ports: Iterable[int]) -> int:
+def count_open_connections(ports: Iterable[int]) -> int:
     """Count this process's connections on these local ports. Raises OSError if that is impossible.
 
     gRPC does not report its connections, so they are counted in /proc. This blocks for about 20
     microseconds per open descriptor, and other threads can run for most of that time.
     """
-    count, places = 0, {(port,) for port in ports}
+    count = 0
+    places = {(port,) for port in ports}
     for descriptor in Path("/proc/self/fd").iterdir():
         try:
             seen = socket.socket(socket.AF_INET, socket.SOCK_STREAM, 0, fileno=int(descriptor.name))
@@ -123,7 +127,7 @@ def open_connections(ports: Iterable[int]) -> int:
     return count
 
 
-def stop_signal() -> asyncio.Event:
+def stop_event_for_signals() -> asyncio.Event:
     """Return an event of the running loop that SIGINT and SIGTERM set."""
     stop = asyncio.Event()
     for number in (signal.SIGINT, signal.SIGTERM):
@@ -142,12 +146,12 @@ def _on_signal(number: signal.Signals, callback: Callable[[], None]) -> None:
     signal.pthread_sigmask(signal.SIG_UNBLOCK, {number})
 
 
-def supervisor_listens() -> bool:
+def has_notify_socket() -> bool:
     """Return whether a supervisor, such as systemd, expects to be notified when the node is ready."""
     return "NOTIFY_SOCKET" in os.environ
 
 
-def tell_supervisor(state: str) -> None:
+def notify_supervisor(state: str) -> None:
     """Send a state such as "READY=1" or "STOPPING=1" to the supervisor, as sd_notify(3) does."""
     address = os.environ.get("NOTIFY_SOCKET", "")
     if address:
@@ -156,7 +160,7 @@ def tell_supervisor(state: str) -> None:
             to.sendto(state.encode(), f"\0{address[1:]}" if abstract else address)
 
 
-def stop_with_input(stop: asyncio.Event) -> None:
+def stop_when_input_closes(stop: asyncio.Event) -> None:
     """Set the event when standard input closes, which happens when the process that feeds it exits."""
     loop = asyncio.get_running_loop()
     descriptor = sys.stdin.fileno()

@@ -14,7 +14,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final, TypeVar
 
-from streamlog.files.small_files import UnusableFile, password_in, pem_in, read_bytes
+from streamlog.files.small_files import UnusableFile, normalize_pem, parse_password_file, read_bytes
 from streamlog.model.errors import Reason, StreamlogError
 
 FILE_BYTES_MAX: Final = 1 << 20
@@ -22,17 +22,17 @@ FILE_BYTES_MAX: Final = 1 << 20
 ContentT = TypeVar("ContentT")
 
 
-def unusable(key: str, path: str, why: str) -> StreamlogError:
+def unusable_file_error(key: str, path: str, why: str) -> StreamlogError:
     """Return the INVALID_CONFIG error for an unusable file that the setting `key` names."""
     return StreamlogError(
         Reason.INVALID_CONFIG, f"{key}: {path} {why}", {"key": key, "value": path}
     )
 
 
-def read_file(key: str, path: str) -> bytes:
+def read_pem_file(key: str, path: str) -> bytes:
     """Return the PEM file of the setting `key`. It must be a regular file of 1 byte to 1 MiB."""
     by_name = key.endswith(".cert.file") or key == "oidc.ca.file"
-    return _read(key, path, partial(pem_in, opened_by_name=by_name), secret=False)
+    return _read_and_decode(key, path, partial(normalize_pem, opened_by_name=by_name), secret=False)
 
 
 def read_secret_file(key: str, path: str) -> bytes:
@@ -40,31 +40,33 @@ def read_secret_file(key: str, path: str) -> bytes:
 
     The group is allowed because that is how Kubernetes gives a secret to a process that is not root.
     """
-    return _read(key, path, partial(pem_in, opened_by_name=True), secret=True)
+    return _read_and_decode(key, path, partial(normalize_pem, opened_by_name=True), secret=True)
 
 
 def read_password_file(key: str, path: str) -> str:
     """Return the password in a file. Only the file's owner and group may have access to it."""
-    return _read(key, path, password_in, secret=True)
+    return _read_and_decode(key, path, parse_password_file, secret=True)
 
 
-def _read(key: str, path: str, decode: Callable[[bytes], ContentT], *, secret: bool) -> ContentT:
+def _read_and_decode(
+    key: str, path: str, decode: Callable[[bytes], ContentT], *, secret: bool
+) -> ContentT:
     try:
         content, mode = read_bytes(Path(path), bytes_max=FILE_BYTES_MAX)
         if not content.removeprefix(codecs.BOM_UTF8):
-            raise unusable(key, path, "is empty")
+            raise unusable_file_error(key, path, "is empty")
         if secret and mode & (stat.S_IROTH | stat.S_IWOTH):
             why = f"holds a secret and is open to all users (mode {stat.S_IMODE(mode):o})"
-            raise unusable(key, path, f"{why}: chmod 600 {shlex.quote(path)}")
+            raise unusable_file_error(key, path, f"{why}: chmod 600 {shlex.quote(path)}")
         return decode(content)
     except UnusableFile as error:
-        raise unusable(key, path, str(error)) from error
+        raise unusable_file_error(key, path, str(error)) from error
 
 
 def check_pem(key: str, path: str) -> None:
     """Raise INVALID_CONFIG unless the file holds the kind of PEM block that its setting needs."""
     is_key = key.endswith(".key.file")
-    content = read_secret_file(key, path) if is_key else read_file(key, path)
+    content = read_secret_file(key, path) if is_key else read_pem_file(key, path)
     kind = "private key" if is_key else "certificate"
     if f"{kind.upper()}-----".encode() not in content:
-        raise unusable(key, path, f"holds no {kind} in PEM")
+        raise unusable_file_error(key, path, f"holds no {kind} in PEM")

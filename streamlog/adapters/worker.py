@@ -7,13 +7,13 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Final
 
-from replication.ports import ResultT, Worker
+from replication.ports import ComputeWorker, ResultT
 
 THREADS: Final = 2
 
 
-class ThreadWorker(Worker):
-    """Implements `Worker` with threads that start on first use. Callers must limit the queued work."""
+class ThreadWorker(ComputeWorker):
+    """Implements `ComputeWorker` with threads that start on first use. Callers must limit the queued work."""
 
     def __init__(self) -> None:
         self._threads = ThreadPoolExecutor(THREADS, "streamlog-worker")

@@ -24,7 +24,7 @@ from typing import Any, Final, TypeVar
 
 from replication.ports import Clock, Random
 from streamlog.backup import frames
-from streamlog.backup.sources import Pins
+from streamlog.backup.sources import PinnedStates
 from streamlog.backup.v1 import backup_service_pb2 as pb
 from streamlog.backup.v1 import state_pb2
 from streamlog.backup.v1.leaders_pb2 import (
@@ -37,40 +37,45 @@ from streamlog.backup.v1.leaders_pb2 import (
 from streamlog.cluster.cluster import Cluster
 from streamlog.cluster.metadata.state import MetadataState, Topic
 from streamlog.cluster.metadata.stored_access import entries_to_proto
-from streamlog.coordinators.coordinators import Coordinators
+from streamlog.coordinators.coordinators import CoordinatorSet
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.internal_topics import (
-    CONSUMER_OFFSETS,
-    ERASURES,
-    MAILBOXES,
-    MESSAGING,
-    QUEUES,
-    SCHEDULES,
-    SCHEMAS,
-    SESSIONS,
-    TRANSACTIONS,
+    CONSUMER_OFFSETS_TOPIC,
+    ERASURES_TOPIC,
+    MAILBOXES_TOPIC,
+    MESSAGING_TOPIC,
+    QUEUES_TOPIC,
+    SCHEDULES_TOPIC,
+    SCHEMAS_TOPIC,
+    SESSIONS_TOPIC,
+    TRANSACTIONS_TOPIC,
     is_internal,
 )
 from streamlog.model.partitioning import PartitionId
-from streamlog.model.settings.topic import QUEUE
-from streamlog.partitions.leader_calls import LeaderCalls, unavailable
-from streamlog.partitions.partition import Partition
-from streamlog.partitions.per_partition import WIDTH_MAX
+from streamlog.model.settings.topic import QUEUE_PURPOSE
+from streamlog.partitions.leader_calls import PartitionLeaderCalls, leader_unavailable_error
+from streamlog.partitions.partition import LocalPartition
+from streamlog.partitions.per_partition import CONCURRENT_PARTITIONS_MAX
 from streamlog.queues.trim_holds import TrimHolds
-from streamlog.transactions.transactions import Transactions
+from streamlog.transactions.transactions import TransactionCoordinators
 
-PATTERNS_MAX: Final = 100
+EXCLUDE_PATTERNS_MAX: Final = 100
 PATTERN_CHARACTERS_MAX: Final = 249
-QUEUE_ATTEMPTS: Final = 20
+QUEUE_BOUNDS_ATTEMPTS: Final = 20
 QUEUE_RETRY_S: Final = 0.1
-_BOUNDS, _HOLD, _PIN, _READ = "CutBounds", "CutHold", "CutPin", "CutRead"
-_DRAIN, _PAUSE, _RESUME = "CutDrain", "CutPause", "CutResume"
+_BOUNDS = "CutBounds"
+_HOLD = "CutHold"
+_PIN = "CutPin"
+_READ = "CutRead"
+_DRAIN = "CutDrain"
+_PAUSE = "CutPause"
+_RESUME = "CutResume"
 
 _AnswerT = TypeVar("_AnswerT")
-_Bounds = dict[PartitionId, state_pb2.Bounds]
+_BoundsByPartition = dict[PartitionId, state_pb2.Bounds]
 
 
-class Cuts:
+class CutTaker:
     """Takes cuts, the consistent snapshots of the cluster that backups save.
 
     It serves this node's clients, and answers the other nodes while they take a cut.
@@ -79,26 +84,31 @@ class Cuts:
     def __init__(
         self,
         cluster: Cluster,
-        calls: LeaderCalls,
+        calls: PartitionLeaderCalls,
         clock: Clock,
         random: Random,
-        transactions: Transactions,
-        sources: Iterable[Coordinators[Any]],
+        transactions: TransactionCoordinators,
+        sources: Iterable[CoordinatorSet[Any]],
         holds: TrimHolds,
     ) -> None:
-        self._cluster, self._calls, self._clock, self._random = cluster, calls, clock, random
-        self._transactions, self._pins, self._holds = transactions, Pins(), holds
+        self._cluster = cluster
+        self._calls = calls
+        self._clock = clock
+        self._random = random
+        self._transactions = transactions
+        self._pins = PinnedStates()
+        self._trim_holds = holds
         calls.register(_HOLD, pb.HoldQueuesRequest, self._serve_hold)
         calls.register(_BOUNDS, BoundsRequest, frames.bounds_of)
-        calls.register(_READ, pb.ReadCutRequest, lambda _, request: self._pins.read(request))
+        calls.register(_READ, pb.ReadCutRequest, lambda _, request: self._pins.read_page(request))
         for each in sources:
             calls.register(
-                _PIN + each.topic.name, PinRequest, partial(self._pins.of_coordinator, each)
+                _PIN + each.topic.name, PinRequest, partial(self._pins.pin_coordinator, each)
             )
         for step in (_DRAIN, _PAUSE, _RESUME):
-            calls.register(step, PauseRequest, partial(self._serve_step, step))
+            calls.register(step, PauseRequest, partial(self._serve_commit_pause_step, step))
 
-    async def take(self, request: pb.TakeCutRequest) -> pb.TakeCutResponse:
+    async def take_cut(self, request: pb.TakeCutRequest) -> pb.TakeCutResponse:
         """Take a consistent cut of all partitions and coordinators, and pin its state for reading.
 
         Raises a retriable StreamlogError if a leader is missing or has changed.
@@ -107,40 +117,48 @@ class Cuts:
         cut = pb.TakeCutResponse(
             cut_id=self._random.getrandbits(64), taken_at_ms=self._clock.wall_ms()
         )
-        pin = partial(self._pin, cut, request.known)
+        pin = partial(self._pin_coordinators, cut, request.known)
         before = await self._cluster.operations.current_metadata()
         if request.hold_id:
-            await self.hold(pb.HoldQueuesRequest(hold_id=request.hold_id))
-        await pin(before, SCHEDULES)
-        pin_groups = partial(pin, before, CONSUMER_OFFSETS, QUEUES)
-        bounds = await self._between_commits(cut.cut_id, before, request.excluded, pin_groups)
+            await self.hold_queues(pb.HoldQueuesRequest(hold_id=request.hold_id))
+        await pin(before, SCHEDULES_TOPIC)
+        pin_groups = partial(pin, before, CONSUMER_OFFSETS_TOPIC, QUEUES_TOPIC)
+        bounds = await self._pin_with_commits_paused(
+            cut.cut_id, before, request.excluded, pin_groups
+        )
 
         metadata = await self._cluster.operations.current_metadata()
-        included = await _included(metadata, request.excluded)
-        others = await self._bounds(metadata, [each for each in included if each not in bounds])
+        included = await _partitions_to_save(metadata, request.excluded)
+        others = await self._fetch_bounds(
+            metadata, [each for each in included if each not in bounds]
+        )
         is_first_use = any(
             name in metadata.topics_by_name and name not in before.topics_by_name
-            for name in (CONSUMER_OFFSETS, TRANSACTIONS)
+            for name in (CONSUMER_OFFSETS_TOPIC, TRANSACTIONS_TOPIC)
         )
         if is_first_use or any(each.has_transactions for each in others.values()):
-            raise unavailable("a partition had its first transaction or offset during the cut")
-        earlier = await self._bounds(metadata, _partitions(metadata.topics_by_name.get(MAILBOXES)))
+            raise leader_unavailable_error(
+                "a partition had its first transaction or offset during the cut"
+            )
+        earlier = await self._fetch_bounds(
+            metadata, _partition_ids_of(metadata.topics_by_name.get(MAILBOXES_TOPIC))
+        )
         await pin(
             await self._cluster.operations.current_metadata(),
-            SCHEMAS,
-            ERASURES,
-            MESSAGING,
-            SESSIONS,
+            SCHEMAS_TOPIC,
+            ERASURES_TOPIC,
+            MESSAGING_TOPIC,
+            SESSIONS_TOPIC,
         )
         latest = await self._cluster.operations.current_metadata()
-        mailboxes = latest.topics_by_name.get(MAILBOXES)
-        for at, found in (await self._bounds(latest, _partitions(mailboxes))).items():
+        mailboxes = latest.topics_by_name.get(MAILBOXES_TOPIC)
+        for at, found in (await self._fetch_bounds(latest, _partition_ids_of(mailboxes))).items():
             found.start = (
                 earlier[at].start if at in earlier else 0
             )  # The pinned chunks may be older.
             others[at] = found
         saved = [each for each in metadata.topics.values() if not is_internal(each.name)]
-        topics = _topics([*saved, *filter(None, [mailboxes])], bounds | others)
+        topics = _topic_pieces([*saved, *filter(None, [mailboxes])], bounds | others)
 
         access = (
             state_pb2.State(access=entries_to_proto([each])) for each in metadata.access.values()
@@ -150,88 +168,93 @@ class Cuts:
             self._pins.add(source, cut.cut_id, pieces)
         return cut
 
-    async def read(self, request: pb.ReadCutRequest) -> pb.ReadCutResponse:
+    async def read_cut(self, request: pb.ReadCutRequest) -> pb.ReadCutResponse:
         """Return a page of the state that a cut has pinned, from the node that holds it."""
         name, _, number = request.source.partition("/")
         topic = self._cluster.view.topic(name) if is_internal(name) else None
-        for to in _partitions(topic):
+        for to in _partition_ids_of(topic):
             if str(to[1]) == number:
                 return await self._calls.call(to, _READ, request, pb.ReadCutResponse)
-        return await self._pins.read(request)
+        return await self._pins.read_page(request)
 
-    async def hold(self, request: pb.HoldQueuesRequest) -> pb.HoldQueuesResponse:
+    async def hold_queues(self, request: pb.HoldQueuesRequest) -> pb.HoldQueuesResponse:
         """Begin, renew or end a hold that keeps stored queues and hubs from trimming their topics."""
         view = self._cluster.view
-        if view.topic(MESSAGING):  # Otherwise some nodes may be too old to know the call.
-            await _ask_all(
+        if view.topic(MESSAGING_TOPIC):  # Otherwise some nodes may be too old to know the call.
+            await _call_each_partition(
                 [
                     to
-                    for name in (QUEUES, MESSAGING, SESSIONS)
-                    for to in _partitions(view.topic(name))
+                    for name in (QUEUES_TOPIC, MESSAGING_TOPIC, SESSIONS_TOPIC)
+                    for to in _partition_ids_of(view.topic(name))
                 ],
                 lambda to: self._calls.call(to, _HOLD, request, Done),
             )
         return pb.HoldQueuesResponse()
 
-    async def _serve_hold(self, _: Partition, request: pb.HoldQueuesRequest) -> Done:
-        (self._holds.release if request.release else self._holds.hold)(request.hold_id)
+    async def _serve_hold(self, _: LocalPartition, request: pb.HoldQueuesRequest) -> Done:
+        (self._trim_holds.release if request.release else self._trim_holds.hold)(request.hold_id)
         return Done()
 
-    async def _between_commits(
+    async def _pin_with_commits_paused(
         self,
         cut_id: int,
         metadata: MetadataState,
         excluded: Sequence[str],
         pin_groups: Callable[[], Awaitable[None]],
-    ) -> _Bounds:
+    ) -> _BoundsByPartition:
         """Pause transaction commits, and pin the groups and queues meanwhile.
 
         Return the bounds, taken during the pause, of the partitions that have had transactions.
         """
-        coordinators = _partitions(metadata.topics_by_name.get(TRANSACTIONS))
-        if not coordinators or not (included := await _included(metadata, excluded)):
+        coordinators = _partition_ids_of(metadata.topics_by_name.get(TRANSACTIONS_TOPIC))
+        if not coordinators or not (included := await _partitions_to_save(metadata, excluded)):
             await pin_groups()
             return {}
 
         async def tell(step: str) -> None:
             request = PauseRequest(cut_id=cut_id)
-            await _ask_all(coordinators, lambda to: self._calls.call(to, step, request, Done))
+            await _call_each_partition(
+                coordinators, lambda to: self._calls.call(to, step, request, Done)
+            )
 
         # While a leader is missing, the cut fails here, and delays no commit.
-        pinned = map(metadata.topics_by_name.get, (CONSUMER_OFFSETS, QUEUES))
-        groups = [each for topic in pinned for each in _partitions(topic)]
-        probed = await self._bounds(metadata, [*included, *groups], is_probe=True)
+        pinned = map(metadata.topics_by_name.get, (CONSUMER_OFFSETS_TOPIC, QUEUES_TOPIC))
+        groups = [each for topic in pinned for each in _partition_ids_of(topic)]
+        probed = await self._fetch_bounds(metadata, [*included, *groups], is_probe=True)
         await tell(_DRAIN)
         try:
             await tell(_PAUSE)
             await pin_groups()
-            return await self._bounds(
+            return await self._fetch_bounds(
                 metadata,
                 [each for each in included if each in probed and probed[each].has_transactions],
             )
         finally:
             await tell(_RESUME)
 
-    async def _bounds(
+    async def _fetch_bounds(
         self, metadata: MetadataState, partitions: Sequence[PartitionId], *, is_probe: bool = False
-    ) -> _Bounds:
+    ) -> _BoundsByPartition:
         """Ask the partitions' leaders for their committed ranges.
 
         Stored queues that are deleted meanwhile are left out. Applications may create and delete queues
         all the time, so a new cut would fare no better.
         """
-        request, found = BoundsRequest(is_probe=is_probe), _Bounds()
+        request = BoundsRequest(is_probe=is_probe)
+        found = _BoundsByPartition()
 
         async def ask(to: PartitionId, *, is_last: bool) -> None:
             try:
                 found[to] = await self._calls.call(to, _BOUNDS, request, state_pb2.Bounds)
             except StreamlogError:
                 topic = metadata.topics[to[0]]
-                if is_last or metadata.purpose_of(topic) != QUEUE:
+                if is_last or metadata.purpose_of(topic) != QUEUE_PURPOSE:
                     raise
 
-        for attempt in range(1, QUEUE_ATTEMPTS + 1):
-            await _ask_all(partitions, partial(ask, is_last=attempt == QUEUE_ATTEMPTS))
+        for attempt in range(1, QUEUE_BOUNDS_ATTEMPTS + 1):
+            await _call_each_partition(
+                partitions, partial(ask, is_last=attempt == QUEUE_BOUNDS_ATTEMPTS)
+            )
             if not (failed := [each for each in partitions if each not in found]):
                 break
             await asyncio.sleep(QUEUE_RETRY_S)
@@ -239,7 +262,7 @@ class Cuts:
             partitions = [each for each in failed if each[0] in topics]
         return found
 
-    async def _pin(
+    async def _pin_coordinators(
         self,
         cut: pb.TakeCutResponse,
         known: Mapping[str, str],
@@ -254,20 +277,22 @@ class Cuts:
             cut.versions[source] = answer.version
 
         topics = map(metadata.topics_by_name.get, names)
-        await _ask_all([to for topic in topics for to in _partitions(topic)], pin)
+        await _call_each_partition([to for topic in topics for to in _partition_ids_of(topic)], pin)
 
-    async def _serve_step(self, step: str, partition: Partition, request: PauseRequest) -> Done:
-        coordinator = self._transactions.on(partition)
+    async def _serve_commit_pause_step(
+        self, step: str, partition: LocalPartition, request: PauseRequest
+    ) -> Done:
+        coordinator = self._transactions.coordinator_on(partition)
         if step == _RESUME:
             await coordinator.resume_commits(request.cut_id)
             return Done()
         if step == _PAUSE:
             coordinator.pause_commits(request.cut_id)
-        await coordinator.finish_commits()
+        await coordinator.wait_for_commits()
         return Done()
 
 
-async def _ask_all(
+async def _call_each_partition(
     partitions: Sequence[PartitionId], ask: Callable[[PartitionId], Awaitable[_AnswerT]]
 ) -> dict[PartitionId, _AnswerT]:
     """Ask every partition, even if some fail, and then raise the first failure."""
@@ -284,7 +309,7 @@ async def _ask_all(
                 failure = failure or error
             await asyncio.sleep(0)  # This node's own partitions may answer without waiting.
 
-    await asyncio.gather(*(work() for _ in partitions[:WIDTH_MAX]))
+    await asyncio.gather(*(work() for _ in partitions[:CONCURRENT_PARTITIONS_MAX]))
     if failure is not None:
         raise failure
     return answers
@@ -292,19 +317,21 @@ async def _ask_all(
 
 def _check_patterns(patterns: Sequence[str]) -> None:
     longest = max(map(len, patterns), default=0)
-    if len(patterns) > PATTERNS_MAX or longest > PATTERN_CHARACTERS_MAX:
+    if len(patterns) > EXCLUDE_PATTERNS_MAX or longest > PATTERN_CHARACTERS_MAX:
         raise StreamlogError(
             Reason.INVALID_REQUEST,
             f"{len(patterns)} patterns of up to {longest} characters exclude topics, and at most"
-            f" {PATTERNS_MAX} of {PATTERN_CHARACTERS_MAX} characters are allowed",
+            f" {EXCLUDE_PATTERNS_MAX} of {PATTERN_CHARACTERS_MAX} characters are allowed",
         )
 
 
-def _partitions(topic: Topic | None) -> list[PartitionId]:
+def _partition_ids_of(topic: Topic | None) -> list[PartitionId]:
     return [(each.topic_id, each.number) for each in topic.partitions] if topic else []
 
 
-async def _included(metadata: MetadataState, excluded: Sequence[str]) -> list[PartitionId]:
+async def _partitions_to_save(
+    metadata: MetadataState, excluded: Sequence[str]
+) -> list[PartitionId]:
     """Return the partitions to save, without excluded, internal and half-restored topics.
 
     Half of a restored topic must not pass for a whole one.
@@ -313,19 +340,19 @@ async def _included(metadata: MetadataState, excluded: Sequence[str]) -> list[Pa
     for count, topic in enumerate(metadata.topics.values(), start=1):
         is_excluded = any(fnmatchcase(topic.name, pattern) for pattern in excluded)
         if not (is_excluded or is_internal(topic.name) or topic.config.restore_in_progress):
-            found += _partitions(topic)
-        if count % WIDTH_MAX == 0:
+            found += _partition_ids_of(topic)
+        if count % CONCURRENT_PARTITIONS_MAX == 0:
             await asyncio.sleep(0)
     return found
 
 
-def _topics(topics: Iterable[Topic], bounds: _Bounds) -> Iterator[state_pb2.State]:
+def _topic_pieces(topics: Iterable[Topic], bounds: _BoundsByPartition) -> Iterator[state_pb2.State]:
     for topic in sorted(topics, key=lambda each: each.name):
         saved = state_pb2.Topic(
             name=topic.name,
             topic_id=topic.topic_id,
             settings=dict(topic.overrides),
             replication_factor=len(topic.partitions[0].replicas),
-            partitions=[bounds[each] for each in _partitions(topic) if each in bounds],
+            partitions=[bounds[each] for each in _partition_ids_of(topic) if each in bounds],
         )
         yield state_pb2.State(topics=[saved])

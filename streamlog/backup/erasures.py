@@ -15,22 +15,22 @@ from replication.errors import ReplicationError, StateMachineFailed
 from replication.group import GroupHost, ReplicatedGroup
 from replication.log import EntryCodec
 from replication.ports import Clock
-from replication.runtime.machine import Decision, StateMachine
+from replication.runtime.machine import CommandDecision, StateMachine
 from replication.types import Position
 from streamlog.backup.v1.leaders_pb2 import Done
 from streamlog.backup.v1.state_pb2 import Erasure, State
 from streamlog.cluster.cluster import Cluster
 from streamlog.cluster.view import ClusterView
-from streamlog.coordinators.coordinator import Coordinator
-from streamlog.coordinators.coordinators import Coordinators
-from streamlog.coordinators.forwarding import Forwarding
+from streamlog.coordinators.coordinator import PartitionCoordinator
+from streamlog.coordinators.coordinators import CoordinatorSet
+from streamlog.coordinators.forwarding import CoordinatorForwarder
 from streamlog.coordinators.internal_topic import InternalTopic
-from streamlog.model.cluster_version import RESTORE
+from streamlog.model.cluster_version import VERSION_WITH_RESTORE
 from streamlog.model.errors import StreamlogError
-from streamlog.model.internal_topics import ERASURES
+from streamlog.model.internal_topics import ERASURES_TOPIC
 from streamlog.model.settings.live import LiveSettings
-from streamlog.partitions.leader_calls import LeaderCalls
-from streamlog.partitions.partition import Partition
+from streamlog.partitions.leader_calls import PartitionLeaderCalls
+from streamlog.partitions.partition import LocalPartition
 from streamlog.storage.segments import orders
 
 ENTRIES_MAX: Final = 20_000
@@ -44,7 +44,7 @@ _METHOD: Final = "RecordErasure"
 _LOG = logging.getLogger(__name__)
 
 
-class Erasures(NamedTuple):
+class ErasureListState(NamedTuple):
     """The list of the newest key erasures. Each entry is a serialized `State` with one erasure."""
 
     entries: tuple[bytes, ...] = ()
@@ -52,24 +52,28 @@ class Erasures(NamedTuple):
     last_number: int = 0
 
 
-class ErasureMachine(StateMachine[Erasures, Erasure, Erasure]):
+class ErasureMachine(StateMachine[ErasureListState, Erasure, Erasure]):
     """The state machine of `__erasures`. A command is the record to append, apart from its number."""
 
-    def initial(self) -> Erasures:
-        return Erasures()
+    def initial(self) -> ErasureListState:
+        return ErasureListState()
 
-    def decide(self, state: Erasures, command: Erasure) -> Decision[Erasure]:
+    def decide(self, state: ErasureListState, command: Erasure) -> CommandDecision[Erasure]:
         record = Erasure()
         record.CopyFrom(command)
         record.number = state.last_number + 1
-        return Decision((record,), None)
+        return CommandDecision((record,), None)
 
-    def replay(self, state: Erasures, record: Erasure, offset: Position) -> Erasures:
-        entries = (*state.entries, _entry(record))
-        size_bytes, first = state.size_bytes + len(entries[-1]), 0
+    def replay(
+        self, state: ErasureListState, record: Erasure, offset: Position
+    ) -> ErasureListState:
+        entries = (*state.entries, _serialize_entry(record))
+        size_bytes = state.size_bytes + len(entries[-1])
+        first = 0
         while size_bytes > BYTES_MAX or len(entries) - first > ENTRIES_MAX:
-            size_bytes, first = size_bytes - len(entries[first]), first + 1
-        return Erasures(entries[first:], size_bytes, record.number)
+            size_bytes = size_bytes - len(entries[first])
+            first = first + 1
+        return ErasureListState(entries[first:], size_bytes, record.number)
 
     def encode(self, record: Erasure) -> bytes:
         return record.SerializeToString(deterministic=True)
@@ -77,16 +81,16 @@ class ErasureMachine(StateMachine[Erasures, Erasure, Erasure]):
     def decode(self, data: bytes) -> Erasure:
         return Erasure.FromString(data)
 
-    def snapshot(self, state: Erasures) -> bytes:
+    def snapshot(self, state: ErasureListState) -> bytes:
         return b"".join(state.entries)
 
-    def restore(self, data: bytes) -> Erasures:
+    def restore(self, data: bytes) -> ErasureListState:
         erasures = State.FromString(data).erasures
         last_number = erasures[-1].number if erasures else 0
-        return Erasures(tuple(map(_entry, erasures)), len(data), last_number)
+        return ErasureListState(tuple(map(_serialize_entry, erasures)), len(data), last_number)
 
 
-def _entry(erasure: Erasure) -> bytes:
+def _serialize_entry(erasure: Erasure) -> bytes:
     return State(erasures=[erasure]).SerializeToString(deterministic=True)
 
 
@@ -95,29 +99,31 @@ def _log_failure(error: BaseException) -> None:
     _LOG.error("erasure_list_failed", exc_info=defect, extra={"reason": str(error)})
 
 
-class _NoDuties:
-    def duties(self) -> Sequence[Coroutine[Any, Any, None]]:
+class _NoLeaderState:
+    def background_tasks(self) -> Sequence[Coroutine[Any, Any, None]]:
         return []
 
     def end(self, reason: Exception) -> None:
         pass
 
 
-class _Replica(Coordinator[Erasures, Erasure, Erasure, _NoDuties]):
-    def begin(self) -> _NoDuties:
-        return _NoDuties()
+class _ErasureCoordinator(PartitionCoordinator[ErasureListState, Erasure, Erasure, _NoLeaderState]):
+    def create_leader_state(self) -> _NoLeaderState:
+        return _NoLeaderState()
 
-    def follow(self, leading: _NoDuties, records: Sequence[Erasure], state: Erasures) -> None:
+    def update_leader_state(
+        self, leading: _NoLeaderState, records: Sequence[Erasure], state: ErasureListState
+    ) -> None:
         pass
 
-    def machine_failed(self, failure: StateMachineFailed) -> None:
+    def on_machine_failed(self, failure: StateMachineFailed) -> None:
         _log_failure(failure)
 
-    def task_failed(self, error: BaseException) -> None:
+    def on_task_failed(self, error: BaseException) -> None:
         _log_failure(error)
 
 
-class ErasureList(Coordinators[_Replica]):
+class ErasureList(CoordinatorSet[_ErasureCoordinator]):
     """Runs a node's replica of the list of key erasures in `__erasures`, if it has one."""
 
     def __init__(
@@ -129,29 +135,31 @@ class ErasureList(Coordinators[_Replica]):
         clock: Clock,
     ) -> None:
         super().__init__(
-            InternalTopic(ERASURES, settings, cluster, partition_count=1), cluster, host
+            InternalTopic(ERASURES_TOPIC, settings, cluster, partition_count=1), cluster, host
         )
-        self._make = partial(_Replica, codec=codec, clock=clock, settings=settings)
+        self._make_coordinator = partial(
+            _ErasureCoordinator, codec=codec, clock=clock, settings=settings
+        )
 
     async def start(self) -> None:
         self._start_once_topic_exists()
 
-    def make(self, group: ReplicatedGroup) -> _Replica:
-        return self._make(group, ErasureMachine())
+    def create_coordinator(self, group: ReplicatedGroup) -> _ErasureCoordinator:
+        return self._make_coordinator(group, ErasureMachine())
 
-    def failed(self, error: BaseException) -> None:
+    def on_failure(self, error: BaseException) -> None:
         _log_failure(error)
 
 
-class ErasureRecorder(Forwarding[_Replica]):
+class ErasureRecorder(CoordinatorForwarder[_ErasureCoordinator]):
     """Adds the key erasures that this node has ordered to the list in `__erasures`."""
 
     def __init__(
-        self, view: ClusterView, calls: LeaderCalls, replicas: ErasureList, clock: Clock
+        self, view: ClusterView, calls: PartitionLeaderCalls, replicas: ErasureList, clock: Clock
     ) -> None:
-        super().__init__("backups", view, calls, replicas, RESTORE)
+        super().__init__("backups", view, calls, replicas, VERSION_WITH_RESTORE)
         self._clock = clock
-        calls.register(_METHOD, Erasure, self._serve)
+        calls.register(_METHOD, Erasure, self._serve_record_erasure)
 
     async def record(
         self, topic: str, topic_id: int, keys: Sequence[bytes], before_offsets: Mapping[int, int]
@@ -161,7 +169,7 @@ class ErasureRecorder(Forwarding[_Replica]):
         A cluster of an older version has no backups, and so needs no list.
         """
         assert self._view.state is not None
-        if self._view.state.cluster_version < RESTORE or not before_offsets:
+        if self._view.state.cluster_version < VERSION_WITH_RESTORE or not before_offsets:
             return
         cluster_id = f"{self._view.cluster_id:032x}"
         # With one salt for a topic, a restore hashes each key once, however many erasures there are.
@@ -173,16 +181,16 @@ class ErasureRecorder(Forwarding[_Replica]):
             before_offsets=before_offsets,
             ordered_at_ms=self._clock.wall_ms(),
             salt=salt,
-            digests=sorted(orders.Erasure.of(keys, salt).digests),
+            digests=sorted(orders.Erasure.from_keys(keys, salt).digests),
         )
         try:
-            await self._ask(await self._partition_of(""), _METHOD, erasure, Done)
+            await self._call_coordinator(await self._partition_of(""), _METHOD, erasure, Done)
         except StreamlogError as error:
             why = "the erasure has begun, but repeat it later so that backups learn of it"
             raise StreamlogError(
                 error.reason, f"{why}: {error.message}", error.metadata, retry_after_ms=1_000
             ) from error
 
-    async def _serve(self, partition: Partition, erasure: Erasure) -> Done:
-        await self._coordinator(partition).execute(erasure)
+    async def _serve_record_erasure(self, partition: LocalPartition, erasure: Erasure) -> Done:
+        await self._local_coordinator(partition).execute(erasure)
         return Done()

@@ -10,15 +10,20 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from streamlog.backup.messaging import checked_entry
+from streamlog.backup.messaging import decode_saved_entry
 from streamlog.backup.v1.state_pb2 import State
-from streamlog.cluster.metadata.access import features_of_access
+from streamlog.cluster.metadata.access import required_access_features
 from streamlog.cluster.metadata.stored_access import entries_from_proto
-from streamlog.model.cluster_version import DEVICES, MAILBOXES_ON_DISK, POSTPONED_KEYS, STREAMS
+from streamlog.model.cluster_version import (
+    VERSION_WITH_MAILBOXES_ON_DISK,
+    VERSION_WITH_MQTT,
+    VERSION_WITH_POSTPONED_KEYS,
+    VERSION_WITH_STREAMS,
+)
 from streamlog.model.messaging.features import features_of_entry
 
 
-class Feature(NamedTuple):
+class BackupFeature(NamedTuple):
     """Something in a backup that only clusters with a certain version can store."""
 
     name: str
@@ -27,26 +32,32 @@ class Feature(NamedTuple):
     """The kind of saved state that uses the feature, as the option `--without` names it."""
 
 
-def newest_feature(state: State) -> Feature | None:
+def newest_feature(state: State) -> BackupFeature | None:
     """Return the feature of the state that needs the highest version. Raises StreamlogError."""
     return max(_features_of(state), key=lambda each: each.version, default=None)
 
 
-def _features_of(state: State) -> Iterator[Feature]:
+def _features_of(state: State) -> Iterator[BackupFeature]:
     if state.access:
-        for name, version in features_of_access(entries_from_proto(state.access)):
-            yield Feature(name, version, "access")
+        for name, version in required_access_features(entries_from_proto(state.access)):
+            yield BackupFeature(name, version, "access")
     for data in state.messaging:
-        for name, version in features_of_entry(checked_entry(data)):
-            yield Feature(name, version, "messaging")
+        for name, version in features_of_entry(decode_saved_entry(data)):
+            yield BackupFeature(name, version, "messaging")
     if state.hub:
-        yield Feature("MQTT sessions and retained messages", DEVICES, "messaging")
+        yield BackupFeature("MQTT sessions and retained messages", VERSION_WITH_MQTT, "messaging")
     if any(each.HasField("chunk") for each in state.hub):
-        yield Feature("the backlogs of MQTT sessions on disk", MAILBOXES_ON_DISK, "messaging")
+        yield BackupFeature(
+            "the backlogs of MQTT sessions on disk", VERSION_WITH_MAILBOXES_ON_DISK, "messaging"
+        )
     for queue in state.queues:
         if queue.head.HasField("group") or queue.holders:
-            yield Feature("the consumer groups of Redis's streams", STREAMS, "queues")
+            yield BackupFeature(
+                "the consumer groups of Redis's streams", VERSION_WITH_STREAMS, "queues"
+            )
         if queue.session_states:
-            yield Feature("message sessions", STREAMS, "queues")
+            yield BackupFeature("message sessions", VERSION_WITH_STREAMS, "queues")
         if any(cursor.postponed for cursor in queue.cursors):
-            yield Feature("queues with postponed messages", POSTPONED_KEYS, "queues")
+            yield BackupFeature(
+                "queues with postponed messages", VERSION_WITH_POSTPONED_KEYS, "queues"
+            )

@@ -15,7 +15,7 @@ from functools import partial
 from typing import Final
 
 from replication.errors import OffsetOutOfRange
-from replication.ports import Worker
+from replication.ports import ComputeWorker
 from replication.raft.recovery_epochs import recovery_epoch_of
 from replication.types import Offset, Position
 from streamlog.backup.v1 import backup_service_pb2 as pb
@@ -25,23 +25,23 @@ from streamlog.model import batch as format_
 from streamlog.model.batch import BatchDraft, BatchHeader, CorruptFrame
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.record_set import MalformedPayload
-from streamlog.partitions.leader_calls import unavailable
-from streamlog.partitions.partition import Partition
-from streamlog.storage.history.rewriter import SPAN_MAX
+from streamlog.partitions.leader_calls import leader_unavailable_error
+from streamlog.partitions.partition import LocalPartition
+from streamlog.storage.history.rewriter import BATCH_OFFSETS_MAX
 from streamlog.storage.history.sieve import Rules
-from streamlog.storage.segments.transactions import Aborted, Transactions
+from streamlog.storage.segments.transactions import AbortedRange, LogTransactions
 
 READ_BYTES: Final = 1 << 20
 FRAMES_MAX: Final = 500
 """The most frames in one RestoreFrames call. They are proposed together, on the event loop."""
 OFFSET_MAX: Final = 1 << 50
-_KEPT_FLAGS: Final = (
+_RESTORED_FLAGS: Final = (
     format_.VERSION_MASK | format_.CODEC_MASK | format_.APPEND_TIME | format_.HAS_EXPIRY
 )
-_EMPTY_FLAGS: Final = format_.FORMAT_VERSION | format_.CODEC_NONE << format_.CODEC_SHIFT
+_EMPTY_BATCH_FLAGS: Final = format_.FORMAT_VERSION | format_.CODEC_NONE << format_.CODEC_SHIFT
 
 
-async def bounds_of(partition: Partition, request: BoundsRequest) -> Bounds:
+async def bounds_of(partition: LocalPartition, request: BoundsRequest) -> Bounds:
     """Return the partition's committed range, and the transactions that are open in it."""
     if not request.is_probe:
         await partition.last_offset()
@@ -61,19 +61,23 @@ async def bounds_of(partition: Partition, request: BoundsRequest) -> Bounds:
     return bounds
 
 
-async def read(
-    request: pb.ReadFramesRequest, partition: Partition, answer: pb.ReadFramesResponse
+async def read_frames(
+    request: pb.ReadFramesRequest, partition: LocalPartition, answer: pb.ReadFramesResponse
 ) -> None:
     """Put the frames from the requested offset on into `answer`.
 
     They have only the records that were committed when the cut was taken.
     """
-    bounds, offset, records = request.bounds, Offset(request.offset), partition.log.records
+    bounds = request.bounds
+    offset = Offset(request.offset)
+    records = partition.log.records
     if recovery_epoch_of(partition.group.term) > bounds.recovery_epoch:
         return
     is_current = recovery_epoch_of(partition.group.term) == bounds.recovery_epoch
     if not is_current or partition.group.commit_end < bounds.end_position:
-        raise unavailable(f"this leader of partition {partition.number} is behind the cut")
+        raise leader_unavailable_error(
+            f"this leader of partition {partition.number} is behind the cut"
+        )
     if offset < partition.first_offset() or offset >= partition.readable_end:
         return
     table = partition.transactions.table()
@@ -81,14 +85,14 @@ async def read(
     begins = {each.producer_id: int(each.position) for each in table.open.values()}
     begins |= {each.producer_id: each.position for each in bounds.unfinished}
     end = Position(bounds.end_position)
-    unfinished = {key: (Aborted(end, Position(begin)),) for key, begin in begins.items()}
-    answer.compacted_below = partition.required_below
+    unfinished = {key: (AbortedRange(end, Position(begin)),) for key, begin in begins.items()}
+    answer.compacted_below = partition.compaction_required_below
     try:
         frames = await partition.read(offset, READ_BYTES, uncommitted=True)
     except OffsetOutOfRange:
         return
     if records is not partition.log.records:
-        raise unavailable(f"the replica of partition {partition.number} was replaced")
+        raise leader_unavailable_error(f"the replica of partition {partition.number} was replaced")
     order = records.last_order
     moved_history_end = min(records.remote_end, partition.creation.offset_at(order.rewrite_below))
     if offset < max(records.history.end_offset, moved_history_end):
@@ -103,19 +107,21 @@ async def read(
     if format_.read_header(frames).slot_bits == partition.creation.slot_bits:
         frames = table.hide_aborted(frames)
         if unfinished:
-            frames = Transactions(aborted=unfinished, aborted_end=end).hide_aborted(frames)
+            frames = LogTransactions(aborted=unfinished, aborted_end=end).hide_aborted(frames)
     answer.frames = frames
 
 
-async def restore(
+async def restore_frames(
     request: pb.RestoreFramesRequest,
-    worker: Worker,
-    partition: Partition,
+    worker: ComputeWorker,
+    partition: LocalPartition,
     answer: pb.RestoreFramesResponse,
 ) -> None:
     """Append a backup's frames if they continue the log, and put its committed end into `answer`."""
     if frames := request.frames:
-        drafts = await worker.run(partial(_drafts_of, frames, partition.topic_id, partition.number))
+        drafts = await worker.run(
+            partial(_validated_drafts, frames, partition.topic_id, partition.number)
+        )
         if format_.read_header(frames).base_offset == partition.creation.offset_at(
             partition.log.end.end
         ):
@@ -123,32 +129,36 @@ async def restore(
             answer.end = partition.readable_end
             return
     await partition.last_offset()
-    if (committed := partition.when_reached(partition.log.end.end)) is not None:
+    if (committed := partition.when_position_committed(partition.log.end.end)) is not None:
         await committed
     if request.finish:
         await partition.trim(Offset(request.start), is_exact=True)
         if request.has_holes:  # Lag and queues expect holes only where the cleaner has been.
-            await partition.orders.give(lambda last: replace(last, rewrite_below=last.position))
+            await partition.orders.issue_order(
+                lambda last: replace(last, rewrite_below=last.position)
+            )
     answer.end = partition.readable_end
 
 
 def empty_draft(span: int, topic_id: int = 0, partition: int = 0) -> BatchDraft:
     """Return a batch that takes 1 to SPAN_MAX offsets, and has no records."""
-    draft = BatchDraft(topic_id, partition, _EMPTY_FLAGS, span - 1, 0, 0, 0, 0, b"", 0)
+    draft = BatchDraft(topic_id, partition, _EMPTY_BATCH_FLAGS, span - 1, 0, 0, 0, 0, b"", 0)
     draft.payload_checksum = format_.payload_crc32c(draft, b"")
     return draft
 
 
-def _drafts_of(frames: bytes, topic_id: int, partition: int) -> list[BatchDraft]:
+def _validated_drafts(frames: bytes, topic_id: int, partition: int) -> list[BatchDraft]:
     """Check the frames as thoroughly as the cleaner would, and return the batches to append."""
     drafts: list[BatchDraft] = []
-    checked, end, keep_all = 0, None, Rules(Offset(0))
+    checked = 0
+    end = None
+    keep_all = Rules(Offset(0))
     try:
         for at, header in format_.iterate_frames(frames):
             format_.check_frame(frames, at, header)
             _check_header(header, at, end, len(drafts))
             if header.base_offset >= checked:
-                checked = keep_all.survives_to(frames[at:]) or 0
+                checked = keep_all.end_if_all_kept(frames[at:]) or 0
             drafts.append(_draft_of(header, header.payload(frames, at), topic_id, partition))
             end = header.end_offset
     except (CorruptFrame, MalformedPayload) as error:
@@ -159,9 +169,9 @@ def _drafts_of(frames: bytes, topic_id: int, partition: int) -> list[BatchDraft]
 def _check_header(header: BatchHeader, at: int, expected: int | None, count: int) -> None:
     if expected not in (None, header.base_offset):
         why = f"it begins at offset {header.base_offset}, and the one before it ends at {expected}"
-    elif not 1 <= header.version <= format_.NEWEST_FORMAT_VERSION or header.encrypted:
+    elif not 1 <= header.version <= format_.NEWEST_FORMAT_VERSION or header.is_encrypted:
         why = f"its format is {header.format_and_flags:#x}, which this release cannot read"
-    elif header.span > SPAN_MAX or header.end_offset > OFFSET_MAX:
+    elif header.span > BATCH_OFFSETS_MAX or header.end_offset > OFFSET_MAX:
         why = f"it takes {header.span} offsets up to {header.end_offset}, and may take 2^30 up to 2^50"
     elif count == FRAMES_MAX:
         why = f"one call takes at most {FRAMES_MAX} frames"
@@ -176,7 +186,7 @@ def _draft_of(header: BatchHeader, payload: bytes, topic_id: int, partition: int
     draft = BatchDraft(
         topic_id=topic_id,
         partition=partition,
-        format_and_flags=header.format_and_flags & _KEPT_FLAGS,
+        format_and_flags=header.format_and_flags & _RESTORED_FLAGS,
         last_offset_delta=header.last_offset_delta,
         record_count=header.record_count,
         first_timestamp_ms=header.first_timestamp_ms,

@@ -10,25 +10,25 @@ from itertools import groupby
 from google.protobuf.message import DecodeError
 
 from streamlog.backup.v1.state_pb2 import State
-from streamlog.messaging.catalog.state import Stored, decode_entry
-from streamlog.messaging.core import Core
-from streamlog.messaging.hub.saved import saved_pieces
+from streamlog.messaging.catalog.state import CatalogState, decode_entry
+from streamlog.messaging.core import MessagingCore
+from streamlog.messaging.hub.backup import backup_pieces
 from streamlog.messaging.v1.catalog_pb2 import ACTION_DECLARE
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.entries import (
     EXCHANGE,
     QUEUE,
     TOPIC,
-    Binding,
-    Entry,
-    Exchange,
-    Queue,
-    VirtualHost,
-    key_of,
+    CatalogBinding,
+    CatalogEntry,
+    CatalogExchange,
+    CatalogQueue,
+    CatalogVirtualHost,
+    entry_key,
 )
 
 
-def pieces_of_catalog(stored: Stored) -> Iterator[State]:
+def pieces_of_catalog(stored: CatalogState) -> Iterator[State]:
     """Yield the messaging catalog's entries, and then the hub's state, as pieces of a backup.
 
     Some pieces are empty, so that producing each one takes little time.
@@ -36,22 +36,22 @@ def pieces_of_catalog(stored: Stored) -> Iterator[State]:
     for bucket in stored.buckets:
         for data in bucket.values():
             entry = decode_entry(data)
-            if isinstance(entry, Binding) and entry.kind == QUEUE:
-                key = key_of(Queue(entry.vhost, entry.destination))
+            if isinstance(entry, CatalogBinding) and entry.kind == QUEUE:
+                key = entry_key(CatalogQueue(entry.vhost, entry.destination))
                 entry = decode_entry(stored.buckets[key[0]][key])
-            yield State(messaging=[data] if _is_saved(entry) else [])
+            yield State(messaging=[data] if _belongs_in_backup(entry) else [])
     nothing = State()
-    for piece in saved_pieces(stored):
+    for piece in backup_pieces(stored):
         yield nothing if piece is None else State(hub=[piece])
 
 
-async def restore_catalog(core: Core, saved: Sequence[bytes]) -> None:
+async def restore_catalog(core: MessagingCore, saved: Sequence[bytes]) -> None:
     """Declare a backup's catalog entries. Raises StreamlogError.
 
     Each entry must come after the entries that it depends on.
     """
-    entries = list(map(checked_entry, saved))
-    await core.current()
+    entries = list(map(decode_saved_entry, saved))
+    await core.current_topology()
     for _, alike in groupby(entries, type):
         commands = (core.mirror.execute(ACTION_DECLARE, each) for each in alike)
         for result in await asyncio.gather(*commands, return_exceptions=True):
@@ -59,15 +59,15 @@ async def restore_catalog(core: Core, saved: Sequence[bytes]) -> None:
                 raise result
 
 
-def _is_saved(entry: Entry) -> bool:
-    if isinstance(entry, Queue):
+def _belongs_in_backup(entry: CatalogEntry) -> bool:
+    if isinstance(entry, CatalogQueue):
         return bool(entry.queue_id) and not (entry.node or entry.member or entry.session)
-    if isinstance(entry, Binding):  # The hub makes its own bindings again.
+    if isinstance(entry, CatalogBinding):  # The hub makes its own bindings again.
         return entry.kind in (QUEUE, EXCHANGE, TOPIC)
-    return isinstance(entry, VirtualHost | Exchange)
+    return isinstance(entry, CatalogVirtualHost | CatalogExchange)
 
 
-def checked_entry(data: bytes) -> Entry:
+def decode_saved_entry(data: bytes) -> CatalogEntry:
     """Decode a saved catalog entry. Raises StreamlogError for an invalid one.
 
     The catalog's leader would stop if it got an entry that it cannot decide.
@@ -78,7 +78,7 @@ def checked_entry(data: bytes) -> Entry:
     except (DecodeError, ValueError) as error:
         why = f"a saved entry of the messaging catalog cannot be read: {error}"
         raise StreamlogError(Reason.INVALID_REQUEST, why) from None
-    if not (_is_saved(entry) and isinstance(arguments, dict)):
+    if not (_belongs_in_backup(entry) and isinstance(arguments, dict)):
         why = f"{entry!r:.300} is not a valid virtual host, exchange, stored queue or binding"
         raise StreamlogError(Reason.INVALID_REQUEST, why)
     return entry

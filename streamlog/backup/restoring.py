@@ -28,25 +28,25 @@ from streamlog.backup.v1.leaders_pb2 import Done
 from streamlog.backup.v1.state_pb2 import GroupOffset, State
 from streamlog.cluster.cluster import Cluster
 from streamlog.cluster.view import require_version
-from streamlog.coordinators.coordinators import Coordinators
+from streamlog.coordinators.coordinators import CoordinatorSet
 from streamlog.coordinators.internal_topic import partition_of
-from streamlog.groups.groups import Groups
-from streamlog.messaging.core import Core
-from streamlog.messaging.hub.saved import divided, restore_pieces
-from streamlog.model.cluster_version import UNCHECKED_DEFAULTS
+from streamlog.groups.groups import GroupCoordinators
+from streamlog.messaging.core import MessagingCore
+from streamlog.messaging.hub.backup import divide_among_hubs, restore_pieces
+from streamlog.model.cluster_version import VERSION_WITH_UNCHECKED_DEFAULTS
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.internal_topics import check_not_internal
 from streamlog.model.partitioning import PartitionId
-from streamlog.partitions.leader_calls import LeaderCalls
-from streamlog.partitions.partition import Partition
-from streamlog.queues.core.restored import restored_queue
-from streamlog.queues.queues import Queues
+from streamlog.partitions.leader_calls import PartitionLeaderCalls
+from streamlog.partitions.partition import LocalPartition
+from streamlog.queues.core.restored import restoring_change
+from streamlog.queues.queues import QueueSubsystem
 from streamlog.queues.schedule import decisions
 from streamlog.queues.schedule.state import PENDING
-from streamlog.registry.changes import check_version
+from streamlog.registry.changes import check_parsable_by_all_nodes
 from streamlog.registry.coordinator import Registry
-from streamlog.registry.decisions import restore as restore_schemas
-from streamlog.registry.lookups import proposed_source
+from streamlog.registry.decisions import decide_restore as restore_schemas
+from streamlog.registry.lookups import resolve_proposed_schema
 from streamlog.registry.v1.registry_pb2 import RegistrySnapshot
 from streamlog.serving.error_mapping import parse
 from streamlog.v1.schema_service_pb2 import SCHEMA_TYPE_AVRO
@@ -62,17 +62,22 @@ class StateRestorer:
     def __init__(
         self,
         cluster: Cluster,
-        calls: LeaderCalls,
-        groups: Groups,
-        queues: Queues,
+        calls: PartitionLeaderCalls,
+        groups: GroupCoordinators,
+        queues: QueueSubsystem,
         registry: Registry,
         erasures: ErasureList,
-        messaging: Core,
+        messaging: MessagingCore,
     ) -> None:
-        self._cluster, self._calls, self._messaging = cluster, calls, messaging
-        self._groups, self._registry, self._erasures = groups, registry, erasures
-        self._queues, self._schedules = queues.coordinators, queues.schedules
-        calls.register(_METHOD, State, self._store)
+        self._cluster = cluster
+        self._calls = calls
+        self._messaging = messaging
+        self._groups = groups
+        self._registry = registry
+        self._erasures = erasures
+        self._queues = queues.coordinators
+        self._schedules = queues.schedules
+        calls.register(_METHOD, State, self._store_at_coordinator)
         calls.register(_HUB_METHOD, State, self._store_in_hub)
 
     async def restore(self, request: RestoreStateRequest) -> RestoreStateResponse:
@@ -87,8 +92,8 @@ class StateRestorer:
             require_version(self._cluster.view, feature.name, feature.version)
         shares: defaultdict[PartitionId, State] = defaultdict(State)
 
-        async def share_of(coordinators: Coordinators[Any], key: str) -> State:
-            topic = await coordinators.topic.ensured()
+        async def share_of(coordinators: CoordinatorSet[Any], key: str) -> State:
+            topic = await coordinators.topic.get_or_create()
             return shares[topic.topic_id, partition_of(key, len(topic.partitions))]
 
         for group in state.groups:
@@ -109,62 +114,72 @@ class StateRestorer:
         if state.messaging:
             await restore_catalog(self._messaging, state.messaging)
         if state.hub:
-            await self._messaging.current()
-            uplinks = self._messaging.uplinks
-            await uplinks.directory.spread_if_due()
-            for hub, pieces in divided(state.hub, uplinks.directory).items():
-                await uplinks[hub].call(_HUB_METHOD, State(hub=pieces), Done)
+            await self._messaging.current_topology()
+            hub_clients = self._messaging.hub_clients
+            await hub_clients.directory.create_hubs_if_due()
+            for hub, pieces in divide_among_hubs(state.hub, hub_clients.directory).items():
+                await hub_clients[hub].call(_HUB_METHOD, State(hub=pieces), Done)
         return RestoreStateResponse()
 
-    async def _store_in_hub(self, at: Partition, state: State) -> Done:
+    async def _store_in_hub(self, at: LocalPartition, state: State) -> Done:
         await self._cluster.operations.current_metadata()  # The hub must know the restored users.
-        await restore_pieces(self._messaging.seat.running(at), state.hub)
+        await restore_pieces(self._messaging.hub_runner.running_hub(at), state.hub)
         return Done()
 
-    async def _store(self, partition: Partition, state: State) -> Done:
+    async def _store_at_coordinator(self, partition: LocalPartition, state: State) -> Done:
         # A coordinator would drop what refers to a topic that it does not know yet.
         metadata = await self._cluster.operations.current_metadata()
         for queue in state.queues:
-            await self._queues.on(partition).execute(restored_queue(queue))
-        if metadata.cluster_version < UNCHECKED_DEFAULTS:
+            await self._queues.coordinator_on(partition).execute(restoring_change(queue))
+        if metadata.cluster_version < VERSION_WITH_UNCHECKED_DEFAULTS:
             for piece in state.schemas:
                 await self._store_checked_schema(partition, piece)
             state.ClearField("schemas")
         commands: list[Awaitable[object]] = []
         for group in state.groups:
-            offsets, name = list(map(_to_commit, group.offsets)), GroupName(group.name)
-            commands.append(self._groups.on(partition).store(name, offsets, group.creator))
+            offsets = list(map(_to_offset_to_commit, group.offsets))
+            name = GroupName(group.name)
+            commands.append(
+                self._groups.coordinator_on(partition).commit_as_non_member(
+                    name, offsets, group.creator
+                )
+            )
         for change in state.scheduled:
-            change.added.sequence, change.added.state = 0, PENDING
-            add = partial(decisions.add, change.topic_id, change.added)
-            commands.append(self._schedules.on(partition).execute(add))
+            change.added.sequence = 0
+            change.added.state = PENDING
+            add = partial(decisions.add_message, change.topic_id, change.added)
+            commands.append(self._schedules.coordinator_on(partition).execute(add))
         commands += (
-            self._registry.on(partition).execute(partial(restore_schemas, piece))
+            self._registry.coordinator_on(partition).execute(partial(restore_schemas, piece))
             for piece in state.schemas
         )
-        commands += (self._erasures.on(partition).execute(each) for each in state.erasures)
+        commands += (
+            self._erasures.coordinator_on(partition).execute(each) for each in state.erasures
+        )
         # The commands are decided in this order, and share their fsyncs.
         for result in await asyncio.gather(*commands, return_exceptions=True):
             if isinstance(result, BaseException):
                 raise result
         return Done()
 
-    async def _store_checked_schema(self, partition: Partition, piece: RegistrySnapshot) -> None:
+    async def _store_checked_schema(
+        self, partition: LocalPartition, piece: RegistrySnapshot
+    ) -> None:
         """Store a piece of the registry, after checking that all nodes can parse its schema.
 
         The earlier pieces must be stored already, because the schema may refer to them.
         """
-        registry = self._registry.on(partition)
+        registry = self._registry.coordinator_on(partition)
         for each in piece.schemas:
             if each.schema.schema_type == SCHEMA_TYPE_AVRO:
-                source = proposed_source(
-                    await registry.current(), each.schema, include_deleted=True
+                source = resolve_proposed_schema(
+                    await registry.current_state(), each.schema, include_deleted=True
                 )
-                await check_version(self._cluster.view, self._registry.parser, source)
+                await check_parsable_by_all_nodes(self._cluster.view, self._registry.parser, source)
         await registry.execute(partial(restore_schemas, piece))
 
 
-def _to_commit(saved: GroupOffset) -> OffsetToCommit:
+def _to_offset_to_commit(saved: GroupOffset) -> OffsetToCommit:
     partition = TopicPartition(TopicId(saved.topic_id), PartitionNumber(saved.partition))
     return OffsetToCommit(
         partition, CommittedOffset(saved.offset), saved.leader_term, saved.metadata

@@ -7,18 +7,18 @@ from functools import partial
 
 from google.protobuf.message import Message
 
-from replication.ports import Call, Service, UnaryHandler, Worker
+from replication.ports import ComputeWorker, IncomingCall, Service, UnaryHandler
 from streamlog.backup import frames
-from streamlog.backup.cuts import Cuts
+from streamlog.backup.cuts import CutTaker
 from streamlog.backup.restoring import StateRestorer
 from streamlog.backup.v1 import backup_service_pb2 as pb
 from streamlog.cluster.view import ClusterView
-from streamlog.model.cluster_version import RESTORE, version_needed
+from streamlog.model.cluster_version import VERSION_WITH_RESTORE, version_needed_message
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.partitions.partition import Partition
-from streamlog.partitions.partitions import Partitions
-from streamlog.partitions.per_partition import answered_by_leader
-from streamlog.serving.handlers import Handlers, RequestT
+from streamlog.partitions.partition import LocalPartition
+from streamlog.partitions.partitions import LocalPartitions
+from streamlog.partitions.per_partition import answer_from_local_leader
+from streamlog.serving.handlers import HandlerFactory, RequestT
 
 
 class BackupService:
@@ -27,34 +27,37 @@ class BackupService:
     def __init__(
         self,
         view: ClusterView,
-        partitions: Partitions,
-        worker: Worker,
-        cuts: Cuts,
+        partitions: LocalPartitions,
+        worker: ComputeWorker,
+        cuts: CutTaker,
         restorer: StateRestorer,
     ) -> None:
-        self._view, self._partitions, self._worker = view, partitions, worker
-        self._cuts, self._restorer = cuts, restorer
+        self._view = view
+        self._partitions = partitions
+        self._worker = worker
+        self._cuts = cuts
+        self._restorer = restorer
 
-    def service(self, handlers: Handlers) -> Service:
+    def service(self, handlers: HandlerFactory) -> Service:
         """Return BackupService for the listeners."""
 
         def handler(
-            kind: type[RequestT], method: Callable[[Call, RequestT], Awaitable[Message]]
+            kind: type[RequestT], method: Callable[[IncomingCall, RequestT], Awaitable[Message]]
         ) -> UnaryHandler:
-            def checked(call: Call, request: RequestT) -> Awaitable[Message]:
+            def checked(call: IncomingCall, request: RequestT) -> Awaitable[Message]:
                 assert self._view.state is not None
-                if (version := self._view.state.cluster_version) < RESTORE:
-                    why = version_needed("backups", RESTORE, version)
+                if (version := self._view.state.cluster_version) < VERSION_WITH_RESTORE:
+                    why = version_needed_message("backups", VERSION_WITH_RESTORE, version)
                     raise StreamlogError(Reason.UNSUPPORTED_VERSION, why)
                 return method(call, request)
 
-            return handlers.with_call(kind, checked)
+            return handlers.unary_with_call(kind, checked)
 
         unary = {
-            "TakeCut": handler(pb.TakeCutRequest, lambda _, request: self._cuts.take(request)),
-            "ReadCut": handler(pb.ReadCutRequest, lambda _, request: self._cuts.read(request)),
+            "TakeCut": handler(pb.TakeCutRequest, lambda _, request: self._cuts.take_cut(request)),
+            "ReadCut": handler(pb.ReadCutRequest, lambda _, request: self._cuts.read_cut(request)),
             "HoldQueues": handler(
-                pb.HoldQueuesRequest, lambda _, request: self._cuts.hold(request)
+                pb.HoldQueuesRequest, lambda _, request: self._cuts.hold_queues(request)
             ),
             "ReadFrames": handler(pb.ReadFramesRequest, self._read_frames),
             "RestoreFrames": handler(pb.RestoreFramesRequest, self._restore_frames),
@@ -65,23 +68,23 @@ class BackupService:
         return Service("streamlog.backup.v1.BackupService", unary, {})
 
     async def _read_frames(
-        self, call: Call, request: pb.ReadFramesRequest
+        self, call: IncomingCall, request: pb.ReadFramesRequest
     ) -> pb.ReadFramesResponse:
         blank = pb.ReadFramesResponse(topic_id=request.topic_id, partition=request.partition)
-        return await answered_by_leader(
-            self._partitions.for_call(call), blank, partial(frames.read, request)
+        return await answer_from_local_leader(
+            self._partitions.for_call(call), blank, partial(frames.read_frames, request)
         )
 
     async def _restore_frames(
-        self, call: Call, request: pb.RestoreFramesRequest
+        self, call: IncomingCall, request: pb.RestoreFramesRequest
     ) -> pb.RestoreFramesResponse:
-        async def fill(partition: Partition, answer: pb.RestoreFramesResponse) -> None:
+        async def fill(partition: LocalPartition, answer: pb.RestoreFramesResponse) -> None:
             topic = self._view.topic_by_id(request.topic_id)
             # Without dense offsets, an election would take the offset of a record.
             if topic is None or not (topic.config.restore_in_progress and topic.slot_bits):
                 why = f"the topic with the id {request.topic_id} is not being restored"
                 raise StreamlogError(Reason.INVALID_REQUEST, why)
-            await frames.restore(request, self._worker, partition, answer)
+            await frames.restore_frames(request, self._worker, partition, answer)
 
         blank = pb.RestoreFramesResponse(topic_id=request.topic_id, partition=request.partition)
-        return await answered_by_leader(self._partitions.for_call(call), blank, fill)
+        return await answer_from_local_leader(self._partitions.for_call(call), blank, fill)

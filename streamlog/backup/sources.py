@@ -14,15 +14,15 @@ from typing import Any, Final
 from consumer_groups.coordinator.state import CoordinatorState
 from consumer_groups.limits import METADATA_BYTES_MAX, METADATA_BYTES_PER_REQUEST_MAX
 from replication.raft.recovery_epochs import recovery_epoch_of
-from streamlog.backup.erasures import Erasures
+from streamlog.backup.erasures import ErasureListState
 from streamlog.backup.messaging import pieces_of_catalog
 from streamlog.backup.v1 import state_pb2 as pb
 from streamlog.backup.v1.backup_service_pb2 import ReadCutRequest, ReadCutResponse
 from streamlog.backup.v1.leaders_pb2 import PinRequest, PinResponse
-from streamlog.coordinators.coordinators import Coordinators
+from streamlog.coordinators.coordinators import CoordinatorSet
 from streamlog.model import internal_topics
-from streamlog.partitions.leader_calls import unavailable
-from streamlog.partitions.partition import Partition
+from streamlog.partitions.leader_calls import leader_unavailable_error
+from streamlog.partitions.partition import LocalPartition
 from streamlog.queues.core import state as queues
 from streamlog.queues.schedule import state as schedules
 from streamlog.queues.v1.queues_pb2 import QueuesSnapshot
@@ -31,51 +31,52 @@ from streamlog.registry import state as registry
 from streamlog.registry.v1.registry_pb2 import RegistrySnapshot
 
 PAGE_BYTES: Final = 512 << 10
-PIECES_PER_TURN: Final = 20
+PIECES_PER_YIELD: Final = 20
 PINS_MAX: Final = 4
 """The most cuts for which one source is pinned at a time. A further cut displaces the oldest."""
-PIN_S: Final = 120.0
+PIN_EXPIRY_S: Final = 120.0
 """How long a pinned state that nobody reads is kept."""
 OFFSETS_PER_PIECE: Final = METADATA_BYTES_PER_REQUEST_MAX // METADATA_BYTES_MAX
 
 
 @dataclass(slots=True)
-class _Pin:
+class _PinnedState:
     pieces: Iterator[pb.State]
     next_page: int
     expiry: asyncio.TimerHandle
 
 
-class Pins:
+class PinnedStates:
     """The immutable states that a node keeps for a backup's cut, until they have been read."""
 
     def __init__(self) -> None:
-        self._pins: dict[str, dict[int, _Pin]] = {}
+        self._pins: dict[str, dict[int, _PinnedState]] = {}
 
     def add(self, source: str, cut_id: int, pieces: Iterator[pb.State], page: int = 0) -> None:
         """Pin the unread pieces of a source for a cut. `page` is the number of the next page."""
         pins = self._pins.setdefault(source, {})
         if len(pins) >= PINS_MAX:
             pins.pop(next(iter(pins))).expiry.cancel()
-        expiry = asyncio.get_running_loop().call_later(PIN_S, pins.pop, cut_id, None)
-        pins[cut_id] = _Pin(pieces, page, expiry)
+        expiry = asyncio.get_running_loop().call_later(PIN_EXPIRY_S, pins.pop, cut_id, None)
+        pins[cut_id] = _PinnedState(pieces, page, expiry)
 
-    async def of_coordinator(
-        self, coordinators: Coordinators[Any], partition: Partition, request: PinRequest
+    async def pin_coordinator(
+        self, coordinators: CoordinatorSet[Any], partition: LocalPartition, request: PinRequest
     ) -> PinResponse:
         """Pin everything that a coordinator had committed before the call."""
-        coordinator, name = coordinators.on(partition), coordinators.topic.name
-        state, applied = await coordinator.read(lambda state: (state, coordinator.applied))
+        coordinator = coordinators.coordinator_on(partition)
+        name = coordinators.topic.name
+        state, applied = await coordinator.read(lambda state: (state, coordinator.applied_end))
         version = f"{partition.topic_id}.{recovery_epoch_of(coordinator.term)}.{applied}"
         if version != request.known_version:
-            self.add(f"{name}/{partition.number}", request.cut_id, _PIECES[name](state))
+            self.add(f"{name}/{partition.number}", request.cut_id, _ENCODER_BY_TOPIC[name](state))
         return PinResponse(version=version)
 
-    async def read(self, request: ReadCutRequest) -> ReadCutResponse:
+    async def read_page(self, request: ReadCutRequest) -> ReadCutResponse:
         """Return the next page. Raises LEADER_NOT_AVAILABLE if the caller needs a new cut."""
         pin = self._pins.get(request.source, {}).pop(request.cut_id, None)
         if pin is None or pin.next_page != request.page:
-            raise unavailable(
+            raise leader_unavailable_error(
                 f"the cut of {request.source[:99]!r} has expired, or its leader has changed"
             )
         pin.expiry.cancel()
@@ -85,12 +86,12 @@ class Pins:
             if len(page) >= PAGE_BYTES:
                 self.add(request.source, request.cut_id, pin.pieces, request.page + 1)
                 return ReadCutResponse(state=bytes(page))
-            if count % PIECES_PER_TURN == 0:
+            if count % PIECES_PER_YIELD == 0:
                 await asyncio.sleep(0)
         return ReadCutResponse(state=bytes(page), is_last=True)
 
 
-def _of_groups(state: CoordinatorState) -> Iterator[pb.State]:
+def _group_pieces(state: CoordinatorState) -> Iterator[pb.State]:
     for group in state.groups.values():
         piece = pb.Group(name=group.name, creator=group.creator, has_members=bool(group.members))
         for topic_id, commits in group.commits.items():
@@ -109,36 +110,36 @@ def _of_groups(state: CoordinatorState) -> Iterator[pb.State]:
         yield pb.State(groups=[piece])
 
 
-def _of_queues(state: queues.State) -> Iterator[pb.State]:
+def _queue_pieces(state: queues.QueueStates) -> Iterator[pb.State]:
     for name in sorted(state):
         yield pb.State(queues=QueuesSnapshot.FromString(state[name].snapshot).queues)
 
 
-def _of_schedules(state: schedules.State) -> Iterator[pb.State]:
+def _schedule_pieces(state: schedules.ScheduleStates) -> Iterator[pb.State]:
     for topic_id in sorted(state):
         for entry in state[topic_id].pending:
             yield pb.State(scheduled=[ScheduleChange(topic_id=topic_id, added=entry.parsed())])
 
 
-def _of_registry(state: registry.State) -> Iterator[pb.State]:
+def _registry_pieces(state: registry.RegistryState) -> Iterator[pb.State]:
     for entry in state.schemas:
-        versions = (each.stored() for each in state.uses_of(entry.schema_id))
-        yield pb.State(schemas=[RegistrySnapshot(schemas=[entry.stored()], versions=versions)])
+        versions = (each.to_stored() for each in state.versions_with_schema(entry.schema_id))
+        yield pb.State(schemas=[RegistrySnapshot(schemas=[entry.to_stored()], versions=versions)])
     for config in state.configs:
         yield pb.State(schemas=[RegistrySnapshot(configs=[config])])
     yield pb.State(schemas=[RegistrySnapshot(last_schema_id=state.last_schema_id)])
 
 
-def _of_erasures(state: Erasures) -> Iterator[pb.State]:
+def _erasure_pieces(state: ErasureListState) -> Iterator[pb.State]:
     return map(pb.State.FromString, state.entries)
 
 
-_PIECES: Final[Mapping[str, Callable[[Any], Iterator[pb.State]]]] = {
-    internal_topics.CONSUMER_OFFSETS: _of_groups,
-    internal_topics.QUEUES: _of_queues,
-    internal_topics.SCHEDULES: _of_schedules,
-    internal_topics.SCHEMAS: _of_registry,
-    internal_topics.ERASURES: _of_erasures,
-    internal_topics.MESSAGING: pieces_of_catalog,
-    internal_topics.SESSIONS: pieces_of_catalog,
+_ENCODER_BY_TOPIC: Final[Mapping[str, Callable[[Any], Iterator[pb.State]]]] = {
+    internal_topics.CONSUMER_OFFSETS_TOPIC: _group_pieces,
+    internal_topics.QUEUES_TOPIC: _queue_pieces,
+    internal_topics.SCHEDULES_TOPIC: _schedule_pieces,
+    internal_topics.SCHEMAS_TOPIC: _registry_pieces,
+    internal_topics.ERASURES_TOPIC: _erasure_pieces,
+    internal_topics.MESSAGING_TOPIC: pieces_of_catalog,
+    internal_topics.SESSIONS_TOPIC: pieces_of_catalog,
 }

@@ -11,29 +11,29 @@ from typing import Annotated, Final
 
 import typer
 
-from streamlog.cli.command import Command, Group
+from streamlog.cli.command import CliCommand, CommandGroup
 from streamlog.cli.options import ID_MAX, number_option
-from streamlog.cli.output import Output, OutputOption, say, table
+from streamlog.cli.output import OutputFormat, OutputOption, format_table, print_result
 from streamlog.model.command_failure import EXIT_FAILED, EXIT_USAGE, CommandFailed
 from streamlog.model.settings.host import NODE_ID_STEP, PROCESSES_MAX, default_node_ids
 
-DAYS: Final = 365
-DAYS_MAX: Final = 3_650
+VALID_DAYS_DEFAULT: Final = 365
+VALID_DAYS_MAX: Final = 3_650
 _DNS_NAME: Final = re.compile(r"(?=.{1,253}$)(\*\.)?([\w-]{1,63}\.)*(?!\d+$)[\w-]{1,63}", re.ASCII)
 _COMMON_NAME: Final = re.compile(r"[a-zA-Z0-9._@-]{1,64}")
 
-Directory = Annotated[
+DirectoryArgument = Annotated[
     Path,
     typer.Argument(
         metavar="DIR", help="The directory with the CAs and a folder for each node and client."
     ),
 ]
-Days = Annotated[
-    int, number_option(high=DAYS_MAX, meaning="How many days the certificates are valid.")
+DaysOption = Annotated[
+    int, number_option(high=VALID_DAYS_MAX, meaning="How many days the certificates are valid.")
 ]
 
 
-class Step(StrEnum):
+class CaRotationStep(StrEnum):
     """The steps of a CA rotation, in order."""
 
     TRUST = "trust"
@@ -41,8 +41,8 @@ class Step(StrEnum):
     DROP = "drop"
 
 
-def init(
-    root: Directory,
+def init_certificates(
+    root: DirectoryArgument,
     nodes: Annotated[
         list[str] | None,
         typer.Option(
@@ -66,8 +66,8 @@ def init(
             meaning="How many processes each --node runs. Each process gets its own folder.",
         ),
     ] = 1,
-    days: Days = DAYS,
-    output: OutputOption = Output.TABLE,
+    days: DaysOption = VALID_DAYS_DEFAULT,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Create CAs, and certificates for nodes and clients.
 
@@ -94,21 +94,23 @@ def init(
         "client": "for --ca-file, --cert-file and --key-file at a grpc-mtls listener",
     }
     lines = [f"made {path}: {uses[path.name.partition('-')[0]]}" for path in made]
-    say("\n".join(lines) or "all of them exist already", {"made": list(map(str, made))}, output)
+    print_result(
+        "\n".join(lines) or "all of them exist already", {"made": list(map(str, made))}, output
+    )
 
 
-def renew(
-    root: Directory,
+def renew_certificates(
+    root: DirectoryArgument,
     rotate_ca: Annotated[
-        Step | None,
+        CaRotationStep | None,
         typer.Option(
             help="Run one of the three steps that replace the CAs. trust adds new CAs, "
             "reissue replaces all keys and certificates with ones that they sign, and "
             "drop removes the old CAs. Distribute the files after each step."
         ),
     ] = None,
-    days: Days = DAYS,
-    output: OutputOption = Output.TABLE,
+    days: DaysOption = VALID_DAYS_DEFAULT,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Renew all certificates, or rotate the CAs.
 
@@ -119,21 +121,27 @@ def renew(
 
     match rotate_ca:
         case None:
-            written, following = directory.renew(root, timedelta(days)), None
-        case Step.TRUST:
-            written, following = directory.trust_new_cas(root), Step.REISSUE
-        case Step.REISSUE:
-            written, following = directory.reissue_by_new_cas(root, timedelta(days)), Step.DROP
-        case Step.DROP:
-            written, following = directory.drop_old_cas(root), None
+            written = directory.renew(root, timedelta(days))
+            following = None
+        case CaRotationStep.TRUST:
+            written = directory.trust_new_cas(root)
+            following = CaRotationStep.REISSUE
+        case CaRotationStep.REISSUE:
+            written = directory.reissue_by_new_cas(root, timedelta(days))
+            following = CaRotationStep.DROP
+        case CaRotationStep.DROP:
+            written = directory.drop_old_cas(root)
+            following = None
     lines = [f"replaced {path}" for path in written]
     lines.append("Copy the folders to their nodes and clients; a node reads them within 10 s.")
     if following:
         lines.append(f"Only when every node and client has read them: --rotate-ca {following}")
-    say("\n".join(lines), {"replaced": list(map(str, written)), "next_step": following}, output)
+    print_result(
+        "\n".join(lines), {"replaced": list(map(str, written)), "next_step": following}, output
+    )
 
 
-def show(
+def show_certificates(
     path: Annotated[
         Path,
         typer.Argument(
@@ -141,7 +149,7 @@ def show(
             help="The directory created by 'certs init', one of its folders, or a PEM file.",
         ),
     ],
-    output: OutputOption = Output.TABLE,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Show certificates and their problems.
 
@@ -151,7 +159,7 @@ def show(
 
     rows = inspect(path)
     shown = [row | {"problems": "; ".join(row["problems"]) or None} for row in rows]
-    say(table(shown, [name for name in rows[0] if name != "issuer"]), rows, output)
+    print_result(format_table(shown, [name for name in rows[0] if name != "issuer"]), rows, output)
     if any(row["problems"] for row in rows):
         raise typer.Exit(EXIT_FAILED)
 
@@ -189,22 +197,25 @@ def _parse_host(host: str) -> str:
     )
 
 
-CERTS = Group(
+CERTS = CommandGroup(
     "certs",
     "Create, renew and check TLS certificates.",
-    Command(
+    CliCommand(
         "init",
-        init,
+        init_certificates,
         "streamlog certs init certs --node 1=one.example.org,10.0.0.1 --node 2=10.0.0.2",
         "streamlog certs init certs --client admin",
     ),
-    Command(
+    CliCommand(
         "renew",
-        renew,
+        renew_certificates,
         "streamlog certs renew certs",
         "streamlog certs renew certs --rotate-ca trust",
     ),
-    Command(
-        "show", show, "streamlog certs show certs", "streamlog certs show certs/node-1 -o json"
+    CliCommand(
+        "show",
+        show_certificates,
+        "streamlog certs show certs",
+        "streamlog certs show certs/node-1 -o json",
     ),
 )

@@ -11,39 +11,46 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 import typer
 
 from streamlog.cli.access.changes import warn_of_unconfirmed
-from streamlog.cli.command import Command
+from streamlog.cli.command import CliCommand
 from streamlog.cli.confirm import confirm
 from streamlog.cli.escaping import printable
-from streamlog.cli.options import DryRun, Yes
-from streamlog.cli.output import Output, OutputOption, counted, echo, note, say
+from streamlog.cli.options import DryRunFlag, YesFlag
+from streamlog.cli.output import (
+    OutputFormat,
+    OutputOption,
+    echo,
+    format_count,
+    print_note,
+    print_result,
+)
 from streamlog.cli.progress import StatusLine
-from streamlog.cli.remote import admin_of, run
-from streamlog.cli.target import Target
+from streamlog.cli.remote import new_admin_client, run_command
+from streamlog.cli.target import TargetCluster
 from streamlog.files.small_files import UnusableFile, decode_text, read_bytes, read_stream
 from streamlog.model.command_failure import EXIT_DRIFT, EXIT_USAGE, CommandFailed
 from streamlog.model.errors import FORCE_ADVICE
-from streamlog.model.text import first_of
-from streamlog.tools.concurrency import for_each
+from streamlog.model.text import join_first_few
+from streamlog.tools.concurrency import map_concurrently
 
 if TYPE_CHECKING:
     from streamlog.client import Admin
-    from streamlog.tools.cluster_file.changes import Change, Step
-    from streamlog.tools.cluster_file.layout import Layout
-    from streamlog.tools.cluster_file.plan import Plan
+    from streamlog.tools.cluster_file.changes import LayoutChange, PlanStep
+    from streamlog.tools.cluster_file.layout import ClusterLayout
+    from streamlog.tools.cluster_file.plan import LayoutPlan
 
 FILE_BYTES_MAX: Final = 16 << 20
 _SECTIONS_HELP: Final = "topics, queues, acls or quotas, separated by commas or repeated"
 
 
-class FileFormat(StrEnum):
+class ClusterFileFormat(StrEnum):
     """The formats that `dump` writes and `apply` reads."""
 
     YAML = "yaml"
     JSON = "json"
 
 
-def apply(
-    target: Target,
+def apply_cluster_file(
+    target: TargetCluster,
     files: Annotated[
         list[str],
         typer.Option(
@@ -68,9 +75,9 @@ def apply(
         bool,
         typer.Option("--check", help="Only compare, and exit with code 3 if the cluster differs."),
     ] = False,
-    yes: Yes = False,
-    dry_run: DryRun = False,
-    output: OutputOption = Output.TABLE,
+    yes: YesFlag = False,
+    dry_run: DryRunFlag = False,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Make topics, queues, ACLs and quotas match a file.
 
@@ -85,43 +92,47 @@ def apply(
     ):  # Typer would keep the last one, and --prune would delete the others' topics.
         raise CommandFailed(f"--file is given {len(files)} times; give one file", EXIT_USAGE)
     source = "standard input" if files == ["-"] else files[0]
-    pruned, wanted = _sections("--prune", prune), _read(files[0], source)
+    pruned = _parse_sections("--prune", prune)
+    wanted = _read_layout_file(files[0], source)
     for name in pruned:
         if name not in wanted.sections:
             empty = f"{name}: {'[]' if name == 'acls' else '{}'}"
             why = f"--prune {name} needs that section in {source}; to delete all, write '{empty}'"
             raise CommandFailed(why, EXIT_USAGE)
 
-    async def work() -> Plan:
-        async with admin_of(target) as admin:
+    async def work() -> LayoutPlan:
+        async with new_admin_client(target) as admin:
             plan = await make_plan(admin, wanted, pruned)
             if not check:
-                await _validate(plan, source)
-            if output is Output.TABLE or not (yes or check or dry_run):
-                _preview(plan, err=output is Output.JSON)
+                await _validate_plan(plan, source)
+            if output is OutputFormat.TABLE or not (yes or check or dry_run):
+                _print_plan(plan, err=output is OutputFormat.JSON)
             if not (allow_data_loss or check):
-                _refuse_losses(plan, source, dry_run=dry_run)
+                _refuse_data_loss(plan, source, dry_run=dry_run)
             if plan.steps and not (check or dry_run):
-                count = counted(len(plan.changes), "change")
+                count = format_count(len(plan.changes), "change")
                 await confirm(f"make {count} at {target.bootstrap}?", yes=yes)
                 if not yes and (await make_plan(admin, wanted, pruned)).changes != plan.changes:
                     raise CommandFailed(
                         "the cluster has changed since the preview, so nothing was done; run the"
                         " command again"
                     )
-                await _carry_out(plan)
+                await _apply_plan(plan)
             return plan
 
-    plan = run(work(), target)
-    rows, only_shown = list(map(_row, plan.changes)), check or dry_run
-    text = f"{'would make' if only_shown else 'made'} {counted(len(rows), 'change')}"
+    plan = run_command(work(), target)
+    rows = list(map(_change_row, plan.changes))
+    only_shown = check or dry_run
+    text = f"{'would make' if only_shown else 'made'} {format_count(len(rows), 'change')}"
     content = {"changes": rows, "kept": plan.kept, "dry_run": only_shown}
-    say(text if rows else f"nothing to change: the cluster matches {source}", content, output)
+    print_result(
+        text if rows else f"nothing to change: the cluster matches {source}", content, output
+    )
     if check and rows:
         raise typer.Exit(EXIT_DRIFT)
 
 
-async def dump(
+async def dump_cluster_file(
     admin: Admin,
     file: Annotated[
         str,
@@ -137,8 +148,8 @@ async def dump(
         typer.Option(metavar="SECTIONS", help=f"Write only these sections: {_SECTIONS_HELP}."),
     ] = None,
     output: Annotated[
-        FileFormat, typer.Option("--output", "-o", help="Write YAML, or JSON for programs.")
-    ] = FileFormat.YAML,
+        ClusterFileFormat, typer.Option("--output", "-o", help="Write YAML, or JSON for programs.")
+    ] = ClusterFileFormat.YAML,
 ) -> None:
     """Write the topics, queues, ACLs and quotas to a file.
 
@@ -150,30 +161,32 @@ async def dump(
     from streamlog.tools.cluster_file.writing import json_text, yaml_text
 
     try:
-        layout = await read_layout(admin, _sections("--only", only) or SECTIONS)
+        layout = await read_layout(admin, _parse_sections("--only", only) or SECTIONS)
     except PermissionDenied as error:
         raise CommandFailed(f"{error}; --only topics,queues needs fewer permissions") from error
-    content = (json_text if output is FileFormat.JSON else yaml_text)(layout).encode()
+    content = (json_text if output is ClusterFileFormat.JSON else yaml_text)(layout).encode()
     if file == "-":
         typer.echo(content, nl=False)
     else:
-        _write(Path(file), content, overwrite=overwrite)
+        _write_atomically(Path(file), content, overwrite=overwrite)
     names = sorted({*layout.topics, *layout.queues})
     if left_out := [name for name in names if name.startswith(MANAGED_PREFIXES)]:
-        note(f"left out the topics and queues of SQS and AMQP clients: {first_of(left_out)}")
+        print_note(
+            f"left out the topics and queues of SQS and AMQP clients: {join_first_few(left_out)}"
+        )
 
 
-def _sections(option: str, given: list[str] | None) -> list[str]:
+def _parse_sections(option: str, values: list[str] | None) -> list[str]:
     from streamlog.tools.cluster_file.layout import SECTIONS
 
-    names = [word.strip() for each in given or () for word in each.split(",")]
+    names = [word.strip() for each in values or () for word in each.split(",")]
     for name in names:
         if name not in SECTIONS:
             raise CommandFailed(f"{option} is {name!r}; give {_SECTIONS_HELP}", EXIT_USAGE)
     return names
 
 
-def _read(file: str, source: str) -> Layout:
+def _read_layout_file(file: str, source: str) -> ClusterLayout:
     from streamlog.tools.cluster_file.parsing import parse_layout
     from streamlog.tools.cluster_file.yaml_values import InvalidFile
 
@@ -184,12 +197,12 @@ def _read(file: str, source: str) -> Layout:
             content, _ = read_bytes(Path(file), bytes_max=FILE_BYTES_MAX, pipe=True)
         return parse_layout(decode_text(content))
     except UnusableFile as error:
-        raise CommandFailed(error.about(source), EXIT_USAGE) from error
+        raise CommandFailed(error.message_for(source), EXIT_USAGE) from error
     except InvalidFile as error:
         raise CommandFailed(f"{source}, {error}", EXIT_USAGE) from error
 
 
-def _write(path: Path, content: bytes, *, overwrite: bool) -> None:
+def _write_atomically(path: Path, content: bytes, *, overwrite: bool) -> None:
     """Write the file completely or not at all.
 
     If the file were truncated, `apply --prune` would delete the entries that are missing from it.
@@ -207,68 +220,69 @@ def _write(path: Path, content: bytes, *, overwrite: bool) -> None:
         unfinished.unlink(missing_ok=True)
 
 
-async def _validate(plan: Plan, source: str) -> None:
+async def _validate_plan(plan: LayoutPlan, source: str) -> None:
     """Raise CommandFailed if a change is impossible, or if the cluster would refuse it."""
     from streamlog.client import ClientError
     from streamlog.tools.cluster_file.layout import CALLS_AT_ONCE
 
     for change in plan.changes:
         if change.obstacle:
-            why = f"{_place(source, change)}cannot {change}: {change.obstacle}"
+            why = f"{_file_line_prefix(source, change)}cannot {change}: {change.obstacle}"
             raise CommandFailed(f"{why}; nothing was changed", EXIT_USAGE)
 
-    async def validate(step: Step) -> None:
+    async def validate(step: PlanStep) -> None:
         try:
             if step.validate is not None:
                 await step.validate()
         except ClientError as error:
             if error.retriable:
                 raise
-            place = _place(source, step.changes[0]) if len(step.changes) == 1 else ""
+            place = _file_line_prefix(source, step.changes[0]) if len(step.changes) == 1 else ""
             why = str(error).removesuffix(FORCE_ADVICE)  # This command has no such option.
             raise CommandFailed(f"{place}cannot {step}: {why}; nothing was changed") from error
 
-    await for_each(plan.steps, validate, CALLS_AT_ONCE)
+    await map_concurrently(plan.steps, validate, CALLS_AT_ONCE)
 
 
-def _place(source: str, change: Change) -> str:
+def _file_line_prefix(source: str, change: LayoutChange) -> str:
     return f"{source}, line {change.line}: " if change.line else ""
 
 
-def _refuse_losses(plan: Plan, source: str, *, dry_run: bool) -> None:
+def _refuse_data_loss(plan: LayoutPlan, source: str, *, dry_run: bool) -> None:
     """Raise CommandFailed if a change loses data. In a dry run, only print a note.
 
     Deletions are allowed, because the user has asked for them with `--prune`.
     """
     for change in plan.changes:
         if change.losses and change.action != "delete":
-            why = f"{_place(source, change)}altering {change.kind} {change.name} needs"
+            why = f"{_file_line_prefix(source, change)}altering {change.kind} {change.name} needs"
             why += f" --allow-data-loss, because {change.losses[0]}"
             if not dry_run:
                 raise CommandFailed(f"{why}; nothing was changed", EXIT_USAGE)
-            note(why)
+            print_note(why)
 
 
-async def _carry_out(plan: Plan) -> None:
+async def _apply_plan(plan: LayoutPlan) -> None:
     from streamlog.client import AccessChange
 
-    done, total = 0, len(plan.changes)
+    done = 0
+    total = len(plan.changes)
     try:
         with StatusLine() as status:
             for step in plan.steps:
                 status.show(f"change {done + 1} of {total}: {step}")
-                if isinstance(result := await step.make(), AccessChange):
+                if isinstance(result := await step.apply(), AccessChange):
                     warn_of_unconfirmed(result)
                 done += len(step.changes)
     finally:
         if done < total:
-            note(
-                f"stopped after {done} of {counted(total, 'change')}, while trying to"
+            print_note(
+                f"stopped after {done} of {format_count(total, 'change')}, while trying to"
                 f" {plan.changes[done]}; run the command again to make the rest"
             )
 
 
-def _preview(plan: Plan, *, err: bool) -> None:
+def _print_plan(plan: LayoutPlan, *, err: bool) -> None:
     for change in plan.changes:
         lines = [str(change), *(f"  {each}" for each in change.differences)]
         lines += (f"  LOSES DATA: {each}" for each in change.losses)
@@ -277,10 +291,12 @@ def _preview(plan: Plan, *, err: bool) -> None:
             lines.append(f"  not possible: {change.obstacle}")
         echo("\n".join(map(printable, lines)), err=err)
     for section, names in plan.kept.items():
-        note(f"keeping the {section} that the file does not list (see --prune): {first_of(names)}")
+        print_note(
+            f"keeping the {section} that the file does not list (see --prune): {join_first_few(names)}"
+        )
 
 
-def _row(change: Change) -> dict[str, Any]:
+def _change_row(change: LayoutChange) -> dict[str, Any]:
     return {
         "action": change.action,
         "kind": change.kind,
@@ -293,11 +309,16 @@ def _row(change: Change) -> dict[str, Any]:
     }
 
 
-APPLY = Command(
+APPLY = CliCommand(
     "apply",
-    apply,
+    apply_cluster_file,
     "streamlog apply -f cluster.yaml --dry-run",
     "streamlog apply -f cluster.yaml --prune acls,quotas --yes",
     "streamlog apply -f cluster.yaml --check -o json",
 )
-DUMP = Command("dump", dump, "streamlog dump -f cluster.yaml", "streamlog dump --only acls -o json")
+DUMP = CliCommand(
+    "dump",
+    dump_cluster_file,
+    "streamlog dump -f cluster.yaml",
+    "streamlog dump --only acls -o json",
+)

@@ -9,10 +9,10 @@ from typing import Any
 import typer
 
 from streamlog.cli.option_groups import expand_option_groups
-from streamlog.cli.options import examples
+from streamlog.cli.options import examples_help
 
 
-class Command:
+class CliCommand:
     """A command with its name, its handler and the examples for its help."""
 
     def __init__(
@@ -22,29 +22,32 @@ class Command:
 
         Args:
             name: The name that the user types.
-            handler: The function to run. `on_cluster` supplies its `admin` and `target` parameters.
+            handler: The function to run. `with_connection_options` supplies its `admin` and `target` parameters.
                 A parameter that is an `OptionGroup` stands for that group's options.
             lines: Example command lines for the help.
             reference: Text that the help shows above the examples.
         """
-        self._name, self._handler = name, handler
-        self._epilog = reference + examples(*lines)
+        self._name = name
+        self._handler = handler
+        self._epilog = reference + examples_help(*lines)
 
     def register(self, application: typer.Typer) -> None:
         """Add the command to `application`."""
         handler = expand_option_groups(self._handler)
         if {"admin", "target"} & inspect.signature(handler).parameters.keys():
-            from streamlog.cli.remote import on_cluster  # It loads asyncio.
+            from streamlog.cli.remote import with_connection_options  # It loads asyncio.
 
-            handler = on_cluster(handler)
+            handler = with_connection_options(handler)
         application.command(self._name, epilog=self._epilog)(handler)
 
 
-class Group:
+class CommandGroup:
     """Commands under one name, in the order in which the help lists them."""
 
-    def __init__(self, name: str, help_line: str, *commands: Command | Group) -> None:
-        self._name, self._help_line, self._commands = name, help_line, commands
+    def __init__(self, name: str, help_line: str, *commands: CliCommand | CommandGroup) -> None:
+        self._name = name
+        self._help_line = help_line
+        self._commands = commands
 
     def register(self, application: typer.Typer) -> None:
         """Add the group and its commands to `application`."""

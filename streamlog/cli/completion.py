@@ -14,11 +14,11 @@ from typing import Annotated, Final
 import typer
 
 from streamlog.cli import profiles
-from streamlog.cli.names import groups_of, queues_of, topics_of
-from streamlog.cli.target import Target, resolve_target
+from streamlog.cli.names import fetch_group_names, fetch_queue_names, fetch_topic_names
+from streamlog.cli.target import TargetCluster, resolve_target
 from streamlog.model.command_failure import CommandFailed
 
-Names = Callable[[Target], Awaitable[list[str]]]
+NameLister = Callable[[TargetCluster], Awaitable[list[str]]]
 
 CLUSTER_TIMEOUT_S: Final = 0.5
 """How long a completion waits for the cluster."""
@@ -27,34 +27,38 @@ CLUSTER_TIMEOUT_S: Final = 0.5
 def complete_topics(context: typer.Context, incomplete: str) -> list[str]:
     """Complete a topic name from the cluster that the command line selects."""
     taken = context.params.get("topics") or ()
-    names = _fetch_names(context, topics_of)
+    names = _fetch_names(context, fetch_topic_names)
     return [name for name in names if name.startswith(incomplete) and name not in taken]
 
 
 def complete_groups(context: typer.Context, incomplete: str) -> list[str]:
     """Complete a consumer group name from the cluster that the command line selects."""
     # Other users choose these names, and the shell inserts them without quotes.
-    names = (name for name in _fetch_names(context, groups_of) if shlex.quote(name) == name)
+    names = (name for name in _fetch_names(context, fetch_group_names) if shlex.quote(name) == name)
     return [name for name in names if name.startswith(incomplete)]
 
 
 def complete_queues(context: typer.Context, incomplete: str) -> list[str]:
     """Complete a queue name from the cluster that the command line selects."""
-    return [name for name in _fetch_names(context, queues_of) if name.startswith(incomplete)]
+    return [
+        name for name in _fetch_names(context, fetch_queue_names) if name.startswith(incomplete)
+    ]
 
 
-def _fetch_names(context: typer.Context, names: Names) -> list[str]:
+def _fetch_names(context: typer.Context, names: NameLister) -> list[str]:
     """Fetch names from the cluster that the typed options select. Return an empty list on any error."""
-    given = dict(context.params)
-    given["user"] = given.get("login", given.get("user"))
+    options = dict(context.params)
+    options["user"] = options.get("login", options.get("user"))
     try:
-        target = resolve_target(given.get("bootstrap"), given.get("profile"), os.environ)
-        return asyncio.run(_within(target.secured(given, os.environ, ask=False), names))
+        target = resolve_target(options.get("bootstrap"), options.get("profile"), os.environ)
+        return asyncio.run(
+            _fetch_within_timeout(target.with_credentials(options, os.environ, ask=False), names)
+        )
     except Exception:
         return []
 
 
-async def _within(target: Target, names: Names) -> list[str]:
+async def _fetch_within_timeout(target: TargetCluster, names: NameLister) -> list[str]:
     """Fetch the names within the timeout. Raises TimeoutError, OSError or ClientError."""
     from streamlog.client import Admin  # The import must not count against the timeout.
 
@@ -68,7 +72,7 @@ async def _within(target: Target, names: Names) -> list[str]:
 
 def complete_profiles(incomplete: str) -> list[str]:
     try:
-        known = profiles.load(profiles.profiles_file(os.environ)).bootstraps
+        known = profiles.load_profiles(profiles.profiles_file(os.environ)).bootstraps
     except CommandFailed:
         return []
     return [name for name in sorted(known) if name.startswith(incomplete)]
@@ -76,25 +80,25 @@ def complete_profiles(incomplete: str) -> list[str]:
 
 def complete_settings(incomplete: str) -> list[str]:
     """Complete the key of a topic setting, followed by an equals sign."""
-    return [f"{key}=" for key in complete_keys(incomplete)]
+    return [f"{key}=" for key in complete_setting_keys(incomplete)]
 
 
-def complete_keys(incomplete: str) -> list[str]:
+def complete_setting_keys(incomplete: str) -> list[str]:
     """Complete the key of a topic setting."""
     from streamlog.model.settings.topic import TOPIC_SETTINGS
 
     return [key for key in sorted(TOPIC_SETTINGS) if key.startswith(incomplete)]
 
 
-TopicName = Annotated[
+TopicArgument = Annotated[
     str, typer.Argument(metavar="TOPIC", help="Name of the topic.", autocompletion=complete_topics)
 ]
-GroupName = Annotated[
+GroupArgument = Annotated[
     str,
     typer.Argument(
         metavar="GROUP", help="Name of the consumer group.", autocompletion=complete_groups
     ),
 ]
-QueueName = Annotated[
+QueueArgument = Annotated[
     str, typer.Argument(metavar="QUEUE", help="Name of the queue.", autocompletion=complete_queues)
 ]

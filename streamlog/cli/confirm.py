@@ -23,15 +23,16 @@ async def confirm(question: str, *, yes: bool) -> None:
         raise CommandFailed(
             f"{question} There is no terminal to confirm at, so this needs --yes", EXIT_USAGE
         )
-    if (await answer_to(f"{question} [y/N]")).lower() not in {"y", "yes"}:
+    if (await prompt_for_line(f"{question} [y/N]")).lower() not in {"y", "yes"}:
         raise typer.Abort
 
 
-async def answer_to(question: str) -> str:
+async def prompt_for_line(question: str) -> str:
     """Ask a question and return the typed line. The event loop keeps running, and Ctrl-C works."""
     # The question goes to standard error, because standard output may be JSON for a program.
     echo(f"{question} ", err=True, nl=False)
-    loop, typed = asyncio.get_running_loop(), asyncio.Event()
+    loop = asyncio.get_running_loop()
+    typed = asyncio.Event()
     loop.add_reader(sys.stdin, typed.set)
     try:
         await typed.wait()

@@ -9,28 +9,28 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 import typer
 
 from streamlog.cli import security
-from streamlog.cli.command import Command
+from streamlog.cli.command import CliCommand
 from streamlog.cli.http_endpoint import (
-    Bind,
-    CertFile,
+    BindOption,
+    CertFileOption,
     ClusterWithoutLogin,
-    Endpoint,
-    KeyFile,
-    lacking_extra,
+    HttpEndpoint,
+    KeyFileOption,
+    missing_extra_hint,
 )
-from streamlog.cli.output import note
+from streamlog.cli.output import print_note
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 
 if TYPE_CHECKING:
     from streamlog.client import Security
 
-EXTRA: Final = "console", "jinja2"
+CONSOLE_EXTRA: Final = "console", "jinja2"
 """The name of the console's optional extra, and a module that the extra installs."""
 CONNECTIONS_MAX: Final = 500
 
 
-def console(
-    bind: Bind = "127.0.0.1:8080",
+def run_console(
+    bind: BindOption = "127.0.0.1:8080",
     read_only: Annotated[
         bool,
         typer.Option("--read-only", help="Refuse all changes, whatever the user's permissions."),
@@ -50,8 +50,8 @@ def console(
             help="Allow visitors without a login even when --bind is not a loopback address.",
         ),
     ] = False,
-    https_cert_file: CertFile = None,
-    https_key_file: KeyFile = None,
+    https_cert_file: CertFileOption = None,
+    https_key_file: KeyFileOption = None,
     *,
     cluster: ClusterWithoutLogin,
     public_url: Annotated[
@@ -80,22 +80,22 @@ def console(
     """
     from streamlog.adapters import process
 
-    if lacking := lacking_extra(*EXTRA):
+    if lacking := missing_extra_hint(*CONSOLE_EXTRA):
         raise CommandFailed(lacking)
-    endpoint = Endpoint.of(bind, https_cert_file, https_key_file)
+    endpoint = HttpEndpoint.from_options(bind, https_cert_file, https_key_file)
     if wrong := [name for name in allow_host or () if ":" in name or "/" in name]:
         raise CommandFailed(
             f"--allow-host {wrong[0]!r} must be a host name without a port or path", EXIT_USAGE
         )
     addresses, trust = cluster.addresses_and_trust()
     if endpoint.is_exposed and not endpoint.https:
-        note(
+        print_note(
             "passwords and records cross the network in clear text; give --https-cert-file,"
             " or put a proxy with TLS in front"
         )
 
     async def main() -> None:
-        stop = process.stop_signal()
+        stop = process.stop_event_for_signals()
         async with serving_console(
             endpoint,
             addresses,
@@ -110,35 +110,35 @@ def console(
             typer.echo(f"Console: {url}\n  of the cluster at {addresses}{mode}\nCtrl-C stops it.")
             await stop.wait()
 
-    process.run(main)
+    process.run_event_loop(main)
 
 
 @asynccontextmanager
 async def serving_console(
-    endpoint: Endpoint, bootstrap: str, trust: Security, **options: Any
+    endpoint: HttpEndpoint, bootstrap: str, trust: Security, **options: Any
 ) -> AsyncIterator[str]:
     """Serve the console for the duration of the block, and yield its URL.
 
     `options` are passed to `Console`. Raises CommandFailed.
     """
-    from streamlog.adapters.http.asgi_server import serving
+    from streamlog.adapters.http.asgi_server import serving_asgi
     from streamlog.tools.console.application import Console
 
     with endpoint.listen() as listener:
         try:
             made = Console(bootstrap, trust, listener.getsockname()[1], **options)
         except ValueError as error:
-            raise CommandFailed(security.with_flags(str(error)), EXIT_USAGE) from None
+            raise CommandFailed(security.with_flag_names(str(error)), EXIT_USAGE) from None
         async with (
             aclosing(made),
-            serving(made.application, listener, endpoint.https, CONNECTIONS_MAX),
+            serving_asgi(made.application, listener, endpoint.https, CONNECTIONS_MAX),
         ):
             yield endpoint.url(listener) + made.proxy.prefix
 
 
-COMMAND: Final = Command(
+COMMAND: Final = CliCommand(
     "console",
-    console,
+    run_console,
     "streamlog console",
     "streamlog console --profile prod --read-only",
     "streamlog console --public-url https://ops.example.com/streamlog",

@@ -10,10 +10,10 @@ import os
 import signal
 import sys
 
-HOME = __file__.rsplit("/", 3)[0]
+INSTALL_DIRECTORY = __file__.rsplit("/", 3)[0]
 """The directory that contains the `streamlog` package, and usually its dependencies."""
-OWN = ("streamlog", "replication", "consumer_groups")
-INSTALL = "In a clone of streamlog, run: pip install '.[all]'"
+OWN_PACKAGES = ("streamlog", "replication", "consumer_groups")
+INSTALL_ADVICE = "In a clone of streamlog, run: pip install '.[all]'"
 
 
 def main() -> None:
@@ -22,14 +22,16 @@ def main() -> None:
         # Imports take about a second, so block signals until the node has its handlers. Otherwise
         # SIGHUP would end it, and SIGTERM would be lost if it is process 1.
         signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGHUP, signal.SIGINT, signal.SIGTERM})
-    _prefer_what_is_installed()
+    _put_installed_modules_first()
     try:
         from streamlog.cli.main import main as run
     except ModuleNotFoundError as error:
         missing = (error.name or "").partition(".")[0]
-        if missing in ("", *OWN):
+        if missing in ("", *OWN_PACKAGES):
             raise
-        sys.exit(f"error: the command line needs {missing}, which is not installed. {INSTALL}")
+        sys.exit(
+            f"error: the command line needs {missing}, which is not installed. {INSTALL_ADVICE}"
+        )
     except KeyboardInterrupt:  # `main` cannot handle it yet.
         from streamlog.model.command_failure import EXIT_INTERRUPTED
 
@@ -37,10 +39,10 @@ def main() -> None:
     run()
 
 
-def _prefer_what_is_installed() -> None:
+def _put_installed_modules_first() -> None:
     """Reorder `sys.path` so that a user's module, such as `queue.py`, cannot shadow a standard one."""
     library = os.__file__.rsplit("/", 1)[0]
-    first = [library, f"{library}/lib-dynload", HOME]
+    first = [library, f"{library}/lib-dynload", INSTALL_DIRECTORY]
     sys.path[:] = [*first, *(folder for folder in sys.path if folder not in first)]
 
 

@@ -13,7 +13,7 @@ import typer
 from streamlog.cli import security
 from streamlog.cli.completion import complete_profiles
 from streamlog.cli.option_groups import OptionGroup
-from streamlog.cli.remote import Bootstrap
+from streamlog.cli.remote import BootstrapOption
 from streamlog.cli.target import resolve_target
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.hosts import is_loopback, split_address
@@ -21,19 +21,19 @@ from streamlog.model.hosts import is_loopback, split_address
 if TYPE_CHECKING:
     from streamlog.client import Security
 
-Bind = Annotated[
+BindOption = Annotated[
     str,
     typer.Option(metavar="HOST:PORT", help="The address to listen on. Port 0 picks a free port."),
 ]
-CertFile = Annotated[
+CertFileOption = Annotated[
     Path | None, typer.Option(metavar="FILE", help="Serve HTTPS with this PEM certificate.")
 ]
-KeyFile = Annotated[
+KeyFileOption = Annotated[
     Path | None, typer.Option(metavar="FILE", help="The private key of the HTTPS certificate.")
 ]
 
 
-class Endpoint(NamedTuple):
+class HttpEndpoint(NamedTuple):
     """An address to serve HTTP on. `https` holds the certificate and key files, if any."""
 
     host: str
@@ -41,9 +41,9 @@ class Endpoint(NamedTuple):
     https: tuple[Path, Path] | None = None
 
     @classmethod
-    def of(cls, bind: str, cert_file: Path | None, key_file: Path | None) -> Endpoint:
+    def from_options(cls, bind: str, cert_file: Path | None, key_file: Path | None) -> HttpEndpoint:
         """Build an endpoint from `--bind`, `--https-cert-file` and `--https-key-file`."""
-        from streamlog.client.connections.credential_files import read_file
+        from streamlog.client.connections.credential_files import read_pem_file
 
         if (address := split_address(bind)) is None:
             raise CommandFailed(
@@ -56,8 +56,8 @@ class Endpoint(NamedTuple):
                 "--https-cert-file and --https-key-file must be given together", EXIT_USAGE
             )
         try:
-            read_file("--https-cert-file", cert_file)
-            read_file("--https-key-file", key_file, secret=True)
+            read_pem_file("--https-cert-file", cert_file)
+            read_pem_file("--https-key-file", key_file, secret=True)
         except ValueError as error:
             raise CommandFailed(str(error), EXIT_USAGE) from None
         return cls(*address, (cert_file, key_file))
@@ -73,13 +73,13 @@ class Endpoint(NamedTuple):
         try:
             listener = socket.create_server((self.host, self.port), family=family)
         except OSError as error:
-            raise self.cannot_listen(error) from None
+            raise self.listen_failure(error) from None
         # Connections inherit this option. Without it, each response would stall for 40 ms between
         # its headers and its body.
         listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         return listener
 
-    def cannot_listen(self, error: OSError) -> CommandFailed:
+    def listen_failure(self, error: OSError) -> CommandFailed:
         """Return the failure to report if the address cannot be bound."""
         why = os.strerror(error.errno) if error.errno and error.errno > 0 else str(error)
         how = "choose another address with --bind"
@@ -95,7 +95,7 @@ class Endpoint(NamedTuple):
 class ClusterWithoutLogin(OptionGroup):
     """The options that select the cluster for a server whose own clients each log in to it."""
 
-    bootstrap: Bootstrap = None
+    bootstrap: BootstrapOption = None
     profile: Annotated[
         str | None,
         typer.Option(
@@ -104,8 +104,8 @@ class ClusterWithoutLogin(OptionGroup):
             autocompletion=complete_profiles,
         ),
     ] = None
-    ca_file: Annotated[str | None, security.option("ca_file")] = None
-    tls: Annotated[bool | None, security.option("tls")] = None
+    ca_file: Annotated[str | None, security.security_option("ca_file")] = None
+    tls: Annotated[bool | None, security.security_option("tls")] = None
 
     def addresses_and_trust(self) -> tuple[str, Security]:
         """Return the cluster's addresses and TLS settings, without the login of the profile."""
@@ -113,12 +113,12 @@ class ClusterWithoutLogin(OptionGroup):
         if target.note:
             typer.echo(f"note: {target.note}", err=True)
         options = {"ca_file": self.ca_file, "tls": self.tls}
-        texts = security.merged(options, os.environ, target.of_profile)
+        texts = security.merge_security_settings(options, os.environ, target.profile_security)
         trust = {key: text for key, text in texts.items() if key in options}
-        return target.bootstrap, security.security_of(trust, ask=False)
+        return target.bootstrap, security.build_security(trust, ask=False)
 
 
-def lacking_extra(extra: str, *modules: str) -> str:
+def missing_extra_hint(extra: str, *modules: str) -> str:
     """Return an install hint if the HTTP server or one of `modules` is missing, or else ""."""
     from streamlog.client.extras import require_extra
 

@@ -78,9 +78,9 @@ USAGE_ERROR = cast("type[Exception]", typer.BadParameter.__mro__[1])
 """click.UsageError, wherever this version of typer keeps it."""
 
 
-def show_version(given: bool) -> None:
+def show_version(is_requested: bool) -> None:
     """Print the version and exit if `--version` was given."""
-    if given:
+    if is_requested:
         typer.echo(SOFTWARE)
         raise typer.Exit
 
@@ -116,7 +116,7 @@ def build(names: Iterable[str] = COMMANDS) -> typer.Typer:
     return application
 
 
-def _command_for(words: Sequence[str]) -> Callable[..., Any]:
+def _build_root_command(words: Sequence[str]) -> Callable[..., Any]:
     """Return the root command, with only as much of the application as these arguments need."""
     gc.disable()  # Imports create many objects and no garbage, so collecting them is wasted time.
     try:
@@ -150,13 +150,13 @@ def main() -> None:
     replace_closed_streams()
     output = sys.stdout
     try:
-        code = _command_for(sys.argv[1:])(prog_name="streamlog", standalone_mode=False)
+        code = _build_root_command(sys.argv[1:])(prog_name="streamlog", standalone_mode=False)
         output.flush()
     except CommandFailed as failure:
         echo(f"error: {failure.message}", err=True)
         code = failure.exit_code
     except USAGE_ERROR as error:
-        code = _wrong_usage(error)
+        code = _print_usage_error(error)
     except typer.Abort:
         typer.echo("nothing was done", err=True)
         code = EXIT_FAILED
@@ -177,14 +177,14 @@ def main() -> None:
     if code and "grpc" in sys.modules:
         # A failed command may still hold a channel. gRPC hangs if its last channel is released
         # during interpreter shutdown.
-        from streamlog.client.connections.process import await_grpc_end
+        from streamlog.client.connections.process import wait_for_grpc_shutdown
 
-        await_grpc_end()
+        wait_for_grpc_shutdown()
     gc.freeze()  # Otherwise Python searches all objects for garbage several times while it exits.
     sys.exit(code)
 
 
-def _wrong_usage(error: BaseException) -> int:
+def _print_usage_error(error: BaseException) -> int:
     """Print a usage error on one line, or the help if a group was called without a command."""
     message = error.format_message() if hasattr(error, "format_message") else str(error)
     context = getattr(error, "ctx", None)

@@ -7,50 +7,52 @@ from typing import TYPE_CHECKING, Final
 
 from streamlog.model.internal_topics import is_internal
 from streamlog.model.messaging.names import STORED_PREFIX
-from streamlog.model.text import nearest
+from streamlog.model.text import similar_names
 
 if TYPE_CHECKING:
-    from streamlog.cli.target import Target
+    from streamlog.cli.target import TargetCluster
 
-NO_TOPICS: Final = "there are no topics; create it with 'streamlog topic create {}'"
-NO_GROUPS: Final = "there are no groups: one is made by its first member or its first commit"
-NO_QUEUES: Final = "there are no queues; make one with 'streamlog queue create {} --topic TOPIC'"
+NO_TOPICS_HINT: Final = "there are no topics; create it with 'streamlog topic create {}'"
+NO_GROUPS_HINT: Final = "there are no groups: one is made by its first member or its first commit"
+NO_QUEUES_HINT: Final = (
+    "there are no queues; make one with 'streamlog queue create {} --topic TOPIC'"
+)
 
 
-async def topics_of(target: Target) -> list[str]:
+async def fetch_topic_names(target: TargetCluster) -> list[str]:
     """Return the names of all topics. Raises ClientError."""
     from streamlog.client import Admin
 
-    async with Admin(**target.connection()) as admin:
+    async with Admin(**target.client_arguments()) as admin:
         return [topic.name for topic in await admin.list_topics()]
 
 
-async def groups_of(target: Target) -> list[str]:
+async def fetch_group_names(target: TargetCluster) -> list[str]:
     """Return the names of all consumer groups. Raises ClientError."""
     from streamlog.client import Admin
 
-    async with Admin(**target.connection()) as admin:
+    async with Admin(**target.client_arguments()) as admin:
         return [group.name for group in await admin.list_groups()]
 
 
-async def queues_of(target: Target) -> list[str]:
+async def fetch_queue_names(target: TargetCluster) -> list[str]:
     """Return the names of all queues. Raises ClientError."""
     from streamlog.client import Admin
 
-    async with Admin(**target.connection()) as admin:
+    async with Admin(**target.client_arguments()) as admin:
         return [queue.name for queue in await admin.list_queues()]
 
 
-def hint(kind: str, name: str, known: Sequence[str]) -> str:
+def unknown_name_hint(kind: str, name: str, known: Sequence[str]) -> str:
     """Return advice for an unknown name: similar names if there are any, or else a command."""
-    if near := nearest(name, known):
+    if near := similar_names(name, known):
         guess = f"did you mean {' or '.join(map(repr, near))}?"
         if name.startswith(STORED_PREFIX):
             return f"it may be created only with its queue's first message; otherwise, {guess}"
         return guess
     if kind == "topic" and is_internal(name):
         return "the cluster creates an internal topic when it first needs it"
-    none = {"topic": NO_TOPICS, "group": NO_GROUPS, "queue": NO_QUEUES}
+    none = {"topic": NO_TOPICS_HINT, "group": NO_GROUPS_HINT, "queue": NO_QUEUES_HINT}
     if known or kind not in none:
         return f"'streamlog {kind} list' shows the existing ones"
     return none[kind].format(name)

@@ -8,7 +8,7 @@ from typing import Annotated, Any
 
 import typer
 
-from streamlog.model.hosts import HOST_NAME
+from streamlog.model.hosts import HOST_NAME_PATTERN
 
 PARTITIONS_MAX = 10_000
 """The most partitions that a topic can have."""
@@ -21,7 +21,7 @@ ID_MAX = 2**31 - 1
 """The highest node id or partition number."""
 
 
-def whole_number(low: int, high: int | None = None) -> Callable[[str | int], int]:
+def whole_number_parser(low: int, high: int | None = None) -> Callable[[str | int], int]:
     """Return a parser for integers from `low` to `high`. Its error names the value and the range."""
     allowed = f"{low} or more" if high is None else f"{low} to {high}"
 
@@ -37,12 +37,12 @@ def whole_number(low: int, high: int | None = None) -> Callable[[str | int], int
     return parse
 
 
-def examples(*lines: str) -> str:
+def examples_help(*lines: str) -> str:
     """Format example command lines for the end of a command's help."""
     return "\n".join(["\b", "Examples:", *(f"  {line}" for line in lines)])
 
 
-def fields(letters: Mapping[str, str]) -> str:
+def template_fields_help(letters: Mapping[str, str]) -> str:
     """Format the fields and escapes of `--format` templates for a command's help."""
     rows = {f"%{letter}": meaning for letter, meaning in letters.items()}
     rows |= {
@@ -59,12 +59,14 @@ def number_option(
     *names: str, low: int = 1, high: int | None = None, metavar: str = "N", meaning: str
 ) -> Any:
     """Return an option that takes an integer from `low` to `high`."""
-    return typer.Option(*names, metavar=metavar, parser=whole_number(low, high), help=meaning)
+    return typer.Option(
+        *names, metavar=metavar, parser=whole_number_parser(low, high), help=meaning
+    )
 
 
 def number_argument(metavar: str, *, low: int = 1, high: int, meaning: str) -> Any:
     """Return an argument that is an integer from `low` to `high`."""
-    return typer.Argument(metavar=metavar, parser=whole_number(low, high), help=meaning)
+    return typer.Argument(metavar=metavar, parser=whole_number_parser(low, high), help=meaning)
 
 
 def timeout_option(meaning: str) -> Any:
@@ -77,44 +79,44 @@ def replicas_option(meaning: str, *, low: int = 1) -> Any:
     return number_option("--replication-factor", "-r", low=low, high=REPLICAS_MAX, meaning=meaning)
 
 
-def _node_or_host(text: str) -> str:
+def _parse_node_or_host(text: str) -> str:
     if re.fullmatch(r"[0-9]{1,10}", text) and 1 <= int(text) <= ID_MAX:
         return str(int(text))
-    if HOST_NAME.fullmatch(text):
+    if HOST_NAME_PATTERN.fullmatch(text):
         return text
     raise typer.BadParameter(f"{text!r} is neither a node id from 1 to {ID_MAX} nor a host name.")
 
 
-NodeOrHost = Annotated[
+NodeOrHostArgument = Annotated[
     str,
     typer.Argument(
         metavar="NODE",
-        callback=_node_or_host,
+        callback=_parse_node_or_host,
         help="The id of a node, or the name of a host to select all its nodes.",
         show_default=False,
     ),
 ]
-NodeId = Annotated[int, number_argument("NODE", high=ID_MAX, meaning="Id of the node.")]
-Partitions = Annotated[
+NodeIdArgument = Annotated[int, number_argument("NODE", high=ID_MAX, meaning="Id of the node.")]
+PartitionsOption = Annotated[
     list[int] | None,
     number_option(
         "--partition", "-p", low=0, high=ID_MAX, meaning="Only this partition; may be repeated."
     ),
 ]
-DryRun = Annotated[
+DryRunFlag = Annotated[
     bool, typer.Option("--dry-run", help="Validate the request without changing anything.")
 ]
-Yes = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")]
-Force = Annotated[
+YesFlag = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")]
+ForceFlag = Annotated[
     bool, typer.Option("--force", help="Proceed even if partitions may lose their majority.")
 ]
-Wait = Annotated[
+WaitFlag = Annotated[
     bool,
     typer.Option(
         "--wait/--no-wait", help="Wait until the change is complete, or return once it is accepted."
     ),
 ]
-Timeout = Annotated[
+TimeoutOption = Annotated[
     int | None,
     timeout_option(
         "How long to wait before exiting with code 1. The cluster continues the change "

@@ -7,14 +7,14 @@ from typing import Annotated
 
 import typer
 
-from streamlog.cli.command import Command
-from streamlog.cli.output import note
-from streamlog.cli.remote import client_of, run
-from streamlog.cli.target import Target
+from streamlog.cli.command import CliCommand
+from streamlog.cli.output import print_note
+from streamlog.cli.remote import new_command_client, run_command
+from streamlog.cli.target import TargetCluster
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 
 
-def outbox(
+def run_outbox_reader(
     dsn: Annotated[
         str | None,
         typer.Option(
@@ -34,7 +34,7 @@ def outbox(
         bool, typer.Option("--print-sql", help="Print the SQL that creates the table, and exit.")
     ] = False,
     *,
-    target: Target,
+    target: TargetCluster,
 ) -> None:
     """Move the rows of a PostgreSQL table into topics.
 
@@ -52,18 +52,21 @@ def outbox(
             "psycopg is not installed. In a clone of streamlog, run: pip install '.[all]'"
         ) from None
     from streamlog.tools.outbox.sessions import read_outbox
-    from streamlog.tools.outbox.table import DEFINITION, connection_options, quoted
+    from streamlog.tools.outbox.table import CREATE_TABLE_SQL, connection_options, quote_table_name
 
     if dsn and not print_sql:
-        new_client = partial(client_of, target, unknown_topic_wait_ms=0)
-        run(read_outbox(connection_options(dsn), quoted(table), new_client, note), target)
+        new_client = partial(new_command_client, target, unknown_topic_wait_ms=0)
+        run_command(
+            read_outbox(connection_options(dsn), quote_table_name(table), new_client, print_note),
+            target,
+        )
     else:
-        typer.echo(DEFINITION.format(table=quoted(table)))
+        typer.echo(CREATE_TABLE_SQL.format(table=quote_table_name(table)))
 
 
-OUTBOX = Command(
+OUTBOX = CliCommand(
     "outbox",
-    outbox,
+    run_outbox_reader,
     "streamlog outbox --print-sql",
     "streamlog outbox --dsn postgresql://reader@db/shop",
 )

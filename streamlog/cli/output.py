@@ -23,9 +23,9 @@ import typer
 from streamlog.cli.escaping import printable, printable_lines
 
 # These are shared with the doctor. Commands import them from this module.
-from streamlog.model.text import counted as counted  # noqa: PLC0414
-from streamlog.model.text import duration_text as duration_text  # noqa: PLC0414
-from streamlog.model.text import size_text as size_text  # noqa: PLC0414
+from streamlog.model.text import format_count as format_count  # noqa: PLC0414
+from streamlog.model.text import format_duration as format_duration  # noqa: PLC0414
+from streamlog.model.text import format_size as format_size  # noqa: PLC0414
 
 PARTITIONS_NAMED_MAX: Final = 8
 """How many partitions of one topic a cell lists."""
@@ -33,7 +33,7 @@ PARTITIONS_NAMED_MAX: Final = 8
 Row = Mapping[str, Any]
 
 
-class Output(StrEnum):
+class OutputFormat(StrEnum):
     """The output formats of most commands."""
 
     TABLE = "table"
@@ -41,7 +41,7 @@ class Output(StrEnum):
 
 
 OutputOption = Annotated[
-    Output, typer.Option("--output", "-o", help="Print a table, or JSON for programs.")
+    OutputFormat, typer.Option("--output", "-o", help="Print a table, or JSON for programs.")
 ]
 
 
@@ -60,13 +60,13 @@ def echo(text: str, *, err: bool = False, nl: bool = True) -> None:
     typer.echo(printable_lines(text), err=err, nl=nl)
 
 
-def note(text: str) -> None:
+def print_note(text: str) -> None:
     """Print a remark on standard error."""
     echo(f"note: {text}", err=True)
 
 
-def show(
-    rows: Sequence[Row], output: Output, *, none: str, columns: Sequence[str] | None = None
+def print_rows(
+    rows: Sequence[Row], output: OutputFormat, *, none: str, columns: Sequence[str] | None = None
 ) -> None:
     """Print rows that all have the same columns.
 
@@ -76,40 +76,40 @@ def show(
         none: The text that replaces an empty table.
         columns: The columns of the table. The default is all of them.
     """
-    if output is Output.JSON:
-        show_json(rows)
+    if output is OutputFormat.JSON:
+        print_json(rows)
     else:
-        echo(table(rows, columns) if rows else none)
+        echo(format_table(rows, columns) if rows else none)
 
 
-def say(text: str, content: Any, output: Output) -> None:
+def print_result(text: str, content: Any, output: OutputFormat) -> None:
     """Print `text`, or `content` if the output format is JSON."""
-    if output is Output.JSON:
-        show_json(content)
+    if output is OutputFormat.JSON:
+        print_json(content)
     else:
         echo(text)
 
 
-def show_json(content: Any) -> None:
+def print_json(content: Any) -> None:
     """Print one JSON document."""
-    typer.echo(json.dumps(content, indent=2, default=_value))
+    typer.echo(json.dumps(content, indent=2, default=_cell_json_value))
 
 
 def json_line(content: Any) -> str:
     """Return a JSON document on one line, for streaming output."""
-    return json.dumps(content, separators=(",", ":"), default=_value)
+    return json.dumps(content, separators=(",", ":"), default=_cell_json_value)
 
 
-def table(rows: Sequence[Row], columns: Sequence[str] | None = None) -> str:
+def format_table(rows: Sequence[Row], columns: Sequence[str] | None = None) -> str:
     """Format at least one row as a table, with all columns unless `columns` is given."""
     texts = []
     for name in columns or rows[0]:
-        heading, form = _form_of(name)
-        texts.append([heading.replace("_", " "), *(_text(row[name], form) for row in rows)])
-    return aligned(texts)
+        heading, form = _heading_and_formatter(name)
+        texts.append([heading.replace("_", " "), *(_cell_text(row[name], form) for row in rows)])
+    return align_columns(texts)
 
 
-def aligned(columns: Iterable[Sequence[str]]) -> str:
+def align_columns(columns: Iterable[Sequence[str]]) -> str:
     """Align columns of text side by side. Line breaks within a cell are escaped."""
     texts = []
     for column in columns:
@@ -119,12 +119,12 @@ def aligned(columns: Iterable[Sequence[str]]) -> str:
     return "\n".join("  ".join(line).rstrip() for line in zip(*texts, strict=True))
 
 
-def log_words(row: Row) -> str:
+def format_log_fields(row: Row) -> str:
     """Format a row for a log line, as in `size=1.50MiB lag=4`."""
     words = []
     for name, value in row.items():
-        heading, form = _form_of(name)
-        words.append(f"{heading}={printable(_text(value, form)).replace(' ', '')}")
+        heading, form = _heading_and_formatter(name)
+        words.append(f"{heading}={printable(_cell_text(value, form)).replace(' ', '')}")
     return " ".join(words)
 
 
@@ -148,32 +148,32 @@ def partitions_text(pairs: Iterable[tuple[str, int]]) -> str | None:
     return " ".join(texts) or None
 
 
-_UNITS: Final[Mapping[str, tuple[str, Callable[[Any], str]]]] = {
-    "_bytes": ("", size_text),
+_UNIT_FORMATS: Final[Mapping[str, tuple[str, Callable[[Any], str]]]] = {
+    "_bytes": ("", format_size),
     "_at_ms": ("", time_text),
-    "_ms": ("", duration_text),
-    "_seconds": ("_time", lambda seconds: duration_text(seconds * 1_000)),
+    "_ms": ("", format_duration),
+    "_seconds": ("_time", lambda seconds: format_duration(seconds * 1_000)),
     "_records": ("", str),
 }
 """Maps the suffix of a column's name to its replacement in the heading and to a formatter."""
 
 
-_HEADINGS: Final = {"let_go": "deleted", "positions": "offsets"}
+_HEADING_OVERRIDES: Final = {"let_go": "deleted", "positions": "offsets"}
 """Table headings for the JSON fields that keep an older name for compatibility."""
 
 
-def _form_of(name: str) -> tuple[str, Callable[[Any], str]]:
+def _heading_and_formatter(name: str) -> tuple[str, Callable[[Any], str]]:
     """Return a column's table heading and the formatter for its values, chosen by its name's unit."""
-    for unit, (instead, form) in _UNITS.items():
+    for unit, (instead, form) in _UNIT_FORMATS.items():
         if name.endswith(unit):
             return name.removesuffix(unit) + instead, form
-    return _HEADINGS.get(name, name), str
+    return _HEADING_OVERRIDES.get(name, name), str
 
 
-def _text(value: object, form: Callable[[Any], str] = str) -> str:
+def _cell_text(value: object, form: Callable[[Any], str] = str) -> str:
     match value:
         case Cell():
-            return _text(value.text)
+            return _cell_text(value.text)
         case None:
             return "-"
         case bool():
@@ -186,7 +186,7 @@ def _text(value: object, form: Callable[[Any], str] = str) -> str:
             return form(value)
 
 
-def _value(cell: object) -> Any:
+def _cell_json_value(cell: object) -> Any:
     """Convert a `Cell` for `json.dumps`."""
     if isinstance(cell, Cell):
         return cell.value

@@ -10,23 +10,23 @@ import typer
 
 from streamlog.cli.completion import complete_topics
 from streamlog.cli.options import ID_MAX
-from streamlog.cli.remote import policy
+from streamlog.cli.remote import command_call_policy
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
-from streamlog.model.places import Place, TopicChoice
+from streamlog.model.position_specs import PartitionSelection, PositionSpec
 
 if TYPE_CHECKING:
-    from streamlog.cli.target import Target
+    from streamlog.cli.target import TargetCluster
     from streamlog.client import Admin
 
-_NUMBERS: Final = re.compile(r"([0-9]{1,10})(?:-([0-9]{1,10}))?")
+_PARTITION_RANGE: Final = re.compile(r"([0-9]{1,10})(?:-([0-9]{1,10}))?")
 
-Pair = tuple[str, int]
+PartitionKey = tuple[str, int]
 """A topic and a partition number."""
-Offsets = dict[Pair, int]
-Bounds = Mapping[Pair, tuple[int, int]]
+OffsetsByPartition = dict[PartitionKey, int]
+BoundsByPartition = Mapping[PartitionKey, tuple[int, int]]
 """The start offset and the exclusive end offset of each partition."""
 
-Topics = Annotated[
+TopicPartitionsOption = Annotated[
     list[str] | None,
     typer.Option(
         "--topic",
@@ -39,50 +39,58 @@ Topics = Annotated[
 ]
 
 
-def parse_topics(texts: Iterable[str]) -> list[TopicChoice]:
+def parse_topics(texts: Iterable[str]) -> list[PartitionSelection]:
     """Parse the values of `--topic`. Raises CommandFailed if one is invalid or repeats a topic."""
-    choices: dict[str, TopicChoice] = {}
+    choices: dict[str, PartitionSelection] = {}
     for text in texts:
         topic, colon, tail = text.partition(":")
         if not topic or (colon and not tail):
-            raise _no_choice(text)
+            raise _invalid_topic_error(text)
         if topic in choices:
             raise CommandFailed(f"--topic {topic} is given twice", EXIT_USAGE)
-        choices[topic] = TopicChoice(topic, _numbers(text, tail) if colon else None)
+        choices[topic] = PartitionSelection(
+            topic, _parse_partition_numbers(text, tail) if colon else None
+        )
     return list(choices.values())
 
 
-def _numbers(text: str, tail: str) -> tuple[int, ...]:
+def _parse_partition_numbers(text: str, tail: str) -> tuple[int, ...]:
     numbers: dict[int, None] = {}
     for part in tail.split(","):
-        match = _NUMBERS.fullmatch(part)
+        match = _PARTITION_RANGE.fullmatch(part)
         if match is None:
-            raise _no_choice(text)
-        first, last = int(match[1]), int(match[2] or match[1])
+            raise _invalid_topic_error(text)
+        first = int(match[1])
+        last = int(match[2] or match[1])
         if not first <= last <= ID_MAX or last - first >= 1_000_000:
-            raise _no_choice(text)
+            raise _invalid_topic_error(text)
         numbers.update(dict.fromkeys(range(first, last + 1)))
     return tuple(sorted(numbers))
 
 
-def _no_choice(text: str) -> CommandFailed:
+def _invalid_topic_error(text: str) -> CommandFailed:
     return CommandFailed(
         f"--topic {text!r} is not valid; use TOPIC, TOPIC:0,3 or TOPIC:0-7", EXIT_USAGE
     )
 
 
-async def bounds_of(admin: Admin, pairs: Sequence[Pair]) -> Bounds:
+async def fetch_log_bounds(admin: Admin, pairs: Sequence[PartitionKey]) -> BoundsByPartition:
     """Return each partition's current start and end. Raises ClientError or ValueError."""
     from streamlog.client.operate import places
 
     return await places.bounds_of(admin, pairs)
 
 
-async def offsets_at(admin: Admin, target: Target, place: Place, bounds: Bounds) -> Offsets:
+async def resolve_offsets(
+    admin: Admin, target: TargetCluster, place: PositionSpec, bounds: BoundsByPartition
+) -> OffsetsByPartition:
     """Resolve a position to an offset in each log, possibly out of range. Raises ClientError."""
     from streamlog.client import Consumer
     from streamlog.client.operate import places
 
     return await places.offsets_at(
-        admin, lambda: Consumer(**target.connection(), policy=policy()), place, bounds
+        admin,
+        lambda: Consumer(**target.client_arguments(), policy=command_call_policy()),
+        place,
+        bounds,
     )

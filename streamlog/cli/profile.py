@@ -10,25 +10,32 @@ from typing import Annotated, Any
 import typer
 
 from streamlog.cli import profiles, security
-from streamlog.cli.command import Command, Group
+from streamlog.cli.command import CliCommand, CommandGroup
 from streamlog.cli.completion import complete_profiles
 from streamlog.cli.confirm import confirm
-from streamlog.cli.options import Yes
-from streamlog.cli.output import Cell, Output, OutputOption, say, show, table
+from streamlog.cli.options import YesFlag
+from streamlog.cli.output import (
+    Cell,
+    OutputFormat,
+    OutputOption,
+    format_table,
+    print_result,
+    print_rows,
+)
 from streamlog.cli.target import parse_addresses, resolve_target
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 
-Name = Annotated[
+ProfileArgument = Annotated[
     str,
     typer.Argument(metavar="NAME", help="Name of the profile.", autocompletion=complete_profiles),
 ]
 
 
-def _path() -> Path:
+def _profiles_path() -> Path:
     return profiles.profiles_file(os.environ)
 
 
-def _row(known: profiles.Profiles, name: str) -> dict[str, Any]:
+def _profile_row(known: profiles.Profiles, name: str) -> dict[str, Any]:
     return {
         "profile": name,
         "bootstrap": known.bootstraps[name],
@@ -36,7 +43,7 @@ def _row(known: profiles.Profiles, name: str) -> dict[str, Any]:
     }
 
 
-def create(
+def create_profile(
     name: Annotated[
         str, typer.Argument(metavar="NAME", help="1 to 64 characters of [a-zA-Z0-9._-].")
     ],
@@ -58,64 +65,70 @@ def create(
     replace: Annotated[
         bool, typer.Option("--replace", help="Overwrite the profile if it exists.")
     ] = False,
-    ca_file: Annotated[str | None, security.option("ca_file")] = None,
-    tls: Annotated[bool | None, security.option("tls")] = None,
-    cert_file: Annotated[str | None, security.option("cert_file")] = None,
-    key_file: Annotated[str | None, security.option("key_file")] = None,
-    user: Annotated[str | None, security.option("user")] = None,
-    password_file: Annotated[str | None, security.option("password_file")] = None,
-    mechanism: Annotated[str | None, security.option("mechanism")] = None,
-    token_file: Annotated[str | None, security.option("token_file")] = None,
-    output: OutputOption = Output.TABLE,
+    ca_file: Annotated[str | None, security.security_option("ca_file")] = None,
+    tls: Annotated[bool | None, security.security_option("tls")] = None,
+    cert_file: Annotated[str | None, security.security_option("cert_file")] = None,
+    key_file: Annotated[str | None, security.security_option("key_file")] = None,
+    user: Annotated[str | None, security.security_option("user")] = None,
+    password_file: Annotated[str | None, security.security_option("password_file")] = None,
+    mechanism: Annotated[str | None, security.security_option("mechanism")] = None,
+    token_file: Annotated[str | None, security.security_option("token_file")] = None,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Save a cluster's addresses and login under a name."""
-    texts = _checked(security.texts_of(locals()))
+    texts = _validate_security_options(security.security_options_as_text(locals()))
     profiles.check_name(name)
     addresses = parse_addresses(bootstrap, "--bootstrap")
-    known = profiles.load(_path())
+    known = profiles.load_profiles(_profiles_path())
     if name in known.bootstraps and not replace:
         raise CommandFailed(
             f"the profile {name!r} exists already ({known.bootstraps[name]}); --replace changes it",
             EXIT_USAGE,
         )
     changed = known.with_profile(name, ",".join(addresses), use=use_it, security=texts)
-    profiles.save(_path(), changed)
+    profiles.save_profiles(_profiles_path(), changed)
     current = ", the current profile" if changed.current == name else ""
-    say(f"{name} is {changed.bootstraps[name]}{current}", _row(changed, name), output)
+    print_result(
+        f"{name} is {changed.bootstraps[name]}{current}", _profile_row(changed, name), output
+    )
 
 
-def _checked(texts: dict[str, str]) -> dict[str, str]:
+def _validate_security_options(texts: dict[str, str]) -> dict[str, str]:
     """Validate the security options, and make their paths absolute. Raises CommandFailed."""
     if not texts:
         return texts
-    from streamlog.client.connections.credential_files import located
+    from streamlog.client.connections.credential_files import absolute_path
     from streamlog.client.connections.real_environment import environment_of
 
     at_hand = {key: text for key, text in texts.items() if key != "user"}
     try:
         given = at_hand if security.lacks_password(texts) else texts
-        environment_of("", security.security_of(given, ask=False), None)
+        environment_of("", security.build_security(given, ask=False), None)
     except ValueError as error:
-        raise CommandFailed(security.with_flags(str(error)), EXIT_USAGE) from None
-    return {key: str(located(text)) if "_file" in key else text for key, text in texts.items()}
+        raise CommandFailed(security.with_flag_names(str(error)), EXIT_USAGE) from None
+    return {
+        key: str(absolute_path(text)) if "_file" in key else text for key, text in texts.items()
+    }
 
 
-def list_profiles(output: OutputOption = Output.TABLE) -> None:
+def list_profiles(output: OutputOption = OutputFormat.TABLE) -> None:
     """List profiles."""
-    known = profiles.load(_path())
-    rows = [_row(known, name) for name in sorted(known.bootstraps)]
-    show(
+    known = profiles.load_profiles(_profiles_path())
+    rows = [_profile_row(known, name) for name in sorted(known.bootstraps)]
+    print_rows(
         rows,
         output,
         none="no profiles; make one: streamlog profile create NAME --bootstrap HOST:PORT",
     )
 
 
-def use(name: Name, output: OutputOption = Output.TABLE) -> None:
+def use_profile(name: ProfileArgument, output: OutputOption = OutputFormat.TABLE) -> None:
     """Make a profile the current one."""
-    known = profiles.load(_path()).using(name)
-    profiles.save(_path(), known)
-    say(f"commands talk to {name} ({known.bootstraps[name]})", _row(known, name), output)
+    known = profiles.load_profiles(_profiles_path()).with_current(name)
+    profiles.save_profiles(_profiles_path(), known)
+    print_result(
+        f"commands talk to {name} ({known.bootstraps[name]})", _profile_row(known, name), output
+    )
 
 
 def show_profile(
@@ -127,7 +140,7 @@ def show_profile(
             autocompletion=complete_profiles,
         ),
     ] = None,
-    output: OutputOption = Output.TABLE,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Show a profile, or which cluster commands use."""
     row: dict[str, Any]
@@ -136,37 +149,45 @@ def show_profile(
         if target.note:
             typer.echo(f"note: {target.note}", err=True)
         row = {"bootstrap": target.bootstrap, "from": target.source}
-        texts = security.merged({}, os.environ, target.of_profile)
+        texts = security.merge_security_settings({}, os.environ, target.profile_security)
     else:
-        known = profiles.load(_path())
-        known.bootstrap(name)
-        row, texts = _row(known, name), dict(known.security.get(name, {}))
-    lines = [table([row]), *(f"{security.flag_of(key)} {text}" for key, text in texts.items())]
-    say("\n".join(lines), row | texts, output)
+        known = profiles.load_profiles(_profiles_path())
+        known.bootstrap_of(name)
+        row = _profile_row(known, name)
+        texts = dict(known.security.get(name, {}))
+    lines = [
+        format_table([row]),
+        *(f"{security.flag_name(key)} {text}" for key, text in texts.items()),
+    ]
+    print_result("\n".join(lines), row | texts, output)
 
 
-def delete(name: Name, yes: Yes = False, output: OutputOption = Output.TABLE) -> None:
+def delete_profile(
+    name: ProfileArgument, yes: YesFlag = False, output: OutputOption = OutputFormat.TABLE
+) -> None:
     """Delete a profile. The cluster is not affected."""
-    known = profiles.load(_path())
-    rest = known.without(name)
+    known = profiles.load_profiles(_profiles_path())
+    rest = known.without_profile(name)
     asyncio.run(confirm(f"delete the profile {name} ({known.bootstraps[name]})?", yes=yes))
-    profiles.save(_path(), rest)
+    profiles.save_profiles(_profiles_path(), rest)
     current = ", the current profile" if known.current == name else ""
-    say(f"deleted {name}{current}", _row(known, name), output)
+    print_result(f"deleted {name}{current}", _profile_row(known, name), output)
 
 
-PROFILE = Group(
+PROFILE = CommandGroup(
     "profile",
     "Manage profiles, which are saved connection settings.",
-    Command(
+    CliCommand(
         "create",
-        create,
+        create_profile,
         "streamlog profile create local --bootstrap 127.0.0.1:9092",
         "streamlog profile create prod -b 10.0.0.1:9092,10.0.0.2:9092 --use",
         "streamlog profile create prod -b 10.0.0.1:9092 --ca-file ca.crt --token-file prod.key",
     ),
-    Command("list", list_profiles, "streamlog profile list", "streamlog profile list -o json"),
-    Command("use", use, "streamlog profile use prod"),
-    Command("show", show_profile, "streamlog profile show", "streamlog profile show prod -o json"),
-    Command("delete", delete, "streamlog profile delete prod --yes"),
+    CliCommand("list", list_profiles, "streamlog profile list", "streamlog profile list -o json"),
+    CliCommand("use", use_profile, "streamlog profile use prod"),
+    CliCommand(
+        "show", show_profile, "streamlog profile show", "streamlog profile show prod -o json"
+    ),
+    CliCommand("delete", delete_profile, "streamlog profile delete prod --yes"),
 )

@@ -28,7 +28,7 @@ from streamlog.model.access.client_options import SECURITY_KEYS
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 
 NAME_CHARACTERS_MAX: Final = 64
-_NAME: Final = re.compile(rf"[A-Za-z0-9][A-Za-z0-9._-]{{0,{NAME_CHARACTERS_MAX - 1}}}")
+_NAME_PATTERN: Final = re.compile(rf"[A-Za-z0-9][A-Za-z0-9._-]{{0,{NAME_CHARACTERS_MAX - 1}}}")
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,7 +45,7 @@ class Profiles:
     security: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     """The TLS and login options of each profile that has any, keyed as in SECURITY_KEYS."""
 
-    def bootstrap(self, name: str) -> str:
+    def bootstrap_of(self, name: str) -> str:
         """Return a profile's addresses. Raises CommandFailed, with similar names, if it is unknown."""
         if name in self.bootstraps:
             return self.bootstraps[name]
@@ -66,14 +66,14 @@ class Profiles:
         secured = self._security_without(name) | ({name: security} if security else {})
         return Profiles({**self.bootstraps, name: bootstrap}, current, secured)
 
-    def using(self, name: str) -> Profiles:
+    def with_current(self, name: str) -> Profiles:
         """Return a copy in which `name` is current. Raises CommandFailed if it is unknown."""
-        self.bootstrap(name)
+        self.bootstrap_of(name)
         return replace(self, current=name)
 
-    def without(self, name: str) -> Profiles:
+    def without_profile(self, name: str) -> Profiles:
         """Return a copy without the profile. Raises CommandFailed if it is unknown."""
-        self.bootstrap(name)
+        self.bootstrap_of(name)
         rest = {each: value for each, value in self.bootstraps.items() if each != name}
         return Profiles(
             rest, None if self.current == name else self.current, self._security_without(name)
@@ -85,7 +85,7 @@ class Profiles:
 
 def check_name(name: str) -> str:
     """Return the name if it is a valid profile name. Raises CommandFailed otherwise."""
-    if not _NAME.fullmatch(name):
+    if not _NAME_PATTERN.fullmatch(name):
         raise CommandFailed(
             f"the profile name {name!r} is not allowed: 1 to {NAME_CHARACTERS_MAX} characters of"
             " [a-zA-Z0-9._-], a letter or digit first",
@@ -108,7 +108,7 @@ def profiles_file(environment: Mapping[str, str]) -> Path:
         raise CommandFailed(f"{error}; set XDG_CONFIG_HOME", EXIT_USAGE) from error
 
 
-def load(path: Path) -> Profiles:
+def load_profiles(path: Path) -> Profiles:
     """Return the profiles in a file, or none if the file does not exist.
 
     Raises CommandFailed for anything in the file that is not understood. A key that was ignored
@@ -119,11 +119,13 @@ def load(path: Path) -> Profiles:
     except UnusableFile as error:
         if isinstance(error.__cause__, FileNotFoundError) and not path.is_symlink():
             return Profiles()
-        raise CommandFailed(error.about(f"the file of profiles {path}"), EXIT_USAGE) from error
+        raise CommandFailed(
+            error.message_for(f"the file of profiles {path}"), EXIT_USAGE
+        ) from error
     tables: dict[str, Any] = {}
     for key, value in content.items():
         if key == "profiles" and isinstance(value, dict):
-            tables |= _named_tables(value)
+            tables |= _flatten_profile_tables(value)
         elif key != "current" or not isinstance(value, str):
             raise CommandFailed(
                 f'{path}: {key!r} is not understood; the file holds current = "NAME" and a table'
@@ -133,13 +135,15 @@ def load(path: Path) -> Profiles:
     bootstraps: dict[str, str] = {}
     security: dict[str, dict[str, str]] = {}
     for name, value in tables.items():
-        bootstraps[name] = _bootstrap_of(path, name, value)
-        if texts := _security_of(path, name, value):
+        bootstraps[name] = _parse_bootstrap(path, name, value)
+        if texts := _parse_security(path, name, value):
             security[name] = texts
     return Profiles(bootstraps, content.get("current"), security)
 
 
-def _named_tables(tables: Mapping[str, Any], prefix: str = "") -> Iterator[tuple[str, Any]]:
+def _flatten_profile_tables(
+    tables: Mapping[str, Any], prefix: str = ""
+) -> Iterator[tuple[str, Any]]:
     """Yield each profile by name. TOML nests [profiles.eu.prod], which here means "eu.prod"."""
     for name, value in tables.items():
         if not isinstance(value, dict) or not value:
@@ -148,10 +152,10 @@ def _named_tables(tables: Mapping[str, Any], prefix: str = "") -> Iterator[tuple
         nested = {key: each for key, each in value.items() if isinstance(each, dict)}
         if own := {key: each for key, each in value.items() if key not in nested}:
             yield prefix + name, own
-        yield from _named_tables(nested, f"{prefix}{name}.")
+        yield from _flatten_profile_tables(nested, f"{prefix}{name}.")
 
 
-def _bootstrap_of(path: Path, name: str, value: Any) -> str:
+def _parse_bootstrap(path: Path, name: str, value: Any) -> str:
     bootstrap = value.get("bootstrap") if isinstance(value, dict) else None
     if isinstance(bootstrap, list) and all(isinstance(each, str) for each in bootstrap):
         return ",".join(bootstrap)
@@ -163,14 +167,14 @@ def _bootstrap_of(path: Path, name: str, value: Any) -> str:
     return bootstrap
 
 
-def _security_of(path: Path, name: str, table: Mapping[str, Any]) -> dict[str, str]:
+def _parse_security(path: Path, name: str, table: Mapping[str, Any]) -> dict[str, str]:
     texts = {}
     for key, value in table.items():
         where = f"{path}: {key} of the profile {name!r}"
         if key == "bootstrap":
             continue
         if key not in SECURITY_KEYS:
-            raise CommandFailed(f"{where} is unknown; {_instead_of(key)}", EXIT_USAGE)
+            raise CommandFailed(f"{where} is unknown; {_unknown_key_advice(key)}", EXIT_USAGE)
         if key == "tls":
             texts[key] = str(value).lower()
         elif not isinstance(value, str):
@@ -181,7 +185,7 @@ def _security_of(path: Path, name: str, table: Mapping[str, Any]) -> dict[str, s
     return texts
 
 
-def _instead_of(key: str) -> str:
+def _unknown_key_advice(key: str) -> str:
     if key == "current":
         return "move that line above the first [profiles.NAME]"
     if near := get_close_matches(key.lower(), SECURITY_KEYS, n=1):
@@ -189,17 +193,20 @@ def _instead_of(key: str) -> str:
     return f"a profile takes bootstrap, {', '.join(SECURITY_KEYS)}"
 
 
-def save(path: Path, profiles: Profiles) -> None:
+def save_profiles(path: Path, profiles: Profiles) -> None:
     """Replace the file. Raises CommandFailed."""
     lines = ["# Written by 'streamlog profile'."]
     if profiles.current is not None:
-        lines.append(f"current = {_quoted(profiles.current)}")
+        lines.append(f"current = {_toml_string(profiles.current)}")
     for name in sorted(profiles.bootstraps):
         lines += [
             "",
-            f"[profiles.{_quoted(name)}]",
-            f"bootstrap = {_quoted(profiles.bootstraps[name])}",
-            *(f"{key} = {_quoted(text)}" for key, text in profiles.security.get(name, {}).items()),
+            f"[profiles.{_toml_string(name)}]",
+            f"bootstrap = {_toml_string(profiles.bootstraps[name])}",
+            *(
+                f"{key} = {_toml_string(text)}"
+                for key, text in profiles.security.get(name, {}).items()
+            ),
         ]
     try:
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -218,7 +225,7 @@ def save(path: Path, profiles: Profiles) -> None:
         raise CommandFailed(f"cannot write the profiles in {path}: {error.strerror}") from error
 
 
-def _quoted(text: str) -> str:
+def _toml_string(text: str) -> str:
     """Quote a text as a TOML basic string."""
     escaped = text.replace("\\", "\\\\").replace('"', '\\"')
     return (

@@ -14,13 +14,13 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Final, Self
 
 from streamlog.cli.escaping import printable_lines
-from streamlog.cli.output import note, size_text
+from streamlog.cli.output import format_size, print_note
 
 if TYPE_CHECKING:
     from rich.live import Live
 
-PAUSE_S: Final = 1.0
-TROUBLE_AFTER_S: Final = 5.0
+REFRESH_INTERVAL_S: Final = 1.0
+STALL_REPORT_DELAY_S: Final = 5.0
 """Problems that pass within this time are not reported."""
 REPORT_INTERVAL_S: Final = 30.0
 """How often a lasting problem is reported when there is no terminal."""
@@ -37,16 +37,16 @@ class StatusLine:
             is_result: Show as many lines as fit on standard output, and leave the last text there.
                 By default, one line appears on standard error and is erased at the end.
         """
-        self._shown = sys.stderr.isatty() if shown is None else shown
+        self._is_visible = sys.stderr.isatty() if shown is None else shown
         self._is_result = is_result
-        self._live: Live | None = None
+        self._live_display: Live | None = None
 
     def __enter__(self) -> Self:
-        if self._shown:
+        if self._is_visible:
             from rich.console import Console
             from rich.live import Live
 
-            self._live = Live(
+            self._live_display = Live(
                 console=Console(stderr=not self._is_result, force_terminal=True),
                 auto_refresh=False,
                 transient=not self._is_result,
@@ -54,7 +54,7 @@ class StatusLine:
                 redirect_stderr=self._is_result,
                 vertical_overflow="crop",
             )
-            self._live.start()
+            self._live_display.start()
         return self
 
     def __exit__(
@@ -63,20 +63,20 @@ class StatusLine:
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        if self._live is not None:
-            self._live.stop()
+        if self._live_display is not None:
+            self._live_display.stop()
 
     def show(self, text: str) -> None:
         """Replace the displayed text. This does nothing if the status line is not shown."""
-        if self._live is not None:
+        if self._live_display is not None:
             from rich.text import Text
 
-            self._live.update(
+            self._live_display.update(
                 Text(printable_lines(text), no_wrap=True, overflow="ellipsis"), refresh=True
             )
 
 
-class Progress:
+class ProgressDisplay:
     """An asynchronous context manager that counts records and bytes and shows the rates."""
 
     def __init__(self, total: int | None = None, *, shown: bool | None = None) -> None:
@@ -90,13 +90,13 @@ class Progress:
 
         It is called once per second, and its result is reported even without a terminal.
         """
-        self._total = total
-        self._shown = sys.stderr.isatty() if shown is None else shown
-        self._status = StatusLine(shown=self._shown)
+        self._total_records = total
+        self._is_visible = sys.stderr.isatty() if shown is None else shown
+        self._status = StatusLine(shown=self._is_visible)
         self._began_s = time.monotonic()
-        self._last = (self._began_s, 0, 0)
+        self._previous_sample = (self._began_s, 0, 0)
         """The time, record count and byte count of the previous progress line, for computing rates."""
-        self._ticking: asyncio.Task[None] | None = None
+        self._refresh_task: asyncio.Task[None] | None = None
 
     @property
     def seconds(self) -> float:
@@ -105,9 +105,9 @@ class Progress:
 
     async def __aenter__(self) -> Self:
         self._began_s = time.monotonic()
-        self._last = (self._began_s, 0, 0)
+        self._previous_sample = (self._began_s, 0, 0)
         self._status.__enter__()
-        self._ticking = asyncio.create_task(self._tick())
+        self._refresh_task = asyncio.create_task(self._refresh_forever())
         return self
 
     async def __aexit__(
@@ -116,39 +116,40 @@ class Progress:
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        if self._ticking is not None:
-            self._ticking.cancel()
-            await asyncio.wait([self._ticking])
+        if self._refresh_task is not None:
+            self._refresh_task.cancel()
+            await asyncio.wait([self._refresh_task])
         self._status.__exit__(kind, error, traceback)
 
-    async def _tick(self) -> None:
+    async def _refresh_forever(self) -> None:
         """Redraw the progress line every second, and report a stall that lasts."""
         since_s: float | None = None
         reported_s = -math.inf
         while True:
-            await asyncio.sleep(PAUSE_S)
+            await asyncio.sleep(REFRESH_INTERVAL_S)
             now_s = time.monotonic()
-            line, trouble = self.line(now_s), self.trouble()
+            line = self.render_line(now_s)
+            trouble = self.trouble()
             if trouble is None:
                 since_s = None
             elif since_s is None:
                 since_s = now_s
-            if since_s is not None and now_s - since_s >= TROUBLE_AFTER_S:
+            if since_s is not None and now_s - since_s >= STALL_REPORT_DELAY_S:
                 line = f"waiting for {now_s - since_s:.0f} s: {trouble}"
-                if not self._shown and now_s - reported_s >= REPORT_INTERVAL_S:
-                    note(line)
+                if not self._is_visible and now_s - reported_s >= REPORT_INTERVAL_S:
+                    print_note(line)
                     reported_s = now_s
             self._status.show(line)
 
-    def line(self, now_s: float) -> str:
+    def render_line(self, now_s: float) -> str:
         """Return the progress line, with the rates since the previous call."""
-        before_s, records, size_bytes = self._last
-        self._last = (now_s, self.records, self.size_bytes)
+        before_s, records, size_bytes = self._previous_sample
+        self._previous_sample = (now_s, self.records, self.size_bytes)
         passed_s = max(now_s - before_s, 1e-9)
-        share = self.records / self._total if self._total else self.share
+        share = self.records / self._total_records if self._total_records else self.share
         part = "" if share is None else f" ({share:.0%})"
         return (
-            f"{self.records:,} records{part}, {size_text(self.size_bytes)};"
+            f"{self.records:,} records{part}, {format_size(self.size_bytes)};"
             f" {(self.records - records) / passed_s:,.0f} records/s,"
-            f" {size_text((self.size_bytes - size_bytes) / passed_s)}/s"
+            f" {format_size((self.size_bytes - size_bytes) / passed_s)}/s"
         )

@@ -16,12 +16,17 @@ import typer
 
 from streamlog.cli import security
 from streamlog.cli.completion import complete_profiles
-from streamlog.cli.names import groups_of, hint, queues_of, topics_of
-from streamlog.cli.output import note
-from streamlog.cli.target import BOOTSTRAP_VARIABLE, DEFAULT, Target, resolve_target
-from streamlog.model.access.client_options import MEANINGS
+from streamlog.cli.names import (
+    fetch_group_names,
+    fetch_queue_names,
+    fetch_topic_names,
+    unknown_name_hint,
+)
+from streamlog.cli.output import print_note
+from streamlog.cli.target import BOOTSTRAP_VARIABLE, DEFAULT_ADDRESS, TargetCluster, resolve_target
+from streamlog.model.access.client_options import SECURITY_OPTION_HELP
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
-from streamlog.tools.client_events import EventNotes
+from streamlog.tools.client_events import EventNoteHandler
 
 if TYPE_CHECKING:
     from streamlog.client import Admin, Client, ClientError
@@ -30,24 +35,24 @@ if TYPE_CHECKING:
 ResultT = TypeVar("ResultT")
 
 CONNECT_TIMEOUT_S: Final = 5.0
-PATIENCE_MS: Final = 10_000
+RETRY_TIMEOUT_MS: Final = 10_000
 """How long a command retries, for example during an election. It is short because a user is
 waiting.
 """
 SUGGESTION_TIMEOUT_S: Final = 2.0
 
-Bootstrap = Annotated[
+BootstrapOption = Annotated[
     str | None,
     typer.Option(
         "--bootstrap",
         "-b",
         metavar="ADDRESSES",
         help="host:port of one or more nodes, separated by commas. Default: "
-        f"{BOOTSTRAP_VARIABLE}, then the profile's addresses, then {DEFAULT}.",
+        f"{BOOTSTRAP_VARIABLE}, then the profile's addresses, then {DEFAULT_ADDRESS}.",
     ),
 ]
 CONNECTION_OPTIONS: Final = {
-    "bootstrap": Bootstrap,
+    "bootstrap": BootstrapOption,
     "profile": Annotated[
         str | None,
         typer.Option(
@@ -58,8 +63,11 @@ CONNECTION_OPTIONS: Final = {
             autocompletion=complete_profiles,
         ),
     ],
-    **{key: Annotated[str | None, security.option(key, hidden=True)] for key in MEANINGS},
-    "tls": Annotated[bool | None, security.option("tls", hidden=True)],
+    **{
+        key: Annotated[str | None, security.security_option(key, hidden=True)]
+        for key in SECURITY_OPTION_HELP
+    },
+    "tls": Annotated[bool | None, security.security_option("tls", hidden=True)],
     "node_certs_dir": Annotated[
         str | None,
         typer.Option(
@@ -72,11 +80,13 @@ CONNECTION_OPTIONS: Final = {
         ),
     ],
 }
-_LOGIN: Final = Annotated[str | None, security.option("user", "--login", hidden=True)]
+_LOGIN_OPTION: Final = Annotated[
+    str | None, security.security_option("user", "--login", hidden=True)
+]
 """The option that replaces `--user` in a command that has a `--user` of its own."""
 
 
-def on_cluster(handler: Callable[..., Any]) -> Callable[..., None]:
+def with_connection_options(handler: Callable[..., Any]) -> Callable[..., None]:
     """Wrap a command so that it gets the connection options, such as `--bootstrap` and `--profile`.
 
     Typer sees these options in place of the command's `target` and `admin` parameters. `target`
@@ -87,7 +97,7 @@ def on_cluster(handler: Callable[..., Any]) -> Callable[..., None]:
     options: dict[str, Any] = dict(CONNECTION_OPTIONS)
     if "user" in parameters:
         del options["user"]
-        options["login"] = _LOGIN
+        options["login"] = _LOGIN_OPTION
 
     def wrapped(**values: Any) -> None:
         given = {name: values.pop(name) for name in options}
@@ -95,11 +105,11 @@ def on_cluster(handler: Callable[..., Any]) -> Callable[..., None]:
         target = resolve_target(given["bootstrap"], given["profile"], os.environ)
         if target.note:
             typer.echo(f"note: {target.note}", err=True)
-        target = target.secured(given, os.environ, ask=True)
+        target = target.with_credentials(given, os.environ, ask=True)
         if "target" in parameters:
             values["target"] = target
         if "admin" in parameters:
-            run(_administer(handler, target, values), target, reach=False)
+            run_command(_call_with_admin(handler, target, values), target, reach=False)
         else:
             handler(**values)
 
@@ -131,42 +141,42 @@ class _UnreachableAdmin:
         raise self._failure
 
 
-async def _administer(
-    handler: Callable[..., Coroutine[Any, Any, None]], target: Target, values: dict[str, Any]
+async def _call_with_admin(
+    handler: Callable[..., Coroutine[Any, Any, None]], target: TargetCluster, values: dict[str, Any]
 ) -> None:
     try:
-        await _reach(target)
+        await _check_reachable(target)
     except CommandFailed as failure:
         await handler(admin=_UnreachableAdmin(failure), **values)
         return
-    async with admin_of(target) as admin:
+    async with new_admin_client(target) as admin:
         await handler(admin=admin, **values)
 
 
-def policy() -> CallPolicy:
+def command_call_policy() -> CallPolicy:
     """Return the timeouts that commands use."""
     from streamlog.client.connections.cluster_metadata import CallPolicy
 
-    return CallPolicy(request_timeout_ms=PATIENCE_MS, total_timeout_ms=PATIENCE_MS)
+    return CallPolicy(request_timeout_ms=RETRY_TIMEOUT_MS, total_timeout_ms=RETRY_TIMEOUT_MS)
 
 
-def admin_of(target: Target) -> Admin:
+def new_admin_client(target: TargetCluster) -> Admin:
     """Return an `Admin` for the cluster, with the timeouts of a command."""
     from streamlog.client import Admin
 
-    return Admin(**target.connection(), policy=policy())
+    return Admin(**target.client_arguments(), policy=command_call_policy())
 
 
-def client_of(target: Target, **changes: Any) -> Client:
+def new_command_client(target: TargetCluster, **changes: Any) -> Client:
     """Return a client with the timeouts of a command. `changes` override fields of its policy."""
     from streamlog.client import Client
 
-    return Client(**target.connection(), policy=replace(policy(), **changes))
+    return Client(**target.client_arguments(), policy=replace(command_call_policy(), **changes))
 
 
-def run(
+def run_command(
     work: Coroutine[Any, Any, ResultT],
-    target: Target,
+    target: TargetCluster,
     *,
     reach: bool = True,
     missing_topic: str = "",
@@ -177,31 +187,37 @@ def run(
     is added to the error about an unknown topic.
     """
     try:
-        return _run(work, target, reach, missing_topic)
+        return _run_event_loop(work, target, reach, missing_topic)
     finally:
         work.close()  # Ctrl-C may have arrived before the coroutine started.
 
 
-_CLIENT_EVENTS: Final = EventNotes(note, "reading_awaits_transaction", "fetch_keeps_failing")
+_CLIENT_EVENT_NOTES: Final = EventNoteHandler(
+    print_note, "reading_awaits_transaction", "fetch_keeps_failing"
+)
 """The log handler that prints a note when reading waits for a transaction or fetches keep failing.
 
 Commands print their own messages about the client's other log events.
 """
 
 
-def _run(
-    work: Coroutine[Any, Any, ResultT], target: Target, reach: bool, missing_topic: str
+def _run_event_loop(
+    work: Coroutine[Any, Any, ResultT],
+    target: TargetCluster,
+    check_reachable: bool,
+    missing_topic: str,
 ) -> ResultT:
     from streamlog.client import ClientError, GroupUnknown, QueueUnknown, TopicUnknown
     from streamlog.client.connections.process import on_loop_error
 
-    logging.getLogger("streamlog.client").addHandler(_CLIENT_EVENTS)
+    logging.getLogger("streamlog.client").addHandler(_CLIENT_EVENT_NOTES)
 
     terminated = False
 
     async def main() -> ResultT:
         # A command may run several event loops in turn, and each needs these handlers.
-        loop, task = asyncio.get_running_loop(), asyncio.current_task()
+        loop = asyncio.get_running_loop()
+        task = asyncio.current_task()
         loop.set_exception_handler(on_loop_error)
 
         def terminate() -> None:
@@ -213,20 +229,22 @@ def _run(
                 task.cancel()
 
         loop.add_signal_handler(signal.SIGTERM, terminate)
-        if reach:
-            await _reach(target)
+        if check_reachable:
+            await _check_reachable(target)
         try:
             return await work
         except TopicUnknown as error:
-            message = f"{error}{await _suggestion('topic', error, target)}"
+            message = f"{error}{await _suggest_name('topic', error, target)}"
             if missing_topic and "topic create" not in message:
                 message += f"{'' if message.endswith('?') else ';'} {missing_topic}"
             raise CommandFailed(message) from error
         except QueueUnknown as error:
-            raise CommandFailed(f"{error}{await _suggestion('queue', error, target)}") from error
+            raise CommandFailed(f"{error}{await _suggest_name('queue', error, target)}") from error
         except GroupUnknown as error:
-            suggestion = await _suggestion("group", error, target)
-            raise CommandFailed(f"there is no group {_named(error)!r}{suggestion}") from error
+            suggestion = await _suggest_name("group", error, target)
+            raise CommandFailed(
+                f"there is no group {_first_quoted_name(error)!r}{suggestion}"
+            ) from error
 
     try:
         return asyncio.run(main())
@@ -235,19 +253,19 @@ def _run(
             signal.raise_signal(signal.SIGTERM)
         raise
     except ClientError as error:
-        raise _failure_of(error, target) from error
+        raise _to_command_failure(error, target) from error
     except ValueError as error:
-        raise CommandFailed(security.with_flags(str(error)), EXIT_USAGE) from error
+        raise CommandFailed(security.with_flag_names(str(error)), EXIT_USAGE) from error
 
 
-def _failure_of(error: ClientError, target: Target) -> CommandFailed:
+def _to_command_failure(error: ClientError, target: TargetCluster) -> CommandFailed:
     """Convert a client error to CommandFailed, with advice if the cluster is at fault."""
     from streamlog.client import ConnectionLost, TlsFailed
     from streamlog.model.errors import DEADLINE_EXCEEDED, Reason
 
     if error.reason == Reason.LEADER_NOT_AVAILABLE.name:
         return CommandFailed(
-            f"{error}, for {PATIENCE_MS // 1_000} s; a majority of a partition's nodes "
+            f"{error}, for {RETRY_TIMEOUT_MS // 1_000} s; a majority of a partition's nodes "
             "must be running ('streamlog cluster partitions --leaderless' lists the "
             "partitions, and 'streamlog cluster status' shows which nodes are down)"
         )
@@ -260,12 +278,12 @@ def _failure_of(error: ClientError, target: Target) -> CommandFailed:
         # The name or the value is wrong. A setting that needs a newer cluster has neither detail.
         return CommandFailed(str(error), EXIT_USAGE)
     if isinstance(error, TlsFailed):
-        return CommandFailed(security.with_flags(str(error)))
+        return CommandFailed(security.with_flag_names(str(error)))
     if not isinstance(error, ConnectionLost):
         return CommandFailed(str(error))
     if error.code == DEADLINE_EXCEEDED:
         return CommandFailed(
-            f"the cluster did not answer within {PATIENCE_MS // 1_000} s; a majority of "
+            f"the cluster did not answer within {RETRY_TIMEOUT_MS // 1_000} s; a majority of "
             "its nodes must be running ('streamlog cluster status'). The request may "
             "still take effect. 'streamlog doctor' finds other causes."
         )
@@ -274,29 +292,33 @@ def _failure_of(error: ClientError, target: Target) -> CommandFailed:
             f"the connection broke before the answer came ({error}). The request may have taken "
             "effect. 'streamlog cluster status' shows which nodes are down."
         )
-    return _unreachable(target, str(error))
+    return _unreachable_error(target, str(error))
 
 
-def _named(error: ClientError) -> str:
+def _first_quoted_name(error: ClientError) -> str:
     """Return the first quoted name in the error's message."""
     quoted = re.search("'([^']+)'", error.message)
     return "" if quoted is None else quoted[1]
 
 
-async def _suggestion(kind: str, error: ClientError, target: Target) -> str:
+async def _suggest_name(kind: str, error: ClientError, target: TargetCluster) -> str:
     """Return a hint about an unknown name, or "" if the names cannot be listed."""
     from streamlog.client import ClientError
 
-    name = _named(error)
+    name = _first_quoted_name(error)
     try:
         async with asyncio.timeout(SUGGESTION_TIMEOUT_S):
-            known = await {"topic": topics_of, "group": groups_of, "queue": queues_of}[kind](target)
+            known = await {
+                "topic": fetch_topic_names,
+                "group": fetch_group_names,
+                "queue": fetch_queue_names,
+            }[kind](target)
     except (ClientError, TimeoutError):
         return ""
-    return f"; {hint(kind, name, known)}" if name and name not in known else ""
+    return f"; {unknown_name_hint(kind, name, known)}" if name and name not in known else ""
 
 
-async def _reach(target: Target) -> None:
+async def _check_reachable(target: TargetCluster) -> None:
     """Fail fast if no node accepts connections, instead of waiting for the client's retries.
 
     Raises CommandFailed with the error of each address.
@@ -310,20 +332,20 @@ async def _reach(target: Target) -> None:
         except TimeoutError:
             failures.append(f"{address}: no answer within {CONNECT_TIMEOUT_S:.0f} s")
         except OSError as error:
-            failures.append(f"{address}: {_why(error)}")
+            failures.append(f"{address}: {_connect_error_text(error)}")
         else:
             writer.close()
             return
-    raise _unreachable(target, "; ".join(failures))
+    raise _unreachable_error(target, "; ".join(failures))
 
 
-def _why(error: OSError) -> str:
+def _connect_error_text(error: OSError) -> str:
     if isinstance(error, ConnectionRefusedError):
         return "connection refused"
     return error.strerror or str(error)
 
 
-def _unreachable(target: Target, why: str) -> CommandFailed:
+def _unreachable_error(target: TargetCluster, why: str) -> CommandFailed:
     return CommandFailed(
         f"no node answers at {target.bootstrap}, from {target.source} ({why}). Is the cluster "
         f"running? Name a node with --bootstrap, {BOOTSTRAP_VARIABLE} or a profile."

@@ -11,32 +11,34 @@ from typing import TYPE_CHECKING, Any
 
 import typer
 
-from streamlog.model.access.client_options import MEANINGS
+from streamlog.model.access.client_options import SECURITY_OPTION_HELP
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 
 if TYPE_CHECKING:
     from streamlog.client import Security
 
 
-def flag_of(key: str) -> str:
+def flag_name(key: str) -> str:
     """Return the option name for an argument of `Security`."""
     return f"--{key.replace('_', '-')}"
 
 
-def option(key: str, *flags: str, hidden: bool = False) -> Any:
+def security_option(key: str, *flags: str, hidden: bool = False) -> Any:
     """Return the typer option for an argument of `Security`."""
     metavar = {"tls": None, "user": "NAME", "mechanism": "NAME"}.get(key, "FILE")
-    flags = flags or (flag_of(key),)
-    return typer.Option(*flags, metavar=metavar, help=MEANINGS[key], hidden=hidden)
+    flags = flags or (flag_name(key),)
+    return typer.Option(*flags, metavar=metavar, help=SECURITY_OPTION_HELP[key], hidden=hidden)
 
 
-def texts_of(options: Mapping[str, Any]) -> dict[str, str]:
+def security_options_as_text(options: Mapping[str, Any]) -> dict[str, str]:
     """Return the security options that were given, as text."""
-    given = {key: options[key] for key in MEANINGS if options.get(key) not in (None, False)}
+    given = {
+        key: options[key] for key in SECURITY_OPTION_HELP if options.get(key) not in (None, False)
+    }
     return {key: "true" if value is True else value for key, value in given.items()}
 
 
-def merged(
+def merge_security_settings(
     options: Mapping[str, Any], environment: Mapping[str, str], profile: Mapping[str, str]
 ) -> dict[str, str]:
     """Merge the settings, keyed by the arguments of `Security`.
@@ -44,9 +46,11 @@ def merged(
     Options override variables, which override the profile. A source that names a different identity
     does not inherit the login of an earlier source.
     """
-    variables = {key: environment.get(f"STREAMLOG_{key.upper()}") or None for key in MEANINGS}
+    variables = {
+        key: environment.get(f"STREAMLOG_{key.upper()}") or None for key in SECURITY_OPTION_HELP
+    }
     found = dict(profile)
-    for layer in map(texts_of, (variables, options)):
+    for layer in map(security_options_as_text, (variables, options)):
         other_user = "user" in layer and found.get("user", layer["user"]) != layer["user"]
         if other_user or layer.keys() & {"token_file", "cert_file"}:
             found.pop("user", None)
@@ -57,27 +61,29 @@ def merged(
     return found
 
 
-def security_of(texts: Mapping[str, str], *, ask: bool) -> Security:
+def build_security(texts: Mapping[str, str], *, ask: bool) -> Security:
     """Build a `Security`. With `ask`, prompt for a missing password and read secrets from pipes.
 
     Raises CommandFailed or typer.Abort.
     """
     from streamlog.client.connections.credential_files import read_password, read_token
-    from streamlog.client.security import Security, arguments_of
+    from streamlog.client.security import Security, security_arguments
 
     try:
-        given = arguments_of(texts)
+        arguments = security_arguments(texts)
         if ask and lacks_password(texts):
-            given["password"] = ask_password(f"password of {given['user']}", "--password-file")
-        if "password_file" in given and "user" not in given:
+            arguments["password"] = ask_password(
+                f"password of {arguments['user']}", "--password-file"
+            )
+        if "password_file" in arguments and "user" not in arguments:
             raise ValueError("password_file needs --user (at 'access check': --login)")
         for secret, read in (("password", read_password), ("token", read_token)):
             name = f"{secret}_file"
-            if ask and name in given and _is_pipe(given[name]):
-                given[secret] = read(name, Path(given.pop(name)), once=True)
-        return Security(**given)
+            if ask and name in arguments and _is_pipe(arguments[name]):
+                arguments[secret] = read(name, Path(arguments.pop(name)), once=True)
+        return Security(**arguments)
     except ValueError as error:
-        raise CommandFailed(with_flags(str(error)), EXIT_USAGE) from None
+        raise CommandFailed(with_flag_names(str(error)), EXIT_USAGE) from None
 
 
 def lacks_password(texts: Mapping[str, str]) -> bool:
@@ -107,7 +113,7 @@ def ask_password(what: str, instead: str) -> str:
         raise typer.Abort from None
 
 
-def with_flags(message: str) -> str:
+def with_flag_names(message: str) -> str:
     """Replace argument names in a message of the client library with the matching options."""
     arguments = r"(?<!\S)(ca|cert|key|password|token)_file\b"
-    return re.sub(arguments, lambda found: flag_of(found[0]), message)
+    return re.sub(arguments, lambda found: flag_name(found[0]), message)

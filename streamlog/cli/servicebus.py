@@ -7,15 +7,15 @@ from typing import Annotated
 
 import typer
 
-from streamlog.cli.command import Command, Group
-from streamlog.cli.options import DryRun
-from streamlog.cli.output import Output, OutputOption, note, say
-from streamlog.cli.remote import admin_of, run
-from streamlog.cli.target import Target
+from streamlog.cli.command import CliCommand, CommandGroup
+from streamlog.cli.options import DryRunFlag
+from streamlog.cli.output import OutputFormat, OutputOption, print_note, print_result
+from streamlog.cli.remote import new_admin_client, run_command
+from streamlog.cli.target import TargetCluster
 
 
-def apply(
-    target: Target,
+def apply_emulator_config(
+    target: TargetCluster,
     file: Annotated[
         Path,
         typer.Argument(metavar="FILE", help="The emulator's Config.json, or - for standard input."),
@@ -27,8 +27,8 @@ def apply(
             help="Leave out unsupported settings, such as rule actions, instead of refusing the file.",
         ),
     ] = False,
-    dry_run: DryRun = False,
-    output: OutputOption = Output.TABLE,
+    dry_run: DryRunFlag = False,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Create queues, topics, subscriptions and rules.
 
@@ -44,31 +44,31 @@ def apply(
 
     config = parse_config(load_document(file), ignore_unsupported=ignore_unsupported)
     for each in config.unsupported:
-        note(f"{each}, so it is left out")
+        print_note(f"{each}, so it is left out")
 
     async def work() -> None:
-        async with admin_of(target) as admin:
+        async with new_admin_client(target) as admin:
             changes = await changes_for(admin, config)
             try:
                 await carry_out(admin, [] if dry_run else changes)
             except BaseException:
-                note("the file may be applied only in part; run the command again to finish")
+                print_note("the file may be applied only in part; run the command again to finish")
                 raise
         lines = [
             f"would {e.verb} {e.label}" if dry_run else f"{e.verb}d {e.label}" for e in changes
         ]
         content = {"changes": [each._asdict() for each in changes], "dry_run": dry_run}
-        say("\n".join(lines) or "the cluster already matches the file", content, output)
+        print_result("\n".join(lines) or "the cluster already matches the file", content, output)
 
-    run(work(), target)
+    run_command(work(), target)
 
 
-SERVICEBUS = Group(
+SERVICEBUS = CommandGroup(
     "servicebus",
     "Create entities for Azure Service Bus clients.",
-    Command(
+    CliCommand(
         "apply",
-        apply,
+        apply_emulator_config,
         "streamlog servicebus apply Config.json --dry-run",
         "streamlog servicebus apply Config.json",
     ),

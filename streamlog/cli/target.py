@@ -16,20 +16,20 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from streamlog.cli import profiles
-from streamlog.cli.security import merged, security_of
+from streamlog.cli.security import build_security, merge_security_settings
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.hosts import PORT_MAX, split_address
 
 if TYPE_CHECKING:
     from streamlog.client import Security
 
-DEFAULT: Final = "127.0.0.1:9092"
+DEFAULT_ADDRESS: Final = "127.0.0.1:9092"
 BOOTSTRAP_VARIABLE: Final = "STREAMLOG_BOOTSTRAP"
 PROFILE_VARIABLE: Final = "STREAMLOG_PROFILE"
 
 
 @dataclass(frozen=True, slots=True)
-class Target:
+class TargetCluster:
     """A cluster to connect to, identified by the addresses of some of its nodes.
 
     Invariant: `addresses` is not empty, and each is host:port.
@@ -40,29 +40,29 @@ class Target:
     """The origin of the addresses, for messages, such as "--bootstrap" or "the profile 'prod'"."""
     note: str = ""
     """A warning for a user who probably meant another cluster, or "" if there is none."""
-    of_profile: Mapping[str, str] = field(default_factory=dict)
+    profile_security: Mapping[str, str] = field(default_factory=dict)
     """The profile's TLS and login settings."""
     security: Security | None = None
     node_certs_dir: Path | None = None
     """If set, the command connects as a node with these certificates, and `security` is unused."""
 
-    def secured(
+    def with_credentials(
         self, options: Mapping[str, Any], environment: Mapping[str, str], *, ask: bool
-    ) -> Target:
+    ) -> TargetCluster:
         """Return a copy with its credentials resolved. `ask` allows prompts. Raises CommandFailed."""
         if directory := options.get("node_certs_dir"):
             return replace(self, node_certs_dir=Path(directory))
-        texts = merged(options, environment, self.of_profile)
-        return replace(self, security=security_of(texts, ask=ask)) if texts else self
+        texts = merge_security_settings(options, environment, self.profile_security)
+        return replace(self, security=build_security(texts, ask=ask)) if texts else self
 
-    def connection(self) -> dict[str, Any]:
+    def client_arguments(self) -> dict[str, Any]:
         """Return the keyword arguments that connect a client. Raises CommandFailed."""
         if self.node_certs_dir is None:
             return {"bootstrap": self.bootstrap, "security": self.security}
-        from streamlog.cli.operators.node_port import NodePortConnector
+        from streamlog.cli.operators.node_port import PeerPortConnector
         from streamlog.client.connections.real_environment import real_environment
 
-        environment = replace(real_environment(), connector=NodePortConnector(self.node_certs_dir))
+        environment = replace(real_environment(), connector=PeerPortConnector(self.node_certs_dir))
         return {"bootstrap": self.bootstrap, "environment": environment}
 
     @property
@@ -90,7 +90,7 @@ def parse_addresses(bootstrap: str, source: str) -> tuple[str, ...]:
 
 def resolve_target(
     bootstrap: str | None, profile: str | None, environment: Mapping[str, str]
-) -> Target:
+) -> TargetCluster:
     """Return the cluster that a command should connect to.
 
     Args:
@@ -100,7 +100,7 @@ def resolve_target(
 
     Raises CommandFailed for an invalid address, an unknown profile or an unreadable profiles file.
     """
-    target = _resolve(bootstrap, profile, environment)
+    target = _resolve_by_precedence(bootstrap, profile, environment)
     if bootstrap is None and profile is None and (ignored := _ignored_variables(environment)):
         note = (
             f"{' and '.join(ignored)}, so the command uses {target.bootstrap}, from {target.source}"
@@ -123,11 +123,15 @@ def _ignored_variables(environment: Mapping[str, str]) -> list[str]:
     return ignored
 
 
-def _resolve(bootstrap: str | None, profile: str | None, environment: Mapping[str, str]) -> Target:
+def _resolve_by_precedence(
+    bootstrap: str | None, profile: str | None, environment: Mapping[str, str]
+) -> TargetCluster:
     variable = environment.get(BOOTSTRAP_VARIABLE, "")
-    chosen, chooser = profile, "--profile"
+    chosen = profile
+    chooser = "--profile"
     if chosen is None and environment.get(PROFILE_VARIABLE):
-        chosen, chooser = environment[PROFILE_VARIABLE].rstrip("\r\n"), PROFILE_VARIABLE
+        chosen = environment[PROFILE_VARIABLE].rstrip("\r\n")
+        chooser = PROFILE_VARIABLE
     if bootstrap is not None or variable:
         text = variable if bootstrap is None else bootstrap
         source = BOOTSTRAP_VARIABLE if bootstrap is None else "--bootstrap"
@@ -139,41 +143,51 @@ def _resolve(bootstrap: str | None, profile: str | None, environment: Mapping[st
             note = f"{source} overrides the addresses of {PROFILE_VARIABLE}={chosen}"
         known = profiles.Profiles()
         try:
-            known = profiles.load(profiles.profiles_file(environment))
+            known = profiles.load_profiles(profiles.profiles_file(environment))
             if chosen is not None:
-                known.bootstrap(chosen)
+                known.bootstrap_of(chosen)
         except CommandFailed:
             if profile is not None:  # Otherwise the addresses are enough.
                 raise
-        return Target(addresses, source, note, _security_at(addresses, chosen, known))
+        return TargetCluster(
+            addresses, source, note, _matching_profile_security(addresses, chosen, known)
+        )
     try:
         path = profiles.profiles_file(environment)
     except CommandFailed:
         if chosen is not None:
             raise
-        return Target((DEFAULT,), "the default")  # Without a home directory there are no profiles.
-    known = profiles.load(path)
+        return TargetCluster(
+            (DEFAULT_ADDRESS,), "the default"
+        )  # Without a home directory there are no profiles.
+    known = profiles.load_profiles(path)
     if chosen is not None:
         source = f"the profile {chosen!r} ({chooser})"
     elif known.current is not None:
-        chosen, source = known.current, f"the current profile {known.current!r} ({path})"
+        chosen = known.current
+        source = f"the current profile {known.current!r} ({path})"
     else:
         note = ""
-        if known.bootstraps and DEFAULT not in known.bootstraps.values():
+        if known.bootstraps and DEFAULT_ADDRESS not in known.bootstraps.values():
             note = (
-                f"no profile is current, so the command uses {DEFAULT};"
+                f"no profile is current, so the command uses {DEFAULT_ADDRESS};"
                 " 'streamlog profile use NAME' chooses one"
             )
-        return Target((DEFAULT,), "the default", note, _security_at((DEFAULT,), None, known))
+        return TargetCluster(
+            (DEFAULT_ADDRESS,),
+            "the default",
+            note,
+            _matching_profile_security((DEFAULT_ADDRESS,), None, known),
+        )
     try:
-        addresses_text = known.bootstrap(chosen)
+        addresses_text = known.bootstrap_of(chosen)
     except CommandFailed as failure:
         raise CommandFailed(f"{failure.message} (from {source})", EXIT_USAGE) from None
     addresses = parse_addresses(addresses_text, source)
-    return Target(addresses, source, of_profile=known.security.get(chosen, {}))
+    return TargetCluster(addresses, source, profile_security=known.security.get(chosen, {}))
 
 
-def _security_at(
+def _matching_profile_security(
     addresses: tuple[str, ...], chosen: str | None, known: profiles.Profiles
 ) -> Mapping[str, str]:
     """Return the TLS and login settings of the profile that applies to these addresses.

@@ -16,12 +16,12 @@ from typing import Annotated, TypeVar
 import typer
 
 from streamlog.cli.options import number_option
-from streamlog.cli.output import Output, echo, note
+from streamlog.cli.output import OutputFormat, echo, print_note
 from streamlog.cli.progress import StatusLine
 
 INTERVAL_S_MAX = 3_600
 
-Watch = Annotated[
+WatchFlag = Annotated[
     bool,
     typer.Option(
         "--watch",
@@ -29,7 +29,7 @@ Watch = Annotated[
         help="Keep refreshing until Ctrl-C: in place on a terminal, and as new lines otherwise.",
     ),
 ]
-Interval = Annotated[
+IntervalOption = Annotated[
     int,
     number_option(
         "--interval",
@@ -38,13 +38,13 @@ Interval = Annotated[
         meaning="With --watch, the seconds between refreshes.",
     ),
 ]
-Number = Annotated[
+RefreshCountOption = Annotated[
     int | None,
     number_option("-n", "--number", meaning="With --watch, stop after this many refreshes."),
 ]
 
 SeenT = TypeVar("SeenT")
-Draw = Callable[[SeenT, float, int | None], str]
+Renderer = Callable[[SeenT, float, int | None], str]
 """A function that renders a result, given its time in Unix seconds and the terminal's height.
 
 If the height is None, it renders lines for a log or a program.
@@ -52,10 +52,10 @@ If the height is None, it renders lines for a log or a program.
 
 
 async def watch(
-    look: Callable[[], Awaitable[SeenT]],
-    draw: Draw[SeenT],
+    poll: Callable[[], Awaitable[SeenT]],
+    draw: Renderer[SeenT],
     interval_s: float,
-    output: Output,
+    output: OutputFormat,
     *,
     number: int | None = None,
     is_last: Callable[[SeenT], bool] = lambda _: False,
@@ -69,23 +69,23 @@ async def watch(
     from streamlog.client import ClientError
 
     if in_place is None:
-        in_place = sys.stdout.isatty() and output is Output.TABLE
-    looks = 0
+        in_place = sys.stdout.isatty() and output is OutputFormat.TABLE
+    poll_count = 0
     with StatusLine(shown=in_place, is_result=True) as screen:
         while True:
             began_s = time.monotonic()
             try:
-                seen = await look()
-                looks += 1
+                seen = await poll()
+                poll_count += 1
                 if in_place:
                     screen.show(draw(seen, time.time(), shutil.get_terminal_size().lines - 1))
                 else:
                     echo(draw(seen, time.time(), None))
                     sys.stdout.flush()
-                if looks == number or is_last(seen):
+                if poll_count == number or is_last(seen):
                     return
             except ClientError as error:
                 if not error.retriable:
                     raise
-                note(str(error))
+                print_note(str(error))
             await asyncio.sleep(max(0.0, began_s + interval_s - time.monotonic()))

@@ -310,7 +310,7 @@ __all__ = [
     "WrongUse",
 ]
 
-_LOADED_LATE: Final = (
+_LAZY_MODULES: Final = (
     ".errors",
     ".records",
     ".security",
@@ -350,14 +350,14 @@ _LOADED_LATE: Final = (
     ".schemas.deserializer",
 )
 """The modules that are imported on the first use of a public name, in order, until one has the name."""
-_LOADED_DIRECTLY: Final = {"Admin": (".operate.admin",)}
+_MODULES_BY_NAME: Final = {"Admin": (".operate.admin",)}
 """The modules of names that skip that search. Most commands need only `Admin`, and should start fast."""
 
 if not TYPE_CHECKING:
 
     def __getattr__(name: str) -> object:
         if name in __all__:
-            for module in _LOADED_DIRECTLY.get(name, _LOADED_LATE):
+            for module in _MODULES_BY_NAME.get(name, _LAZY_MODULES):
                 found = getattr(import_module(module, __name__), name, None)
                 # A module may also have imported another class of this name, such as `Message`.
                 if getattr(found, "__module__", "").startswith("streamlog."):

@@ -476,14 +476,14 @@ static bool take_headers(PyObject *headers, NewRecord *record) {
 
 /* Into the open batches of produce/partition_queue.py. ----------------------------------------- */
 
-/* Names of the attributes of PartitionQueue and Batch. */
+/* Names of the attributes of PartitionQueue and OutgoingRecordBatch. */
 static PyObject *OPEN_BATCH, *OVERDUE, *CONTENT, *COUNT, *RESERVED_BYTES, *FIRST_TIMESTAMP_MS,
     *DEFAULT_TIMESTAMP_MS, *MAX_TIMESTAMP_MS;
 
 /* The parts of a record, in the order of the tuples of `send_many`. */
 enum { KEY, VALUE, TIMESTAMP, HEADERS, PARTS };
 
-/* A Batch's attributes, from `load_batch` until `store_batch`; both objects are owned. */
+/* An OutgoingRecordBatch's attributes, from `load_batch` until `store_batch`; both objects are owned. */
 typedef struct {
     PyObject *object, *content;
     int64_t count, reserved_bytes, first_ms, default_ms, max_ms;

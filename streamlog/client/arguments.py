@@ -15,9 +15,9 @@ from operator import index
 from typing import Any, Final, overload
 
 from streamlog.client.records import TopicPartition
-from streamlog.model.time_units import check_unit
+from streamlog.model.time_units import check_is_milliseconds
 
-_PAIRS: Final = (tuple, list)
+_PAIR_TYPES: Final = (tuple, list)
 OFFSET_MAX: Final = 2**63 - 1
 
 Partitions = tuple[str, int] | Collection[tuple[str, int]]
@@ -60,7 +60,7 @@ def check_range(
         raise ValueError(f"{name} is {value}; {allowed}")
 
 
-def whole_number(name: str, value: Any, low: int, high: int, *, zero: bool = False) -> int:
+def checked_int(name: str, value: Any, low: int, high: int, *, zero: bool = False) -> int:
     """Check the range as `check_range` does, refuse a fraction, and return an int."""
     check_range(name, value, low, high, zero=zero)
     if value != int(value):
@@ -68,29 +68,29 @@ def whole_number(name: str, value: Any, low: int, high: int, *, zero: bool = Fal
     return int(value)
 
 
-def offset_number(value: object) -> int:
+def checked_offset(value: object) -> int:
     """Validate a record's offset, and return it as an int."""
-    return whole_number("offset", value, 0, OFFSET_MAX)
+    return checked_int("offset", value, 0, OFFSET_MAX)
 
 
-def count(name: str, value: Any) -> int:
+def checked_count(name: str, value: Any) -> int:
     """Validate a non-negative whole number whose exact range the node checks."""
-    return whole_number(name, value, 0, 2**32 - 1)
+    return checked_int(name, value, 0, 2**32 - 1)
 
 
-def several(name: str, values: object, what: str = "a list") -> list[Any]:
+def checked_list(name: str, values: object, what: str = "a list") -> list[Any]:
     """Copy an iterable into a list. Raises TypeError for a string or a non-iterable."""
     if isinstance(values, str | bytes) or not isinstance(values, Iterable):
         raise TypeError(f"{name} are {values!r}; give {what}")
     return list(values)
 
 
-def counts(name: str, values: object) -> list[int]:
+def checked_counts(name: str, values: object) -> list[int]:
     """Validate a list of non-negative whole numbers, such as node ids."""
-    return [count(name, value) for value in several(name, values, "a list of numbers")]
+    return [checked_count(name, value) for value in checked_list(name, values, "a list of numbers")]
 
 
-def settings(values: object) -> dict[str, str]:
+def checked_settings(values: object) -> dict[str, str]:
     """Validate a dict of settings, and return its values as text.
 
     Numbers, booleans and timedeltas are converted.
@@ -99,12 +99,12 @@ def settings(values: object) -> dict[str, str]:
         return {}
     found: dict[str, str] = {}
     try:
-        given = dict(values)  # type: ignore[call-overload]
+        by_name = dict(values)  # type: ignore[call-overload]
     except (TypeError, ValueError):
         raise TypeError(
             f"config is {values!r}, of type {type(values).__name__}; give a dict"
         ) from None
-    for key, value in given.items():
+    for key, value in by_name.items():
         check_text(**{"a setting's name": key})
         if isinstance(value, timedelta):
             if not key.endswith(".ms"):
@@ -122,9 +122,9 @@ def settings(values: object) -> dict[str, str]:
     return found
 
 
-def texts(name: str, values: object) -> list[str]:
+def checked_texts(name: str, values: object) -> list[str]:
     """Validate a list of strings. A single string counts as a list of one."""
-    found = [values] if isinstance(values, str) else several(name, values)
+    found = [values] if isinstance(values, str) else checked_list(name, values)
     for value in found:
         check_text(**{name: value})
     return found
@@ -135,7 +135,7 @@ def check_text(**texts: object) -> None:
     for name, text in texts.items():
         if not isinstance(text, str):
             raise TypeError(f"{name} is {text!r}, of type {type(text).__name__}; give a str")
-        if not is_text(text):
+        if not is_utf8_encodable(text):
             raise ValueError(
                 f"{name} is {text!r}, which has a lone surrogate and is not valid text"
             )
@@ -166,7 +166,7 @@ def topic_name(topic: object) -> str:
     return topic
 
 
-def is_text(value: str) -> bool:
+def is_utf8_encodable(value: str) -> bool:
     """Return whether UTF-8 can encode the string. Text read with "surrogateescape" may fail."""
     try:
         value.encode()
@@ -177,17 +177,17 @@ def is_text(value: str) -> bool:
 
 def topic_partition(pair: object) -> TopicPartition:
     """Validate a (topic, number) pair. The valid case is cheap, as some callers ask per record."""
-    if not isinstance(pair, _PAIRS) or len(pair) != 2:
+    if not isinstance(pair, _PAIR_TYPES) or len(pair) != 2:
         raise TypeError(f"a partition is {pair!r}; give a pair (topic, number)")
     topic, number = pair
     if type(topic) is not str or not topic:
         topic = topic_name(topic)
     if type(number) is not int or number < 0:
-        number = partition_number(number)
+        number = checked_partition_number(number)
     return TopicPartition(topic, number)
 
 
-def partition_number(number: object) -> int:
+def checked_partition_number(number: object) -> int:
     """Validate the number of a partition."""
     try:
         found = index(number)  # type: ignore[arg-type]
@@ -205,13 +205,13 @@ def topic_partitions(pairs: Iterable[object]) -> list[TopicPartition]:
 
     This lets `pause([("orders", 0)])` mean the same as `pause(("orders", 0))`.
     """
-    given = several("partitions", pairs, "pairs (topic, number)")
-    if len(given) == 1 and _is_collection_of_pairs(given[0]):
-        given = list(given[0])
-    return [topic_partition(pair) for pair in given]
+    items = checked_list("partitions", pairs, "pairs (topic, number)")
+    if len(items) == 1 and _is_collection_of_pairs(items[0]):
+        items = list(items[0])
+    return [topic_partition(pair) for pair in items]
 
 
-def by_partition(name: str, values: object) -> dict[TopicPartition, Any]:
+def checked_by_partition(name: str, values: object) -> dict[TopicPartition, Any]:
     """Validate a mapping whose keys are (topic, number) pairs."""
     if not isinstance(values, Mapping):
         raise TypeError(
@@ -228,17 +228,17 @@ def _is_collection_of_pairs(value: object) -> bool:
     )
 
 
-def milliseconds(name: str, time: object) -> int:
+def checked_time_ms(name: str, time: object) -> int:
     """Return the Unix milliseconds of a time. Refuse a number that is plainly in another unit."""
-    found = any_milliseconds(name, time)
+    found = to_unix_ms(name, time)
     if not isinstance(time, datetime):
-        check_unit(name, found)
+        check_is_milliseconds(name, found)
     return found
 
 
-def expiry_ms(name: str, time: object) -> int:
+def checked_expiry_ms(name: str, time: object) -> int:
     """Return the Unix milliseconds of an expiry. Also refuse a number that is a duration."""
-    found = milliseconds(name, time)
+    found = checked_time_ms(name, time)
     if found in _DURATIONS_MS and not isinstance(time, datetime):
         raise ValueError(
             f"{name} is {found}, which was decades ago in Unix milliseconds; give a point in time"
@@ -247,7 +247,7 @@ def expiry_ms(name: str, time: object) -> int:
     return found
 
 
-def any_milliseconds(name: str, time: object, bits: int = 63) -> int:
+def to_unix_ms(name: str, time: object, bits: int = 63) -> int:
     """Convert a datetime or a number to Unix milliseconds, without checking that the time is plausible.
 
     A number's absolute value must be below 2 to the power of `bits`.

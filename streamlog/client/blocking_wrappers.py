@@ -16,9 +16,9 @@ from typing import TYPE_CHECKING, Any
 from streamlog.client.arguments import Milliseconds, Partitions, TimeMs
 from streamlog.client.blocking_docs import wrapper_of
 from streamlog.client.client import Client
-from streamlog.client.connections.offset_lookup import OffsetAtTime, Position
+from streamlog.client.connections.offset_lookup import OffsetAtTime, OffsetTarget
 from streamlog.client.consume.consumer import Consumer
-from streamlog.client.consume.starting import Start
+from streamlog.client.consume.starting import StartPosition
 from streamlog.client.errors import ClientError
 from streamlog.client.groups.calls import OffsetsToCommit
 from streamlog.client.groups.options import MembershipView, OffsetAndMetadata, OnCommit
@@ -186,7 +186,7 @@ class AdminWrappers:
 
     @wrapper_of(Admin.list_offsets)
     def list_offsets(
-        self, partitions: Sequence[tuple[str, int]], position: Position | datetime
+        self, partitions: Sequence[tuple[str, int]], position: OffsetTarget | datetime
     ) -> dict[TopicPartition, OffsetAtTime]:
         """Look up the start, the end or a time in partitions.
 
@@ -1562,7 +1562,9 @@ class ConsumerWrappers:
         return self._worker.call(lambda: self._aio.membership)
 
     @wrapper_of(Consumer.assign)
-    def assign(self, partitions: Iterable[tuple[str, int]], *, start: Start | None = None) -> None:
+    def assign(
+        self, partitions: Iterable[tuple[str, int]], *, start: StartPosition | None = None
+    ) -> None:
         """Replace the set of partitions that this consumer reads.
 
         The asyncio client's [`Consumer.assign`][streamlog.client.Consumer.assign] has the details.

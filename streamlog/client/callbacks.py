@@ -25,7 +25,7 @@ ON_EXIT: Final[ContextVar[Callable[[BaseException], None] | None]] = ContextVar(
 )
 
 
-def call_plain(
+def call_non_async(
     function: Callable[ParamsT, ResultT], /, *args: ParamsT.args, **kwargs: ParamsT.kwargs
 ) -> ResultT:
     """Call a function and return its result. Raises TypeError if it returns a coroutine."""
@@ -36,12 +36,12 @@ def call_plain(
     return result
 
 
-def notify(
+def call_and_log_errors(
     callback: Callable[ParamsT, object], /, *args: ParamsT.args, **kwargs: ParamsT.kwargs
 ) -> None:
     """Call a callback, and log its exception instead of raising it."""
     try:
-        call_plain(callback, *args, **kwargs)
+        call_non_async(callback, *args, **kwargs)
     except (SystemExit, KeyboardInterrupt) as error:
         on_exit = ON_EXIT.get()
         if on_exit is None:
@@ -56,7 +56,7 @@ def log_failure(callback: Callable[..., object], **fields: object) -> None:
     LOG.exception("callback_failed", extra={"callback": name_of(callback), **fields})
 
 
-def own_error(error: BaseException) -> Exception | None:
+def as_application_error(error: BaseException) -> Exception | None:
     """Return the error if it is a failure of the application's awaited function.
 
     Return None if it means that the awaiting task or the program must end.

@@ -18,23 +18,23 @@ from streamlog.client.connections.cluster_metadata import (
 )
 from streamlog.client.connections.shared_channels import SharedChannels
 from streamlog.client.consume.consumer import Consumer
-from streamlog.client.errors import ClientError, closed
-from streamlog.client.home import Home
+from streamlog.client.errors import ClientError, closed_error
+from streamlog.client.loop_guard import LoopGuard
 from streamlog.client.operate.admin import Admin
 from streamlog.client.produce.producer import CLOSE_AFTER_ERROR_MS, Producer
 from streamlog.client.produce.record_encoder import Headers
 from streamlog.client.queues.handlers import close_in_background
-from streamlog.client.queues.jobs import Jobs
 from streamlog.client.queues.message import Duration, Message
+from streamlog.client.queues.message_sender import QueueMessageSender
 from streamlog.client.queues.queue import Queue, finish_runs, is_called_by_handler
-from streamlog.client.queues.request_reply import Requests, Server
+from streamlog.client.queues.request_reply import RequestReplyClient, Server
 from streamlog.client.queues.schedule import ScheduleOperations
-from streamlog.client.reading import Place, Range, Reading, what_to_read
+from streamlog.client.reading import ReadBound, Reading, ReadSelection, checked_read_selection
 from streamlog.client.records import ConsumerRecord
 from streamlog.client.security import Security
 from streamlog.client.splits import Split, checked_splits
 from streamlog.client.tables.table import Table
-from streamlog.client.tracing_option import environment_with
+from streamlog.client.tracing_option import environment_with_tracing
 from streamlog.client.transactions.pipeline import Pipeline
 from streamlog.client.transport import Environment
 
@@ -45,7 +45,7 @@ if TYPE_CHECKING:
     from streamlog.client.schemas.deserializer import SchemaDeserializer
     from streamlog.client.schemas.serializer import SchemaSerializer
 
-MadeT = TypeVar("MadeT", Producer, Consumer, Admin, Queue, Table)
+ChildT = TypeVar("ChildT", Producer, Consumer, Admin, Queue, Table)
 
 
 class Client(ScheduleOperations):
@@ -94,7 +94,7 @@ class Client(ScheduleOperations):
         environment: Environment | None = None,
     ) -> None:
         bootstrap = parse_bootstrap(bootstrap)
-        environment = environment_with(tracing, bootstrap, client_id, security, environment)
+        environment = environment_with_tracing(tracing, bootstrap, client_id, security, environment)
         check_text(client_id=client_id)
         self._channels = SharedChannels(environment.connector)
         self.settings: dict[str, Any] = {
@@ -105,13 +105,13 @@ class Client(ScheduleOperations):
         }
         """The keyword arguments that this client passes to every object that it creates."""
         self._clock = environment.clock
-        self._made: WeakSet[Producer | Consumer | Admin | Queue | Table] = WeakSet()
-        self._requests = Requests(proxy(self), environment)
-        self._jobs = Jobs(self.settings)
+        self._children: WeakSet[Producer | Consumer | Admin | Queue | Table] = WeakSet()
+        self._requests = RequestReplyClient(proxy(self), environment)
+        self._jobs = QueueMessageSender(self.settings)
         self._metadata: ClusterMetadata | None = None
         self._schemas: SchemaCache | None = None
-        self._home_of_schemas = Home("deserializer")
-        self._closing = asyncio.Lock()
+        self._schema_loop_guard = LoopGuard("deserializer")
+        self._close_lock = asyncio.Lock()
         self._closed = False
 
     def producer(self, **options: Any) -> Producer:
@@ -123,7 +123,7 @@ class Client(ScheduleOperations):
         Returns:
             A new producer. Closing the client closes it.
         """
-        return self._make(Producer, options)
+        return self._create_child(Producer, options)
 
     def consumer(self, **options: Any) -> Consumer:
         """Create a consumer that uses this client's connections.
@@ -134,7 +134,7 @@ class Client(ScheduleOperations):
         Returns:
             A new consumer. Enter it as a context manager before you read from it.
         """
-        return self._make(Consumer, options)
+        return self._create_child(Consumer, options)
 
     def pipeline(
         self,
@@ -218,7 +218,7 @@ class Client(ScheduleOperations):
                 print(accounts.get(b"alice"))
             ```
         """
-        return self._make(Table, {"topic": topic, **options})
+        return self._create_child(Table, {"topic": topic, **options})
 
     def queue(self, name: str, **options: Any) -> Queue:
         """Create an object that sends to and receives from an existing queue.
@@ -230,14 +230,14 @@ class Client(ScheduleOperations):
         Returns:
             A new `Queue` object. Closing the client closes it.
         """
-        queue = self._make(Queue, {"name": name, **options})
-        self._share_sending(queue, options)
+        queue = self._create_child(Queue, {"name": name, **options})
+        self._share_sender_with(queue, options)
         return queue
 
-    def _share_sending(self, queue: Queue, options: dict[str, Any]) -> None:
+    def _share_sender_with(self, queue: Queue, options: dict[str, Any]) -> None:
         """Let a `queue` send through this client, unless its `options` change how it connects."""
         if not options.keys() & {*self.settings, "tracing"}:
-            queue._jobs = self._jobs  # noqa: SLF001 - this is a part of the client
+            queue._sender = self._jobs  # noqa: SLF001 - this is a part of the client
 
     async def request(
         self,
@@ -309,7 +309,7 @@ class Client(ScheduleOperations):
             TimeoutError: The cluster did not acknowledge the request itself in time.
             TopicUnknown: No server has ever been started for the topic.
         """
-        return await self._requests.gather(topic, value, key, headers, replies, timeout)
+        return await self._requests.request_many(topic, value, key, headers, replies, timeout)
 
     def serve(
         self,
@@ -343,7 +343,7 @@ class Client(ScheduleOperations):
         Returns:
             A new admin. Closing the client closes it.
         """
-        return self._make(Admin, {})
+        return self._create_child(Admin, {})
 
     async def serializer(
         self,
@@ -435,14 +435,14 @@ class Client(ScheduleOperations):
         self._schemas = self._schemas or SchemaCache(self.admin(), expects_schemas=True)
         with suppress(RuntimeError):  # Without a running loop, the first use binds it.
             asyncio.get_running_loop()
-            self._check_schemas()
-        return SchemaDeserializer(self._schemas, self._check_schemas, into)
+            self._check_may_fetch_schemas()
+        return SchemaDeserializer(self._schemas, self._check_may_fetch_schemas, into)
 
-    def _check_schemas(self) -> None:
+    def _check_may_fetch_schemas(self) -> None:
         """Raise unless the caller may fetch schemas through this client's connections."""
         if self._closed:
-            raise closed("client")
-        self._home_of_schemas.check()
+            raise closed_error("client")
+        self._schema_loop_guard.check()
 
     def read(
         self,
@@ -450,8 +450,8 @@ class Client(ScheduleOperations):
         *,
         pattern: str = "",
         partitions: Iterable[int] | None = None,
-        start: Place = "earliest",
-        end: Place = "now",
+        start: ReadBound = "earliest",
+        end: ReadBound = "now",
         **options: Any,
     ) -> Reading:
         """Return an iterator over existing records. It does not wait for new ones.
@@ -486,8 +486,8 @@ class Client(ScheduleOperations):
                 print(record.key, record.value)
             ```
         """
-        wanted = what_to_read(topics, pattern, partitions, start, end)
-        return self._reading(wanted, {"below_start": "earliest", **options})
+        wanted = checked_read_selection(topics, pattern, partitions, start, end)
+        return self._create_reading(wanted, {"below_start": "earliest", **options})
 
     def read_splits(self, splits: Split | Iterable[Split], **options: Any) -> Reading:
         """Return an iterator over the records of splits, which may come from another process.
@@ -505,35 +505,37 @@ class Client(ScheduleOperations):
         Raises:
             TypeError: An element of `splits` is not a `Split`.
         """
-        return self._reading(checked_splits(splits), options)
+        return self._create_reading(checked_splits(splits), options)
 
-    def _reading(self, wanted: Range | list[Split], options: dict[str, Any]) -> Reading:
+    def _create_reading(
+        self, selection: ReadSelection | list[Split], options: dict[str, Any]
+    ) -> Reading:
         if "group" in options:
             raise ValueError("read() takes no group and commits nothing; use a consumer instead")
         return Reading(
-            wanted,
+            selection,
             lambda: self.consumer(**options),
             self.admin,
             self._clock,
             deserializes=any(options.get(f"{part}_deserializer") for part in ("key", "value")),
         )
 
-    def _cluster(self) -> ClusterMetadata:
+    def _cluster_metadata(self) -> ClusterMetadata:
         if self._closed:
-            raise closed("client")
+            raise closed_error("client")
         self._metadata = self._metadata or ClusterMetadata(**self.settings)
         return self._metadata
 
-    def _make(self, kind: type[MadeT], options: dict[str, Any]) -> MadeT:
+    def _create_child(self, kind: type[ChildT], options: dict[str, Any]) -> ChildT:
         if self._closed:
-            raise closed("client")
+            raise closed_error("client")
         made = kind(**{**self.settings, **options})
-        self._made.add(made)
+        self._children.add(made)
         return made
 
     def _queues(self) -> list[Queue]:
         """Return the queues that this client has made and that are still in use."""
-        return [each for each in self._made if isinstance(each, Queue)]
+        return [each for each in self._children if isinstance(each, Queue)]
 
     async def close(self, timeout_ms: Milliseconds | None = None) -> None:
         """Close everything that this client has created, and then its connections.
@@ -564,14 +566,14 @@ class Client(ScheduleOperations):
         try:
             await finish_runs(self._queues(), handlers_ms)
         finally:
-            async with self._closing:
-                await self._close_made(producers_ms)
+            async with self._close_lock:
+                await self._close_children(producers_ms)
 
-    async def _close_made(self, timeout_ms: float | None) -> None:
+    async def _close_children(self, timeout_ms: float | None) -> None:
         self._closed = True
         await self._requests.close()
         errors: list[ClientError] = []
-        for each in sorted(self._made, key=lambda made: isinstance(made, Producer)):
+        for each in sorted(self._children, key=lambda made: isinstance(made, Producer)):
             try:
                 await (each.close(timeout_ms) if isinstance(each, Producer) else each.close())
             except ClientError as error:

@@ -11,10 +11,10 @@ from pathlib import Path
 from typing import Any, Protocol
 
 from streamlog.client.records import ConsumerRecord
-from streamlog.extensions.loading import SWITCH as SWITCH  # noqa: PLC0414 - a released name
+from streamlog.extensions.loading import DISABLE_VARIABLE as DISABLE_VARIABLE  # noqa: PLC0414 - a released name
 from streamlog.extensions.loading import load_extension
 
-Base = tuple[int, int, bool]
+DeltaBase = tuple[int, int, bool]
 """The offset and the timestamp that a batch's deltas are relative to, and whether all its records
 have that timestamp.
 """
@@ -26,7 +26,7 @@ class Codec(Protocol):
     def decode_records(
         self,
         serialized: bytes,
-        base: Base,
+        base: DeltaBase,
         kind: type[ConsumerRecord],
         topic: str,
         partition: int,
@@ -34,7 +34,7 @@ class Codec(Protocol):
     ) -> list[ConsumerRecord] | None:
         """Return the records of a RecordSet, or None to decline."""
 
-    def decode_columns(self, serialized: bytes, base: Base, /) -> tuple[Any, ...] | None:
+    def decode_columns(self, serialized: bytes, base: DeltaBase, /) -> tuple[Any, ...] | None:
         """Return the fields of a RecordSet's `Columns` as plain tuples, or None to decline."""
 
     def append_record(

@@ -29,7 +29,8 @@ from streamlog.model.redaction import redact_urls
 from streamlog.v1.error_pb2 import Error
 
 _RETRIABLE_CODES = frozenset({UNAVAILABLE, RESOURCE_EXHAUSTED, ABORTED, DEADLINE_EXCEEDED})
-CANCELLED, UNKNOWN = 1, 2
+CANCELLED = 1
+UNKNOWN = 2
 _GRPC_PREAMBLE: Final = re.compile(
     r"failed to connect to all addresses; last error: (\w+: )?(ipv[46]:\S+ )?"
     r"(Failed to connect to remote host: )?(connect: )?"
@@ -243,7 +244,9 @@ class RecordUndecodable(ClientError):
     def __init__(
         self, topic: str, partition: int, offset: int, part: str, remedy: str = ""
     ) -> None:
-        self.topic, self.partition, self.offset = topic, partition, offset
+        self.topic = topic
+        self.partition = partition
+        self.offset = offset
         super().__init__(
             f"the {part} of {topic}/{partition} at offset {offset} could not be deserialized;"
             f" {remedy or f'seek to {offset + 1} to skip it'}",
@@ -387,7 +390,7 @@ class ClientDefect(ClientError):
     fatal = True
 
 
-_BY_REASON: Mapping[str, type[ClientError]] = {
+_ERROR_CLASS_BY_REASON: Mapping[str, type[ClientError]] = {
     Reason.UNSUPPORTED_VERSION.name: VersionNotSupported,
     Reason.AUTHENTICATION_REQUIRED.name: AuthenticationFailed,
     Reason.AUTHENTICATION_FAILED.name: AuthenticationFailed,
@@ -436,7 +439,7 @@ _BY_REASON: Mapping[str, type[ClientError]] = {
 
 def from_wire(error: Error) -> ClientError:
     """Convert the error of one request in a stream to an exception."""
-    return _BY_REASON.get(error.reason, ClientError)(
+    return _ERROR_CLASS_BY_REASON.get(error.reason, ClientError)(
         error.message,
         reason=error.reason,
         code=error.code,
@@ -462,7 +465,7 @@ def from_transport(error: TransportError, address: str) -> ClientError:
             kind = TlsFailed
         return kind(message, code=error.code, retriable=retriable, indefinite=sent)
     known = Reason.__members__.get(details.reason)
-    return _BY_REASON.get(details.reason, ClientError)(
+    return _ERROR_CLASS_BY_REASON.get(details.reason, ClientError)(
         details.message or error.message,
         reason=details.reason,
         code=details.code or error.code,
@@ -473,11 +476,11 @@ def from_transport(error: TransportError, address: str) -> ClientError:
     )
 
 
-def rejected(
+def local_error(
     reason: Reason, message: str, metadata: Mapping[str, str] | None = None
 ) -> ClientError:
     """Return the exception for an error that the client detects before it sends anything."""
-    return _BY_REASON.get(reason.name, ClientError)(
+    return _ERROR_CLASS_BY_REASON.get(reason.name, ClientError)(
         message,
         reason=reason.name,
         code=reason.info.code,
@@ -501,7 +504,7 @@ def as_client_error(error: Exception) -> ClientError:
     return refused
 
 
-def defect(what: str, error: BaseException) -> ClientDefect:
+def client_defect_error(what: str, error: BaseException) -> ClientDefect:
     """Return the error for all waiting calls when a task of the client dies."""
     message = f"the {what} failed: {type(error).__name__}: {error}; close it and make another"
     failure = ClientDefect(message, code=INTERNAL, indefinite=True)
@@ -509,7 +512,7 @@ def defect(what: str, error: BaseException) -> ClientDefect:
     return failure
 
 
-def copy_of(error: ClientError, *, indefinite: bool | None = None) -> ClientError:
+def copy_error(error: ClientError, *, indefinite: bool | None = None) -> ClientError:
     """Copy an error for one more recipient, because a handler may modify the exception."""
     copied = copy.copy(error)
     if indefinite is not None:
@@ -517,28 +520,29 @@ def copy_of(error: ClientError, *, indefinite: bool | None = None) -> ClientErro
     return copied
 
 
-def is_denial(error: ClientError) -> bool:
+def is_access_error(error: ClientError) -> bool:
     """Return whether the error lasts until credentials, permissions or listeners change."""
     kinds = (AuthenticationFailed, PermissionDenied, TlsFailed)
     return isinstance(error, kinds) and not error.retriable
 
 
-def naming_topic(error: ClientError, topic: str) -> ClientError:
+def with_topic_name(error: ClientError, topic: str) -> ClientError:
     """Add the topic's name to a denial. A leader that is asked by topic id omits the name."""
     if not isinstance(error, PermissionDenied) or error.metadata.get("name"):
         return error
-    message, metadata = f"{error.message} ({topic!r})", {**error.metadata, "name": topic}
+    message = f"{error.message} ({topic!r})"
+    metadata = {**error.metadata, "name": topic}
     return PermissionDenied(message, reason=error.reason, code=error.code, metadata=metadata)
 
 
-def no_leader(message: str) -> ConnectionLost:
+def no_leader_error(message: str) -> ConnectionLost:
     """Return the retriable error for a partition or a coordinator whose leader is unknown."""
     return ConnectionLost(
         message, reason=Reason.LEADER_NOT_AVAILABLE.name, code=UNAVAILABLE, retriable=True
     )
 
 
-def closed(what: str) -> ClientClosed:
+def closed_error(what: str) -> ClientClosed:
     """Return the error for a call on a closed object."""
     return ClientClosed(f"the {what} is closed", code=FAILED_PRECONDITION)
 

@@ -16,8 +16,8 @@ from inspect import isasyncgenfunction, isgeneratorfunction
 from queue import SimpleQueue
 from typing import Any, Final, Self, TypeVar
 
-from streamlog.client.arguments import check_functions, whole_number
-from streamlog.client.callbacks import call_plain, name_of
+from streamlog.client.arguments import check_functions, checked_int
+from streamlog.client.callbacks import call_non_async, name_of
 from streamlog.client.errors import TimeLimitExceeded
 
 THREADS_MAX: Final = 1_000
@@ -40,21 +40,23 @@ def check_handler(handler: object) -> None:
             )
 
 
-def thread_count(handler: object, concurrency: object) -> int:
+def checked_thread_count(handler: object, concurrency: object) -> int:
     """Validate a blocking worker's arguments, and return its number of threads.
 
     Raises TypeError or ValueError.
     """
     check_handler(handler)
     check_functions(handler=handler)
-    return whole_number("concurrency", concurrency, 1, THREADS_MAX)
+    return checked_int("concurrency", concurrency, 1, THREADS_MAX)
 
 
-class Call:
+class HandlerCall:
     """One call of an application's function in a handler thread, whose result the event loop awaits."""
 
     def __init__(self, function: Callable[..., object], args: tuple[object, ...]) -> None:
-        self._function, self._args, self._context = function, args, copy_context()
+        self._function = function
+        self._args = args
+        self._context = copy_context()
         self._loop = asyncio.get_running_loop()
         self._ended = asyncio.Event()
         self._lock = threading.Lock()
@@ -103,17 +105,17 @@ class Call:
         try:
             try:
                 self._thread_id = threading.get_ident()
-                self._result = self._context.run(call_plain, self._function, *self._args)
+                self._result = self._context.run(call_non_async, self._function, *self._args)
             finally:
-                self._leave()
+                self._clear_thread_id()
         except BaseException as error:
             self._error = error
 
-    def _leave(self) -> None:
+    def _clear_thread_id(self) -> None:
         with self._lock:
             self._thread_id = 0
 
-    def report(self) -> None:
+    def notify_ended(self) -> None:
         """Wake the task that waits for the result."""
         with suppress(RuntimeError):  # The event loop has ended, so nobody waits.
             self._loop.call_soon_threadsafe(self._ended.set)
@@ -124,7 +126,7 @@ class HandlerThreads:
 
     def __init__(self, name: str) -> None:
         self._name = name
-        self._calls: SimpleQueue[Call | None] = SimpleQueue()
+        self._calls: SimpleQueue[HandlerCall | None] = SimpleQueue()
         self._idle = threading.Semaphore(0)
 
     def __enter__(self) -> Self:
@@ -134,11 +136,11 @@ class HandlerThreads:
         """Let each thread end when it is idle, without waiting for it."""
         self._calls.put(None)
 
-    def start(self, function: Callable[..., object], *args: object) -> Call:
+    def start(self, function: Callable[..., object], *args: object) -> HandlerCall:
         """Start calling a function in a thread. This must be called on the event loop."""
-        call = Call(function, args)
+        call = HandlerCall(function, args)
         if not self._idle.acquire(blocking=False):
-            threading.Thread(target=self._work, name=self._name, daemon=True).start()
+            threading.Thread(target=self._run_calls, name=self._name, daemon=True).start()
         self._calls.put(call)
         return call
 
@@ -147,13 +149,13 @@ class HandlerThreads:
         result: ResultT = await self.start(function, *args).result()
         return result
 
-    def _work(self) -> None:
+    def _run_calls(self) -> None:
         while (call := self._calls.get()) is not None:
             call.run()
             if call.was_interrupted:  # The interruption must never reach another handler.
-                call.report()
+                call.notify_ended()
                 return
             self._idle.release()
-            call.report()
+            call.notify_ended()
             del call  # An idle thread must not keep a message, or its queue, alive.
         self._calls.put(None)

@@ -11,7 +11,7 @@ from typing import Final
 
 LOG: Final = logging.getLogger("streamlog.client")
 
-_STANDARD: Final = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime"}
+_STANDARD_ATTRIBUTES: Final = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime"}
 
 
 class _FormatterWithValues(logging.Formatter):
@@ -20,12 +20,14 @@ class _FormatterWithValues(logging.Formatter):
     def formatMessage(self, record: logging.LogRecord) -> str:  # noqa: N802 - logging's name
         """Return the usual line, followed by `name=value` for each value."""
         values = (
-            f"{name}={each!r}" for name, each in vars(record).items() if name not in _STANDARD
+            f"{name}={each!r}"
+            for name, each in vars(record).items()
+            if name not in _STANDARD_ATTRIBUTES
         )
         return " ".join([super().formatMessage(record), *values])
 
 
-class _LastResort(logging.Handler):
+class _LastResortHandler(logging.Handler):
     """Takes the place of `logging.lastResort`, and is silent if there is any other handler."""
 
     def emit(self, record: logging.LogRecord) -> None:
@@ -37,6 +39,6 @@ class _LastResort(logging.Handler):
             output.handle(logging.makeLogRecord({"msg": self.format(record)}))
 
 
-_HANDLER: Final = _LastResort()
+_HANDLER: Final = _LastResortHandler()
 _HANDLER.setFormatter(_FormatterWithValues("streamlog: %(message)s"))
 LOG.addHandler(_HANDLER)

@@ -15,7 +15,7 @@ from dataclasses import replace
 from streamlog.client.splits import Split
 
 
-def advance(position: Sequence[Split], logs: Sequence[Split], limit: int) -> list[Split]:
+def next_position(position: Sequence[Split], logs: Sequence[Split], limit: int) -> list[Split]:
     """Return the next position, at most `limit` offsets further in total.
 
     The offsets are shared evenly among the partitions that have unread ones. `logs` holds the
@@ -35,7 +35,7 @@ def advance(position: Sequence[Split], logs: Sequence[Split], limit: int) -> lis
     return sorted(following)
 
 
-def between(start: Sequence[Split], end: Sequence[Split]) -> list[Split]:
+def splits_between(start: Sequence[Split], end: Sequence[Split]) -> list[Split]:
     """Return the splits to read between one position and a later one."""
     known = _by_partition(start)
     return [
@@ -44,9 +44,10 @@ def between(start: Sequence[Split], end: Sequence[Split]) -> list[Split]:
     ]
 
 
-def losses(position: Sequence[Split], logs: Sequence[Split]) -> list[str]:
+def describe_data_loss(position: Sequence[Split], logs: Sequence[Split]) -> list[str]:
     """Describe each gap that keeps the stream from continuing at its position."""
-    known, there = _by_partition(position), _by_partition(logs)
+    known = _by_partition(position)
+    there = _by_partition(logs)
     topics = {(read.cluster_id, read.topic_id) for read in known.values()}
     found = [
         f"{read.topic}/{read.partition} was deleted, is in another cluster, or is not selected now"
@@ -54,7 +55,8 @@ def losses(position: Sequence[Split], logs: Sequence[Split]) -> list[str]:
         if key not in there
     ]
     for key, log in there.items():
-        name, offset = f"{log.topic}/{log.partition}", known[key].end if key in known else 0
+        name = f"{log.topic}/{log.partition}"
+        offset = known[key].end if key in known else 0
         if offset < log.start and (log.cluster_id, log.topic_id) in topics:
             found.append(f"offsets {offset} to {log.start} of {name} were deleted unread")
         elif offset > log.end:

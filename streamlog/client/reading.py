@@ -20,28 +20,28 @@ from streamlog.client.arguments import (
     OFFSET_MAX,
     check_range,
     check_text,
-    partition_number,
-    several,
+    checked_int,
+    checked_list,
+    checked_partition_number,
     topic_name,
-    whole_number,
 )
 from streamlog.client.consume.consumer import Consumer
 from streamlog.client.consume.starting import as_milliseconds, check_time
 from streamlog.client.operate.admin import Admin
 from streamlog.client.records import ConsumerBatch, ConsumerRecord, TopicPartition
 from streamlog.client.scan import OffsetRange, Scan
-from streamlog.client.splits import Split, check_same_topic, divided
-from streamlog.client.transport import Clock
+from streamlog.client.splits import Split, check_same_topic, divide_split
+from streamlog.client.transport import ClientClock
 
 if TYPE_CHECKING:
     import pyarrow as pa
 
     from streamlog.client.arrow.values import Values
 
-INTERNAL: Final = "__"
+INTERNAL_TOPIC_PREFIX: Final = "__"
 """The prefix of internal topics' names. Patterns never match these topics."""
 
-Place = Literal["earliest", "latest", "now"] | int | datetime | timedelta
+ReadBound = Literal["earliest", "latest", "now"] | int | datetime | timedelta
 """A bound of a reading: the start of the log, its current end ("latest" or "now"), an offset, or a
 time by the records' timestamps. A timedelta means this long ago.
 """
@@ -69,14 +69,14 @@ class ReadingProgress:
 
 
 @dataclass(frozen=True, slots=True)
-class Range:
+class ReadSelection:
     """The topics, partitions and bounds of a reading. Raises TypeError or ValueError."""
 
     topics: tuple[str, ...]
     pattern: str = ""
     partitions: tuple[int, ...] | None = None
-    start: Place = "earliest"
-    end: Place = "now"
+    start: ReadBound = "earliest"
+    end: ReadBound = "now"
 
     def __post_init__(self) -> None:
         if not self.topics and not self.pattern:
@@ -101,19 +101,19 @@ class Range:
                 )
 
 
-def what_to_read(
+def checked_read_selection(
     topics: str | Iterable[str],
     pattern: str,
     partitions: Iterable[int] | None,
-    start: Place,
-    end: Place,
-) -> Range:
+    start: ReadBound,
+    end: ReadBound,
+) -> ReadSelection:
     """Validate the arguments of `Client.read`. Raises TypeError or ValueError."""
-    names = [topics] if isinstance(topics, str | bytes) else several("topics", topics)
+    names = [topics] if isinstance(topics, str | bytes) else checked_list("topics", topics)
     numbers = None
     if partitions is not None:
-        numbers = tuple(map(partition_number, several("partitions", partitions)))
-    return Range(tuple(map(topic_name, names)), pattern, numbers, start, end)
+        numbers = tuple(map(checked_partition_number, checked_list("partitions", partitions)))
+    return ReadSelection(tuple(map(topic_name, names)), pattern, numbers, start, end)
 
 
 class Reading:
@@ -133,19 +133,20 @@ class Reading:
 
     def __init__(
         self,
-        wanted: Range | list[Split],
+        wanted: ReadSelection | list[Split],
         make_consumer: Callable[[], Consumer],
         make_admin: Callable[[], Admin],
-        clock: Clock,
+        clock: ClientClock,
         *,
         deserializes: bool = False,
     ) -> None:
-        self._wanted = wanted
-        self._make_consumer, self._make_admin = make_consumer, make_admin
+        self._selection = wanted
+        self._make_consumer = make_consumer
+        self._make_admin = make_admin
         self._clock = clock
-        self._deserializes = deserializes
+        self._has_deserializer = deserializes
         self._scan: Scan | None = None
-        self._records = 0
+        self._record_count = 0
 
     @property
     def progress(self) -> ReadingProgress:
@@ -153,7 +154,7 @@ class Reading:
         scan = self._scan
         if scan is None:
             return ReadingProgress(0, 0, 0)
-        return ReadingProgress(self._records, scan.offsets_passed, scan.offsets_total)
+        return ReadingProgress(self._record_count, scan.offsets_passed, scan.offsets_total)
 
     async def __aiter__(self) -> AsyncIterator[ConsumerRecord]:
         """Yield the records one by one. This raises the same errors as `batches`."""
@@ -172,8 +173,10 @@ class Reading:
             ValueError: A requested partition does not exist.
         """
         async with self._make_consumer() as consumer:
-            async for batch in self._begin(consumer, await self._ranges(consumer)).records():
-                self._records += len(batch.records)
+            async for batch in self._start_scan(
+                consumer, await self._resolve_ranges(consumer)
+            ).records():
+                self._record_count += len(batch.records)
                 yield batch
 
     async def to_arrow(
@@ -243,31 +246,36 @@ class Reading:
             ValueError: An argument is invalid, or the reading has deserializers.
             ModuleNotFoundError: The extra `arrow` is not installed, or `schemas` if it is needed.
         """
-        from streamlog.client.arrow.pipeline import infer_registered, infer_schema, record_batches
-        from streamlog.client.arrow.values import Layout
+        from streamlog.client.arrow.pipeline import (
+            infer_registered_schema,
+            infer_schema,
+            record_batches,
+        )
+        from streamlog.client.arrow.values import ArrowLayout
         from streamlog.client.schemas.cache import SchemaCache
 
-        if self._deserializes:
+        if self._has_deserializer:
             raise ValueError(
                 "columns are made without deserializers; leave them out, and give values='json',"
                 " values='schema' or the class of a protobuf message"
             )
         infers = isinstance(values, str) and values in ("json", "schema")
-        layout = None if infers else Layout(values, keep_invalid)
+        layout = None if infers else ArrowLayout(values, keep_invalid)
         async with self._make_consumer() as consumer, self._make_admin() as admin:
-            ranges, cache = await self._ranges(consumer), SchemaCache(admin)
+            ranges = await self._resolve_ranges(consumer)
+            cache = SchemaCache(admin)
             if layout is None:
-                first = self._begin(consumer, ranges)
+                first = self._start_scan(consumer, ranges)
                 if values == "json":
                     fields = await infer_schema(first, keep_invalid, threads)
                 else:
-                    fields = await infer_registered(first, cache, keep_invalid, threads)
-                layout = Layout(fields, keep_invalid)
+                    fields = await infer_registered_schema(first, cache, keep_invalid, threads)
+                layout = ArrowLayout(fields, keep_invalid)
                 consumer.assign([])  # This clears the pauses of the first pass.
-            scan = self._begin(consumer, ranges)
+            scan = self._start_scan(consumer, ranges)
             async with aclosing(record_batches(scan, layout, cache, threads)) as batches:
                 async for batch in batches:
-                    self._records += len(batch)
+                    self._record_count += len(batch)
                     yield batch
 
     async def json_schema(
@@ -293,7 +301,7 @@ class Reading:
         from streamlog.client.arrow.pipeline import infer_schema
 
         async with self._make_consumer() as consumer:
-            scan = self._begin(consumer, await self._ranges(consumer))
+            scan = self._start_scan(consumer, await self._resolve_ranges(consumer))
             return await infer_schema(scan, keep_invalid, threads)
 
     async def value_schema(
@@ -319,12 +327,12 @@ class Reading:
             ValueError: The values have too many fields.
             ModuleNotFoundError: The extra `arrow` is not installed, or `schemas` if it is needed.
         """
-        from streamlog.client.arrow.pipeline import infer_registered
+        from streamlog.client.arrow.pipeline import infer_registered_schema
         from streamlog.client.schemas.cache import SchemaCache
 
         async with self._make_consumer() as consumer, self._make_admin() as admin:
-            scan = self._begin(consumer, await self._ranges(consumer))
-            return await infer_registered(scan, SchemaCache(admin), keep_invalid, threads)
+            scan = self._start_scan(consumer, await self._resolve_ranges(consumer))
+            return await infer_registered_schema(scan, SchemaCache(admin), keep_invalid, threads)
 
     async def splits(self, max_records: int | None = None) -> list[Split]:
         """Divide the reading into parts that other processes can read in parallel.
@@ -349,48 +357,54 @@ class Reading:
             ```
         """
         most = OFFSET_MAX if max_records is None else max_records
-        most = whole_number("max_records", most, 1, OFFSET_MAX)
+        most = checked_int("max_records", most, 1, OFFSET_MAX)
         async with self._make_consumer() as consumer:
-            ranges = await self._ranges(consumer)
-            ids = await self._ids(consumer, [each.pair.topic for each in ranges])
+            ranges = await self._resolve_ranges(consumer)
+            ids = await self._topic_and_cluster_ids(consumer, [each.pair.topic for each in ranges])
         whole = [Split(*pair, start, end, *ids[pair.topic]) for pair, start, end in ranges]
-        return [part for split in whole for part in divided(split, most)]
+        return [part for split in whole for part in divide_split(split, most)]
 
-    def _begin(self, consumer: Consumer, ranges: list[OffsetRange]) -> Scan:
-        self._records = 0
+    def _start_scan(self, consumer: Consumer, ranges: list[OffsetRange]) -> Scan:
+        self._record_count = 0
         self._scan = Scan(consumer, ranges)
         return self._scan
 
-    async def _ranges(self, consumer: Consumer) -> list[OffsetRange]:
-        wanted = self._wanted
-        if not isinstance(wanted, Range):
-            ids = await self._ids(consumer, [split.topic for split in wanted])
+    async def _resolve_ranges(self, consumer: Consumer) -> list[OffsetRange]:
+        wanted = self._selection
+        if not isinstance(wanted, ReadSelection):
+            ids = await self._topic_and_cluster_ids(consumer, [split.topic for split in wanted])
             for split in wanted:
                 check_same_topic(split, *ids[split.topic])
             return [
                 OffsetRange(TopicPartition(split.topic, split.partition), split.start, split.end)
                 for split in wanted
             ]
-        pairs = await self._pairs(consumer, wanted)
+        pairs = await self._selected_partitions(consumer, wanted)
         first = await consumer.beginning_offsets(pairs)
         last = await consumer.end_offsets(pairs)
-        starts = await self._offsets(consumer, wanted.start, first, last)
-        ends = await self._offsets(consumer, wanted.end, first, last)
+        starts = await self._resolve_bound(consumer, wanted.start, first, last)
+        ends = await self._resolve_bound(consumer, wanted.end, first, last)
         return [OffsetRange(pair, start, max(start, ends[pair])) for pair, start in starts.items()]
 
-    async def _ids(self, consumer: Consumer, topics: list[str]) -> dict[str, tuple[int, str]]:
+    async def _topic_and_cluster_ids(
+        self, consumer: Consumer, topics: list[str]
+    ) -> dict[str, tuple[int, str]]:
         """Return the topic id and the cluster id of each topic."""
         metadata = consumer._metadata  # noqa: SLF001  # these are the ids that it fetches by
         ids = {name: (await metadata.topic(name)).topic_id for name in topics}
         return {name: (ids[name], metadata.connections.cluster_id) for name in ids}
 
-    async def _pairs(self, consumer: Consumer, wanted: Range) -> list[TopicPartition]:
+    async def _selected_partitions(
+        self, consumer: Consumer, wanted: ReadSelection
+    ) -> list[TopicPartition]:
         topics = dict.fromkeys(wanted.topics)
         if wanted.pattern:
             matches = re.compile(wanted.pattern).fullmatch
             async with self._make_admin() as admin:
                 names = [topic.name for topic in await admin.list_topics()]
-            topics |= {n: None for n in names if matches(n) and not n.startswith(INTERNAL)}
+            topics |= {
+                n: None for n in names if matches(n) and not n.startswith(INTERNAL_TOPIC_PREFIX)
+            }
         pairs: list[TopicPartition] = []
         for topic in topics:
             there = await consumer.partitions_for(topic)
@@ -400,10 +414,10 @@ class Reading:
                 pairs.append(TopicPartition(topic, number))
         return pairs
 
-    async def _offsets(
+    async def _resolve_bound(
         self,
         consumer: Consumer,
-        place: Place,
+        place: ReadBound,
         first: dict[TopicPartition, int],
         last: dict[TopicPartition, int],
     ) -> dict[TopicPartition, int]:

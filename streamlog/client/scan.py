@@ -44,11 +44,11 @@ class Scan:
 
     def __init__(self, consumer: Consumer, ranges: Sequence[OffsetRange]) -> None:
         self._consumer = consumer
-        self._held = prepare_bounded_read(consumer)
-        self._left: dict[TopicPartition, deque[tuple[int, int]]] = {}
+        self._transaction_watch = prepare_bounded_read(consumer)
+        self._remaining_ranges: dict[TopicPartition, deque[tuple[int, int]]] = {}
         for pair, start, end in ranges:
             if start < end:
-                self._left.setdefault(pair, deque()).append((start, end))
+                self._remaining_ranges.setdefault(pair, deque()).append((start, end))
         self._retries: dict[TopicPartition, int] = {}
         self.offsets_total = sum(end - start for _, start, end in ranges)
         self.offsets_passed = 0
@@ -58,11 +58,11 @@ class Scan:
 
         Raises ClientError.
         """
-        await self._begin()
-        while self._left:
+        await self._assign_and_seek()
+        while self._remaining_ranges:
             polled = await self._consumer.getmany(timeout_ms=POLL_MS)
             for pair, records in polled.items():
-                _, end = self._left[pair][0]
+                _, end = self._remaining_ranges[pair][0]
                 if records[-1].offset >= end:
                     records = [each for each in records if each.offset < end]
                 if records:
@@ -76,20 +76,20 @@ class Scan:
 
         Raises ClientError, also if leaders do not answer within the policy's total timeout.
         """
-        await self._begin()
+        await self._assign_and_seek()
         batches = self._consumer.stored_batches()
-        while self._left:
+        while self._remaining_ranges:
             try:
                 async with asyncio.timeout(POLL_MS / 1_000):
                     stored = await anext(batches)
             except TimeoutError:
                 await self._advance_all()
                 # A fetch retries forever, but this call raises if the leaders are unreachable.
-                await self._consumer.end_offsets(self._left)
+                await self._consumer.end_offsets(self._remaining_ranges)
                 batches = self._consumer.stored_batches()
                 continue
             pair = TopicPartition(stored.topic, stored.partition)
-            start, end = self._left[pair][0]
+            start, end = self._remaining_ranges[pair][0]
             if not stored.batch.format_and_flags & CONTROL:
                 if not self._is_intact(pair, stored):
                     await self._consumer.seek(pair, stored.from_offset)
@@ -109,19 +109,19 @@ class Scan:
             return False
         return True
 
-    async def _begin(self) -> None:
-        self._consumer.assign(list(self._left), start="earliest")
-        for pair, ranges in self._left.items():
+    async def _assign_and_seek(self) -> None:
+        self._consumer.assign(list(self._remaining_ranges), start="earliest")
+        for pair, ranges in self._remaining_ranges.items():
             await self._consumer.seek(pair, ranges[0][0])
 
     async def _advance_all(self) -> None:
         """Update all ranges, because gaps and retention advance without records."""
-        for pair in list(self._left):
+        for pair in list(self._remaining_ranges):
             await self._advance(pair, await self._consumer.position(pair))
-        await self._held.waits_for(self._left)
+        await self._transaction_watch.note_unfinished(self._remaining_ranges)
 
     async def _advance(self, pair: TopicPartition, position: int) -> None:
-        ranges = self._left[pair]
+        ranges = self._remaining_ranges[pair]
         start, end = ranges.popleft()
         self.offsets_passed += min(position, end) - start
         if position < end:
@@ -129,5 +129,5 @@ class Scan:
         elif ranges:
             await self._consumer.seek(pair, ranges[0][0])
         else:
-            del self._left[pair]
+            del self._remaining_ranges[pair]
             self._consumer.pause(pair)

@@ -8,18 +8,18 @@ from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final, Self
 
-from streamlog.client.arguments import check_text, is_text
+from streamlog.client.arguments import check_text, is_utf8_encodable
 from streamlog.model.access.scram import MECHANISMS, SHA_256
 from streamlog.model.access.tokens import TOKEN_CHARACTERS_MAX
 
 File = str | os.PathLike[str]
 TokenFunction = Callable[[], str | Awaitable[str]]
 
-FILES: Final = ("ca_file", "cert_file", "key_file", "password_file", "token_file")
-PUBLIC: Final = ("tls", "user", "mechanism", *FILES)
+FILE_SETTINGS: Final = ("ca_file", "cert_file", "key_file", "password_file", "token_file")
+NON_SECRET_SETTINGS: Final = ("tls", "user", "mechanism", *FILE_SETTINGS)
 """The settings that may come from an environment variable or an option. None is itself a secret."""
 _TOKEN: Final = re.compile(rf"[!-~]{{1,{TOKEN_CHARACTERS_MAX}}}")
-_TRUTH: Final = {
+_BOOLEAN_WORDS: Final = {
     **dict.fromkeys(("true", "1", "yes", "on"), True),
     **dict.fromkeys(("false", "0", "no", "off"), False),
 }
@@ -74,7 +74,7 @@ class Security:
     token_file: File | None = None
 
     def __post_init__(self) -> None:
-        self._check_each()
+        self._check_each_setting()
         if self.tls is False and (self.ca_file or self.cert_file):
             raise ValueError("tls is off, but a ca_file or cert_file is given; leave one out")
         if (self.cert_file is None) != (self.key_file is None):
@@ -88,8 +88,8 @@ class Security:
         if not self.user and (self.password or self.password_file):
             raise ValueError(f"{secrets[0]} is given without a user; give user too")
 
-    def _check_each(self) -> None:
-        for name in FILES:
+    def _check_each_setting(self) -> None:
+        for name in FILE_SETTINGS:
             path = getattr(self, name)
             if not isinstance(path, str | os.PathLike | None):
                 raise TypeError(f"{name} is of type {type(path).__name__}; give a path")
@@ -127,29 +127,29 @@ class Security:
         Raises:
             ValueError: A value is invalid, or the variables contradict each other.
         """
-        names = {key: f"STREAMLOG_{key.upper()}" for key in PUBLIC}
-        given = {key: variables[name] for key, name in names.items() if variables.get(name)}
+        names = {key: f"STREAMLOG_{key.upper()}" for key in NON_SECRET_SETTINGS}
+        texts = {key: variables[name] for key, name in names.items() if variables.get(name)}
         try:
-            return cls(**arguments_of(given))
+            return cls(**security_arguments(texts))
         except ValueError as error:
-            raise ValueError(f"{error} (from {', '.join(names[key] for key in given)})") from None
+            raise ValueError(f"{error} (from {', '.join(names[key] for key in texts)})") from None
 
 
-def arguments_of(texts: Mapping[str, str]) -> dict[str, Any]:
+def security_arguments(texts: Mapping[str, str]) -> dict[str, Any]:
     """Pick the keyword arguments of `Security` from settings given as text. Raises ValueError."""
-    given: dict[str, Any] = {key: texts[key] for key in PUBLIC if key in texts}
-    if "tls" in given:
-        if given["tls"].lower() not in _TRUTH:
-            raise ValueError(f"tls is {given['tls']!r}; allowed are true and false")
-        given["tls"] = _TRUTH[given["tls"].lower()]
-    return given
+    arguments: dict[str, Any] = {key: texts[key] for key in NON_SECRET_SETTINGS if key in texts}
+    if "tls" in arguments:
+        if arguments["tls"].lower() not in _BOOLEAN_WORDS:
+            raise ValueError(f"tls is {arguments['tls']!r}; allowed are true and false")
+        arguments["tls"] = _BOOLEAN_WORDS[arguments["tls"].lower()]
+    return arguments
 
 
 def checked_password(name: str, value: object) -> str:
     """Validate a password. Raises TypeError or ValueError without revealing it."""
     if not isinstance(value, str):
         raise TypeError(f"{name} is of type {type(value).__name__}; give a str")
-    if not value or not is_text(value) or "\n" in value:
+    if not value or not is_utf8_encodable(value) or "\n" in value:
         raise ValueError(f"{name} is empty, or not one line of UTF-8")
     return value
 

@@ -30,12 +30,12 @@ from weakref import finalize
 
 from streamlog.client.callbacks import ON_EXIT
 from streamlog.client.connections.process import (
-    await_grpc_end,
     on_loop_error,
     refuse_greenlets,
+    wait_for_grpc_shutdown,
 )
-from streamlog.client.errors import ClientError, WrongUse, closed
-from streamlog.client.signals import WAKE_S, exit_on_sigterm
+from streamlog.client.errors import ClientError, WrongUse, closed_error
+from streamlog.client.signals import SIGNAL_POLL_S, exit_on_sigterm
 
 THREAD_NAME: Final = "streamlog blocking clients"
 END_TIMEOUT_S: Final = 1.0
@@ -44,23 +44,23 @@ EXIT_TIMEOUT_S: Final = 5.0
 """How long the program's exit waits for unclosed clients."""
 
 ResultT = TypeVar("ResultT")
-End = Callable[[], Coroutine[Any, Any, None]]
+CloseFunction = Callable[[], Coroutine[Any, Any, None]]
 
 
 class SharedLoop:
     """Runs the event loop for as long as any blocking client is open."""
 
     def __init__(self) -> None:
-        self.begin_anew()
+        self.reset()
 
-    def begin_anew(self) -> None:
+    def reset(self) -> None:
         """Reset all state. A forked child needs this, because it lacks its parent's threads."""
         self._lock = threading.Lock()
         self._loop: asyncio.AbstractEventLoop | None = None
         self._thread: threading.Thread | None = None
-        self._open: dict[LoopCalls, None] = {}
+        self._open_clients: dict[LoopCalls, None] = {}
         """The handles of the open clients."""
-        self._ends_at_exit = False
+        self._has_exit_handler = False
 
     def acquire(self, calls: LoopCalls) -> asyncio.AbstractEventLoop:
         """Register a client and return the loop. Raises WrongUse if threads are monkey-patched."""
@@ -70,44 +70,50 @@ class SharedLoop:
                 self._loop = asyncio.new_event_loop()
                 self._loop.set_exception_handler(on_loop_error)
                 self._thread = threading.Thread(
-                    target=_run, args=(self._loop,), name=THREAD_NAME, daemon=True
+                    target=_run_loop, args=(self._loop,), name=THREAD_NAME, daemon=True
                 )
                 self._thread.start()
-            if not self._ends_at_exit:
-                self._ends_at_exit = True
-                _at_exit(self.end_all)
-            self._open[calls] = None
+            if not self._has_exit_handler:
+                self._has_exit_handler = True
+                _register_at_exit(self.close_all_clients)
+            self._open_clients[calls] = None
             return self._loop
 
     def release(self, calls: LoopCalls) -> None:
         """Unregister a closed client, and end the loop if it was the last."""
         with self._lock:
-            self._open.pop(calls, None)
-            self._end_loop()
+            self._open_clients.pop(calls, None)
+            self._stop_loop_if_unused()
 
-    def _end_loop(self) -> None:
+    def _stop_loop_if_unused(self) -> None:
         """End the loop if no client needs it.
 
         A garbage-collected client closes in the loop's own thread, which cannot join itself. The
         next client to close then ends the loop.
         """
-        loop, thread = self._loop, self._thread
-        if self._open or loop is None or thread is None or thread is threading.current_thread():
+        loop = self._loop
+        thread = self._thread
+        if (
+            self._open_clients
+            or loop is None
+            or thread is None
+            or thread is threading.current_thread()
+        ):
             return
         self._loop = self._thread = None
-        asyncio.run_coroutine_threadsafe(_end_tasks(), loop).result()
+        asyncio.run_coroutine_threadsafe(_finish_remaining_tasks(), loop).result()
         loop.call_soon_threadsafe(loop.stop)
         thread.join()
         loop.close()
 
-    def end_all(self) -> None:
+    def close_all_clients(self) -> None:
         """Close all open clients, because the program is exiting."""
-        ending = [calls.end_in_background() for calls in list(self._open)]
+        ending = [calls.close_in_background() for calls in list(self._open_clients)]
         _, late = wait(ending, EXIT_TIMEOUT_S)
         with self._lock:
-            self._end_loop()
+            self._stop_loop_if_unused()
         if ending:
-            await_grpc_end()  # gRPC's thread must not outlive the interpreter.
+            wait_for_grpc_shutdown()  # gRPC's thread must not outlive the interpreter.
         if late:
             warnings.warn(
                 f"{len(late)} clients were not closed, and did not end within {EXIT_TIMEOUT_S:.0f} s"
@@ -123,40 +129,40 @@ class LoopCalls:
     def __init__(self, what: str) -> None:
         self._what = what
         self._pid = os.getpid()
-        self._exit: BaseException | None = None
+        self._pending_exit: BaseException | None = None
         """The exception that a callback raised to end the program."""
         self._waiting: dict[Future[Any], None] = {}
-        self._how_to_end: End | None = None
-        self._end_begun = threading.Lock()
+        self._close_function: CloseFunction | None = None
+        self._background_close_lock = threading.Lock()
         """A lock that the thread which starts the background close acquires, and never releases."""
         self._ended: Future[None] = Future()
         self._ended.set_running_or_notify_cancel()  # No waiter can cancel it for the others.
-        self._loop = SHARED.acquire(self)
+        self._loop = SHARED_LOOP.acquire(self)
         self.is_closed = False
 
-    def ends_by(self, owner: object, end: End) -> None:
+    def register_finalizer(self, owner: object, end: CloseFunction) -> None:
         """Register `end` to run if the unclosed owner is collected or the program exits.
 
         `end` must not refer to the owner, or the owner would never be collected.
         """
-        self._how_to_end = end
-        finalize(owner, self._collected).atexit = False
+        self._close_function = end
+        finalize(owner, self._on_owner_collected).atexit = False
 
-    def _collected(self) -> None:
+    def _on_owner_collected(self) -> None:
         if not self.is_closed and os.getpid() == self._pid:
-            self.end_in_background()
+            self.close_in_background()
 
-    def end_in_background(self) -> Future[None]:
+    def close_in_background(self) -> Future[None]:
         """Start to close an object that the application has not closed. Any thread may call this."""
-        if self._end_begun.acquire(blocking=False):
-            ending = asyncio.run_coroutine_threadsafe(self._end(), self._loop)
+        if self._background_close_lock.acquire(blocking=False):
+            ending = asyncio.run_coroutine_threadsafe(self._close_abandoned(), self._loop)
             ending.add_done_callback(lambda _: self._ended.set_result(None))
         return self._ended
 
-    async def _end(self) -> None:
+    async def _close_abandoned(self) -> None:
         try:
-            if self._how_to_end is not None:
-                await self._how_to_end()
+            if self._close_function is not None:
+                await self._close_function()
         except ClientError as error:
             message = f"a {self._what} was not closed: {error}; call close(), or use it in `with`"
             warnings.warn(message, RuntimeWarning, stacklevel=1)
@@ -174,9 +180,9 @@ class LoopCalls:
     def check(self) -> None:
         """Raise WrongUse, ClientClosed or a callback's pending exit if the object cannot be used."""
         self.check_process()
-        self._raise_exit()
+        self._raise_pending_exit()
         if self.is_closed:
-            raise closed(self._what)
+            raise closed_error(self._what)
         try:
             asyncio.get_running_loop()
         except RuntimeError:
@@ -193,13 +199,15 @@ class LoopCalls:
         except BaseException:
             work.close()
             raise
-        future = self._own(partial(asyncio.run_coroutine_threadsafe, work, self._loop))
+        future = self._schedule_with_exit_routing(
+            partial(asyncio.run_coroutine_threadsafe, work, self._loop)
+        )
         self._waiting[future] = None
         try:
             _wait_for(future)
             return future.result()
         except CancelledError:
-            self._raise_exit()
+            self._raise_pending_exit()
             raise
         finally:
             del self._waiting[future]
@@ -226,7 +234,9 @@ class LoopCalls:
             raise
         woken: Future[None] = Future()
         self._waiting[woken] = None
-        future = self._own(partial(asyncio.run_coroutine_threadsafe, _outcome(work), self._loop))
+        future = self._schedule_with_exit_routing(
+            partial(asyncio.run_coroutine_threadsafe, _exception_of(work), self._loop)
+        )
 
         def finish() -> None:
             if not future.done():
@@ -246,29 +256,30 @@ class LoopCalls:
                 atexit.unregister(finish)
                 del self._waiting[woken]
                 future.cancel()
-        self._raise_exit()
+        self._raise_pending_exit()
         if (error := future.result()) is not None:
             raise error
 
-    def _own(self, schedule: Callable[[], ResultT]) -> ResultT:
+    def _schedule_with_exit_routing(self, schedule: Callable[[], ResultT]) -> ResultT:
         """Schedule work in a context that routes exits from its callbacks to this object."""
-        token = ON_EXIT.set(self.exit_with)
+        token = ON_EXIT.set(self.forward_exit)
         try:
             return schedule()
         finally:
             ON_EXIT.reset(token)
 
-    def exit_with(self, error: BaseException) -> None:
+    def forward_exit(self, error: BaseException) -> None:
         """Raise a callback's SystemExit or KeyboardInterrupt in the application's thread.
 
         That is the thread that waits for this object now, or that calls it next.
         """
-        self._exit = error
+        self._pending_exit = error
         for future in list(self._waiting):
             future.cancel()
 
-    def _raise_exit(self) -> None:
-        error, self._exit = self._exit, None
+    def _raise_pending_exit(self) -> None:
+        error = self._pending_exit
+        self._pending_exit = None
         if error is not None:
             raise error
 
@@ -278,7 +289,7 @@ class LoopCalls:
 
     def call_soon(self, callback: Callable[[], object]) -> None:
         """Schedule a function in the loop's thread."""
-        self._own(partial(self._loop.call_soon_threadsafe, callback))
+        self._schedule_with_exit_routing(partial(self._loop.call_soon_threadsafe, callback))
 
     def stop_soon(self, stop: Callable[[], None]) -> None:
         """Stop a worker from any thread. Nothing is left to stop once the loop has ended."""
@@ -289,17 +300,17 @@ class LoopCalls:
         """Mark the object as closed, and release its use of the shared loop."""
         if not self.is_closed:
             self.is_closed = True
-            SHARED.release(self)
+            SHARED_LOOP.release(self)
 
 
 def _wait_for(future: Future[Any]) -> None:
     """Block until the future is done or cancelled, and let signal handlers run meanwhile."""
     while not future.done():
         with suppress(TimeoutError, CancelledError):
-            future.exception(WAKE_S)
+            future.exception(SIGNAL_POLL_S)
 
 
-async def _outcome(work: Awaitable[None]) -> BaseException | None:
+async def _exception_of(work: Awaitable[None]) -> BaseException | None:
     """Await the work and return its exception, so that SystemExit does not end the shared loop."""
     try:
         await work
@@ -310,7 +321,7 @@ async def _outcome(work: Awaitable[None]) -> BaseException | None:
     return None
 
 
-def _run(loop: asyncio.AbstractEventLoop) -> None:
+def _run_loop(loop: asyncio.AbstractEventLoop) -> None:
     """Run the loop until it is stopped.
 
     An unexpected `sys.exit`, for example in a serializer, is raised by the affected call. The loop
@@ -324,7 +335,7 @@ def _run(loop: asyncio.AbstractEventLoop) -> None:
             continue
 
 
-async def _end_tasks() -> None:
+async def _finish_remaining_tasks() -> None:
     """Wait for gRPC's own tasks, which outlive its calls, so that they do not wake a later loop."""
     tasks = asyncio.all_tasks() - {asyncio.current_task()}
     if tasks:
@@ -334,7 +345,7 @@ async def _end_tasks() -> None:
         await asyncio.gather(*late, return_exceptions=True)
 
 
-def _at_exit(end: Callable[[], None]) -> None:
+def _register_at_exit(end: Callable[[], None]) -> None:
     """Run `end` at exit, also in a multiprocessing child, which skips the usual exit handlers."""
     atexit.register(end)
     processes = sys.modules.get("multiprocessing.process")
@@ -344,5 +355,5 @@ def _at_exit(end: Callable[[], None]) -> None:
         Finalize(None, end, exitpriority=0)
 
 
-SHARED: Final = SharedLoop()
-os.register_at_fork(after_in_child=SHARED.begin_anew)
+SHARED_LOOP: Final = SharedLoop()
+os.register_at_fork(after_in_child=SHARED_LOOP.reset)

@@ -21,17 +21,17 @@ from typing import Any, Final
 
 EXIT_TERMINATED: Final = 128 + signal.SIGTERM
 """The exit code that shells report for a process that SIGTERM ended."""
-WAKE_S: Final = 0.25
+SIGNAL_POLL_S: Final = 0.25
 """How often a waiting main thread wakes. Python runs signal handlers only there, but does not wake
 it when the kernel has delivered the signal to another thread."""
 
 Handler = Callable[[int, FrameType | None], None]
 
-_REPLACED: Final[dict[int, tuple[Handler, Any]]] = {}
+_REPLACED_HANDLERS: Final[dict[int, tuple[Handler, Any]]] = {}
 """For each signal that was taken over: this module's handler, and the one that it replaced."""
 
 
-def _take_over(number: int, handler: Handler) -> bool:
+def _install_if_default(number: int, handler: Handler) -> bool:
     """Install a signal handler unless the application has its own. Return whether it was installed."""
     if threading.current_thread() is not threading.main_thread():
         return False
@@ -40,20 +40,20 @@ def _take_over(number: int, handler: Handler) -> bool:
     is_default = current in (signal.SIG_DFL, signal.default_int_handler)
     if not (is_default or isinstance(owner, asyncio.Runner)):
         return False
-    _REPLACED[number] = handler, current
+    _REPLACED_HANDLERS[number] = handler, current
     signal.signal(number, handler)
     return True
 
 
-def _give_back() -> None:
+def _restore_handlers() -> None:
     """Restore the previous handlers, except where the application has set one since."""
-    while _REPLACED:
-        number, (ours, previous) = _REPLACED.popitem()
+    while _REPLACED_HANDLERS:
+        number, (ours, previous) = _REPLACED_HANDLERS.popitem()
         if signal.getsignal(number) == ours:
             signal.signal(number, previous)
 
 
-os.register_at_fork(after_in_child=_give_back)  # A child has none of its parent's workers.
+os.register_at_fork(after_in_child=_restore_handlers)  # A child has none of its parent's workers.
 
 
 @contextmanager
@@ -61,15 +61,15 @@ def exit_on_sigterm() -> Iterator[None]:
     """Make SIGTERM raise SystemExit in the block, as Ctrl-C raises KeyboardInterrupt."""
 
     def terminate(number: int, frame: FrameType | None) -> None:
-        _give_back()
+        _restore_handlers()
         raise SystemExit(EXIT_TERMINATED)
 
-    was_taken = _take_over(signal.SIGTERM, terminate)
+    was_taken = _install_if_default(signal.SIGTERM, terminate)
     try:
         yield
     finally:
         if was_taken:
-            _give_back()
+            _restore_handlers()
 
 
 class _LoopWorkers:
@@ -77,42 +77,43 @@ class _LoopWorkers:
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
-        self._stops: list[Callable[[], None]] = []
+        self._stop_functions: list[Callable[[], None]] = []
         self._all_ended = asyncio.Event()
         self._timer: asyncio.TimerHandle | None = None
-        self.received: int | None = None
+        self.received_signal: int | None = None
 
-    def _wake(self) -> None:
-        self._timer = self._loop.call_later(WAKE_S, self._wake)
+    def _wake_periodically(self) -> None:
+        self._timer = self._loop.call_later(SIGNAL_POLL_S, self._wake_periodically)
 
     def add(self, stop: Callable[[], None]) -> None:
-        if self.received is not None:
+        if self.received_signal is not None:
             stop()
-        elif not self._stops:
-            self._wake()
+        elif not self._stop_functions:
+            self._wake_periodically()
             for number in (signal.SIGINT, signal.SIGTERM):
-                _take_over(number, self._on_signal)
-        self._stops.append(stop)
+                _install_if_default(number, self._on_signal)
+        self._stop_functions.append(stop)
 
     def remove(self, stop: Callable[[], None]) -> None:
-        self._stops.remove(stop)
-        if not self._stops:
-            _give_back()
+        self._stop_functions.remove(stop)
+        if not self._stop_functions:
+            _restore_handlers()
             if self._timer is not None:
                 self._timer.cancel()
-            del _WORKERS[self._loop]
+            del _WORKERS_BY_LOOP[self._loop]
             self._all_ended.set()
 
     def _on_signal(self, number: int, frame: FrameType | None) -> None:
-        _give_back()
-        self.received = number
-        for stop in self._stops:
+        _restore_handlers()
+        self.received_signal = number
+        for stop in self._stop_functions:
             self._loop.call_soon_threadsafe(stop)
 
     async def pass_signal_on(self) -> None:
         """Wait for all workers to end, and then act on the signal. Only the first caller acts."""
         await self._all_ended.wait()
-        number, self.received = self.received, None
+        number = self.received_signal
+        self.received_signal = None
         if number == signal.SIGTERM:
             _terminate()
         elif number is not None:
@@ -140,7 +141,7 @@ def _is_main_task(task: asyncio.Task[Any]) -> bool:
     )
 
 
-_WORKERS: Final[dict[asyncio.AbstractEventLoop, _LoopWorkers]] = {}
+_WORKERS_BY_LOOP: Final[dict[asyncio.AbstractEventLoop, _LoopWorkers]] = {}
 
 
 @asynccontextmanager
@@ -154,11 +155,11 @@ async def stop_on_signals(stop: Callable[[], None]) -> AsyncIterator[None]:
     if not has_signals or threading.current_thread() is not threading.main_thread():
         yield
         return
-    workers = _WORKERS.setdefault(loop, _LoopWorkers(loop))
+    workers = _WORKERS_BY_LOOP.setdefault(loop, _LoopWorkers(loop))
     workers.add(stop)
     try:
         yield
     finally:
         workers.remove(stop)
-    if workers.received is not None:
+    if workers.received_signal is not None:
         await workers.pass_signal_on()

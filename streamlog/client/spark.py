@@ -15,11 +15,11 @@ from typing import Any, Final
 
 from streamlog.client import micro_batches
 from streamlog.client.arguments import OFFSET_MAX
-from streamlog.client.errors import OffsetOutOfRange, TopicUnknown, rejected
+from streamlog.client.errors import OffsetOutOfRange, TopicUnknown, local_error
 from streamlog.client.extras import require_extra
-from streamlog.client.reading import Place, Range
-from streamlog.client.security import Security, arguments_of
-from streamlog.client.splits import Split, divided
+from streamlog.client.reading import ReadBound, ReadSelection
+from streamlog.client.security import Security, security_arguments
+from streamlog.client.splits import Split, divide_split
 from streamlog.client.sync import Client
 from streamlog.model.errors import Reason
 
@@ -41,9 +41,9 @@ from pyspark.sql.streaming.datasource import (
 )
 from pyspark.sql.types import StructType
 
-from streamlog.client.arrow.batches import SCHEMA
-from streamlog.client.arrow.values import Layout, Values
-from streamlog.client.arrow.widening import with_leaves
+from streamlog.client.arrow.batches import RECORD_SCHEMA
+from streamlog.client.arrow.values import ArrowLayout, Values
+from streamlog.client.arrow.widening import replace_leaf_types
 
 RECORDS_PER_TASK: Final = 5_000_000
 SAMPLE_OFFSETS: Final = 1_000
@@ -59,7 +59,7 @@ _OPTIONS: Final = (
     "values",
     "keepInvalid",
 )
-_SECURITY: Final = {
+_SECURITY_OPTIONS: Final = {
     "caFile": "ca_file",
     "tls": "tls",
     "certFile": "cert_file",
@@ -68,7 +68,7 @@ _SECURITY: Final = {
     "passwordFile": "password_file",
     "tokenFile": "token_file",
 }
-_WAY_OUT: Final = "the option failOnDataLoss=false continues with the remaining records"
+_DATA_LOSS_HINT: Final = "the option failOnDataLoss=false continues with the remaining records"
 
 Offset = dict[str, Any]
 """A stream's position as Spark stores it in checkpoints. Later releases must still read it."""
@@ -126,9 +126,9 @@ class StreamlogDataSource(DataSource):
             ClientError: The option `values` is "schema", and the records cannot be read.
         """
         if self.options.get("values", "bytes") == "bytes":
-            return from_arrow_schema(SCHEMA)
+            return from_arrow_schema(RECORD_SCHEMA)
         options = _Options(self.options, "end", "maxOffsetsPerTrigger")
-        self._values = options.find_fields()
+        self._values = options.infer_value_schema()
         return from_arrow_schema(options.columns(self._values), prefer_timestamp_ntz=True)
 
     def reader(self, schema: StructType) -> DataSourceReader:
@@ -158,7 +158,7 @@ class _Options:
     """Parses the options, and finds the columns. Raises ValueError for a bad option."""
 
     def __init__(self, options: Mapping[str, str], *own_options: str) -> None:
-        allowed = (*_OPTIONS, *own_options, *_SECURITY)
+        allowed = (*_OPTIONS, *own_options, *_SECURITY_OPTIONS)
         if unknown := {*map(str.lower, options)} - {*map(str.lower, allowed), "path"}:
             raise ValueError(
                 f"there is no option {min(unknown)!r}; allowed are {', '.join(allowed)}"
@@ -167,28 +167,32 @@ class _Options:
             raise ValueError("the option bootstrap is missing; give host:port of some nodes")
         if (form := options.get("values", "bytes")) not in ("bytes", "schema"):
             raise ValueError(f"values is {form!r}; allowed are bytes and schema")
-        self._fails_on_loss = _flag(options, "failOnDataLoss", "true")
-        self._keep_invalid = _flag(options, "keepInvalid", "false")
-        texts = {name: options[option] for option, name in _SECURITY.items() if option in options}
-        security = Security(**arguments_of(texts)) if texts else None
+        self._fails_on_loss = _bool_option(options, "failOnDataLoss", "true")
+        self._keep_invalid = _bool_option(options, "keepInvalid", "false")
+        texts = {
+            name: options[option] for option, name in _SECURITY_OPTIONS.items() if option in options
+        }
+        security = Security(**security_arguments(texts)) if texts else None
         self._connect = partial(Client, options["bootstrap"], client_id="spark", security=security)
         names = f"{options.get('topics', '')},{options.get('path', '')}"
-        self._range = Range(
+        self._range = ReadSelection(
             tuple(names.replace(",", " ").split()),
             options.get("pattern", ""),
-            start=_place("start", options.get("start", "earliest")),
-            end=_place("end", options.get("end", "latest")),
+            start=_parse_bound("start", options.get("start", "earliest")),
+            end=_parse_bound("end", options.get("end", "latest")),
         )
-        self._task_records = _count(options, "maxRecordsPerPartition") or RECORDS_PER_TASK
-        self._trigger_records = _count(options, "maxOffsetsPerTrigger")
+        self._records_per_task = (
+            _positive_int_option(options, "maxRecordsPerPartition") or RECORDS_PER_TASK
+        )
+        self._records_per_trigger = _positive_int_option(options, "maxOffsetsPerTrigger")
 
-    def _splits(self, client: Client, start: Place) -> list[Split]:
+    def _splits(self, client: Client, start: ReadBound) -> list[Split]:
         wanted = self._range
         return client.read(
             wanted.topics, pattern=wanted.pattern, start=start, end=wanted.end
         ).splits()
 
-    def find_fields(self) -> pa.Schema:
+    def infer_value_schema(self) -> pa.Schema:
         """Read the existing values, and return their fields with types that Spark has."""
         with self._connect() as client:
             splits = self._splits(client, self._range.start)
@@ -202,10 +206,10 @@ class _Options:
                 "values is schema, but the topics have no value with fields to take the columns"
                 " from; write a record first, or use values=bytes"
             )
-        return pa.schema(with_leaves(pa.struct(fields), _spark_type), fields.metadata)
+        return pa.schema(replace_leaf_types(pa.struct(fields), _spark_type), fields.metadata)
 
     def columns(self, values: Values) -> pa.Schema:
-        return Layout(values, self._keep_invalid).schema
+        return ArrowLayout(values, self._keep_invalid).schema
 
 
 class _Reader(_Options):
@@ -220,12 +224,12 @@ class _Reader(_Options):
         self._values = values
         self._schema = to_arrow_schema(schema, timezone="UTC")
 
-    def _tasks(self, splits: list[Split]) -> list[InputPartition]:
+    def _input_partitions(self, splits: list[Split]) -> list[InputPartition]:
         return [
             InputPartition(part)
             for split in splits
             if split.start < split.end
-            for part in divided(split, self._task_records)
+            for part in divide_split(split, self._records_per_task)
         ]
 
     def read(self, partition: InputPartition | None) -> Iterator[pa.RecordBatch]:
@@ -241,7 +245,7 @@ class _Reader(_Options):
                     yield batch.cast(self._schema)
             except (OffsetOutOfRange, TopicUnknown) as error:
                 if self._fails_on_loss:
-                    error.add_note(_WAY_OUT)
+                    error.add_note(_DATA_LOSS_HINT)
                     raise
                 warnings.warn(f"records are skipped: {error}", RuntimeWarning, stacklevel=1)
 
@@ -249,7 +253,7 @@ class _Reader(_Options):
 class _BatchReader(_Reader, DataSourceReader):
     def partitions(self) -> list[InputPartition]:
         with self._connect() as client:
-            return self._tasks(self._splits(client, self._range.start))
+            return self._input_partitions(self._splits(client, self._range.start))
 
 
 class _StreamReader(_Reader, DataSourceStreamReader, SupportsTriggerAvailableNow):
@@ -265,34 +269,41 @@ class _StreamReader(_Reader, DataSourceStreamReader, SupportsTriggerAvailableNow
         return {}
 
     def getDefaultReadLimit(self) -> ReadLimit:
-        return ReadMaxRows(self._trigger_records) if self._trigger_records else ReadAllAvailable()
+        return (
+            ReadMaxRows(self._records_per_trigger)
+            if self._records_per_trigger
+            else ReadAllAvailable()
+        )
 
     def prepareForTriggerAvailableNow(self) -> None:
         self._available = self._splits(self._client, "earliest")
 
     def latestOffset(self, start: Offset, limit: ReadLimit) -> Offset:
-        position, logs = _position(start), self._available
+        position = _splits_from_offset(start)
+        logs = self._available
         if not start:
             logs = self._splits(self._client, self._range.start)
             if self._available is not None:
                 self._available = logs
         elif logs is None:
             logs = self._splits(self._client, "earliest")
-        if lost := "; ".join(micro_batches.losses(position, logs)[:LOSSES_SHOWN_MAX]):
+        if lost := "; ".join(micro_batches.describe_data_loss(position, logs)[:LOSSES_SHOWN_MAX]):
             if self._fails_on_loss:
-                raise rejected(Reason.OFFSET_OUT_OF_RANGE, f"{lost}; {_WAY_OUT}")
+                raise local_error(Reason.OFFSET_OUT_OF_RANGE, f"{lost}; {_DATA_LOSS_HINT}")
             warnings.warn(f"records are skipped: {lost}", RuntimeWarning, stacklevel=1)
         most = limit.max_rows if isinstance(limit, ReadMaxRows) else OFFSET_MAX
-        return {"splits": list(map(asdict, micro_batches.advance(position, logs, most)))}
+        return {"splits": list(map(asdict, micro_batches.next_position(position, logs, most)))}
 
     def partitions(self, start: Offset, end: Offset) -> list[InputPartition]:
-        return self._tasks(micro_batches.between(_position(start), _position(end)))
+        return self._input_partitions(
+            micro_batches.splits_between(_splits_from_offset(start), _splits_from_offset(end))
+        )
 
     def stop(self) -> None:
         self._client.close()
 
 
-def _position(offset: Offset) -> list[Split]:
+def _splits_from_offset(offset: Offset) -> list[Split]:
     return [Split(**split) for split in offset.get("splits", ())]
 
 
@@ -305,14 +316,14 @@ def _spark_type(kind: pa.DataType) -> pa.DataType:
     return {pa.uint32(): pa.int64(), pa.uint64(): pa.decimal128(20)}.get(kind, kind)
 
 
-def _flag(options: Mapping[str, str], name: str, default: str) -> bool:
+def _bool_option(options: Mapping[str, str], name: str, default: str) -> bool:
     text = options.get(name, default).lower()
     if text not in ("true", "false"):
         raise ValueError(f"{name} is {text!r}; allowed are true and false")
     return text == "true"
 
 
-def _count(options: Mapping[str, str], name: str) -> int | None:
+def _positive_int_option(options: Mapping[str, str], name: str) -> int | None:
     text = options.get(name)
     if text is None:
         return None
@@ -321,7 +332,7 @@ def _count(options: Mapping[str, str], name: str) -> int | None:
     return int(text)
 
 
-def _place(name: str, text: str) -> Place:
+def _parse_bound(name: str, text: str) -> ReadBound:
     if text in ("earliest", "latest", "now"):
         return "earliest" if text == "earliest" else "now"
     try:

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 
-from streamlog.client.arguments import OFFSET_MAX, check_range, several
-from streamlog.client.errors import rejected
+from streamlog.client.arguments import OFFSET_MAX, check_range, checked_list
+from streamlog.client.errors import local_error
 from streamlog.model.errors import Reason
 
 
@@ -39,7 +39,7 @@ class Split:
         check_range("end", self.end, self.start, OFFSET_MAX)
 
 
-def divided(split: Split, max_records: int) -> list[Split]:
+def divide_split(split: Split, max_records: int) -> list[Split]:
     """Divide a split into splits of at most `max_records` offsets. An empty split is kept."""
     return [
         replace(split, start=start, end=min(start + max_records, split.end))
@@ -55,13 +55,13 @@ def check_same_topic(split: Split, topic_id: int, cluster_id: str) -> None:
         why = "belong to a deleted topic that had the same name"
     else:
         return
-    raise rejected(Reason.UNKNOWN_TOPIC, f"the requested offsets of {split.topic} {why}")
+    raise local_error(Reason.UNKNOWN_TOPIC, f"the requested offsets of {split.topic} {why}")
 
 
 def checked_splits(splits: object) -> list[Split]:
     """Validate the argument of `Client.read_splits`, and sort it. Raises TypeError."""
-    given = [splits] if isinstance(splits, Split) else several("splits", splits)
-    for split in given:
+    items = [splits] if isinstance(splits, Split) else checked_list("splits", splits)
+    for split in items:
         if not isinstance(split, Split):
             raise TypeError(f"a split is {split!r}; give what client.read(…).splits() returns")
-    return sorted(given)
+    return sorted(items)

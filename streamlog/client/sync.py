@@ -56,21 +56,21 @@ from streamlog.client import client as aio_client
 from streamlog.client import reading as aio_reading
 from streamlog.client.arguments import Milliseconds, as_ms, check_functions
 from streamlog.client.blocking_docs import class_docstring, documented_as
-from streamlog.client.callbacks import call_plain
+from streamlog.client.callbacks import call_non_async
 from streamlog.client.consume import consumer as aio_consumer
 from streamlog.client.errors import ClientClosed, ClientError, WrongUse
 from streamlog.client.groups import worker as aio_worker
 from streamlog.client.groups.calls import OffsetsToCommit
-from streamlog.client.groups.worker import Key, Verdict
-from streamlog.client.handler_threads import HandlerThreads, thread_count
+from streamlog.client.groups.worker import ErrorAction, KeyFunction
+from streamlog.client.handler_threads import HandlerThreads, checked_thread_count
 from streamlog.client.operate import admin as aio_admin
 from streamlog.client.produce import handover
 from streamlog.client.produce import producer as aio_producer
-from streamlog.client.produce.partition_queue import Delivery
+from streamlog.client.produce.partition_queue import DeliveryCallback
 from streamlog.client.produce.record_encoder import BYTES_LIKE, Headers, copied_headers
 from streamlog.client.queues import queue as aio_queue
 from streamlog.client.queues import request_reply
-from streamlog.client.queues.blocking_handlers import in_threads
+from streamlog.client.queues.blocking_handlers import threaded_handler
 from streamlog.client.queues.handlers import FinalErrors, RunAlone, RunOptions
 from streamlog.client.queues.message import Duration, Message
 from streamlog.client.records import ConsumerBatch, ConsumerRecord, TopicPartition
@@ -82,8 +82,8 @@ from streamlog.client.tables.contents import EVERY_KEY
 from streamlog.client.tables.watch import TableChange
 from streamlog.client.transactions import pipeline as aio_pipeline
 from streamlog.client.transactions import transaction as aio_transaction
-from streamlog.client.transactions.results import Results
-from streamlog.client.transactions.session import Outcome
+from streamlog.client.transactions.results import PipelineResults
+from streamlog.client.transactions.session import TransactionOutcome
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -105,7 +105,7 @@ __all__ = [
     "Worker",
 ]
 
-_PLAIN_KEYS: Final = (bytes, type(None))
+_IMMUTABLE_KEY_TYPES: Final = (bytes, type(None))
 CHUNK_RECORDS: Final = 1_000
 """The number of records that `send_many` passes to the event loop at a time."""
 HANDOVER_RECORDS_MAX: Final = handover.HANDOVER_RECORDS_MAX
@@ -116,18 +116,18 @@ GROUP_CALLBACKS: Final = ("on_assigned", "on_revoked", "on_lost")
 ParamsT = ParamSpec("ParamsT")
 ResultT = TypeVar("ResultT")
 Handler = Callable[[ConsumerRecord], object]
-OnError = Callable[[ConsumerRecord, Exception], Verdict]
+OnError = Callable[[ConsumerRecord, Exception], ErrorAction]
 MadeT = TypeVar("MadeT", bound="_Blocking")
 
 
-def _as(
+def _with_constructor_of(
     aio: Callable[ParamsT, object],
 ) -> Callable[[Callable[..., None]], Callable[Concatenate[Any, ParamsT], None]]:
     """Give a constructor the signature of its counterpart, for `help` and for type checkers."""
     return wraps(aio.__init__)
 
 
-def _like(
+def _with_parameters_of(
     method: Callable[Concatenate[Any, ParamsT], object],
 ) -> Callable[[Callable[..., ResultT]], Callable[Concatenate[Any, ParamsT], ResultT]]:
     """Give a method the arguments and docstring of its counterpart, but its own return type."""
@@ -142,14 +142,14 @@ class _Blocking:
         if aio is not None:
             cls.__doc__ = class_docstring(cls.__doc__, aio.__doc__)
 
-    _what = ""
+    _name_in_errors = ""
     _aio: Any
     _client: Client | None = None
     """The client whose connections this object uses. The reference keeps them alive."""
 
     def __init__(self) -> None:
-        self._worker = LoopCalls(self._what)
-        self._closing = threading.RLock()
+        self._worker = LoopCalls(self._name_in_errors)
+        self._close_lock = threading.RLock()
         """Serializes `close` with the end of the `with` block, which often coincide for a worker.
         """
 
@@ -186,14 +186,14 @@ class _Blocking:
         return []
 
     def _close(self, timeout_ms: float | None) -> None:
-        with self._closing:
+        with self._close_lock:
             if not self._worker.is_closed:
                 try:
                     self._worker.run(self._aio.close())
                 finally:
                     self._worker.close()
 
-    def _make(self, make: Callable[[], ResultT]) -> ResultT:
+    def _create_counterpart(self, make: Callable[[], ResultT]) -> ResultT:
         """Create the counterpart on the event loop. An invalid argument leaves no thread behind."""
         try:
             return self._worker.call(make)
@@ -209,13 +209,13 @@ class Admin(_Blocking, wrappers.AdminWrappers, aio=aio_admin.Admin):
     node refused. An invalid argument raises TypeError or ValueError before anything is sent.
     """
 
-    _what = "admin"
+    _name_in_errors = "admin"
 
-    @_as(aio_admin.Admin)
+    @_with_constructor_of(aio_admin.Admin)
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__()
-        self._aio = self._make(partial(aio_admin.Admin, *args, **kwargs))
-        self._worker.ends_by(self, self._aio.close)
+        self._aio = self._create_counterpart(partial(aio_admin.Admin, *args, **kwargs))
+        self._worker.register_finalizer(self, self._aio.close)
 
 
 class Consumer(_Blocking, wrappers.ConsumerWrappers, aio=aio_consumer.Consumer):
@@ -231,39 +231,39 @@ class Consumer(_Blocking, wrappers.ConsumerWrappers, aio=aio_consumer.Consumer):
     may call the consumer.
     """
 
-    _what = "consumer"
+    _name_in_errors = "consumer"
     _aio: aio_consumer.Consumer
 
-    @_as(aio_consumer.Consumer)
+    @_with_constructor_of(aio_consumer.Consumer)
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         check_functions(coroutines=False, **{name: kwargs.get(name) for name in GROUP_CALLBACKS})
         super().__init__()
-        self._callbacks = ThreadPoolExecutor(1, "streamlog callbacks of a consumer")
-        self._calling_back = 0
+        self._callback_executor = ThreadPoolExecutor(1, "streamlog callbacks of a consumer")
+        self._callback_thread_id = 0
         """The id of the thread in which a callback is running, or 0."""
         for name in GROUP_CALLBACKS:
             if kwargs.get(name) is not None:
-                kwargs[name] = self._in_thread(kwargs[name])
-        self._aio = self._make(partial(aio_consumer.Consumer, *args, **kwargs))
+                kwargs[name] = self._wrap_in_callback_thread(kwargs[name])
+        self._aio = self._create_counterpart(partial(aio_consumer.Consumer, *args, **kwargs))
         leave = not kwargs.get("instance_id")  # a static member will be back
-        self._worker.ends_by(self, partial(self._aio.end, leave=leave, finished=False))
+        self._worker.register_finalizer(self, partial(self._aio.end, leave=leave, finished=False))
         self._worker.run(self._aio.__aenter__())
 
-    def _in_thread(
+    def _wrap_in_callback_thread(
         self, callback: Callable[[list[TopicPartition]], None]
     ) -> Callable[[list[TopicPartition]], Awaitable[None]]:
         def in_thread(partitions: list[TopicPartition]) -> None:
-            self._calling_back = threading.get_ident()
+            self._callback_thread_id = threading.get_ident()
             try:
-                call_plain(callback, partitions)
+                call_non_async(callback, partitions)
             except (SystemExit, KeyboardInterrupt) as error:
-                self._worker.exit_with(error)
+                self._worker.forward_exit(error)
             finally:
-                self._calling_back = 0
+                self._callback_thread_id = 0
 
         async def call(partitions: list[TopicPartition]) -> None:
             loop = asyncio.get_running_loop()
-            await loop.run_in_executor(self._callbacks, in_thread, partitions)
+            await loop.run_in_executor(self._callback_executor, in_thread, partitions)
 
         return call
 
@@ -291,21 +291,21 @@ class Consumer(_Blocking, wrappers.ConsumerWrappers, aio=aio_consumer.Consumer):
 
     @documented_as(aio_consumer.Consumer.close)
     def close(self, *, leave: bool = True) -> None:
-        self._end(leave=leave, finished=sys.exc_info()[1] is None)
+        self._close_consumer(leave=leave, finished=sys.exc_info()[1] is None)
 
     def _close(self, timeout_ms: float | None) -> None:
         """Close at the end of a `with` block. A timeout means that an exception ended the block."""
-        self._end(leave=True, finished=timeout_ms is None)
+        self._close_consumer(leave=True, finished=timeout_ms is None)
 
-    def _end(self, *, leave: bool, finished: bool) -> None:
-        if self._calling_back == threading.get_ident():
+    def _close_consumer(self, *, leave: bool, finished: bool) -> None:
+        if self._callback_thread_id == threading.get_ident():
             raise WrongUse("a consumer cannot be closed from one of its own callbacks")
         if not self._worker.is_closed:
             try:
                 self._worker.run(self._aio.end(leave=leave, finished=finished))
             finally:
                 self._worker.close()
-                self._callbacks.shutdown(wait=False)
+                self._callback_executor.shutdown(wait=False)
 
 
 class Producer(_Blocking, wrappers.ProducerWrappers, aio=aio_producer.Producer):
@@ -319,17 +319,17 @@ class Producer(_Blocking, wrappers.ProducerWrappers, aio=aio_producer.Producer):
     threads may share it.
     """
 
-    _what = "producer"
+    _name_in_errors = "producer"
     _aio: aio_producer.Producer
 
-    @_as(aio_producer.Producer)
+    @_with_constructor_of(aio_producer.Producer)
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__()
-        self._aio = self._make(partial(aio_producer.Producer, *args, **kwargs))
-        self._handover = handover.Handover(
+        self._aio = self._create_counterpart(partial(aio_producer.Producer, *args, **kwargs))
+        self._handover = handover.CrossThreadSendQueue(
             self._aio, self._worker.call_soon, as_ms(kwargs.get("max_block_ms"))
         )
-        self._worker.ends_by(self, partial(self._handover.close, EXIT_FLUSH_MS))
+        self._worker.register_finalizer(self, partial(self._handover.close, EXIT_FLUSH_MS))
         self._worker.run(self._aio.start())
 
     @documented_as(aio_producer.Producer.transaction)
@@ -347,7 +347,7 @@ class Producer(_Blocking, wrappers.ProducerWrappers, aio=aio_producer.Producer):
         partition: int | None = None,
         record_id: bytes | str | None = None,
         expires_at_ms: int | datetime | None = None,
-        on_delivery: Delivery | None = None,
+        on_delivery: DeliveryCallback | None = None,
     ) -> None:
         """Queue a record for sending, without waiting for its acknowledgement.
 
@@ -389,8 +389,12 @@ class Producer(_Blocking, wrappers.ProducerWrappers, aio=aio_producer.Producer):
         """
         self._worker.check()
         try:
-            if self._aio._serializes or type(value) is not bytes or type(key) not in _PLAIN_KEYS:  # noqa: SLF001
-                key, value = self._aio._detached(key, value)  # noqa: SLF001
+            if (
+                self._aio._has_serializer  # noqa: SLF001
+                or type(value) is not bytes
+                or type(key) not in _IMMUTABLE_KEY_TYPES
+            ):
+                key, value = self._aio._snapshot_key_and_value(key, value)  # noqa: SLF001
             if headers is not None:
                 headers = copied_headers(headers)
         except Exception as error:
@@ -485,11 +489,12 @@ class Transaction(wrappers.TransactionWrappers):
     """
 
     def __init__(self, aio: aio_transaction.Transaction, producer: Producer) -> None:
-        self._aio, self._producer = aio, producer
+        self._aio = aio
+        self._producer = producer
         self._worker = producer._worker  # noqa: SLF001  # of this module
 
     @property
-    def outcome(self) -> Outcome:
+    def outcome(self) -> TransactionOutcome:
         """The state of the transaction: "open", "committed", "aborted" or "unknown".
 
         It is "unknown" from the request to commit until the coordinator's answer.
@@ -504,7 +509,7 @@ class Transaction(wrappers.TransactionWrappers):
         except WrongUse:
             raise  # It may be entered twice, and then its first block goes on.
         except BaseException:
-            self._leave()
+            self._release_turn()
             raise
         return self
 
@@ -513,14 +518,14 @@ class Transaction(wrappers.TransactionWrappers):
             if error is None or not self._worker.is_closed:
                 self._worker.run(self._aio.__aexit__(kind, error, None))
         finally:
-            self._leave()
+            self._release_turn()
 
-    def _leave(self) -> None:
+    def _release_turn(self) -> None:
         """Let the next transaction start, also if Ctrl-C came before a call had reached the loop."""
-        self._worker.stop_soon(self._aio._leave)  # noqa: SLF001
+        self._worker.stop_soon(self._aio._release_turn)  # noqa: SLF001
 
     @contextmanager
-    def _call(self) -> Iterator[None]:
+    def _tracked_call(self) -> Iterator[None]:
         """Prevent the commit if a call fails in the caller's thread, where the loop cannot see it."""
         try:
             yield
@@ -528,25 +533,30 @@ class Transaction(wrappers.TransactionWrappers):
             self._worker.stop_soon(partial(self._aio._fail, error))  # noqa: SLF001
             raise
 
-    @_like(aio_transaction.Transaction.send)
+    @_with_parameters_of(aio_transaction.Transaction.send)
     def send(self, *args: Any, **kwargs: Any) -> None:
-        with self._call():
+        with self._tracked_call():
             self._worker.run(self._aio.send(*args, **kwargs))
 
     @documented_as(aio_transaction.Transaction.send_many)
     def send_many(self, topic: str, records: Iterable[Any]) -> int:
-        with self._call():
+        with self._tracked_call():
             if not isinstance(records, Iterable) or isinstance(records, str | BYTES_LIKE):
                 return self._worker.run(self._aio.send_many(topic, records))
-            count, iterator = 0, iter(records)
+            count = 0
+            iterator = iter(records)
             while chunk := list(islice(iterator, CHUNK_RECORDS)):
                 count += self._worker.run(self._aio.send_many(topic, chunk))
             return count
 
     @documented_as(aio_transaction.Transaction.commit_offsets)
     def commit_offsets(self, consumer: Consumer, offsets: OffsetsToCommit | None = None) -> None:
-        with self._call():
-            self._worker.run(self._aio.commit_offsets(_parts_of("consumer", consumer)[1], offsets))
+        with self._tracked_call():
+            self._worker.run(
+                self._aio.commit_offsets(
+                    _loop_calls_and_counterpart("consumer", consumer)[1], offsets
+                )
+            )
 
 
 class Pipeline:
@@ -563,7 +573,8 @@ class Pipeline:
     """
 
     def __init__(self, aio: aio_pipeline.Pipeline, client: Client) -> None:
-        self._aio, self._client = aio, client
+        self._aio = aio
+        self._client = client
         self._worker = client._worker  # noqa: SLF001  # of this module
         self._function = aio._function  # noqa: SLF001
         check_functions(coroutines=False, function=self._function)
@@ -571,18 +582,18 @@ class Pipeline:
     @documented_as(aio_pipeline.Pipeline.run)
     def run(self) -> None:
         with HandlerThreads("streamlog pipeline") as threads:
-            transform = partial(threads.call, self._apply)
+            transform = partial(threads.call, self._apply_function)
             self._worker.run_worker(self._aio._run(transform), self._aio.stop)  # noqa: SLF001
 
     def stop(self) -> None:
         """End `run` when the current batch is finished. Any thread may call this."""
         self._worker.stop_soon(self._aio.stop)
 
-    def _apply(self, results: Results) -> Exception | None:
+    def _apply_function(self, results: PipelineResults) -> Exception | None:
         try:
             with results.processing() as inputs:
                 for record in inputs:
-                    results.finish(record, call_plain(self._function, record))
+                    results.finish_input(record, call_non_async(self._function, record))
         except Exception as error:
             return error
         return None
@@ -599,17 +610,17 @@ class Queue(_Blocking, wrappers.QueueWrappers, aio=aio_queue.Queue):
     call to the cluster can raise a ClientError, such as QueueUnknown.
     """
 
-    _what = "queue"
+    _name_in_errors = "queue"
     _aio: aio_queue.Queue
 
-    @_as(aio_queue.Queue)
+    @_with_constructor_of(aio_queue.Queue)
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__()
-        self._aio = self._make(partial(aio_queue.Queue, *args, **kwargs))
-        self._worker.ends_by(self, self._aio.close)
+        self._aio = self._create_counterpart(partial(aio_queue.Queue, *args, **kwargs))
+        self._worker.register_finalizer(self, self._aio.close)
         self.name = self._aio.name
 
-    @_like(aio_queue.Queue.receive)
+    @_with_parameters_of(aio_queue.Queue.receive)
     def receive(self, *args: Any, **kwargs: Any) -> list[Message[bool]]:
         messages: list[Message[Any]] = self._worker.run(self._aio.receive(*args, **kwargs))
         for each in messages:
@@ -673,13 +684,13 @@ class Queue(_Blocking, wrappers.QueueWrappers, aio=aio_queue.Queue):
         """
         check_functions(on_stuck=on_stuck)
         options = RunOptions.checked(
-            thread_count(handler, concurrency), extend_ms, time_limit, final, run_alone
+            checked_thread_count(handler, concurrency), extend_ms, time_limit, final, run_alone
         )
         with HandlerThreads("streamlog queue") as threads:
-            handle = in_threads(
+            handle = threaded_handler(
                 threads, handler, queue=self, time_limit_s=options.time_limit_s, on_stuck=on_stuck
             )
-            work = self._aio._run_with(handle, options, times_itself=True)  # noqa: SLF001
+            work = self._aio._run_with_options(handle, options, times_itself=True)  # noqa: SLF001
             self._worker.run_worker(work, self._aio.stop)
 
     def stop(self) -> None:
@@ -709,7 +720,8 @@ class Reading(wrappers.ReadingWrappers):
     """
 
     def __init__(self, aio: aio_reading.Reading, client: Client) -> None:
-        self._aio, self._client = aio, client
+        self._aio = aio
+        self._client = client
         self._worker = client._worker  # noqa: SLF001  # of this module
 
     def __iter__(self) -> Iterator[ConsumerRecord]:
@@ -719,13 +731,13 @@ class Reading(wrappers.ReadingWrappers):
 
     @documented_as(aio_reading.Reading.batches)
     def batches(self) -> Iterator[ConsumerBatch]:
-        return self._each(self._aio.batches())
+        return self._iterate_blocking(self._aio.batches())
 
-    @_like(aio_reading.Reading.iter_arrow)
+    @_with_parameters_of(aio_reading.Reading.iter_arrow)
     def iter_arrow(self, *args: Any, **kwargs: Any) -> Iterator[pa.RecordBatch]:
-        return self._each(self._aio.iter_arrow(*args, **kwargs))
+        return self._iterate_blocking(self._aio.iter_arrow(*args, **kwargs))
 
-    def _each(self, batches: AsyncGenerator[ResultT, None]) -> Iterator[ResultT]:
+    def _iterate_blocking(self, batches: AsyncGenerator[ResultT, None]) -> Iterator[ResultT]:
         running = asyncio.Lock()  # after Ctrl-C, `end` waits until `following` is cancelled
 
         async def following() -> ResultT | None:
@@ -756,15 +768,15 @@ class Table(_Blocking, wrappers.TableWrappers, Mapping[Any, Any], aio=aio_table.
     background thread and must not block.
     """
 
-    _what = "table"
+    _name_in_errors = "table"
     _aio: aio_table.Table
     __hash__ = object.__hash__  # A client keeps the objects that it has created in a set.
 
-    @_as(aio_table.Table)
+    @_with_constructor_of(aio_table.Table)
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__()
-        self._aio = self._make(partial(aio_table.Table, *args, **kwargs))
-        self._worker.ends_by(self, self._aio.close)
+        self._aio = self._create_counterpart(partial(aio_table.Table, *args, **kwargs))
+        self._worker.register_finalizer(self, self._aio.close)
         try:
             self.catch_up()
         except BaseException:
@@ -772,7 +784,7 @@ class Table(_Blocking, wrappers.TableWrappers, Mapping[Any, Any], aio=aio_table.
             raise
 
     @property
-    def _local(self) -> aio_table.Table:
+    def _local_table(self) -> aio_table.Table:
         """The asyncio table, for reads in the caller's thread.
 
         Raises WrongUse in a forked process, where its copy of the table would never change.
@@ -781,17 +793,17 @@ class Table(_Blocking, wrappers.TableWrappers, Mapping[Any, Any], aio=aio_table.
         return self._aio
 
     def __getitem__(self, key: Any) -> Any:
-        return self._local[key]
+        return self._local_table[key]
 
     def __contains__(self, key: object) -> bool:
-        return key in self._local
+        return key in self._local_table
 
     def __len__(self) -> int:
-        return len(self._local)
+        return len(self._local_table)
 
     def __iter__(self) -> Iterator[Any]:
         """Return an iterator over the keys that the table has now."""
-        return iter(self._local)
+        return iter(self._local_table)
 
     def __repr__(self) -> str:
         return repr(self._aio)
@@ -816,7 +828,8 @@ class TableWatch:
     """
 
     def __init__(self, aio: aio_watch.TableWatch, table: Table) -> None:
-        self._aio, self._table = aio, table
+        self._aio = aio
+        self._table = table
         self._worker = table._worker  # noqa: SLF001  # of this module
 
     @documented_as(aio_watch.TableWatch.get)
@@ -857,7 +870,8 @@ class SchemaDeserializer:
     """
 
     def __init__(self, aio: aio_deserializer.SchemaDeserializer, client: Client) -> None:
-        self._schema_deserializer, self._client = aio, client
+        self._schema_deserializer = aio
+        self._client = client
         self._worker = client._worker  # noqa: SLF001 - of this module
 
     def decode(self, data: bytes | None) -> Any:
@@ -885,7 +899,8 @@ class Server(wrappers.ServerWrappers):
     """A running server, which the context manager of `Client.serve` returns."""
 
     def __init__(self, aio: request_reply.Server, worker: LoopCalls) -> None:
-        self._aio, self._worker = aio, worker
+        self._aio = aio
+        self._worker = worker
 
 
 class Client(_Blocking, wrappers.ClientWrappers, aio=aio_client.Client):
@@ -896,42 +911,42 @@ class Client(_Blocking, wrappers.ClientWrappers, aio=aio_client.Client):
     that it created. Several threads may share it.
     """
 
-    _what = "client"
+    _name_in_errors = "client"
     _aio: aio_client.Client
 
-    @_as(aio_client.Client)
+    @_with_constructor_of(aio_client.Client)
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__()
-        self._aio = self._make(partial(aio_client.Client, *args, **kwargs))
-        self._made: WeakSet[_Blocking] = WeakSet()
-        self._calls_made: WeakSet[LoopCalls] = WeakSet()
+        self._aio = self._create_counterpart(partial(aio_client.Client, *args, **kwargs))
+        self._children: WeakSet[_Blocking] = WeakSet()
+        self._child_loop_calls: WeakSet[LoopCalls] = WeakSet()
         """The loop handles of all created objects. One that is garbage-collected still closes
         itself.
         """
-        self._end = partial(_end_client, self._aio, self._calls_made)
-        self._worker.ends_by(self, self._end)
+        self._close_counterpart = partial(_close_client, self._aio, self._child_loop_calls)
+        self._worker.register_finalizer(self, self._close_counterpart)
 
     @documented_as(aio_client.Client.producer)
     def producer(self, **options: Any) -> Producer:
-        return self._own(Producer, options)
+        return self._create_child(Producer, options)
 
     @documented_as(aio_client.Client.consumer)
     def consumer(self, **options: Any) -> Consumer:
-        return self._own(Consumer, options)
+        return self._create_child(Consumer, options)
 
-    @_like(aio_client.Client.pipeline)
+    @_with_parameters_of(aio_client.Client.pipeline)
     def pipeline(self, *args: Any, **kwargs: Any) -> Pipeline:
         self._worker.check()
         return Pipeline(self._aio.pipeline(*args, **kwargs), self)
 
     @documented_as(aio_client.Client.table)
     def table(self, topic: str, **options: Any) -> Table:
-        return self._own(Table, {"topic": topic, **options})
+        return self._create_child(Table, {"topic": topic, **options})
 
     @documented_as(aio_client.Client.queue)
     def queue(self, name: str, **options: Any) -> Queue:
-        queue = self._own(Queue, {"name": name, **options})
-        self._aio._share_sending(queue._aio, options)  # noqa: SLF001
+        queue = self._create_child(Queue, {"name": name, **options})
+        self._aio._share_sender_with(queue._aio, options)  # noqa: SLF001
         return queue
 
     @contextmanager
@@ -959,9 +974,9 @@ class Client(_Blocking, wrappers.ClientWrappers, aio=aio_client.Client):
         Yields:
             The running server. Its `wait` method blocks until it ends.
         """
-        concurrency = thread_count(handler, concurrency)
+        concurrency = checked_thread_count(handler, concurrency)
         with HandlerThreads("streamlog server") as threads, exit_on_sigterm():
-            handle = in_threads(threads, handler)
+            handle = threaded_handler(threads, handler)
             aio = self._aio.serve(topic, handle, queue=queue, concurrency=concurrency)
             self._worker.run(aio.__aenter__())
             try:
@@ -975,36 +990,36 @@ class Client(_Blocking, wrappers.ClientWrappers, aio=aio_client.Client):
 
     @documented_as(aio_client.Client.admin)
     def admin(self) -> Admin:
-        return self._own(Admin, {})
+        return self._create_child(Admin, {})
 
     @documented_as(aio_client.Client.deserializer)
     def deserializer(self, into: Any = None) -> SchemaDeserializer:
         return SchemaDeserializer(self._worker.call(partial(self._aio.deserializer, into)), self)
 
-    @_like(aio_client.Client.read)  # type: ignore[arg-type]  # `self` may be in **options
+    @_with_parameters_of(aio_client.Client.read)  # type: ignore[arg-type]  # `self` may be in **options
     def read(self, *args: Any, **kwargs: Any) -> Reading:
         self._worker.check()
         return Reading(self._aio.read(*args, **kwargs), self)
 
-    @_like(aio_client.Client.read_splits)  # type: ignore[arg-type]  # as above
+    @_with_parameters_of(aio_client.Client.read_splits)  # type: ignore[arg-type]  # as above
     def read_splits(self, *args: Any, **kwargs: Any) -> Reading:
         self._worker.check()
         return Reading(self._aio.read_splits(*args, **kwargs), self)
 
-    def _own(self, kind: type[MadeT], options: dict[str, Any]) -> MadeT:
+    def _create_child(self, kind: type[MadeT], options: dict[str, Any]) -> MadeT:
         self._worker.check()
         made = kind(**{**self._aio.settings, **options})
         made._client = self  # noqa: SLF001  # its own base class
-        self._made.add(made)
-        self._calls_made.add(made._worker)  # noqa: SLF001
+        self._children.add(made)
+        self._child_loop_calls.add(made._worker)  # noqa: SLF001
         return made
 
     def _queues(self) -> list[aio_queue.Queue]:
-        own = [each._aio for each in list(self._made) if isinstance(each, Queue)]  # noqa: SLF001
+        own = [each._aio for each in list(self._children) if isinstance(each, Queue)]  # noqa: SLF001
         return own + self._aio._queues()  # noqa: SLF001 - this adds the servers
 
     def _close(self, timeout_ms: float | None) -> None:
-        with self._closing:
+        with self._close_lock:
             if self._worker.is_closed:
                 return
             try:
@@ -1012,31 +1027,31 @@ class Client(_Blocking, wrappers.ClientWrappers, aio=aio_client.Client):
                 if queues := self._queues():
                     self._worker.run(aio_queue.finish_runs(queues))
             finally:
-                self._close_made(timeout_ms)
+                self._close_children(timeout_ms)
 
-    def _close_made(self, timeout_ms: float | None) -> None:
+    def _close_children(self, timeout_ms: float | None) -> None:
         errors: list[ClientError] = []
-        for made in sorted(self._made, key=lambda each: isinstance(each, Producer)):
+        for made in sorted(self._children, key=lambda each: isinstance(each, Producer)):
             try:
                 made._close(timeout_ms)  # noqa: SLF001
             except ClientError as error:
                 errors.append(error)
         try:
-            self._worker.run(self._end())
+            self._worker.run(self._close_counterpart())
         finally:
             self._worker.close()
         if errors:
             raise errors[0]
 
 
-async def _end_client(aio: aio_client.Client, made: Iterable[LoopCalls]) -> None:
+async def _close_client(aio: aio_client.Client, made: Iterable[LoopCalls]) -> None:
     """Close the objects that a client has created, and then the connections that they use."""
-    ending = [each.end_in_background() for each in list(made) if not each.is_closed]
+    ending = [each.close_in_background() for each in list(made) if not each.is_closed]
     await asyncio.gather(*map(asyncio.wrap_future, ending), return_exceptions=True)
     await aio.close()
 
 
-def _parts_of(name: str, client: object) -> tuple[LoopCalls, Any]:
+def _loop_calls_and_counterpart(name: str, client: object) -> tuple[LoopCalls, Any]:
     """Return the loop handle and the counterpart of a blocking object. Raises TypeError."""
     calls = getattr(client, "_worker", None)
     if not isinstance(calls, LoopCalls):
@@ -1101,7 +1116,7 @@ class Worker:
         handler: Handler,
         *,
         concurrency: int = 16,
-        key: Key | None = None,
+        key: KeyFunction | None = None,
         max_in_flight: int = 1_000,
         on_error: Literal["stop"] | OnError = "stop",
         commit_ms: Milliseconds = 1_000,
@@ -1109,11 +1124,12 @@ class Worker:
         dead_letter_topic: str | None = None,
         producer: Producer | None = None,
     ) -> None:
-        concurrency = thread_count(handler, concurrency)
+        concurrency = checked_thread_count(handler, concurrency)
         check_functions(on_error=on_error if callable(on_error) else None)
-        self._calls, aio = _parts_of("consumer", consumer)
+        self._calls, aio = _loop_calls_and_counterpart("consumer", consumer)
         self._threads: HandlerThreads | None = None
-        self._handler, self._on_error = handler, on_error
+        self._handler = handler
+        self._on_error = on_error
         self._aio = aio_worker.Worker(
             aio,
             self._handle,
@@ -1124,7 +1140,9 @@ class Worker:
             commit_ms=commit_ms,
             max_attempts=max_attempts,
             dead_letter_topic=dead_letter_topic,
-            producer=None if producer is None else _parts_of("producer", producer)[1],
+            producer=None
+            if producer is None
+            else _loop_calls_and_counterpart("producer", producer)[1],
         )
 
     def run(self) -> None:
@@ -1152,7 +1170,7 @@ class Worker:
         assert self._threads is not None
         await self._threads.call(self._handler, record)
 
-    async def _call_on_error(self, record: ConsumerRecord, error: Exception) -> Verdict:
+    async def _call_on_error(self, record: ConsumerRecord, error: Exception) -> ErrorAction:
         assert self._threads is not None
         assert callable(self._on_error)
         return await self._threads.call(self._on_error, record, error)

@@ -26,7 +26,7 @@ class Tasks:
         """Run a coroutine in the background. It must handle the errors that it expects."""
         task = asyncio.get_running_loop().create_task(coroutine)
         self._running[task] = None
-        task.add_done_callback(self._ended)
+        task.add_done_callback(self._on_task_done)
 
     def cancel(self) -> None:
         """Cancel all tasks without waiting."""
@@ -39,7 +39,7 @@ class Tasks:
         self.cancel()
         await asyncio.gather(*self._running, return_exceptions=True)
 
-    def _ended(self, task: asyncio.Task[None]) -> None:
+    def _on_task_done(self, task: asyncio.Task[None]) -> None:
         self._running.pop(task, None)
         if task.cancelled():
             # Only `cancel` may cancel a task. If a transport raised CancelledError for a cancelled

@@ -34,12 +34,12 @@ HEADERS_WITH_CONTEXT_MAX: Final = HEADERS_MAX - 8
 """The most headers of a record including its trace context, which leaves room for dead-letter headers."""
 _PARTITION: Final = "messaging.destination.partition.id"
 _OFFSET: Final = "messaging.streamlog.offset"
-_ALIASES: Final = ("googclient_traceparent", "diagnostic-id")
+_TRACEPARENT_ALIASES: Final = ("googclient_traceparent", "diagnostic-id")
 """The names of `traceparent` in the clients of Google Pub/Sub and of Azure."""
 _TRACEPARENT: Final = re.compile("[0-9a-f]{2}-[0-9a-f]{32}-")
 
 
-class _WithContext(list[tuple[str, bytes | None]]):
+class _TracedHeaders(list[tuple[str, bytes | None]]):
     """The headers of a record whose span has been started."""
 
 
@@ -55,57 +55,59 @@ class Tracing:
             raise TypeError(f"tracing is {provider!r}; give True, False or a TracerProvider")
         own = provider if isinstance(provider, trace.TracerProvider) else None
         self._tracer = trace.get_tracer("streamlog.client", tracer_provider=own)
-        self._common: dict[str, Any] = {"messaging.system": "streamlog"}
+        self._common_attributes: dict[str, Any] = {"messaging.system": "streamlog"}
         if server := split_address(address):
-            self._common["server.address"], self._common["server.port"] = server
+            self._common_attributes["server.address"], self._common_attributes["server.port"] = (
+                server
+            )
         if client_id:
-            self._common["messaging.client.id"] = client_id
+            self._common_attributes["messaging.client.id"] = client_id
 
     @staticmethod
-    def is_new(headers: Headers | None) -> bool:
+    def is_untraced(headers: Headers | None) -> bool:
         """Return whether these headers come from the application, and have not been traced yet."""
-        return type(headers) is not _WithContext
+        return type(headers) is not _TracedHeaders
 
     @contextmanager
-    def sending(
+    def send_span(
         self, topic: str, headers: Headers | None = None, operation: str = "send"
-    ) -> Iterator[Sending]:
+    ) -> Iterator[TracedSend]:
         """Enclose a call that sends or schedules records in a span.
 
         The span does not become the current one, because the call may start background tasks.
         """
         pairs = [] if headers is None else header_pairs(headers)
-        links = _links_to(_context_in(pairs)) if pairs else []
+        links = _links_to(_extract_context(pairs)) if pairs else []
         kind = SpanKind.CLIENT if links else SpanKind.PRODUCER
-        span = self._start(operation, "send", topic, {}, kind=kind, links=links)
+        span = self._start_span(operation, "send", topic, {}, kind=kind, links=links)
         try:
-            yield Sending(span, pairs)
+            yield TracedSend(span, pairs)
         except BaseException as error:
-            _fail(span, error)
+            _mark_span_failed(span, error)
             raise
         finally:
             span.end()
 
     @contextmanager
-    def creating(self, topic: str, headers: Headers | None) -> Iterator[Headers]:
+    def create_span(self, topic: str, headers: Headers | None) -> Iterator[Headers]:
         """Enclose the buffering of one record in a span, and yield the headers to send."""
-        pairs = _WithContext(() if headers is None else header_pairs(headers))
-        if pairs and _links_to(_context_in(pairs)):
+        pairs = _TracedHeaders(() if headers is None else header_pairs(headers))
+        if pairs and _links_to(_extract_context(pairs)):
             yield pairs  # Its context has been created already.
             return
-        span = self._start("create", "create", topic, {}, kind=SpanKind.PRODUCER)
+        span = self._start_span("create", "create", topic, {}, kind=SpanKind.PRODUCER)
         try:
-            yield Sending(span, pairs).headers
+            yield TracedSend(span, pairs).headers
         except NotReady:
             raise  # The caller will try again. A span that never ends is not exported.
         except BaseException as error:
-            _fail(span, error)
+            _mark_span_failed(span, error)
             span.end()
             raise
         span.end()
 
     @contextmanager
-    def processing(
+    def process_span(
         self, record: ConsumerRecord | Message[Any], group: str = "", *, nested: bool = False
     ) -> Iterator[None]:
         """Continue a record's trace in a span that is the current one inside the block.
@@ -120,15 +122,16 @@ class Tracing:
             attributes["messaging.streamlog.delivery_count"] = record.deliveries
         elif group:
             attributes["messaging.consumer.group.name"] = group
-        parent = origin = _context_in(record.headers)
-        links, active = _links_to(origin), _links_to(context.get_current())
+        parent = origin = _extract_context(record.headers)
+        links = _links_to(origin)
+        active = _links_to(context.get_current())
         if nested and active:
             # The block sees the baggage of both the caller and the record.
-            merged = _context_in(record.headers, context.get_current())
+            merged = _extract_context(record.headers, context.get_current())
             parent = trace.set_span_in_context(trace.get_current_span(), merged)
         else:
             links += active
-        span = self._start(
+        span = self._start_span(
             "process",
             "process",
             record.topic,
@@ -141,7 +144,7 @@ class Tracing:
         try:
             yield
         except BaseException as error:
-            _fail(span, error)
+            _mark_span_failed(span, error)
             raise
         finally:
             context.detach(token)
@@ -153,53 +156,53 @@ class Tracing:
         message: Message[Any],
     ) -> BaseException | None:
         """Run a queue's handler in the message's span, and return what the handler raised."""
-        with self.processing(message):
+        with self.process_span(message):
             if (error := await failure_of(message)) is not None:
-                self.fail_current(error)
+                self.fail_current_span(error)
             return error
 
     @staticmethod
-    def fail_current(error: BaseException) -> None:
-        """Record a handler's error that does not propagate out of its `processing` block."""
-        _fail(trace.get_current_span(), error)
+    def fail_current_span(error: BaseException) -> None:
+        """Record a handler's error that does not propagate out of its `process_span` block."""
+        _mark_span_failed(trace.get_current_span(), error)
 
-    def _start(
+    def _start_span(
         self, operation: str, type_: str, topic: str, attributes: dict[str, Any], **options: Any
     ) -> Span:
-        attributes |= self._common
+        attributes |= self._common_attributes
         attributes["messaging.operation.name"] = operation
         attributes["messaging.operation.type"] = type_
         attributes["messaging.destination.name"] = str(topic)
         return self._tracer.start_span(f"{operation} {topic}", attributes=attributes, **options)
 
 
-class Sending:
+class TracedSend:
     """The span of one call that sends records, with the headers that carry its context."""
 
     def __init__(self, span: Span, headers: Headers) -> None:
         carrier: dict[str, str] = {}
         propagate.inject(carrier, trace.set_span_in_context(span))
         self._span = span
-        self._context = [(name, text.encode()) for name, text in carrier.items()]
-        self._names = set(map(str.lower, carrier)) - {"baggage", "tracestate"}
+        self._context_headers = [(name, text.encode()) for name, text in carrier.items()]
+        self._span_header_names = set(map(str.lower, carrier)) - {"baggage", "tracestate"}
         """The names of the headers that identify a span."""
-        self.headers = self._added_to(headers)
+        self.headers = self._with_context(headers)
         """The call's own headers, with the context."""
 
-    def _added_to(self, headers: Headers | None) -> Headers:
+    def _with_context(self, headers: Headers | None) -> Headers:
         """Return the headers with the context, unless they have one or lack the room."""
-        pairs = _WithContext(() if headers is None else header_pairs(headers))
-        own = _carrier(pairs) if pairs else {}
-        has_context = not self._names.isdisjoint(own)
-        if not has_context and len(pairs) + len(self._context) <= HEADERS_WITH_CONTEXT_MAX:
-            pairs.extend(each for each in self._context if each[0].lower() not in own)
+        pairs = _TracedHeaders(() if headers is None else header_pairs(headers))
+        own = _to_carrier(pairs) if pairs else {}
+        has_context = not self._span_header_names.isdisjoint(own)
+        if not has_context and len(pairs) + len(self._context_headers) <= HEADERS_WITH_CONTEXT_MAX:
+            pairs.extend(each for each in self._context_headers if each[0].lower() not in own)
         return pairs
 
     def record(self, record: Sendable, *, lists: bool, common: Iterable[Any] = ()) -> Sendable:
         """Return one record of a batch with the `common` headers, its own, and the context."""
         value, key, timestamp_ms, headers = parts_of(record, lists=lists)
         own = () if headers is None else header_pairs(headers)
-        return key, value, timestamp_ms, self._added_to([*common, *own])
+        return key, value, timestamp_ms, self._with_context([*common, *own])
 
     def records(
         self, records: Iterable[Sendable] | AsyncIterator[Sendable], *, lists: bool
@@ -219,7 +222,7 @@ class Sending:
         return place
 
 
-def _carrier(headers: Iterable[Any]) -> dict[str, str]:
+def _to_carrier(headers: Iterable[Any]) -> dict[str, str]:
     """Return the headers as text, with their names in lower case.
 
     Of equal names the last counts, because Kafka's clients append.
@@ -229,13 +232,13 @@ def _carrier(headers: Iterable[Any]) -> dict[str, str]:
         match header:  # The producer refuses a header of any other form, with a clear error.
             case (str() as name, value) if isinstance(value, BYTES_LIKE):
                 carrier[name.lower()] = bytes(value).decode(errors="replace")
-    for alias in _ALIASES:  # Azure's older clients write ids of another form.
+    for alias in _TRACEPARENT_ALIASES:  # Azure's older clients write ids of another form.
         if alias in carrier and _TRACEPARENT.match(carrier[alias]):
             carrier.setdefault("traceparent", carrier[alias])
     return carrier
 
 
-class _AnyCase(Getter[dict[str, str]]):
+class _CaseInsensitiveGetter(Getter[dict[str, str]]):
     """Looks up headers for a propagator without regard to the case of their names."""
 
     def get(self, carrier: dict[str, str], key: str) -> list[str] | None:
@@ -245,10 +248,12 @@ class _AnyCase(Getter[dict[str, str]]):
         return list(carrier)
 
 
-def _context_in(headers: Iterable[Any], base: context.Context | None = None) -> context.Context:
+def _extract_context(
+    headers: Iterable[Any], base: context.Context | None = None
+) -> context.Context:
     base = context.Context() if base is None else base
     with suppress(Exception):  # Another producer's header must never stop a consumer.
-        return propagate.extract(_carrier(headers), base, _AnyCase())
+        return propagate.extract(_to_carrier(headers), base, _CaseInsensitiveGetter())
     return base
 
 
@@ -257,7 +262,7 @@ def _links_to(origin: context.Context) -> list[Link]:
     return [Link(span)] if span.is_valid else []
 
 
-def _fail(span: Span, error: BaseException) -> None:
+def _mark_span_failed(span: Span, error: BaseException) -> None:
     if isinstance(error, GeneratorExit):
         return
     reason = error.reason if isinstance(error, ClientError) else ""

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from streamlog.client.tracing import Tracing
 
 
-def environment_with(
+def environment_with_tracing(
     tracing: object,
     bootstrap: tuple[str, ...],
     client_id: str,

@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import Any, Final, Protocol
 
-LOGIN: Final = "/streamlog.v1.AccessService/Login"
+LOGIN_METHOD: Final = "/streamlog.v1.AccessService/Login"
 """The only method whose messages contain credentials."""
 
 
@@ -24,7 +24,9 @@ class TransportError(Exception):
     """
 
     def __init__(self, code: int, message: str, details: bytes = b"") -> None:
-        self.code, self.message, self.details = code, message, details
+        self.code = code
+        self.message = message
+        self.details = details
         super().__init__(f"status {code}: {message}")
 
 
@@ -36,7 +38,7 @@ class TlsError(NotSent):
     """The client and the node could not agree on TLS."""
 
 
-class ClientStream(Protocol):
+class TransportStream(Protocol):
     """The client's side of one streaming call."""
 
     async def send(self, message: bytes) -> None:
@@ -56,14 +58,14 @@ class ClientStream(Protocol):
         ...
 
 
-class Channel(Protocol):
+class TransportChannel(Protocol):
     """A connection to one address. It connects on first use, and again after a loss."""
 
     async def unary(self, method: str, request: bytes, timeout_ms: float) -> bytes:
         """Call "/package.Service/Method". Raises TransportError."""
         ...
 
-    def stream(self, method: str) -> ClientStream:
+    def stream(self, method: str) -> TransportStream:
         """Open a streaming call. A failure to connect is raised by the first send or receive."""
         ...
 
@@ -72,25 +74,25 @@ class Channel(Protocol):
         ...
 
 
-class AuthorizingChannel(Channel, Protocol):
+class AuthorizingChannel(TransportChannel, Protocol):
     """A channel whose calls take `authorization` metadata, as a client with credentials needs."""
 
     async def unary(
         self, method: str, request: bytes, timeout_ms: float, *, authorization: str = ""
     ) -> bytes: ...
 
-    def stream(self, method: str, *, authorization: str = "") -> ClientStream: ...
+    def stream(self, method: str, *, authorization: str = "") -> TransportStream: ...
 
 
 class Connector(Protocol):
     """Creates channels."""
 
-    def connect(self, address: str) -> Channel:
+    def connect(self, address: str) -> TransportChannel:
         """Return a channel to "host:port" without connecting yet."""
         ...
 
 
-class Clock(Protocol):
+class ClientClock(Protocol):
     """The client's source of time."""
 
     def monotonic_ms(self) -> float:
@@ -102,7 +104,7 @@ class Clock(Protocol):
         ...
 
 
-class Random(Protocol):
+class ClientRandom(Protocol):
     """The source of jitter, nonces, salts and API keys. Outside tests it is `random.SystemRandom`."""
 
     def random(self) -> float:
@@ -110,7 +112,7 @@ class Random(Protocol):
         ...
 
 
-async def _at_once(work: Callable[[], Any]) -> Any:
+async def _run_inline(work: Callable[[], Any]) -> Any:
     return work()
 
 
@@ -119,11 +121,11 @@ class Environment:
     """The network, the clocks and the random numbers that a client uses, which tests can replace."""
 
     connector: Connector
-    clock: Clock
-    random: Random
-    waking_clock: Clock | None = None
+    clock: ClientClock
+    random: ClientRandom
+    waking_clock: ClientClock | None = None
     """A clock that keeps running while the machine is suspended, or None to use `clock` for that."""
-    offload: Callable[[Callable[[], Any]], Awaitable[Any]] = _at_once
+    offload: Callable[[Callable[[], Any]], Awaitable[Any]] = _run_inline
     """A function that runs blocking work, such as hashing a password or calling a token function."""
     tracing: object = None
     """The client's `Tracing`, or None if tracing is off. Read it with `tracing_option.tracing_of`."""
@@ -133,6 +135,6 @@ class Environment:
         return bytes(int(self.random.random() * 256) for _ in range(count))
 
     @property
-    def session_clock(self) -> Clock:
+    def session_clock(self) -> ClientClock:
         """The clock for sessions and tokens, which expire even while this machine sleeps."""
         return self.waking_clock or self.clock

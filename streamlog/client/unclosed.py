@@ -21,11 +21,12 @@ def report_at_exit(client: _Client, loop: AbstractEventLoop) -> None:
     Both arguments are held weakly. The event loop refers to its clients, so a strong reference to
     it would keep an abandoned loop and all of its clients in memory.
     """
-    weakref.finalize(client, _report, weakref.ref(client), weakref.ref(loop))
+    weakref.finalize(client, _report_if_alive, weakref.ref(client), weakref.ref(loop))
 
 
-def _report(client: weakref.ref[_Client], loop: weakref.ref[AbstractEventLoop]) -> None:
-    unclosed, event_loop = client(), loop()
+def _report_if_alive(client: weakref.ref[_Client], loop: weakref.ref[AbstractEventLoop]) -> None:
+    unclosed = client()
+    event_loop = loop()
     # A loop that still runs belongs to the blocking client, whose exit handler closes its objects.
     if unclosed is not None and event_loop is not None and not event_loop.is_running():
         unclosed.__del__()

@@ -9,9 +9,9 @@ from __future__ import annotations
 import asyncio
 from typing import Final
 
-from replication.ports import Call, CallFailed
+from replication.ports import CallFailed, IncomingCall
 from replication.types import NodeId, Position
-from streamlog.cluster.calls import PeerChannels, decoded
+from streamlog.cluster.calls import PeerChannels, decode_request
 from streamlog.cluster.v1 import cluster_service_pb2 as pb
 from streamlog.cluster.view import ClusterView
 from streamlog.model.errors import StreamlogError
@@ -44,7 +44,9 @@ async def await_metadata(
     return [each for each, confirmed in zip(nodes, answers, strict=True) if not confirmed]
 
 
-async def serve_await_metadata(view: ClusterView, _: Call, data: bytes) -> bytes:
+async def serve_await_metadata(view: ClusterView, _: IncomingCall, data: bytes) -> bytes:
     """Serve AwaitMetadata: respond once the offset is applied. The caller sets the timeout."""
-    await view.until_applied(Position(decoded(pb.AwaitMetadataRequest, data).metadata_offset))
+    await view.wait_until_applied(
+        Position(decode_request(pb.AwaitMetadataRequest, data).metadata_offset)
+    )
     return pb.AwaitMetadataResponse().SerializeToString()

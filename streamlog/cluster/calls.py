@@ -20,7 +20,7 @@ from replication.errors import (
     StateMachineFailed,
     StorageFailed,
 )
-from replication.ports import CallFailed, Channel, Network, StatusCode
+from replication.ports import CallFailed, Network, NetworkChannel, StatusCode
 from streamlog.cluster.view import ClusterView
 from streamlog.model import status_details
 from streamlog.model.errors import Reason, StreamlogError
@@ -38,8 +38,9 @@ class PeerChannels:
     """
 
     def __init__(self, network: Network, service: str = SERVICE) -> None:
-        self._network, self._service = network, service
-        self._channels: dict[tuple[str, int | None], Channel] = {}
+        self._network = network
+        self._service = service
+        self._channels: dict[tuple[str, int | None], NetworkChannel] = {}
 
     async def call(
         self,
@@ -69,7 +70,8 @@ class PeerChannels:
 
     async def close(self) -> None:
         """Close all channels, which ends their calls."""
-        channels, self._channels = list(self._channels.values()), {}
+        channels = list(self._channels.values())
+        self._channels = {}
         for channel in channels:
             await channel.close()
 
@@ -87,7 +89,7 @@ def refusal_of(failed: CallFailed) -> StreamlogError | None:
     )
 
 
-def reason_of(error: Exception) -> str:
+def failure_reason_of(error: Exception) -> str:
     """Return why a call failed: its stable error reason if it has one, or its status name."""
     if not isinstance(error, CallFailed):
         return StatusCode.INTERNAL.name
@@ -104,7 +106,7 @@ def to_call_failed(error: StreamlogError) -> CallFailed:
     )
 
 
-def decoded(message: type[MessageT], request: bytes) -> MessageT:
+def decode_request(message: type[MessageT], request: bytes) -> MessageT:
     """Parse the request of a call. Raises CallFailed if it is malformed."""
     try:
         return message.FromString(request)
@@ -113,7 +115,9 @@ def decoded(message: type[MessageT], request: bytes) -> MessageT:
         raise to_call_failed(StreamlogError(Reason.MALFORMED_MESSAGE, refusal)) from error
 
 
-def not_leader(leader_node_id: int | None, address: str | None, detail: str) -> StreamlogError:
+def not_leader_error(
+    leader_node_id: int | None, address: str | None, detail: str
+) -> StreamlogError:
     """Return the NOT_LEADER error of a node that does not lead the metadata."""
     metadata: Mapping[str, str] = {
         "leader_node_id": str(leader_node_id or 0),
@@ -129,7 +133,7 @@ def to_streamlog_error(error: Exception, view: ClusterView) -> StreamlogError:
             return error
         case NotLeader():
             address = None if error.leader is None else view.address_of(error.leader)
-            return not_leader(error.leader, address, str(error))
+            return not_leader_error(error.leader, address, str(error))
         case LeadershipLost() | CommitTimedOut():
             return StreamlogError(Reason.METADATA_OUTCOME_UNKNOWN, str(error))
         case Overloaded():

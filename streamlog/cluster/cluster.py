@@ -34,33 +34,33 @@ from functools import partial
 from typing import Any, Final
 
 from replication.group import GroupHost, ReplicatedGroup
-from replication.intervals import run_rounds
+from replication.intervals import run_periodically
 from replication.log import EntryCodec
-from replication.ports import Clock, Disk, Network, Random, Service, Worker
+from replication.ports import Clock, ComputeWorker, Disk, Network, Random, Service
 from replication.runtime.limits import RuntimeLimits
 from replication.runtime.runtime import StateMachineRuntime
 from streamlog.cluster.applied_metadata import await_metadata, serve_await_metadata
 from streamlog.cluster.calls import SERVICE, PeerChannels
 from streamlog.cluster.committed_members import CommittedMembers, serve_list_members
-from streamlog.cluster.discovery import Claims, Discovery
+from streamlog.cluster.discovery import ClusterDiscovery, MembershipClaimQueue
 from streamlog.cluster.drain import ROUND_MS as DRAIN_ROUND_MS
-from streamlog.cluster.drain import Drain
-from streamlog.cluster.executor import Executed, Executor, MetadataRuntime
-from streamlog.cluster.forwarding import Forwarding
-from streamlog.cluster.group_members import PartitionMoves, change_metadata_members
-from streamlog.cluster.leadership import OUT_OF_SERVICE_CHECK_MS, Leadership
+from streamlog.cluster.drain import ClusterBalancer
+from streamlog.cluster.executor import CommandExecutor, CommandResult, MetadataRuntime
+from streamlog.cluster.forwarding import CommandForwarder
+from streamlog.cluster.group_members import PartitionMover, change_metadata_members
+from streamlog.cluster.leadership import OUT_OF_SERVICE_CHECK_MS, LeadershipHandover
 from streamlog.cluster.local_replicas import LocalReplicas
 from streamlog.cluster.local_state import LocalStateFile
-from streamlog.cluster.membership_rules import Identity, check_local_state
+from streamlog.cluster.membership_rules import DirectoryIdentity, check_local_state
 from streamlog.cluster.metadata.machine import MetadataMachine
 from streamlog.cluster.metadata.state import BootstrapRecord, Partition
 from streamlog.cluster.metadata_replica import MetadataReplica
-from streamlog.cluster.operations import Operations
+from streamlog.cluster.operations import MetadataOperations
 from streamlog.cluster.problems import NodeProblems
-from streamlog.cluster.registration import Registration
-from streamlog.cluster.remembered_nodes import addresses_in_log
+from streamlog.cluster.registration import NodeRegistrar
+from streamlog.cluster.remembered_nodes import read_addresses_from_log
 from streamlog.cluster.repair import Repairer, serve_read_log
-from streamlog.cluster.scrub import FIRST_WITHIN_MS, Scrubber
+from streamlog.cluster.scrub import FIRST_ROUND_WITHIN_MS, Scrubber
 from streamlog.cluster.view import ClusterView
 from streamlog.model.settings.live import LiveSettings
 from streamlog.storage.damage import DamageReports
@@ -68,7 +68,7 @@ from streamlog.storage.damage import DamageReports
 RENEW_INTERVAL_MS: Final = 2_000
 """The interval between requests to replace this node's lost replicas."""
 CHECK_INTERVAL_MS: Final = 2_000
-"""The interval between rounds of `Discovery.check_running`."""
+"""The interval between rounds of `ClusterDiscovery.check_may_keep_running`."""
 
 _log = logging.getLogger(__name__)
 
@@ -80,7 +80,7 @@ class Cluster:
         self,
         *,
         settings: LiveSettings,
-        identity: Identity,
+        identity: DirectoryIdentity,
         view: ClusterView,
         group_host: GroupHost,
         codec: EntryCodec,
@@ -89,10 +89,10 @@ class Cluster:
         clock: Clock,
         random: Random,
         damage: DamageReports,
-        claims: Claims | None = None,
+        claims: MembershipClaimQueue | None = None,
         problems: NodeProblems | None = None,
         boot_id: int = 0,
-        worker: Worker | None = None,
+        worker: ComputeWorker | None = None,
         on_joined: Callable[[int], None] | None = None,
         on_failure: Callable[[Exception], None] | None = None,
     ) -> None:
@@ -107,30 +107,41 @@ class Cluster:
         called later if the node must stop, for example because its registration was refused or its
         metadata is unreadable.
         """
-        config, node_id = settings.now, identity.node_id
+        config = settings.current
+        node_id = identity.node_id
         problems = problems or NodeProblems()
         boot_id = boot_id or random.getrandbits(64) or 1
-        self._settings, self._identity, self.view = settings, identity, view
-        self._host, self._codec, self._clock = group_host, codec, clock
-        self._on_joined, self._on_failure = on_joined, on_failure
-        self._damage, self._worker = damage, worker
+        self._settings = settings
+        self._identity = identity
+        self.view = view
+        self._group_host = group_host
+        self._codec = codec
+        self._clock = clock
+        self._on_joined = on_joined
+        self._on_failure = on_failure
+        self._damage_reports = damage
+        self._worker = worker
         self._channels = PeerChannels(network)
-        self._local = LocalStateFile(disk)
-        self._discovery = Discovery(
+        self._local_state = LocalStateFile(disk)
+        self._discovery = ClusterDiscovery(
             config,
             identity,
             boot_id,
             view=view,
             host=group_host,
-            local=self._local,
+            local=self._local_state,
             channels=self._channels,
             random=random,
-            claims=claims or Claims(),
+            claims=claims or MembershipClaimQueue(),
         )
-        self._executor = Executor(
-            identity, view, group_host, self._local, has_store=bool(config.remote_storage_location)
+        self._executor = CommandExecutor(
+            identity,
+            view,
+            group_host,
+            self._local_state,
+            has_store=bool(config.remote_storage_location),
         )
-        self._forwarding = Forwarding(
+        self._forwarder = CommandForwarder(
             config,
             view=view,
             host=group_host,
@@ -139,40 +150,40 @@ class Cluster:
             clock=clock,
             random=random,
         )
-        self._registration = Registration(
+        self._registration = NodeRegistrar(
             settings,
             identity,
             boot_id,
             view=view,
-            forwarding=self._forwarding,
+            forwarding=self._forwarder,
             clock=clock,
             problems=problems,
         )
         self._metadata_replica = MetadataReplica(
             identity,
-            self._local,
+            self._local_state,
             group_host,
-            self._forwarding,
-            self._registration.command,
+            self._forwarder,
+            self._registration.build_command,
             problems,
         )
         members = CommittedMembers(view, group_host, self._channels)
         self._replicas = LocalReplicas(
-            identity, group_host, self._local, members.of, lambda: self.registered
+            identity, group_host, self._local_state, members.fetch, lambda: self.is_registered
         )
         self.scrubber = Scrubber(
-            group_host, clock, random, damage, lambda: settings.now.scrub_bytes_per_second
+            group_host, clock, random, damage, lambda: settings.current.scrub_bytes_per_second
         )
-        self.leadership = Leadership(node_id, view, group_host)
+        self.leadership = LeadershipHandover(node_id, view, group_host)
         self._repairer = Repairer(
             node_id, view, group_host, self._channels, damage, self.leadership.hand_over
         )
-        self.operations = Operations(
+        self.operations = MetadataOperations(
             node_id,
             settings,
             view=view,
             host=group_host,
-            forwarding=self._forwarding,
+            forwarding=self._forwarder,
             random=random,
         )
         self.create_topic = self.operations.create_topic
@@ -183,7 +194,7 @@ class Cluster:
         self.allocate_producer_id = self.operations.allocate_producer_id
         self.await_metadata = partial(await_metadata, node_id, view, self._channels)
         self.caught_up = self._registration.caught_up
-        self.saw_creation = self._registration.saw_creation
+        self.is_created_since_start = self._registration.is_created_since_start
         self.on_replicas_changed = self._replicas.on_changed
         self.on_replica_removed = self._replicas.on_removed
         self.runtime: MetadataRuntime | None = None
@@ -197,7 +208,7 @@ class Cluster:
         if self.runtime is None or not self.caught_up.is_set():
             return False
         group = self.runtime.group
-        is_led = group.leader in self._host.live_nodes() and not group.installing
+        is_led = group.leader in self._group_host.live_nodes() and not group.is_installing
         return is_led and self.view.metadata_offset >= group.commit_end
 
     def services(self) -> Sequence[Service]:
@@ -206,10 +217,10 @@ class Cluster:
             Service(
                 SERVICE,
                 {
-                    "DescribeNode": self._discovery.serve,
-                    "Execute": self._executor.serve,
-                    "ReadLog": partial(serve_read_log, self._host),
-                    "ListMembers": partial(serve_list_members, self._host),
+                    "DescribeNode": self._discovery.serve_describe_node,
+                    "Execute": self._executor.serve_execute,
+                    "ReadLog": partial(serve_read_log, self._group_host),
+                    "ListMembers": partial(serve_list_members, self._group_host),
                     "AwaitMetadata": partial(serve_await_metadata, self.view),
                 },
                 {},
@@ -218,28 +229,28 @@ class Cluster:
         ]
 
     @property
-    def registered(self) -> bool:
+    def is_registered(self) -> bool:
         """Whether the applied metadata contains the registration of this start of the node."""
         return self._registration.is_applied
 
     @property
-    def awaits_cluster(self) -> bool:
+    def is_waiting_for_cluster(self) -> bool:
         """Whether this node has no data, and waits for a cluster to appear or to be formed."""
         return self._discovery.is_waiting
 
     @property
     def lost_replicas(self) -> Sequence[Partition]:
         """The partitions whose replica on this node is missing, or may have forgotten its votes."""
-        return self._replicas.lost
+        return self._replicas.lost_partitions
 
-    async def refuse_duplicate(self) -> int:
+    async def refuse_duplicate_identity(self) -> int:
         """Raise StreamlogError(IDENTITY_IN_USE) if another live process has this node's identity.
 
         An existing member must call this before anything else. Return the highest LSN up to which
         other nodes know that this node's journal was durable, or 0.
         """
         try:
-            return await self._discovery.refuse_duplicate()
+            return await self._discovery.refuse_duplicate_identity()
         except BaseException:
             await self._channels.close()
             raise
@@ -251,32 +262,33 @@ class Cluster:
         NODE_ID_TAKEN, INVALID_CONFIG (blank, alone, and not configured to bootstrap), or
         CORRUPT_LOG (the metadata was on this disk and is gone).
         """
-        await self._local.load()
-        check_local_state(self._identity, self._local.state.bootstrap_record)
-        if self._damage.journal_has_gaps:
-            await self._local.save(creations_forgotten=True)
-            self._damage.journal_has_gaps = False
+        await self._local_state.load()
+        check_local_state(self._identity, self._local_state.state.bootstrap_record)
+        if self._damage_reports.journal_has_gaps:
+            await self._local_state.save(creations_forgotten=True)
+            self._damage_reports.journal_has_gaps = False
         # After a crash, a directory may have joined without ever having registered.
-        member = self._local.state.metadata_group_created
-        bootstrap_record = await self._discovery.find()
+        member = self._local_state.state.metadata_group_created
+        bootstrap_record = await self._discovery.find_cluster()
         cluster_id = bootstrap_record.cluster_id
-        self.view.joined(cluster_id)
-        joins = self._local.state.bootstrap_record is None
-        registered = await self._join(bootstrap_record) if joins else None
+        self.view.set_cluster_id(cluster_id)
+        joins = self._local_state.state.bootstrap_record is None
+        registered = await self._join_cluster(bootstrap_record) if joins else None
         if self._on_joined is not None:
             self._on_joined(cluster_id)
         group = await self._metadata_replica.open(bootstrap_record)
         await self._start_runtime(bootstrap_record, group)
-        self._spawn(self._discovery.watch_claims(self._registration.caught_up))
+        self._start_task(self._discovery.watch_claims(self._registration.caught_up))
         if registered is None and not member:
             registered = await self._registration.register(cluster_id)
-        self._spawn(self._registration.keep(cluster_id, registered))
+        self._start_task(self._registration.keep_registered(cluster_id, registered))
         if registered is not None:
             await self.operations.wait_until_applied(registered.metadata_offset)
 
     async def stop(self) -> None:
         """Stop the background work. The Raft groups and the store are stopped by their owners."""
-        tasks, self._tasks = self._tasks, []
+        tasks = self._tasks
+        self._tasks = []
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
@@ -284,11 +296,11 @@ class Cluster:
             await self.runtime.stop()
         await self._channels.close()
 
-    async def _join(self, bootstrap_record: BootstrapRecord) -> Executed:
+    async def _join_cluster(self, bootstrap_record: BootstrapRecord) -> CommandResult:
         """Register a blank node that is not an initial member, then save the bootstrap record."""
         executed = await self._registration.register(bootstrap_record.cluster_id)
         assert executed.node is not None
-        await self._local.save(
+        await self._local_state.save(
             bootstrap_record=bootstrap_record,
             metadata_replica_id=executed.node.metadata_replica_id,
         )
@@ -304,58 +316,65 @@ class Cluster:
             self._codec,
             self._clock,
             limits=RuntimeLimits(
-                snapshot_bytes=settings.now.snapshot_bytes,
-                snapshot_records=settings.now.snapshot_records,
+                snapshot_bytes=settings.current.snapshot_bytes,
+                snapshot_records=settings.current.snapshot_records,
             ),
-            on_failure=self._fail,
+            on_failure=self._fail_node,
             worker=self._worker,
         )
-        moves = PartitionMoves(self.view, self._host, self._forwarding)
-        drain = Drain(settings, self.view, self._host, self._executor)
+        moves = PartitionMover(self.view, self._group_host, self._forwarder)
+        drain = ClusterBalancer(settings, self.view, self._group_host, self._executor)
         runtime.subscribe(self.view)  # first, so that later subscribers find each change in it
         runtime.subscribe(self._replicas)
         self.runtime = runtime
         await runtime.start()
         known = self.view.metadata_offset
-        self.view.remember(await addresses_in_log(group.log, self._codec, known))
-        self._executor.attach(runtime)
-        leadership, caught_up = self.leadership, self._registration.caught_up
+        self.view.remember_addresses(await read_addresses_from_log(group.log, self._codec, known))
+        self._executor.attach_runtime(runtime)
+        leadership = self.leadership
+        caught_up = self._registration.caught_up
         for work in (
             self._replicas.run(),
-            run_rounds(leadership.elect_preferred_leaders, lambda: settings.now.leader_return_ms),
-            run_rounds(leadership.leave_out_of_service, lambda: OUT_OF_SERVICE_CHECK_MS),
-            change_metadata_members(self.view, group, self._host),
-            moves.run(),
-            run_rounds(drain.round, lambda: DRAIN_ROUND_MS),
-            run_rounds(
-                partial(self._replicas.renew_lost, self._forwarding), lambda: RENEW_INTERVAL_MS
+            run_periodically(
+                leadership.elect_preferred_leaders, lambda: settings.current.leader_return_ms
             ),
-            run_rounds(
-                partial(self._discovery.check_running, caught_up), lambda: CHECK_INTERVAL_MS
+            run_periodically(
+                leadership.hand_over_if_out_of_service, lambda: OUT_OF_SERVICE_CHECK_MS
+            ),
+            change_metadata_members(self.view, group, self._group_host),
+            moves.run(),
+            run_periodically(drain.run_round, lambda: DRAIN_ROUND_MS),
+            run_periodically(
+                partial(self._replicas.request_replacements, self._forwarder),
+                lambda: RENEW_INTERVAL_MS,
+            ),
+            run_periodically(
+                partial(self._discovery.check_may_keep_running, caught_up),
+                lambda: CHECK_INTERVAL_MS,
             ),
             self._repairer.run(),
-            run_rounds(
-                self.scrubber.round,
-                lambda: settings.now.scrub_interval_ms,
-                first_within_ms=FIRST_WITHIN_MS,
+            run_periodically(
+                self.scrubber.run_round,
+                lambda: settings.current.scrub_interval_ms,
+                first_within_ms=FIRST_ROUND_WITHIN_MS,
             ),
         ):
-            self._spawn(work)
+            self._start_task(work)
 
-    def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
+    def _start_task(self, work: Coroutine[Any, Any, None]) -> None:
         task = asyncio.get_running_loop().create_task(work)
-        task.add_done_callback(self._task_ended)
+        task.add_done_callback(self._on_task_done)
         self._tasks.append(task)
 
-    def _task_ended(self, task: Task[None]) -> None:
+    def _on_task_done(self, task: Task[None]) -> None:
         """Fail the node if a task raised, because it would only half work without that task."""
         if task.cancelled():
             return
         error = task.exception()
         if isinstance(error, Exception):
-            self._fail(error)
+            self._fail_node(error)
 
-    def _fail(self, error: Exception) -> None:
+    def _fail_node(self, error: Exception) -> None:
         """Record and log the first fatal error, and ask the node to stop."""
         if self.failure is not None:
             return

@@ -14,18 +14,18 @@ from typing import Final
 from google.protobuf.message import DecodeError
 
 from replication.group import GroupHost
-from replication.ports import Call, CallFailed
+from replication.ports import CallFailed, IncomingCall
 from replication.types import GroupId, NodeId, ReplicaId
-from streamlog.cluster.calls import PeerChannels, decoded
+from streamlog.cluster.calls import PeerChannels, decode_request
 from streamlog.cluster.v1 import cluster_service_pb2 as pb
 from streamlog.cluster.view import ClusterView
 from streamlog.model.errors import StreamlogError
 
-GROUPS_MAX: Final = 1_000
+GROUPS_PER_CALL_MAX: Final = 1_000
 """The maximum number of groups per call. The rest are requested in the next round."""
 TIMEOUT_MS: Final = 2_000.0
 
-Members = Mapping[GroupId, tuple[ReplicaId, ...]]
+MembersByGroup = Mapping[GroupId, tuple[ReplicaId, ...]]
 
 _log = logging.getLogger(__name__)
 
@@ -34,23 +34,31 @@ class CommittedMembers:
     """Queries the committed members of Raft groups, with one call per leader."""
 
     def __init__(self, view: ClusterView, host: GroupHost, channels: PeerChannels) -> None:
-        self._view, self._host, self._channels = view, host, channels
+        self._view = view
+        self._group_host = host
+        self._channels = channels
 
-    async def of(self, group_ids: Sequence[GroupId]) -> Members:
+    async def fetch(self, group_ids: Sequence[GroupId]) -> MembersByGroup:
         """Return the committed members of each Raft group whose leader is known and responds."""
         by_leader: dict[NodeId, list[GroupId]] = {}
         for group_id in group_ids:
-            known = self._host.leader_of(group_id)
+            known = self._group_host.leader_of(group_id)
             if known is not None:
                 by_leader.setdefault(known.node_id, []).append(group_id)
         members: dict[GroupId, tuple[ReplicaId, ...]] = {}
-        for node_id, asked in by_leader.items():
+        for node_id, led_group_ids in by_leader.items():
             address = self._view.address_of(node_id)
             if address is not None:
-                members.update(await self._ask(node_id, address, asked[:GROUPS_MAX]))
+                members.update(
+                    await self._fetch_from_leader(
+                        node_id, address, led_group_ids[:GROUPS_PER_CALL_MAX]
+                    )
+                )
         return members
 
-    async def _ask(self, node_id: NodeId, address: str, group_ids: Sequence[GroupId]) -> Members:
+    async def _fetch_from_leader(
+        self, node_id: NodeId, address: str, group_ids: Sequence[GroupId]
+    ) -> MembersByGroup:
         request = pb.ListMembersRequest(group_ids=group_ids).SerializeToString()
         try:
             answer = await self._channels.call(address, "ListMembers", request, TIMEOUT_MS, node_id)
@@ -64,12 +72,12 @@ class CommittedMembers:
         }
 
 
-async def serve_list_members(host: GroupHost, _: Call, data: bytes) -> bytes:
+async def serve_list_members(host: GroupHost, _: IncomingCall, data: bytes) -> bytes:
     """Serve ListMembers for the groups that this node leads. Raises CallFailed."""
     response = pb.ListMembersResponse()
-    for asked in decoded(pb.ListMembersRequest, data).group_ids[:GROUPS_MAX]:
-        group = host.groups.get(GroupId(asked))
-        if group is not None and group.established and group.membership_committed:
+    for group_id in decode_request(pb.ListMembersRequest, data).group_ids[:GROUPS_PER_CALL_MAX]:
+        group = host.groups.get(GroupId(group_id))
+        if group is not None and group.is_established_leader and group.membership_committed:
             members = [each.replica_id for each in group.membership.replicas()]
-            response.groups.add(group_id=asked, replica_ids=members)
+            response.groups.add(group_id=group_id, replica_ids=members)
     return response.SerializeToString()

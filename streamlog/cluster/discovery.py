@@ -23,12 +23,16 @@ from typing import Final
 from google.protobuf.message import DecodeError
 
 from replication.group import GroupHost, MembershipClaim
-from replication.ports import Call, CallFailed, Random
-from replication.types import METADATA_GROUP, DirectoryId, NodeId, halves, whole
+from replication.ports import CallFailed, IncomingCall, Random
+from replication.types import METADATA_GROUP, DirectoryId, NodeId, join_128_bits, split_128_bits
 from streamlog.cluster import membership_rules as rules
 from streamlog.cluster.calls import PeerChannels
 from streamlog.cluster.local_state import LocalStateFile
-from streamlog.cluster.membership_rules import Identity, NodeAnswer, controllers_text
+from streamlog.cluster.membership_rules import (
+    DescribeNodeAnswer,
+    DirectoryIdentity,
+    format_controllers,
+)
 from streamlog.cluster.metadata.state import BootstrapRecord
 from streamlog.cluster.remembered_nodes import remembered_controllers
 from streamlog.cluster.v1 import cluster_service_pb2 as pb
@@ -40,13 +44,13 @@ from streamlog.cluster.view import ClusterView
 from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.node import NodeConfig
 
-ASK_TIMEOUT_MS: Final = 1_000
-ASK_PAUSE_MS: Final = 100
-REPORT_EVERY: Final = 100
+DESCRIBE_TIMEOUT_MS: Final = 1_000
+POLL_PAUSE_MS: Final = 100
+LOG_EVERY_ROUNDS: Final = 100
 """The number of unsuccessful rounds after which the node logs what it is waiting for."""
-DUPLICATE_TIMEOUTS: Final = 3
+DUPLICATE_WAIT_ELECTIONS: Final = 3
 """The number of election timeouts for which a dead process may still appear alive."""
-DUPLICATE_MS_MIN: Final = 5_000
+DUPLICATE_WAIT_MS_MIN: Final = 5_000
 """The shortest wait for a dead process to disappear. The nodes that answer may be busy or far away."""
 CLAIM_WAIT_MS: Final = 500
 """How long a node waits for a membership claim before it bootstraps alone.
@@ -60,31 +64,31 @@ CLAIMS_MAX: Final = 100
 _log = logging.getLogger(__name__)
 
 
-class Claims:
+class MembershipClaimQueue:
     """Queues the membership claims of other clusters. Each distinct claim is delivered once."""
 
     def __init__(self) -> None:
-        self._heard: set[MembershipClaim] = set()
-        self._waiting: asyncio.Queue[MembershipClaim] = asyncio.Queue()
+        self._seen_claims: set[MembershipClaim] = set()
+        self._pending_claims: asyncio.Queue[MembershipClaim] = asyncio.Queue()
 
-    def heard(self, claim: MembershipClaim) -> None:
+    def add(self, claim: MembershipClaim) -> None:
         """Record that a node of another cluster called this node as one of its members."""
-        if claim not in self._heard and len(self._heard) < CLAIMS_MAX:
-            self._heard.add(claim)
-            self._waiting.put_nowait(claim)
+        if claim not in self._seen_claims and len(self._seen_claims) < CLAIMS_MAX:
+            self._seen_claims.add(claim)
+            self._pending_claims.put_nowait(claim)
 
-    async def next(self) -> MembershipClaim:
+    async def next_claim(self) -> MembershipClaim:
         """Wait for the next claim and return it."""
-        return await self._waiting.get()
+        return await self._pending_claims.get()
 
 
-class Discovery:
+class ClusterDiscovery:
     """Finds this node's cluster at startup, and keeps checking that the node may run."""
 
     def __init__(
         self,
         config: NodeConfig,
-        identity: Identity,
+        identity: DirectoryIdentity,
         boot_id: int,
         *,
         view: ClusterView,
@@ -92,15 +96,21 @@ class Discovery:
         local: LocalStateFile,
         channels: PeerChannels,
         random: Random,
-        claims: Claims,
+        claims: MembershipClaimQueue,
     ) -> None:
-        self._config, self._identity, self._boot_id = config, identity, boot_id
-        self._view, self._host, self._local = view, host, local
-        self._channels, self._random, self._claims = channels, random, claims
+        self._config = config
+        self._identity = identity
+        self._boot_id = boot_id
+        self._view = view
+        self._group_host = host
+        self._local_state = local
+        self._channels = channels
+        self._random = random
+        self._claims = claims
         self.is_waiting = False
         """Whether this node has no data, and has asked the controllers without finding a cluster."""
 
-    async def refuse_duplicate(self) -> int:
+    async def refuse_duplicate_identity(self) -> int:
         """Wait until no other process with this identity is seen, or raise IDENTITY_IN_USE.
 
         Return the highest LSN up to which other nodes know that this node's journal was durable, or
@@ -109,55 +119,59 @@ class Discovery:
         config = self._config
         own = (config.node_id, config.advertised)
         addresses = [controller[1] for controller in config.controllers if controller != own]
-        patience_ms = max(DUPLICATE_MS_MIN, DUPLICATE_TIMEOUTS * config.election_timeout_ms)
-        for _ in range(math.ceil(patience_ms / ASK_PAUSE_MS)):
-            every = await self._ask(addresses)
-            answers = [answer for answer in every if rules.concerns(self._identity, answer)]
-            refusal = rules.duplicate_refusal(self._identity, self._boot_id, answers)
+        patience_ms = max(
+            DUPLICATE_WAIT_MS_MIN, DUPLICATE_WAIT_ELECTIONS * config.election_timeout_ms
+        )
+        for _ in range(math.ceil(patience_ms / POLL_PAUSE_MS)):
+            every = await self._describe_nodes(addresses)
+            answers = [
+                answer for answer in every if rules.is_about_this_node(self._identity, answer)
+            ]
+            refusal = rules.duplicate_identity_refusal(self._identity, self._boot_id, answers)
             if refusal is None:
                 return max((answer.heard_lsn for answer in answers), default=0)
-            await asyncio.sleep(ASK_PAUSE_MS / 1_000)
+            await asyncio.sleep(POLL_PAUSE_MS / 1_000)
         assert refusal is not None
         raise refusal
 
-    async def find(self) -> BootstrapRecord:
+    async def find_cluster(self) -> BootstrapRecord:
         """Return the bootstrap record of this node's cluster, waiting as long as necessary.
 
         If the record names this node, it is already saved on disk. Otherwise a blank node must
         still register. Raises StreamlogError with CLUSTER_MISMATCH, NODE_ID_TAKEN or
         INVALID_CONFIG.
         """
-        known = self._local.state.bootstrap_record
+        known = self._local_state.state.bootstrap_record
         if known is not None:
-            remembered = remembered_controllers(self._host)
-            self._warn_of_old_list(remembered)
-            answers = await self._ask_controllers()
+            remembered = remembered_controllers(self._group_host)
+            self._warn_of_stale_controllers(remembered)
+            answers = await self._describe_controllers()
             rules.check_listed_controllers(self._config, known, remembered, answers)
             return known
-        rules.check_blank(self._config)
+        rules.check_blank_node_config(self._config)
         rounds = 0
         while True:
-            answers = await self._ask_controllers()
-            record = rules.answered_record(answers)
+            answers = await self._describe_controllers()
+            record = rules.agreed_bootstrap_record(answers)
             for answer in answers:  # With TLS, a removed id could not even try to register.
                 rules.check_not_removed(self._identity.node_id, answer)
             if record is None and rules.may_bootstrap(self._config, answers):
                 record = await self._bootstrap(answers)
             if record is not None:
-                own = rules.own_voter(record, self._identity)
+                own = rules.own_initial_voter(record, self._identity)
                 if own is not None:
-                    await self._local.save(
+                    await self._local_state.save(
                         bootstrap_record=record, metadata_replica_id=own.replica_id
                     )
                 self.is_waiting = False
                 return record
             self.is_waiting = True
             rounds += 1
-            if rounds % REPORT_EVERY == 0:
-                self._report(answers)
-            await asyncio.sleep(ASK_PAUSE_MS / 1_000)
+            if rounds % LOG_EVERY_ROUNDS == 0:
+                self._log_wait_reason(answers)
+            await asyncio.sleep(POLL_PAUSE_MS / 1_000)
 
-    async def _bootstrap(self, answers: Sequence[NodeAnswer]) -> BootstrapRecord:
+    async def _bootstrap(self, answers: Sequence[DescribeNodeAnswer]) -> BootstrapRecord:
         """Return the bootstrap record of a new cluster.
 
         Raises NODE_ID_TAKEN if this node is the only controller and another cluster claims it,
@@ -167,13 +181,13 @@ class Discovery:
         if self._config.bootstraps_alone:
             try:
                 async with asyncio.timeout(CLAIM_WAIT_MS / 1_000):
-                    claim = await self._claims.next()
+                    claim = await self._claims.next_claim()
             except TimeoutError:
                 pass
             else:
                 raise rules.claim_refusal(claim, self._identity.node_id, 0)
         cluster_id = self._random.getrandbits(128) or 1
-        return rules.new_record(cluster_id, self._config, self._identity, answers)
+        return rules.new_bootstrap_record(cluster_id, self._config, self._identity, answers)
 
     async def watch_claims(self, caught_up: asyncio.Event) -> None:
         """Log every other cluster that claims this node as a member.
@@ -183,7 +197,7 @@ class Discovery:
         shows the cluster's nodes as of this start.
         """
         while True:
-            claim = await self._claims.next()
+            claim = await self._claims.next_claim()
             cluster_id = self._view.cluster_id
             if claim.cluster_id == cluster_id:
                 continue  # received while the directory was blank
@@ -201,7 +215,7 @@ class Discovery:
             if not self._view.other_nodes():
                 raise refusal
 
-    async def check_running(self, caught_up: asyncio.Event) -> None:
+    async def check_may_keep_running(self, caught_up: asyncio.Event) -> None:
         """Ask other nodes once whether this node may keep running.
 
         A removed node is not notified, so it must ask. Only a node without partitions can be
@@ -209,16 +223,22 @@ class Discovery:
         """
         alone = caught_up.is_set() and len(self._view.nodes()) <= 1
         if alone:
-            answers = await self._ask_controllers()
-        elif all(group_id == METADATA_GROUP for group_id in self._host.groups):
-            addresses = (self._view.address_of(node_id) for node_id in self._host.neighbours())
-            answers = await self._ask(address for address in addresses if address is not None)
+            answers = await self._describe_controllers()
+        elif all(group_id == METADATA_GROUP for group_id in self._group_host.groups):
+            addresses = (
+                self._view.address_of(node_id) for node_id in self._group_host.neighbours()
+            )
+            answers = await self._describe_nodes(
+                address for address in addresses if address is not None
+            )
         else:
             return
         for answer in answers:
-            rules.check_running(self._identity.node_id, self._view.cluster_id, answer, alone=alone)
+            rules.check_may_keep_running(
+                self._identity.node_id, self._view.cluster_id, answer, alone=alone
+            )
 
-    async def _ask_controllers(self) -> Sequence[NodeAnswer]:
+    async def _describe_controllers(self) -> Sequence[DescribeNodeAnswer]:
         """Return the answers of the other listed controllers that respond with the expected id."""
         expected = {
             address: node_id
@@ -226,7 +246,7 @@ class Discovery:
             if node_id != self._config.node_id
         }
         answers = []
-        for answer in await self._ask(expected):
+        for answer in await self._describe_nodes(expected):
             if answer.node_id == expected[answer.address]:
                 answers.append(answer)
             else:
@@ -240,23 +260,23 @@ class Discovery:
                 )
         return answers
 
-    async def _ask(self, addresses: Iterable[str]) -> Sequence[NodeAnswer]:
+    async def _describe_nodes(self, addresses: Iterable[str]) -> Sequence[DescribeNodeAnswer]:
         """Return the answers of the nodes that respond at these addresses."""
-        answers = await asyncio.gather(*(self._describe(address) for address in addresses))
+        answers = await asyncio.gather(*(self._describe_node(address) for address in addresses))
         return [answer for answer in answers if answer is not None]
 
-    async def _describe(self, address: str) -> NodeAnswer | None:
+    async def _describe_node(self, address: str) -> DescribeNodeAnswer | None:
         request = pb.DescribeNodeRequest(node_id=self._identity.node_id).SerializeToString()
         try:
-            data = await self._channels.call(address, "DescribeNode", request, ASK_TIMEOUT_MS)
+            data = await self._channels.call(address, "DescribeNode", request, DESCRIBE_TIMEOUT_MS)
             answer = pb.DescribeNodeResponse.FromString(data)
         except (CallFailed, StreamlogError, DecodeError):
             return None
         has_record = answer.HasField("bootstrap_record")
-        return NodeAnswer(
+        return DescribeNodeAnswer(
             address,
             NodeId(answer.node_id),
-            DirectoryId(whole(answer.directory_id_high, answer.directory_id_low)),
+            DirectoryId(join_128_bits(answer.directory_id_high, answer.directory_id_low)),
             answer.boot_id,
             bootstrap_record_from_proto(answer.bootstrap_record) if has_record else None,
             answer.controllers,
@@ -266,31 +286,31 @@ class Discovery:
             answer.host,
         )
 
-    async def serve(self, _: Call, request: bytes) -> bytes:
+    async def serve_describe_node(self, _: IncomingCall, request: bytes) -> bytes:
         """Serve DescribeNode with this node's identity, its cluster, and what it knows of the caller."""
         try:
-            asking = NodeId(pb.DescribeNodeRequest.FromString(request).node_id)
+            caller_id = NodeId(pb.DescribeNodeRequest.FromString(request).node_id)
         except DecodeError:
-            asking = NodeId(0)
-        high, low = halves(self._identity.directory_id)
+            caller_id = NodeId(0)
+        high, low = split_128_bits(self._identity.directory_id)
         state = self._view.state
         response = pb.DescribeNodeResponse(
             node_id=self._identity.node_id,
             directory_id_high=high,
             directory_id_low=low,
-            controllers=controllers_text(self._config),
+            controllers=format_controllers(self._config),
             boot_id=self._boot_id,
-            heard_boot_id=self._host.boot_of(asking),
-            asker_removed=state is not None and asking in state.removed_nodes,
-            heard_lsn=self._host.heard_of(asking).lsn,
+            heard_boot_id=self._group_host.boot_id_of(caller_id),
+            asker_removed=state is not None and caller_id in state.removed_nodes,
+            heard_lsn=self._group_host.journal_position_of(caller_id).lsn,
             host=self._config.host_name,
         )
-        record = self._local.state.bootstrap_record
+        record = self._local_state.state.bootstrap_record
         if record is not None:
             response.bootstrap_record.CopyFrom(bootstrap_record_to_proto(record))
         return response.SerializeToString()
 
-    def _warn_of_old_list(self, remembered: Sequence[NodeId]) -> None:
+    def _warn_of_stale_controllers(self, remembered: Sequence[NodeId]) -> None:
         """Warn if the configured controllers are stale, so that a blank disk would form a new cluster."""
         listed = [node_id for node_id, _ in self._config.controllers]
         if self._config.bootstrap and remembered and listed != list(remembered):
@@ -304,10 +324,10 @@ class Discovery:
                 },
             )
 
-    def _report(self, answers: Sequence[NodeAnswer]) -> None:
+    def _log_wait_reason(self, answers: Sequence[DescribeNodeAnswer]) -> None:
         """Log what this blank node is waiting for."""
-        ours = controllers_text(self._config)
-        for answer in rules.other_lists(self._config, answers):
+        ours = format_controllers(self._config)
+        for answer in rules.with_other_controller_list(self._config, answers):
             _log.warning(
                 "controllers_differ",
                 extra={"peer": answer.node_id, "theirs": answer.controllers, "ours": ours},

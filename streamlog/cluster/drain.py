@@ -5,8 +5,8 @@ drained nodes and requests more moves, as long as fewer than MOVING_MAX are in p
 cluster. A new metadata leader therefore continues the work, and new partitions and returning nodes
 are taken into account.
 
-Replicas are balanced only if `balance.replicas` is on. Changing a preferred leader copies no data,
-so preferred leaders are balanced unless `balance.leaders` is off. That happens a few at a time, and
+Replicas are balanced only if `plan_balance.replicas` is on. Changing a preferred leader copies no data,
+so preferred leaders are balanced unless `plan_balance.leaders` is off. That happens a few at a time, and
 only while every node is alive and in service and no partition is moving, because only then is an
 imbalance permanent.
 """
@@ -19,19 +19,19 @@ from typing import Final
 
 from replication.group import GroupHost
 from replication.types import NodeId
-from streamlog.cluster.executor import Executor
+from streamlog.cluster.executor import CommandExecutor
 from streamlog.cluster.metadata.majorities import is_majority
 from streamlog.cluster.metadata.records import Assignment, ReassignPartitions
-from streamlog.cluster.metadata.relocation import Move, Relocation
+from streamlog.cluster.metadata.relocation import MovePlanner, PlannedMove
 from streamlog.cluster.metadata.state import MetadataState, NodeCondition, Topic
 from streamlog.cluster.view import ClusterView
 from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.live import LiveSettings
 
 ROUND_MS: Final = 500
-BALANCE_EVERY: Final = 20
+BALANCE_EVERY_ROUNDS: Final = 20
 """The number of rounds between two checks of the balance."""
-MOVING_MAX: Final = 32
+MOVING_PARTITIONS_MAX: Final = 32
 BALANCE_MOVES_MAX: Final = 16
 """The maximum number of replicas, or of preferred leaders, that one check moves."""
 EXECUTE_TIMEOUT_MS: Final = 5_000
@@ -39,7 +39,9 @@ EXECUTE_TIMEOUT_MS: Final = 5_000
 _log = logging.getLogger(__name__)
 
 
-def assignments(state: MetadataState, moves: Sequence[Move]) -> tuple[Assignment, ...]:
+def moves_to_assignments(
+    state: MetadataState, moves: Sequence[PlannedMove]
+) -> tuple[Assignment, ...]:
     """Convert planned moves to the assignments of a command."""
     return tuple(
         Assignment(state.topics[move.partition.topic_id].name, move.partition.number, move.node_ids)
@@ -47,66 +49,73 @@ def assignments(state: MetadataState, moves: Sequence[Move]) -> tuple[Assignment
     )
 
 
-class Drain:
+class ClusterBalancer:
     """Requests the moves for draining and balancing while this node leads the metadata."""
 
     def __init__(
-        self, settings: LiveSettings, view: ClusterView, host: GroupHost, executor: Executor
+        self, settings: LiveSettings, view: ClusterView, host: GroupHost, executor: CommandExecutor
     ) -> None:
-        self._settings, self._view, self._host, self._executor = settings, view, host, executor
-        self._rounds = 0
+        self._settings = settings
+        self._view = view
+        self._group_host = host
+        self._executor = executor
+        self._round_count = 0
         self._balanced_topics: Mapping[int, Topic] | None = None
         """The `topics` mapping in which the last check found no preferred leader to change."""
 
-    async def round(self) -> None:
+    async def run_round(self) -> None:
         """Request the moves that are due now."""
         state = self._view.state
-        if state is None or not self._executor.leads:
+        if state is None or not self._executor.is_leader:
             return
-        self._rounds += 1
-        command = self._due(state)
+        self._round_count += 1
+        command = self._plan_reassignment(state)
         if command is not None:
-            await self._ask_for(command)
+            await self._submit_reassignment(command)
 
-    def _due(self, state: MetadataState) -> ReassignPartitions | None:
+    def _plan_reassignment(self, state: MetadataState) -> ReassignPartitions | None:
         """Return the command for this round's moves, or None. Draining comes before balancing."""
         draining = [
             node_id
             for node_id in sorted(state.nodes)
             if state.nodes[node_id].condition is NodeCondition.DRAINING
         ]
-        dead = state.dead_nodes(self._host.live_nodes())
+        dead = state.dead_nodes(self._group_host.live_nodes())
         if draining:
-            moves = self._drain(state, draining, dead)
+            moves = self._plan_drain_moves(state, draining, dead)
             if moves:
-                return ReassignPartitions(assignments(state, moves))
-        if self._rounds % BALANCE_EVERY or state.moving or dead:
+                return ReassignPartitions(moves_to_assignments(state, moves))
+        if self._round_count % BALANCE_EVERY_ROUNDS or state.moving or dead:
             return None
-        if self._settings.now.balance_replicas:
-            moves = Relocation(state).balance(BALANCE_MOVES_MAX)
-            return ReassignPartitions(assignments(state, moves)) if moves else None
-        moves = self._plan_leader_moves(state) if self._settings.now.balance_leaders else []
-        return ReassignPartitions(assignments(state, moves), order_only=True) if moves else None
+        if self._settings.current.balance_replicas:
+            moves = MovePlanner(state).plan_balance(BALANCE_MOVES_MAX)
+            return ReassignPartitions(moves_to_assignments(state, moves)) if moves else None
+        moves = self._plan_leader_moves(state) if self._settings.current.balance_leaders else []
+        return (
+            ReassignPartitions(moves_to_assignments(state, moves), order_only=True)
+            if moves
+            else None
+        )
 
-    def _plan_leader_moves(self, state: MetadataState) -> list[Move]:
+    def _plan_leader_moves(self, state: MetadataState) -> list[PlannedMove]:
         """Plan changes of preferred leaders, unless a node is draining or in maintenance."""
         in_service = all(node.condition is NodeCondition.ACTIVE for node in state.nodes.values())
         if not in_service or self._balanced_topics is state.topics:
             return []
-        moves = Relocation(state).even_leaders(BALANCE_MOVES_MAX)
+        moves = MovePlanner(state).plan_leader_balance(BALANCE_MOVES_MAX)
         self._balanced_topics = None if moves else state.topics
         return moves
 
     @staticmethod
-    def _drain(
+    def _plan_drain_moves(
         state: MetadataState, draining: Sequence[NodeId], dead: Sequence[NodeId]
-    ) -> list[Move]:
+    ) -> list[PlannedMove]:
         """Plan moves off the draining nodes, for the partitions that have a live majority."""
-        relocation = Relocation(state, dead)
-        moves: dict[int, Move] = {}
+        relocation = MovePlanner(state, dead)
+        moves: dict[int, PlannedMove] = {}
         for node_id in draining:
-            for partition in state.node_groups(node_id):
-                if len(state.moving) + len(moves) >= MOVING_MAX:
+            for partition in state.partitions_on_nodes(node_id):
+                if len(state.moving) + len(moves) >= MOVING_PARTITIONS_MAX:
                     return list(moves.values())
                 live = sum(each not in dead for each in partition.node_ids)
                 if (
@@ -116,12 +125,12 @@ class Drain:
                     or not is_majority(live, len(partition.replicas))
                 ):
                     continue
-                move = relocation.replacement(partition, node_id)
+                move = relocation.plan_replacement(partition, node_id)
                 if move is not None:
                     moves[partition.group_id] = move
         return list(moves.values())
 
-    async def _ask_for(self, command: ReassignPartitions) -> None:
+    async def _submit_reassignment(self, command: ReassignPartitions) -> None:
         count = len(command.assignments)
         try:
             await self._executor.execute(command, EXECUTE_TIMEOUT_MS)

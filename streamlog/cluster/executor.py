@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from replication.group import GroupHost
-from replication.ports import Call
+from replication.ports import IncomingCall
 from replication.raft.effects import Role
 from replication.runtime.runtime import StateMachineRuntime
 from replication.types import (
@@ -16,12 +16,21 @@ from replication.types import (
     NodeId,
     Position,
     Replica,
-    whole,
+    join_128_bits,
 )
-from streamlog.cluster.calls import decoded, not_leader, to_call_failed, to_streamlog_error
+from streamlog.cluster.calls import (
+    decode_request,
+    not_leader_error,
+    to_call_failed,
+    to_streamlog_error,
+)
 from streamlog.cluster.local_state import LocalStateFile
-from streamlog.cluster.membership_rules import Identity, check_caller, check_heard_process
-from streamlog.cluster.metadata.checks import check_without_store
+from streamlog.cluster.membership_rules import (
+    DirectoryIdentity,
+    check_caller_cluster,
+    check_no_other_process,
+)
+from streamlog.cluster.metadata.checks import refuse_tiering_without_store
 from streamlog.cluster.metadata.machine import ProducerIdBlock
 from streamlog.cluster.metadata.nodes import ClusterVersion
 from streamlog.cluster.metadata.records import (
@@ -63,7 +72,7 @@ usually shorter, and cancels the call.
 
 
 @dataclass(frozen=True, slots=True)
-class Executed:
+class CommandResult:
     """The result of a metadata command."""
 
     metadata_offset: Position
@@ -75,48 +84,52 @@ class Executed:
     access_changed: AccessChanged | None = None
 
 
-class Executor:
+class CommandExecutor:
     """Runs metadata commands on this node's replica of the metadata, if that replica is the leader."""
 
     def __init__(
         self,
-        identity: Identity,
+        identity: DirectoryIdentity,
         view: ClusterView,
         host: GroupHost,
         local: LocalStateFile,
         *,
         has_store: bool,
     ) -> None:
-        self._has_store = has_store
-        self._identity, self._view, self._host, self._local = identity, view, host, local
+        self._has_object_store = has_store
+        self._identity = identity
+        self._view = view
+        self._group_host = host
+        self._local_state = local
         self._runtime: MetadataRuntime | None = None
 
-    def attach(self, runtime: MetadataRuntime) -> None:
+    def attach_runtime(self, runtime: MetadataRuntime) -> None:
         """Set the local replica of the metadata, once it exists."""
         self._runtime = runtime
 
     @property
-    def leads(self) -> bool:
+    def is_leader(self) -> bool:
         """Whether this node believes that it leads the metadata."""
         return self._runtime is not None and self._runtime.group.role is Role.LEADER
 
-    async def execute(self, command: Command, timeout_ms: float) -> Executed:
+    async def execute(self, command: Command, timeout_ms: float) -> CommandResult:
         """Decide and commit a command as the leader.
 
         Raises StreamlogError: NOT_LEADER with the leader's address, the command's refusal, or
         METADATA_OUTCOME_UNKNOWN.
         """
-        runtime, bootstrap_record = self._runtime, self._local.state.bootstrap_record
-        if runtime is None or bootstrap_record is None or not self.leads:
-            raise self._not_leader()
-        if isinstance(command, CreateTopic | AlterTopic) and not self._has_store:
-            check_without_store(command.overrides, self._identity.node_id)
+        runtime = self._runtime
+        bootstrap_record = self._local_state.state.bootstrap_record
+        if runtime is None or bootstrap_record is None or not self.is_leader:
+            raise self._not_leader_error()
+        if isinstance(command, CreateTopic | AlterTopic) and not self._has_object_store:
+            refuse_tiering_without_store(command.overrides, self._identity.node_id)
         match command:
             case RegisterNode():
                 known = self._view.node(command.node_id)
                 if known is not None and known.directory_id == command.directory_id:
-                    heard = self._host.boot_of(command.node_id)
-                    check_heard_process(command.node_id, command.boot_id, heard)
+                    live_boot_id = self._group_host.boot_id_of(command.node_id)
+                    check_no_other_process(command.node_id, command.boot_id, live_boot_id)
             case CreateTopic() | AddPartitions():
                 command = replace(command, avoided_nodes=self._dead_nodes())
             case SetNodeCondition():
@@ -124,101 +137,103 @@ class Executor:
                 command = replace(
                     command,
                     dead_nodes=self._dead_nodes(),
-                    voters=_nodes(members.voters),
-                    old_voters=_nodes(members.old_voters),
+                    voters=_node_ids_of(members.voters),
+                    old_voters=_node_ids_of(members.old_voters),
                     lost_voters=self._lost_voters(members),
                 )
             case RemoveNode():
                 members = runtime.group.membership
-                command = replace(command, voters=_nodes((*members.voters, *members.old_voters)))
+                command = replace(
+                    command, voters=_node_ids_of((*members.voters, *members.old_voters))
+                )
             case SetControllers() | ReassignPartitions() | SetReplicationFactor():
                 command = replace(command, dead_nodes=self._dead_nodes())
         try:
             response = await runtime.execute(command, timeout_ms)
         except Exception as error:
             raise to_streamlog_error(error, self._view) from error
-        executed = Executed(runtime.applied, bootstrap_record)
+        result = CommandResult(runtime.applied, bootstrap_record)
         match response:
             case Topic():
-                return replace(executed, topic=response)
+                return replace(result, topic=response)
             case Node():
-                return replace(executed, node=response)
+                return replace(result, node=response)
             case ProducerIdBlock():
-                return replace(executed, first_producer_id=response.first)
+                return replace(result, first_producer_id=response.first)
             case ClusterVersion():
-                return replace(executed, cluster_version=response.version)
+                return replace(result, cluster_version=response.version)
             case AccessChanged():
-                return replace(executed, access_changed=response)
+                return replace(result, access_changed=response)
             case _:
-                return executed
+                return result
 
     def _dead_nodes(self) -> tuple[NodeId, ...]:
         """Return the registered nodes that appear dead to this node, the metadata leader."""
         state = self._view.state
-        return () if state is None else state.dead_nodes(self._host.live_nodes())
+        return () if state is None else state.dead_nodes(self._group_host.live_nodes())
 
     def _lost_voters(self, members: Membership) -> tuple[NodeId, ...]:
         """Return the controllers that have lost their voting replica and registered a replacement."""
-        return _nodes(
+        return _node_ids_of(
             replica
             for replica in (*members.voters, *members.old_voters)
             if (node := self._view.node(replica.node_id)) is not None
             and node.metadata_replica_id != replica.replica_id
         )
 
-    def _not_leader(self) -> StreamlogError:
-        known = self._host.leader_of(METADATA_GROUP)
+    def _not_leader_error(self) -> StreamlogError:
+        known = self._group_host.leader_of(METADATA_GROUP)
         leader = None if known is None or known.node_id == self._identity.node_id else known.node_id
         address = None if leader is None else self._view.address_of(leader)
-        return not_leader(
+        return not_leader_error(
             leader, address, f"node {self._identity.node_id} is not the metadata leader"
         )
 
-    async def serve(self, _: Call, data: bytes) -> bytes:
+    async def serve_execute(self, _: IncomingCall, data: bytes) -> bytes:
         """Execute a command of another node. Raises CallFailed."""
-        request = decoded(pb.ExecuteRequest, data)
+        request = decode_request(pb.ExecuteRequest, data)
         try:
-            if not self.leads:
-                raise self._not_leader()  # Only the leader checks the caller's cluster.
-            caller = whole(request.cluster_id_high, request.cluster_id_low)
-            check_caller(caller, self._view.cluster_id)
+            if not self.is_leader:
+                raise self._not_leader_error()  # Only the leader checks the caller's cluster.
+            caller = join_128_bits(request.cluster_id_high, request.cluster_id_low)
+            check_caller_cluster(caller, self._view.cluster_id)
             command = command_from_proto(request.command)
             if command is None:
                 raise StreamlogError(
                     Reason.UNSUPPORTED_VERSION, "the metadata leader does not know this command"
                 )
-            return encode_executed(await self.execute(command, EXECUTE_TIMEOUT_MAX_MS))
+            return encode_command_result(await self.execute(command, EXECUTE_TIMEOUT_MAX_MS))
         except StreamlogError as error:
             raise to_call_failed(error) from error
 
 
-def _nodes(replicas: Iterable[Replica]) -> tuple[NodeId, ...]:
+def _node_ids_of(replicas: Iterable[Replica]) -> tuple[NodeId, ...]:
     """Return the distinct node ids of the replicas in ascending order."""
     return tuple(sorted(dict.fromkeys(replica.node_id for replica in replicas)))
 
 
-def encode_executed(executed: Executed) -> bytes:
+def encode_command_result(result: CommandResult) -> bytes:
     """Serialize a result as an ExecuteResponse."""
     response = pb.ExecuteResponse(
-        metadata_offset=executed.metadata_offset,
-        first_producer_id=executed.first_producer_id,
-        cluster_version=executed.cluster_version,
-        bootstrap_record=bootstrap_record_to_proto(executed.bootstrap_record),
+        metadata_offset=result.metadata_offset,
+        first_producer_id=result.first_producer_id,
+        cluster_version=result.cluster_version,
+        bootstrap_record=bootstrap_record_to_proto(result.bootstrap_record),
     )
-    if executed.topic is not None:
-        response.topic.CopyFrom(topic_to_proto(executed.topic))
-    if executed.node is not None:
-        response.node.CopyFrom(node_to_proto(executed.node))
-    if executed.access_changed is not None:
-        access_changed_to_proto(executed.access_changed, response.access_changed)
+    if result.topic is not None:
+        response.topic.CopyFrom(topic_to_proto(result.topic))
+    if result.node is not None:
+        response.node.CopyFrom(node_to_proto(result.node))
+    if result.access_changed is not None:
+        access_changed_to_proto(result.access_changed, response.access_changed)
     return response.SerializeToString()
 
 
-def decode_executed(data: bytes) -> Executed:
+def decode_command_result(data: bytes) -> CommandResult:
     """Parse an ExecuteResponse. Raises DecodeError."""
     message = pb.ExecuteResponse.FromString(data)
     bootstrap_record = bootstrap_record_from_proto(message.bootstrap_record)
-    return Executed(
+    return CommandResult(
         Position(message.metadata_offset),
         bootstrap_record,
         topic_from_proto(message.topic) if message.HasField("topic") else None,

@@ -19,9 +19,9 @@ from google.protobuf.message import DecodeError
 
 from replication.group import GroupHost
 from replication.ports import CallFailed, Clock, Random
-from replication.types import METADATA_GROUP, halves
+from replication.types import METADATA_GROUP, split_128_bits
 from streamlog.cluster.calls import PeerChannels
-from streamlog.cluster.executor import Executed, Executor, decode_executed
+from streamlog.cluster.executor import CommandExecutor, CommandResult, decode_command_result
 from streamlog.cluster.metadata.records import Command
 from streamlog.cluster.remembered_nodes import remembered_controllers
 from streamlog.cluster.v1 import cluster_service_pb2 as pb
@@ -35,15 +35,15 @@ BACKOFF_MAX_MS: Final = 500.0
 ATTEMPT_TIMEOUT_MS: Final = 2_000.0
 """After this long without a response, the command is sent again, possibly to another node."""
 
-_TRY_AGAIN: Final = frozenset(
+_RETRIABLE_REASONS: Final = frozenset(
     {Reason.NOT_LEADER, Reason.LEADER_NOT_AVAILABLE, Reason.METADATA_UNAVAILABLE, Reason.OVERLOADED}
 )
-_UNKNOWN: Final = frozenset(
+_OUTCOME_UNKNOWN_REASONS: Final = frozenset(
     {Reason.METADATA_OUTCOME_UNKNOWN, Reason.REQUEST_TIMED_OUT, Reason.STORAGE_FAILED}
 )
 
 
-class Forwarding:
+class CommandForwarder:
     """Executes commands on whichever node leads the metadata."""
 
     def __init__(
@@ -52,39 +52,47 @@ class Forwarding:
         *,
         view: ClusterView,
         host: GroupHost,
-        executor: Executor,
+        executor: CommandExecutor,
         channels: PeerChannels,
         clock: Clock,
         random: Random,
     ) -> None:
-        self._view, self._host, self._executor = view, host, executor
-        self._channels, self._clock, self._random = channels, clock, random
-        self._controllers = [
+        self._view = view
+        self._group_host = host
+        self._executor = executor
+        self._channels = channels
+        self._clock = clock
+        self._random = random
+        self._controller_addresses = [
             address for node_id, address in config.controllers if node_id != config.node_id
         ]
-        self._next = 0
-        self._hint: str | None = None
+        self._rotation_index = 0
+        self._leader_hint: str | None = None
 
-    async def execute(self, command: Command, timeout_ms: float) -> Executed:
+    async def execute(self, command: Command, timeout_ms: float) -> CommandResult:
         """Execute a command within `timeout_ms`.
 
         Raises StreamlogError: the command's refusal, METADATA_UNAVAILABLE (certainly not executed),
         or METADATA_OUTCOME_UNKNOWN.
         """
         deadline = self._clock.monotonic_ms() + timeout_ms
-        backoff_ms, unknown = BACKOFF_MIN_MS, False
+        backoff_ms = BACKOFF_MIN_MS
+        unknown = False
         last = "no controller is known"
         while (left_ms := deadline - self._clock.monotonic_ms()) > 0:
             try:
-                return await self._attempt(command, min(left_ms, ATTEMPT_TIMEOUT_MS))
+                return await self._execute_once(command, min(left_ms, ATTEMPT_TIMEOUT_MS))
             except StreamlogError as error:
                 last = error.message
-                if error.reason in _UNKNOWN:
+                if error.reason in _OUTCOME_UNKNOWN_REASONS:
                     unknown = True
-                elif error.reason not in _TRY_AGAIN and not self._is_from_other_cluster(error):
+                elif error.reason not in _RETRIABLE_REASONS and not self._is_from_other_cluster(
+                    error
+                ):
                     raise
             except CallFailed as failed:
-                last, unknown = str(failed), True
+                last = str(failed)
+                unknown = True
             # Jitter the backoff, so that nodes that lost the same leader do not retry together.
             pause_ms = backoff_ms * (0.5 + self._random.random() / 2)
             backoff_ms = min(2 * backoff_ms, BACKOFF_MAX_MS)
@@ -92,13 +100,13 @@ class Forwarding:
         reason = Reason.METADATA_OUTCOME_UNKNOWN if unknown else Reason.METADATA_UNAVAILABLE
         raise StreamlogError(reason, f"{reason.info.documentation} Last error: {last}")
 
-    async def _attempt(self, command: Command, timeout_ms: float) -> Executed:
-        if self._executor.leads:
+    async def _execute_once(self, command: Command, timeout_ms: float) -> CommandResult:
+        if self._executor.is_leader:
             return await self._executor.execute(command, timeout_ms)
-        address = self._choose()
+        address = self._choose_address()
         if address is None:
             raise StreamlogError(Reason.LEADER_NOT_AVAILABLE, "no metadata leader is known")
-        high, low = halves(self._view.cluster_id)
+        high, low = split_128_bits(self._view.cluster_id)
         request = pb.ExecuteRequest(
             command=command_to_proto(command), cluster_id_high=high, cluster_id_low=low
         )
@@ -106,12 +114,12 @@ class Forwarding:
             data = await self._channels.call(
                 address, "Execute", request.SerializeToString(), timeout_ms
             )
-            return decode_executed(data)
+            return decode_command_result(data)
         except StreamlogError as error:
             if error.reason is Reason.NOT_LEADER:
-                self._hint = error.metadata.get("leader_address") or None
-                if self._hint == address:
-                    self._hint = None
+                self._leader_hint = error.metadata.get("leader_address") or None
+                if self._leader_hint == address:
+                    self._leader_hint = None
             raise
         except DecodeError as error:
             raise StreamlogError(
@@ -124,20 +132,23 @@ class Forwarding:
         Such a refusal says nothing about this node's cluster.
         """
         mismatch = error.reason is Reason.CLUSTER_MISMATCH
-        return mismatch and len(remembered_controllers(self._host)) > 1
+        return mismatch and len(remembered_controllers(self._group_host)) > 1
 
-    def _choose(self) -> str | None:
+    def _choose_address(self) -> str | None:
         """Choose the next address: the last hint, or the known leader and the controllers in turn."""
-        if self._hint is not None:
-            hint, self._hint = self._hint, None
+        if self._leader_hint is not None:
+            hint = self._leader_hint
+            self._leader_hint = None
             return hint
-        known = self._host.leader_of(METADATA_GROUP)
-        if known is not None and self._next % 2 == 0:
+        known = self._group_host.leader_of(METADATA_GROUP)
+        if known is not None and self._rotation_index % 2 == 0:
             address = self._view.address_of(known.node_id)
             if address is not None:
-                self._next += 1
+                self._rotation_index += 1
                 return address
-        if not self._controllers:
+        if not self._controller_addresses:
             return None
-        self._next += 1
-        return self._controllers[self._next // 2 % len(self._controllers)]
+        self._rotation_index += 1
+        return self._controller_addresses[
+            self._rotation_index // 2 % len(self._controller_addresses)
+        ]

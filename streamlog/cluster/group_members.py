@@ -26,22 +26,22 @@ from replication.errors import ReplicationError
 from replication.group import GroupHost, ReplicatedGroup
 from replication.intervals import gather_bounded
 from replication.types import GroupId, Membership, NodeId, Replica
-from streamlog.cluster.forwarding import Forwarding
-from streamlog.cluster.membership_steps import RecentEnds, take_step
+from streamlog.cluster.forwarding import CommandForwarder
+from streamlog.cluster.membership_steps import RecentLogEnds, take_membership_step
 from streamlog.cluster.metadata.records import SettledGroup, SettlePartitions
 from streamlog.cluster.metadata.state import MetadataState, Partition
 from streamlog.cluster.view import ClusterView
 from streamlog.model.errors import StreamlogError
 
 ROUND_MS: Final = 200
-COPIES_MAX: Final = 4
-STEPS_CONCURRENT: Final = 16
+CONCURRENT_COPIES_MAX: Final = 4
+CONCURRENT_STEPS_MAX: Final = 16
 SETTLE_TIMEOUT_MS: Final = 5_000
 
 _log = logging.getLogger(__name__)
 
 
-def desired_members(state: MetadataState) -> Membership:
+def desired_metadata_members(state: MetadataState) -> Membership:
     """Return the desired members of the metadata's Raft group: controllers vote, other nodes learn."""
     initial_members = {
         replica.node_id: replica for replica in state.bootstrap_record.membership.voters
@@ -70,27 +70,29 @@ async def change_metadata_members(
 
     This runs until it is cancelled.
     """
-    ends = RecentEnds()
+    ends = RecentLogEnds()
     while True:
-        target = None if view.state is None else desired_members(view.state)
+        target = None if view.state is None else desired_metadata_members(view.state)
         reached = group.membership == target and group.membership_committed
-        if target is None or reached or not group.established:
-            ends = RecentEnds()
-            await view.changed()  # also when a new leader has committed its first entry
+        if target is None or reached or not group.is_established_leader:
+            ends = RecentLogEnds()
+            await view.wait_for_change()  # also when a new leader has committed its first entry
             continue
         try:
-            await take_step(group, target, host.live_nodes(), ends)
+            await take_membership_step(group, target, host.live_nodes(), ends)
         except ReplicationError as error:
             _log.info("metadata_members_postponed", extra={"reason": str(error)})
         await asyncio.sleep(ROUND_MS / 1_000)
 
 
-class PartitionMoves:
+class PartitionMover:
     """Carries out the moves of the partitions that this node leads."""
 
-    def __init__(self, view: ClusterView, host: GroupHost, forwarding: Forwarding) -> None:
-        self._view, self._host, self._forwarding = view, host, forwarding
-        self._ends: dict[GroupId, RecentEnds] = {}
+    def __init__(self, view: ClusterView, host: GroupHost, forwarding: CommandForwarder) -> None:
+        self._view = view
+        self._group_host = host
+        self._forwarder = forwarding
+        self._recent_ends: dict[GroupId, RecentLogEnds] = {}
         """The recent log ends of the moving groups that this node led in the last round."""
 
     async def run(self) -> None:
@@ -98,37 +100,38 @@ class PartitionMoves:
         while True:
             state = self._view.state
             if state is None or not state.moving:
-                await self._view.changed()
+                await self._view.wait_for_change()
                 continue
-            await self._round(state)
+            await self._run_round(state)
             await asyncio.sleep(ROUND_MS / 1_000)
 
-    async def _round(self, state: MetadataState) -> None:
+    async def _run_round(self, state: MetadataState) -> None:
         """Take one step for each moving group that this node leads."""
-        live = self._host.live_nodes()
+        live = self._group_host.live_nodes()
         led = [
             (partition, group)
             for group_id in sorted(state.moving)
-            if (group := self._host.groups.get(group_id)) is not None and group.established
+            if (group := self._group_host.groups.get(group_id)) is not None
+            and group.is_established_leader
             for partition in (state.moving[group_id],)
         ]
-        self._ends = {
-            partition.group_id: self._ends.get(partition.group_id) or RecentEnds()
+        self._recent_ends = {
+            partition.group_id: self._recent_ends.get(partition.group_id) or RecentLogEnds()
             for partition, _ in led
         }
         copying = 0
         steps = []
         for partition, group in led:
             may_begin = False
-            if _needs_copy(partition, group) and _reachable(partition, live):
+            if _needs_copy(partition, group) and _are_replicas_alive(partition, live):
                 copying += 1
-                may_begin = copying <= COPIES_MAX
-            steps.append(partial(self._step, partition, group, live, may_begin=may_begin))
-        settled = [group for group in await gather_bounded(steps, STEPS_CONCURRENT) if group]
+                may_begin = copying <= CONCURRENT_COPIES_MAX
+            steps.append(partial(self._advance_move, partition, group, live, may_begin=may_begin))
+        settled = [group for group in await gather_bounded(steps, CONCURRENT_STEPS_MAX) if group]
         if settled:
-            await self._settle(settled)
+            await self._report_completed_moves(settled)
 
-    async def _step(
+    async def _advance_move(
         self,
         partition: Partition,
         group: ReplicatedGroup,
@@ -139,8 +142,8 @@ class PartitionMoves:
         """Take one step of a partition's move. Return the report for the metadata once it is complete."""
         target = partition.membership()
         try:
-            ends = self._ends[partition.group_id]
-            if not await take_step(group, target, live, ends, may_begin=may_begin):
+            ends = self._recent_ends[partition.group_id]
+            if not await take_membership_step(group, target, live, ends, may_begin=may_begin):
                 return None
         except ReplicationError as error:
             _log.info("move_postponed", extra={"group": partition.group_id, "reason": str(error)})
@@ -148,9 +151,9 @@ class PartitionMoves:
         replica_ids = tuple(voter.replica_id for voter in target.voters)
         return SettledGroup(partition.topic_id, partition.number, target.version, replica_ids)
 
-    async def _settle(self, groups: Sequence[SettledGroup]) -> None:
+    async def _report_completed_moves(self, groups: Sequence[SettledGroup]) -> None:
         try:
-            await self._forwarding.execute(SettlePartitions(tuple(groups)), SETTLE_TIMEOUT_MS)
+            await self._forwarder.execute(SettlePartitions(tuple(groups)), SETTLE_TIMEOUT_MS)
         except StreamlogError as error:
             _log.info("moves_not_settled_yet", extra={"reason": str(error)})
         else:
@@ -162,5 +165,5 @@ def _needs_copy(partition: Partition, group: ReplicatedGroup) -> bool:
     return any(not group.membership.is_voter(each.replica_id) for each in partition.replicas)
 
 
-def _reachable(partition: Partition, live: frozenset[NodeId]) -> bool:
+def _are_replicas_alive(partition: Partition, live: frozenset[NodeId]) -> bool:
     return all(replica.node_id in live for replica in partition.replicas)

@@ -26,24 +26,26 @@ from typing import Final
 from replication.group import GroupHost, ReplicatedGroup
 from replication.intervals import gather_bounded
 from replication.types import METADATA_GROUP, GroupId, NodeId, Position, Replica
-from streamlog.cluster.membership_steps import LAG_MAX, transfer_leadership
+from streamlog.cluster.membership_steps import LAG_OFFSETS_MAX, transfer_leadership
 from streamlog.cluster.metadata.state import NodeCondition
 from streamlog.cluster.view import ClusterView
 
 OUT_OF_SERVICE_CHECK_MS: Final = 500
-RETURNS_CONCURRENT: Final = 8
+ROUTINE_TRANSFERS_MAX: Final = 8
 """The limit on concurrent transfers that are not urgent. Each briefly pauses a partition."""
-LEAVES_CONCURRENT: Final = 64
+SHUTDOWN_TRANSFERS_MAX: Final = 64
 
 _log = logging.getLogger(__name__)
 
 
-class Leadership:
+class LeadershipHandover:
     """Hands the leadership of this node's Raft groups to other nodes."""
 
     def __init__(self, node_id: NodeId, view: ClusterView, host: GroupHost) -> None:
-        self._node_id, self._view, self._host = node_id, view, host
-        self._ready: dict[GroupId, None] = {}
+        self._node_id = node_id
+        self._view = view
+        self._group_host = host
+        self._ready_last_round: dict[GroupId, None] = {}
         """Groups whose preferred leader was ready in the last round."""
 
     async def elect_preferred_leaders(self) -> int:
@@ -54,14 +56,14 @@ class Leadership:
         """
         ready = {
             group_id: (group, target)
-            for group_id, group in self._led().items()
-            if (target := self._preferred_leader_of(group)) is not None
+            for group_id, group in self._led_groups().items()
+            if (target := self._ready_preferred_leader(group)) is not None
         }
-        due = [ready[group_id] for group_id in ready if group_id in self._ready]
-        self._ready = dict.fromkeys(ready)
+        due = [ready[group_id] for group_id in ready if group_id in self._ready_last_round]
+        self._ready_last_round = dict.fromkeys(ready)
         moved = await gather_bounded(
             [partial(transfer_leadership, group, [target]) for group, target in due],
-            RETURNS_CONCURRENT,
+            ROUTINE_TRANSFERS_MAX,
         )
         if due:
             _log.info("leaders_returned", extra={"moved": sum(moved), "due": len(due)})
@@ -72,69 +74,74 @@ class Leadership:
 
         Return whether the partition was handed over.
         """
-        target = self._preferred_leader_of(group) if group.established else None
+        target = self._ready_preferred_leader(group) if group.is_established_leader else None
         return target is not None and await transfer_leadership(group, [target])
 
-    async def leave_out_of_service(self) -> None:
+    async def hand_over_if_out_of_service(self) -> None:
         """Try once to hand over every leadership, if this node is in maintenance or drained."""
-        if self._in_service(self._node_id):
+        if self._is_in_service(self._node_id):
             return
         moved = await gather_bounded(
-            [partial(self.hand_over, group_id) for group_id in sorted(self._led())],
-            RETURNS_CONCURRENT,
+            [partial(self.hand_over, group_id) for group_id in sorted(self._led_groups())],
+            ROUTINE_TRANSFERS_MAX,
         )
         if any(moved):
             _log.info("leaders_left_resting_node", extra={"moved": sum(moved)})
 
-    def _in_service(self, node_id: NodeId) -> bool:
+    def _is_in_service(self, node_id: NodeId) -> bool:
         node = self._view.node(node_id)
         return node is None or node.condition is NodeCondition.ACTIVE
 
-    async def leave(self, timeout_ms: int) -> int:
+    async def hand_over_all(self, timeout_ms: int) -> int:
         """Hand over every group that this node leads, and return how many it still leads.
 
         The metadata goes last, because clients ask for the new leaders while the other groups move.
         """
-        groups = sorted(self._led(), key=lambda group_id: (group_id == METADATA_GROUP, group_id))
+        groups = sorted(
+            self._led_groups(), key=lambda group_id: (group_id == METADATA_GROUP, group_id)
+        )
         if not groups or not timeout_ms:
             return len(groups)
         try:
             async with asyncio.timeout(timeout_ms / 1_000):
                 await gather_bounded(
-                    [partial(self.hand_over, group_id) for group_id in groups], LEAVES_CONCURRENT
+                    [partial(self.hand_over, group_id) for group_id in groups],
+                    SHUTDOWN_TRANSFERS_MAX,
                 )
         except TimeoutError:
             pass  # The remaining groups elect new leaders after the stop.
-        led = self._led()  # It may have won other groups meanwhile.
+        led = self._led_groups()  # It may have won other groups meanwhile.
         moved = sum(group_id not in led for group_id in groups)
         _log.info("leadership_handed_over", extra={"moved": moved, "left": len(led)})
         return len(led)
 
     async def hand_over(self, group_id: GroupId) -> bool:
         """Transfer one Raft group's leadership to another node. Return whether this node lost it."""
-        group = self._host.groups.get(group_id)
-        if group is None or not group.established:
+        group = self._group_host.groups.get(group_id)
+        if group is None or not group.is_established_leader:
             return False
-        return await transfer_leadership(group, self._successors(group))
+        return await transfer_leadership(group, self._eligible_successors(group))
 
-    def _led(self) -> dict[GroupId, ReplicatedGroup]:
+    def _led_groups(self) -> dict[GroupId, ReplicatedGroup]:
         return {
-            group_id: group for group_id, group in self._host.groups.items() if group.established
+            group_id: group
+            for group_id, group in self._group_host.groups.items()
+            if group.is_established_leader
         }
 
-    def _preferred_leader_of(self, group: ReplicatedGroup) -> NodeId | None:
+    def _ready_preferred_leader(self, group: ReplicatedGroup) -> NodeId | None:
         """Return the preferred leader if it is another node and is ready, or else None."""
         creation = group.creation
         placed = self._view.partition(creation.topic_id, creation.partition)
         if placed is None or placed.group_id != creation.group_id:
             return None
         preferred = placed.preferred_leader
-        is_ready = preferred != self._node_id and preferred in self._successors(group)
+        is_ready = preferred != self._node_id and preferred in self._eligible_successors(group)
         return preferred if is_ready else None
 
-    def _successors(self, group: ReplicatedGroup) -> list[NodeId]:
+    def _eligible_successors(self, group: ReplicatedGroup) -> list[NodeId]:
         """Return the nodes that could lead, most caught up first. Ties rotate by group id."""
-        live = self._host.live_nodes()
+        live = self._group_host.live_nodes()
         progress = group.replica_progress()
         end = group.log.end.end
 
@@ -146,8 +153,8 @@ class Leadership:
             for replica in sorted(group.membership.voters, key=lambda voter: voter.node_id)
             if replica.node_id != self._node_id
             and replica.node_id in live
-            and self._in_service(replica.node_id)
-            and group.creation.offsets_between(match(replica), end) <= LAG_MAX
+            and self._is_in_service(replica.node_id)
+            and group.creation.offsets_between(match(replica), end) <= LAG_OFFSETS_MAX
         ]
         turn = group.creation.group_id % max(1, len(ready))
         spread = [*ready[turn:], *ready[:turn]]

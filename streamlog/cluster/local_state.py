@@ -30,7 +30,7 @@ from streamlog.storage.sealed_file import DamagedFile, read_sealed, write_sealed
 
 PATH: Final = "cluster.state"
 FORMAT_VERSION: Final = 1
-ADVICE: Final = (
+RECOVERY_ADVICE: Final = (
     "Put this node's own file back as it was; if it is lost, start a node in its place, on an empty"
     " data directory and under a node id that was never used"
 )
@@ -82,7 +82,9 @@ class LocalStateFile:
         try:
             sealed = await read_sealed(self._disk, PATH, _MAGIC, FORMAT_VERSION)
         except DamagedFile as error:
-            raise StorageFailed("reading the node's state", f"{error}. {ADVICE}") from error
+            raise StorageFailed(
+                "reading the node's state", f"{error}. {RECOVERY_ADVICE}"
+            ) from error
         if sealed is None:
             return
         message = pb.LocalState.FromString(sealed.content)
@@ -100,7 +102,8 @@ class LocalStateFile:
     async def save(self, **changes: Any) -> None:
         """Change fields of LocalState, which are durable on return. Raises OSError."""
         async with self._lock:
-            before, after = self._state, replace(self._state, **changes)
+            before = self._state
+            after = replace(self._state, **changes)
             if after == before:
                 return
             invariant(

@@ -8,24 +8,24 @@ controllers in its configuration determine which. `discovery` asks them and wait
 | when | condition | result | rule |
 |---|---|---|---|
 | a member starts | `cluster.state` is missing, or belongs to another cluster | StorageFailed | `check_local_state` |
-| | for several seconds, other nodes see a live process with its identity | IDENTITY_IN_USE | `duplicate_refusal` |
+| | for several seconds, other nodes see a live process with its identity | IDENTITY_IN_USE | `duplicate_identity_refusal` |
 | | more listed controllers belong to another cluster than to its own, and they are more than half as many as the controllers in its metadata log | CLUSTER_MISMATCH | `check_listed_controllers` |
-| a blank node starts | it is the only controller, without `new.cluster` | INVALID_CONFIG | `check_blank` |
-| | the list of controllers has its id at another address | INVALID_CONFIG | `check_blank` |
-| | controllers answer with different bootstrap records | CLUSTER_MISMATCH | `answered_record` |
-| | a controller's bootstrap record names this node and this directory | it adopts the record | `own_voter` |
-| | the record names this node with another directory, so this disk is not the one that voted | NODE_ID_TAKEN | `own_voter` |
-| | the record does not name this node | it registers, and follows as a learner | `own_voter` |
+| a blank node starts | it is the only controller, without `new.cluster` | INVALID_CONFIG | `check_blank_node_config` |
+| | the list of controllers has its id at another address | INVALID_CONFIG | `check_blank_node_config` |
+| | controllers answer with different bootstrap records | CLUSTER_MISMATCH | `agreed_bootstrap_record` |
+| | a controller's bootstrap record names this node and this directory | it adopts the record | `own_initial_voter` |
+| | the record names this node with another directory, so this disk is not the one that voted | NODE_ID_TAKEN | `own_initial_voter` |
+| | the record does not name this node | it registers, and follows as a learner | `own_initial_voter` |
 | | all controllers are blank and have the same list, and it is the first of them and has `new.cluster` | it bootstraps the cluster | `may_bootstrap` |
 | | the same, but two controllers have the same host name | INVALID_CONFIG | `check_controller_hosts` |
 | | the same, but it is the only controller and another cluster claims it as a member | NODE_ID_TAKEN | `claim_refusal` |
 | | anything else | it waits | |
-| a node registers | the metadata leader belongs to another cluster than the node, or than the controllers that answered it | CLUSTER_MISMATCH | `check_caller` |
-| | the leader sees another process with its identity | IDENTITY_IN_USE | `check_heard_process` |
+| a node registers | the metadata leader belongs to another cluster than the node, or than the controllers that answered it | CLUSTER_MISMATCH | `check_caller_cluster` |
+| | the leader sees another process with its identity | IDENTITY_IN_USE | `check_no_other_process` |
 | | its id was removed, or belongs to another directory | NODE_ID_TAKEN | `metadata/nodes.py` |
-| a member runs | a later start of its directory, or of a copy, has registered | IDENTITY_IN_USE | `overtaken_refusal` |
-| | it is the only node of its cluster, and a listed controller belongs to another | CLUSTER_MISMATCH | `check_running` |
-| | it holds no partition, and a node of its cluster answers that it was removed | NODE_ID_TAKEN | `check_running` |
+| a member runs | a later start of its directory, or of a copy, has registered | IDENTITY_IN_USE | `superseded_start_refusal` |
+| | it is the only node of its cluster, and a listed controller belongs to another | CLUSTER_MISMATCH | `check_may_keep_running` |
+| | it holds no partition, and a node of its cluster answers that it was removed | NODE_ID_TAKEN | `check_may_keep_running` |
 | | another cluster claims it as a member, and it knows no other node | CLUSTER_MISMATCH | `claim_refusal` |
 | | another cluster claims it, and it knows other nodes | only logged, because a stale address elsewhere must not stop a working cluster | |
 
@@ -52,15 +52,15 @@ from typing import Protocol
 from replication.errors import StorageFailed
 from replication.group import MembershipClaim
 from replication.types import DirectoryId, Membership, NodeId, Replica, ReplicaId
-from streamlog.cluster.local_state import ADVICE as STATE_ADVICE
 from streamlog.cluster.local_state import PATH as LOCAL_STATE_PATH
+from streamlog.cluster.local_state import RECOVERY_ADVICE as STATE_ADVICE
 from streamlog.cluster.metadata.state import BootstrapRecord, Node
-from streamlog.model.cluster_version import NEWEST
+from streamlog.model.cluster_version import NEWEST_VERSION
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.node import NODE_SETTINGS, NodeConfig
 
 
-class Identity(Protocol):
+class DirectoryIdentity(Protocol):
     """The identity of this node's data directory (streamlog.storage.identity.NodeIdentity)."""
 
     @property
@@ -76,7 +76,7 @@ class Identity(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class NodeAnswer:
+class DescribeNodeAnswer:
     """A node's response to DescribeNode."""
 
     address: str
@@ -87,7 +87,7 @@ class NodeAnswer:
     bootstrap_record: BootstrapRecord | None
     """The responding node's bootstrap record, or None if its directory is blank."""
     controllers: str = ""
-    """The responding node's configured controllers, formatted by `controllers_text`."""
+    """The responding node's configured controllers, formatted by `format_controllers`."""
     heard_boot_id: int = 0
     """The boot id of the live process that the responder sees under the caller's node id, or 0."""
     heard_lsn: int = 0
@@ -103,7 +103,7 @@ class NodeAnswer:
         return 0 if self.bootstrap_record is None else self.bootstrap_record.cluster_id
 
 
-def controllers_text(config: NodeConfig) -> str:
+def format_controllers(config: NodeConfig) -> str:
     """Format the configured controllers in the form in which nodes compare them."""
     return NODE_SETTINGS["controllers"].format(config.controllers)
 
@@ -111,7 +111,7 @@ def controllers_text(config: NodeConfig) -> str:
 # A member starts.
 
 
-def check_local_state(identity: Identity, recorded: BootstrapRecord | None) -> None:
+def check_local_state(identity: DirectoryIdentity, recorded: BootstrapRecord | None) -> None:
     """Raise StorageFailed if a member's `cluster.state` is missing or belongs to another cluster.
 
     The file says which replicas were created here. Without it, missing replicas would be recreated
@@ -128,20 +128,20 @@ def check_local_state(identity: Identity, recorded: BootstrapRecord | None) -> N
     )
 
 
-def concerns(identity: Identity, answer: NodeAnswer) -> bool:
+def is_about_this_node(identity: DirectoryIdentity, answer: DescribeNodeAnswer) -> bool:
     """Return whether the answer is about this node, not a node of another cluster with the same id."""
     return 0 in {identity.cluster_id, answer.cluster_id} or identity.cluster_id == answer.cluster_id
 
 
-def duplicate_refusal(
-    identity: Identity, boot_id: int, answers: Sequence[NodeAnswer]
+def duplicate_identity_refusal(
+    identity: DirectoryIdentity, boot_id: int, answers: Sequence[DescribeNodeAnswer]
 ) -> StreamlogError | None:
     """Return IDENTITY_IN_USE if another process has this identity, because both would vote.
 
     `boot_id` is this process's.
     """
 
-    def has_duplicate(answer: NodeAnswer) -> bool:
+    def has_duplicate(answer: DescribeNodeAnswer) -> bool:
         if (answer.node_id, answer.directory_id) == (identity.node_id, identity.directory_id):
             return answer.boot_id != boot_id
         return answer.heard_boot_id not in {0, boot_id}
@@ -163,7 +163,7 @@ def check_listed_controllers(
     config: NodeConfig,
     own: BootstrapRecord,
     remembered: Sequence[NodeId],
-    answers: Sequence[NodeAnswer],
+    answers: Sequence[DescribeNodeAnswer],
 ) -> None:
     """Raise CLUSTER_MISMATCH if too many configured controllers belong to another cluster.
 
@@ -184,7 +184,7 @@ def check_listed_controllers(
 # A blank node starts.
 
 
-def check_blank(config: NodeConfig) -> None:
+def check_blank_node_config(config: NodeConfig) -> None:
     """Raise INVALID_CONFIG if a blank node's configuration could form a cluster by accident.
 
     This catches a sole controller without `new.cluster`, and a list that was meant for another
@@ -203,11 +203,11 @@ def check_blank(config: NodeConfig) -> None:
             Reason.INVALID_CONFIG,
             f"controllers has node {config.node_id} at {listed}, but this node advertises"
             f" {config.advertised}: use a node id that nobody has, or correct the list",
-            {"key": "controllers", "value": controllers_text(config)},
+            {"key": "controllers", "value": format_controllers(config)},
         )
 
 
-def answered_record(answers: Sequence[NodeAnswer]) -> BootstrapRecord | None:
+def agreed_bootstrap_record(answers: Sequence[DescribeNodeAnswer]) -> BootstrapRecord | None:
     """Return the controllers' bootstrap record, or None if all are blank.
 
     Raises CLUSTER_MISMATCH if their records differ.
@@ -229,7 +229,7 @@ def answered_record(answers: Sequence[NodeAnswer]) -> BootstrapRecord | None:
     return None if first is None else first[1]
 
 
-def own_voter(record: BootstrapRecord, identity: Identity) -> Replica | None:
+def own_initial_voter(record: BootstrapRecord, identity: DirectoryIdentity) -> Replica | None:
     """Return this node's metadata replica if it is an initial member, or else None.
 
     Raises NODE_ID_TAKEN if the initial member with this node id has another directory.
@@ -247,23 +247,25 @@ def own_voter(record: BootstrapRecord, identity: Identity) -> Replica | None:
     return own
 
 
-def other_lists(config: NodeConfig, answers: Sequence[NodeAnswer]) -> Sequence[NodeAnswer]:
+def with_other_controller_list(
+    config: NodeConfig, answers: Sequence[DescribeNodeAnswer]
+) -> Sequence[DescribeNodeAnswer]:
     """Return the answers of the nodes whose list of controllers differs from this node's."""
-    listed = controllers_text(config)
+    listed = format_controllers(config)
     return [answer for answer in answers if answer.controllers != listed]
 
 
-def may_bootstrap(config: NodeConfig, answers: Sequence[NodeAnswer]) -> bool:
+def may_bootstrap(config: NodeConfig, answers: Sequence[DescribeNodeAnswer]) -> bool:
     """Return whether this node may form a new cluster.
 
     `answers` come from the other controllers, which must all be blank.
     """
     is_first = config.bootstrap and config.node_id == config.controllers[0][0]
     all_answer = len(answers) == len(config.controllers) - 1
-    return is_first and all_answer and not other_lists(config, answers)
+    return is_first and all_answer and not with_other_controller_list(config, answers)
 
 
-def check_controller_hosts(config: NodeConfig, answers: Sequence[NodeAnswer]) -> None:
+def check_controller_hosts(config: NodeConfig, answers: Sequence[DescribeNodeAnswer]) -> None:
     """Raise INVALID_CONFIG if two controllers of a new cluster would run on one host."""
     first_on = {config.host_name: config.node_id}
     for answer in answers:
@@ -273,12 +275,15 @@ def check_controller_hosts(config: NodeConfig, answers: Sequence[NodeAnswer]) ->
                 Reason.INVALID_CONFIG,
                 f"the controllers must be on different hosts, but nodes {first} and"
                 f" {answer.node_id} both run on {answer.host}: correct controllers or host.name",
-                {"key": "controllers", "value": controllers_text(config)},
+                {"key": "controllers", "value": format_controllers(config)},
             )
 
 
-def new_record(
-    cluster_id: int, config: NodeConfig, identity: Identity, answers: Sequence[NodeAnswer]
+def new_bootstrap_record(
+    cluster_id: int,
+    config: NodeConfig,
+    identity: DirectoryIdentity,
+    answers: Sequence[DescribeNodeAnswer],
 ) -> BootstrapRecord:
     """Return the bootstrap record of a new cluster whose voters are the listed controllers."""
     directories = {answer.node_id: answer.directory_id for answer in answers}
@@ -287,13 +292,13 @@ def new_record(
         Replica(ReplicaId(number), NodeId(node_id), directories[NodeId(node_id)])
         for number, (node_id, _) in enumerate(config.controllers, start=1)
     )
-    return BootstrapRecord(cluster_id, Membership(voters), NEWEST)
+    return BootstrapRecord(cluster_id, Membership(voters), NEWEST_VERSION)
 
 
 # A node registers.
 
 
-def check_caller(caller_cluster_id: int, cluster_id: int) -> None:
+def check_caller_cluster(caller_cluster_id: int, cluster_id: int) -> None:
     """Raise CLUSTER_MISMATCH unless the caller belongs to this cluster, or to none yet."""
     if caller_cluster_id not in {0, cluster_id}:
         raise StreamlogError(
@@ -304,12 +309,12 @@ def check_caller(caller_cluster_id: int, cluster_id: int) -> None:
         )
 
 
-def check_heard_process(node_id: NodeId, boot_id: int, heard_boot_id: int) -> None:
+def check_no_other_process(node_id: NodeId, boot_id: int, live_boot_id: int) -> None:
     """Raise IDENTITY_IN_USE if the metadata leader sees another process of a registering node.
 
-    `heard_boot_id` identifies the process that the leader sees, and is 0 if there is none.
+    `live_boot_id` identifies the process that the leader sees, and is 0 if there is none.
     """
-    if heard_boot_id not in {0, boot_id}:
+    if live_boot_id not in {0, boot_id}:
         raise StreamlogError(
             Reason.IDENTITY_IN_USE,
             f"node {node_id} is already running in another process, on the same data"
@@ -321,8 +326,8 @@ def check_heard_process(node_id: NodeId, boot_id: int, heard_boot_id: int) -> No
 # A member runs.
 
 
-def overtaken_refusal(
-    identity: Identity, boot_id: int, registered: Node | None
+def superseded_start_refusal(
+    identity: DirectoryIdentity, boot_id: int, registered: Node | None
 ) -> StreamlogError | None:
     """Return IDENTITY_IN_USE if another start of this data directory has registered, or else None."""
     if registered is None or registered.boot_id == boot_id:
@@ -336,7 +341,7 @@ def overtaken_refusal(
     )
 
 
-def check_not_removed(node_id: NodeId, answer: NodeAnswer) -> None:
+def check_not_removed(node_id: NodeId, answer: DescribeNodeAnswer) -> None:
     """Raise NODE_ID_TAKEN if the answering node's cluster has removed this id."""
     if answer.asker_removed:
         raise StreamlogError(
@@ -349,7 +354,9 @@ def check_not_removed(node_id: NodeId, answer: NodeAnswer) -> None:
         )
 
 
-def check_running(node_id: NodeId, cluster_id: int, answer: NodeAnswer, *, alone: bool) -> None:
+def check_may_keep_running(
+    node_id: NodeId, cluster_id: int, answer: DescribeNodeAnswer, *, alone: bool
+) -> None:
     """Raise an error if another node's answer shows that this running node must stop.
 
     The reason is NODE_ID_TAKEN if this node was removed, and CLUSTER_MISMATCH if it formed a separate

@@ -1,7 +1,7 @@
 """Changes a Raft group that this node leads to its desired members, one safe step at a time.
 
 1. Missing replicas join as learners, which does not affect the group's quorum.
-2. When the future voters have everything that the log had about a second ago (`RecentEnds`), the
+2. When the future voters have everything that the log had about a second ago (`RecentLogEnds`), the
 voters change by joint consensus. A limit on the lag in offsets alone would not be enough. A blank
 replica of a short log of large records would vote at once, the group would wait for it, and it
 would be copied to at an unlimited rate.
@@ -26,10 +26,10 @@ from replication.errors import ReplicationError
 from replication.group import ReplicatedGroup
 from replication.types import Membership, NodeId, Position, Replica, ReplicaId
 
-LAG_MAX: Final = 20_000
+LAG_OFFSETS_MAX: Final = 20_000
 """The largest lag in offsets for becoming a voter or leader. It exceeds a few batches in flight."""
 STEP_TIMEOUT_MS: Final = 10_000
-ROUNDS_REMEMBERED: Final = 5
+LAG_ROUNDS_MAX: Final = 5
 """How many rounds of about 200 ms a new voter may lag. Such a replica keeps up with the log, and
 lags only because of batches in flight and slow disks.
 """
@@ -37,48 +37,48 @@ lags only because of batches in flight and slow disks.
 _log = logging.getLogger(__name__)
 
 
-class RecentEnds:
+class RecentLogEnds:
     """The end offsets of a leader's log in its last ROUNDS_REMEMBERED rounds."""
 
     def __init__(self) -> None:
-        self._ends: deque[Position] = deque(maxlen=ROUNDS_REMEMBERED)
+        self._ends: deque[Position] = deque(maxlen=LAG_ROUNDS_MAX)
 
-    def note(self, end: Position) -> Position:
+    def record_end(self, end: Position) -> Position:
         """Record this round's end. Return the oldest one, which a new replica must reach to vote."""
         self._ends.append(end)
         return self._ends[0]
 
 
 @dataclass(frozen=True, slots=True)
-class Change:
+class ChangeMembers:
     """The step that changes the membership to `to`."""
 
-    to: Membership
+    membership: Membership
 
 
 @dataclass(frozen=True, slots=True)
-class HandOver:
+class HandOverLeadership:
     """The step that transfers leadership to one of the replicas in `to`."""
 
-    to: tuple[Replica, ...]
+    successors: tuple[Replica, ...]
 
 
 @dataclass(frozen=True, slots=True)
-class Wait:
+class WaitForReplicas:
     """The step that waits for replicas to catch up, or for a change to finish."""
 
 
 @dataclass(frozen=True, slots=True)
-class Done:
+class MembersReached:
     """No step is needed, because the group has its desired members."""
 
 
-Step = Change | HandOver | Wait | Done
+MembershipStep = ChangeMembers | HandOverLeadership | WaitForReplicas | MembersReached
 
 
-def next_step(
+def next_membership_step(
     present: Membership, target: Membership, own: ReplicaId, ready: Callable[[Replica], bool]
-) -> Step:
+) -> MembershipStep:
     """Choose the next step towards `target`.
 
     Args:
@@ -88,39 +88,39 @@ def next_step(
         ready: returns whether a replica is alive and nearly caught up.
     """
     if present.joint:
-        return Wait()
+        return WaitForReplicas()
     if present == target:
-        return Done()
+        return MembersReached()
     desired = (*target.voters, *target.learners)
     missing = [replica for replica in desired if present.find(replica.replica_id) is None]
     if missing:
         stay = [learner for learner in present.learners if learner in desired]
         learners = tuple(sorted((*stay, *missing)))
-        return Change(Membership(present.voters, (), learners, target.version))
+        return ChangeMembers(Membership(present.voters, (), learners, target.version))
     newcomers = [voter for voter in target.voters if not present.is_voter(voter.replica_id)]
     if not all(ready(newcomer) for newcomer in newcomers):
-        return Wait()
+        return WaitForReplicas()
     if any(voter.replica_id == own for voter in target.voters):
-        return Change(target)
+        return ChangeMembers(target)
     successors = tuple(
         voter for voter in target.voters if present.is_voter(voter.replica_id) and ready(voter)
     )
     if successors:
-        return HandOver(successors)
+        return HandOverLeadership(successors)
     if not newcomers:
-        return Wait()
+        return WaitForReplicas()
     leader = present.find(own)
     assert leader is not None
     others = tuple(learner for learner in target.learners if learner != leader)
     voters = tuple(sorted((*target.voters, leader)))
-    return Change(Membership(voters, (), others, target.version))
+    return ChangeMembers(Membership(voters, (), others, target.version))
 
 
-async def take_step(
+async def take_membership_step(
     group: ReplicatedGroup,
     target: Membership,
     live: Collection[NodeId],
-    ends: RecentEnds,
+    ends: RecentLogEnds,
     *,
     may_begin: bool = True,
 ) -> bool:
@@ -129,35 +129,36 @@ async def take_step(
     A leader must pass the same `ends` in each round. `may_begin` allows adding replicas, which then
     copy the log. Raises ReplicationError if the step was not taken, and the caller should retry.
     """
-    if not group.established:
+    if not group.is_established_leader:
         return False
-    progress, end = group.replica_progress(), group.log.end.end
-    enough = ends.note(end)
+    progress = group.replica_progress()
+    end = group.log.end.end
+    enough = ends.record_end(end)
 
     def ready(replica: Replica) -> bool:
         match = progress.get(replica.replica_id, Position(0))
         may_vote = match >= enough or group.membership.is_voter(replica.replica_id)
         lag = group.creation.offsets_between(match, end)
-        return replica.node_id in live and lag <= LAG_MAX and may_vote
+        return replica.node_id in live and lag <= LAG_OFFSETS_MAX and may_vote
 
-    step = next_step(group.membership, target, group.creation.local_replica_id, ready)
+    step = next_membership_step(group.membership, target, group.creation.local_replica_id, ready)
     try:
         async with asyncio.timeout(STEP_TIMEOUT_MS / 1_000):
             match step:
-                case Done():
+                case MembersReached():
                     await group.change_membership(target)  # returns when it is committed
                     return True
-                case Change(to):
+                case ChangeMembers(to):
                     find = group.membership.find
                     begins = any(find(each.replica_id) is None for each in to.replicas())
                     if may_begin or not begins:
                         await group.change_membership(to)
-                case HandOver(to):
+                case HandOverLeadership(to):
                     most_first = sorted(
                         to, key=lambda each: progress.get(each.replica_id, 0), reverse=True
                     )
                     await transfer_leadership(group, [each.node_id for each in most_first])
-                case Wait():
+                case WaitForReplicas():
                     pass
     except TimeoutError:
         pass
@@ -167,7 +168,7 @@ async def take_step(
 async def transfer_leadership(group: ReplicatedGroup, targets: Sequence[NodeId]) -> bool:
     """Try each target in turn, and return whether this node no longer leads the group."""
     for target in targets:
-        if not group.established:
+        if not group.is_established_leader:
             return True
         try:
             await group.transfer_leadership(target)

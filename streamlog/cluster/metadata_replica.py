@@ -24,19 +24,19 @@ from typing import Final
 from replication.errors import StorageFailed
 from replication.group import GroupHost, ReplicatedGroup
 from replication.types import METADATA_GROUP, GroupCreation, Membership, Replica, ReplicaId
-from streamlog.cluster.forwarding import Forwarding
-from streamlog.cluster.local_state import ADVICE as STATE_ADVICE
+from streamlog.cluster.forwarding import CommandForwarder
 from streamlog.cluster.local_state import PATH as LOCAL_STATE_PATH
+from streamlog.cluster.local_state import RECOVERY_ADVICE as STATE_ADVICE
 from streamlog.cluster.local_state import LocalStateFile
-from streamlog.cluster.membership_rules import Identity
+from streamlog.cluster.membership_rules import DirectoryIdentity
 from streamlog.cluster.metadata.records import RegisterNode
 from streamlog.cluster.metadata.state import BootstrapRecord
 from streamlog.cluster.problems import NodeProblems, Problem
-from streamlog.cluster.registration import REFUSALS
+from streamlog.cluster.registration import FATAL_REASONS
 from streamlog.model.errors import Reason, StreamlogError
 
-KIND: Final = "metadata"
-PAUSE_MS: Final = 500
+METADATA_GROUP_KIND: Final = "metadata"
+RETRY_PAUSE_MS: Final = 500
 TIMEOUT_MS: Final = 2_000
 
 _log = logging.getLogger(__name__)
@@ -47,16 +47,19 @@ class MetadataReplica:
 
     def __init__(
         self,
-        identity: Identity,
+        identity: DirectoryIdentity,
         local: LocalStateFile,
         host: GroupHost,
-        forwarding: Forwarding,
+        forwarding: CommandForwarder,
         registration: Callable[[int], RegisterNode],
         problems: NodeProblems,
     ) -> None:
         """`registration` builds the command that registers this node, given a cluster id."""
-        self._identity, self._local, self._host = identity, local, host
-        self._forwarding, self._registration = forwarding, registration
+        self._identity = identity
+        self._local_state = local
+        self._group_host = host
+        self._forwarder = forwarding
+        self._build_registration = registration
         self._problems = problems
 
     async def open(self, bootstrap_record: BootstrapRecord) -> ReplicatedGroup:
@@ -64,8 +67,8 @@ class MetadataReplica:
 
         Raises StreamlogError, StorageFailed or OSError.
         """
-        group = self._host.groups.get(METADATA_GROUP)
-        local = self._local.state
+        group = self._group_host.groups.get(METADATA_GROUP)
+        local = self._local_state.state
         if group is None and local.metadata_group_created:
             raise StreamlogError(
                 Reason.CORRUPT_LOG,
@@ -74,10 +77,10 @@ class MetadataReplica:
             )
         if group.log.lost if group is not None else local.creations_forgotten:
             group = await self._resolve_loss(group, bootstrap_record)
-            local = self._local.state
+            local = self._local_state.state
         if group is None:
             assert local.metadata_replica_id is not None
-            group = await self._create(bootstrap_record, local.metadata_replica_id)
+            group = await self._create_replica(bootstrap_record, local.metadata_replica_id)
         if group.creation.local_replica_id != local.metadata_replica_id:
             raise StorageFailed(
                 "reading the node's state",
@@ -85,10 +88,10 @@ class MetadataReplica:
                 f" {local.metadata_replica_id} of the metadata, here is"
                 f" {group.creation.local_replica_id}. {STATE_ADVICE}",
             )
-        await self._local.save(metadata_group_created=True)
+        await self._local_state.save(metadata_group_created=True)
         return group
 
-    async def _create(
+    async def _create_replica(
         self, bootstrap_record: BootstrapRecord, replica_id: ReplicaId
     ) -> ReplicatedGroup:
         membership = bootstrap_record.membership
@@ -96,10 +99,10 @@ class MetadataReplica:
             own = Replica(replica_id, self._identity.node_id, self._identity.directory_id)
             membership = Membership(membership.voters, learners=(own,))
         creation = GroupCreation(
-            METADATA_GROUP, membership, replica_id, KIND, freed_by_snapshots=True
+            METADATA_GROUP, membership, replica_id, METADATA_GROUP_KIND, freed_by_snapshots=True
         )
         is_first = membership.voters[0].replica_id == replica_id
-        return await self._host.create(creation, campaign=is_first)
+        return await self._group_host.create(creation, campaign=is_first)
 
     async def _resolve_loss(
         self, group: ReplicatedGroup | None, bootstrap_record: BootstrapRecord
@@ -113,9 +116,9 @@ class MetadataReplica:
         Raises StreamlogError if the node must stop, or OSError.
         """
         own = lost = None if group is None else group.creation.local_replica_id
-        if group is None or self._local.state.metadata_group_created:
+        if group is None or self._local_state.state.metadata_group_created:
             # This may be a successor of `own` whose creation a damaged journal forgot.
-            lost = self._local.state.metadata_replica_id or own
+            lost = self._local_state.state.metadata_replica_id or own
         assert lost is not None
         _log.error(
             "metadata_replica_lost",
@@ -127,39 +130,41 @@ class MetadataReplica:
                 " to continue with the most complete replica",
             },
         )
-        while self._local.state.metadata_replica_id == lost:
+        while self._local_state.state.metadata_replica_id == lost:
             if group is not None and own == lost and not group.log.lost:
-                self._problems.over(Problem.METADATA_REPLICA_LOST)
+                self._problems.clear(Problem.METADATA_REPLICA_LOST)
                 return group
             command = replace(
-                self._registration(bootstrap_record.cluster_id), lost_metadata_replica=lost
+                self._build_registration(bootstrap_record.cluster_id), lost_metadata_replica=lost
             )
             try:
-                executed = await self._forwarding.execute(command, TIMEOUT_MS)
+                executed = await self._forwarder.execute(command, TIMEOUT_MS)
             except StreamlogError as error:
-                if error.reason in REFUSALS:
+                if error.reason in FATAL_REASONS:
                     raise
-                await self._postpone(str(error))
+                await self._report_loss_and_pause(str(error))
                 continue
             if executed.node is None or executed.node.metadata_replica_id == lost:
-                await self._postpone("the metadata leader's release cannot replace lost replicas")
+                await self._report_loss_and_pause(
+                    "the metadata leader's release cannot replace lost replicas"
+                )
                 continue
             # Save both at once, so that a restart knows that the group must be created again.
-            await self._local.save(
+            await self._local_state.save(
                 metadata_replica_id=executed.node.metadata_replica_id,
                 metadata_group_created=False,
             )
-        self._problems.over(Problem.METADATA_REPLICA_LOST)
-        await self._host.remove(METADATA_GROUP)
+        self._problems.clear(Problem.METADATA_REPLICA_LOST)
+        await self._group_host.remove(METADATA_GROUP)
         return None
 
-    async def _postpone(self, reason: str) -> None:
+    async def _report_loss_and_pause(self, reason: str) -> None:
         _log.info("metadata_renewal_postponed", extra={"reason": reason})
-        self._problems.found(
+        self._problems.report(
             Problem.METADATA_REPLICA_LOST,
             "its replica of the metadata is lost, and a majority of the controllers has to replace"
             " it before the node serves. If a majority of the replicas is lost, no automatic"
             " recovery is safe: stop the nodes that report this, and run `streamlog cluster"
             f" force-recover` to continue with another node's replica ({reason})",
         )
-        await asyncio.sleep(PAUSE_MS / 1_000)
+        await asyncio.sleep(RETRY_PAUSE_MS / 1_000)

@@ -15,11 +15,11 @@ from dataclasses import replace
 from typing import Final
 
 from replication.group import GroupHost
-from replication.ports import Random, Worker
+from replication.ports import ComputeWorker, Random
 from replication.types import NodeId, Position
-from streamlog.cluster.drain import assignments
-from streamlog.cluster.executor import Executed
-from streamlog.cluster.forwarding import Forwarding
+from streamlog.cluster.drain import moves_to_assignments
+from streamlog.cluster.executor import CommandResult
+from streamlog.cluster.forwarding import CommandForwarder
 from streamlog.cluster.metadata.checks import check_topic_name
 from streamlog.cluster.metadata.records import (
     AccessChanged,
@@ -38,15 +38,15 @@ from streamlog.cluster.metadata.records import (
     SetNodeCondition,
     SetReplicationFactor,
 )
-from streamlog.cluster.metadata.relocation import Relocation
+from streamlog.cluster.metadata.relocation import MovePlanner
 from streamlog.cluster.metadata.state import MetadataState, NodeCondition, Topic
 from streamlog.cluster.view import ClusterView
 from streamlog.model.access.entries import User
-from streamlog.model.cluster_version import KAFKA
+from streamlog.model.cluster_version import VERSION_WITH_KAFKA
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.live import LiveSettings
 
-PRODUCER_IDS: Final = 1_000
+PRODUCER_ID_BLOCK_SIZE: Final = 1_000
 """The number of producer ids that a node takes from the metadata at a time."""
 VIEW_WAIT_MS: Final = 5_000
 """The longest that a change waits to appear in this node's own view."""
@@ -54,7 +54,7 @@ VIEW_WAIT_MS: Final = 5_000
 _log = logging.getLogger(__name__)
 
 
-class Operations:
+class MetadataOperations:
     """Builds metadata commands, forwards them to the leader, and waits for their results."""
 
     def __init__(
@@ -64,15 +64,18 @@ class Operations:
         *,
         view: ClusterView,
         host: GroupHost,
-        forwarding: Forwarding,
+        forwarding: CommandForwarder,
         random: Random,
     ) -> None:
-        self._node_id, self._settings = node_id, settings
-        self._view, self._host = view, host
-        self._forwarding, self._random = forwarding, random
+        self._node_id = node_id
+        self._settings = settings
+        self._view = view
+        self._group_host = host
+        self._forwarder = forwarding
+        self._random = random
         self._next_producer_id = self._producer_ids_end = 0
         self._producer_ids_lock = asyncio.Lock()
-        self.before_putting_users: list[Callable[[Sequence[str]], Awaitable[None]]] = []
+        self.user_creation_hooks: list[Callable[[Sequence[str]], Awaitable[None]]] = []
         """The hooks that get the names of users before those are created or replaced.
 
         A hook may raise StreamlogError to refuse the change.
@@ -85,7 +88,7 @@ class Operations:
         """The replication factor for a topic that is created without one."""
         # Count controllers that have not registered yet too. Otherwise the first topic of a new
         # cluster could get fewer replicas than the cluster will have hosts.
-        return min(self._settings.now.default_replication_factor, self._view.host_count())
+        return min(self._settings.current.default_replication_factor, self._view.host_count())
 
     async def create_topic(
         self,
@@ -107,18 +110,18 @@ class Operations:
         """
         check_topic_name(name)
         if assigned:
-            self._check_version("assigning new partitions")
+            self._require_kafka_cluster_version("assigning new partitions")
         command = CreateTopic(
             name,
-            partition_count or self._settings.now.default_partitions,
+            partition_count or self._settings.current.default_partitions,
             replication_factor or self.default_replication_factor,
             dict(overrides or {}),
-            self._request_id(),
+            self._new_request_id(),
             validate_only,
             assignments=tuple(assigned),
             user=user,
         )
-        return await self._change_topic(command, timeout_ms)
+        return await self._execute_topic_command(command, timeout_ms)
 
     async def alter_topic(
         self,
@@ -133,9 +136,14 @@ class Operations:
         """Change a topic's settings. Raises the errors of `create_topic`, and UNKNOWN_TOPIC."""
         check_topic_name(name)
         command = AlterTopic(
-            name, dict(overrides or {}), tuple(unset), validate_only, self._request_id(), only_raise
+            name,
+            dict(overrides or {}),
+            tuple(unset),
+            validate_only,
+            self._new_request_id(),
+            only_raise,
         )
-        return await self._change_topic(command, timeout_ms)
+        return await self._execute_topic_command(command, timeout_ms)
 
     async def add_partitions(
         self,
@@ -153,11 +161,11 @@ class Operations:
         """
         check_topic_name(name)
         if assigned:
-            self._check_version("assigning new partitions")
+            self._require_kafka_cluster_version("assigning new partitions")
         command = AddPartitions(
-            name, partition_count, validate_only, (), self._request_id(), tuple(assigned), user
+            name, partition_count, validate_only, (), self._new_request_id(), tuple(assigned), user
         )
-        return await self._change_topic(command, timeout_ms)
+        return await self._execute_topic_command(command, timeout_ms)
 
     async def delete_topic(
         self, name: str, *, topic_id: int = 0, timeout_ms: float | None = None
@@ -168,15 +176,17 @@ class Operations:
         """
         check_topic_name(name)
         if topic_id:
-            self._check_version("deleting a topic by its id")
-        await self._change(DeleteTopic(name, self._request_id(), topic_id), timeout_ms)
+            self._require_kafka_cluster_version("deleting a topic by its id")
+        await self._execute_and_wait(
+            DeleteTopic(name, self._new_request_id(), topic_id), timeout_ms
+        )
 
     async def wait_for_topic(self, name: str, timeout_ms: float) -> Topic:
         """Return the topic as soon as this node knows it. Raises UNKNOWN_TOPIC on timeout."""
         try:
             async with asyncio.timeout(timeout_ms / 1_000):
                 while (topic := self._view.topic(name)) is None:
-                    await self._view.changed()
+                    await self._view.wait_for_change()
                 return topic
         except TimeoutError:
             raise StreamlogError(
@@ -191,18 +201,18 @@ class Operations:
         async with self._producer_ids_lock:
             if self._next_producer_id == self._producer_ids_end:
                 # Asking twice at worst wastes a block.
-                executed = await self._forwarding.execute(
-                    AllocateProducerIds(self._node_id, PRODUCER_IDS),
-                    timeout_ms or self._settings.now.request_timeout_ms,
+                executed = await self._forwarder.execute(
+                    AllocateProducerIds(self._node_id, PRODUCER_ID_BLOCK_SIZE),
+                    timeout_ms or self._settings.current.request_timeout_ms,
                 )
                 self._next_producer_id = executed.first_producer_id
-                self._producer_ids_end = self._next_producer_id + PRODUCER_IDS
+                self._producer_ids_end = self._next_producer_id + PRODUCER_ID_BLOCK_SIZE
             self._next_producer_id += 1
             return self._next_producer_id - 1
 
     # Nodes and placement.
 
-    async def set_condition(
+    async def set_node_condition(
         self,
         node_id: NodeId,
         condition: NodeCondition,
@@ -217,21 +227,21 @@ class Operations:
         Raises StreamlogError: UNKNOWN_NODE, MAJORITY_AT_RISK, INVALID_REQUEST,
         INVALID_REPLICATION_FACTOR, METADATA_*.
         """
-        await self._change(
+        await self._execute_and_wait(
             SetNodeCondition(
                 node_id,
                 condition,
                 replacement or NodeId(0),
                 force,
                 validate_only,
-                request_id=self._request_id(),
+                request_id=self._new_request_id(),
                 whole_host=whole_host,
             )
         )
 
     async def remove_node(self, node_id: NodeId, *, validate_only: bool = False) -> None:
         """Remove a node permanently. Raises StreamlogError: UNKNOWN_NODE, NODE_IN_USE, METADATA_*."""
-        await self._change(RemoveNode(node_id, validate_only, self._request_id()))
+        await self._execute_and_wait(RemoveNode(node_id, validate_only, self._new_request_id()))
 
     async def set_controllers(
         self, node_ids: Sequence[NodeId], *, validate_only: bool = False
@@ -240,8 +250,8 @@ class Operations:
 
         Raises StreamlogError: UNKNOWN_NODE, MAJORITY_AT_RISK, INVALID_REQUEST, METADATA_*.
         """
-        await self._change(
-            SetControllers(tuple(node_ids), validate_only, request_id=self._request_id())
+        await self._execute_and_wait(
+            SetControllers(tuple(node_ids), validate_only, request_id=self._new_request_id())
         )
 
     async def raise_cluster_version(self, version: int, *, validate_only: bool = False) -> int:
@@ -249,8 +259,8 @@ class Operations:
 
         Raises StreamlogError: INVALID_REQUEST, METADATA_*.
         """
-        command = RaiseClusterVersion(version, validate_only, self._request_id())
-        return (await self._change(command)).cluster_version
+        command = RaiseClusterVersion(version, validate_only, self._new_request_id())
+        return (await self._execute_and_wait(command)).cluster_version
 
     async def move_partitions(
         self, wanted: Sequence[Assignment], *, force: bool = False, validate_only: bool = False
@@ -259,8 +269,10 @@ class Operations:
 
         Raises StreamlogError: UNKNOWN_*, MAJORITY_AT_RISK, INVALID_REQUEST, METADATA_*.
         """
-        await self._change(
-            ReassignPartitions(tuple(wanted), force, validate_only, request_id=self._request_id())
+        await self._execute_and_wait(
+            ReassignPartitions(
+                tuple(wanted), force, validate_only, request_id=self._new_request_id()
+            )
         )
 
     async def set_replication_factor(
@@ -271,19 +283,21 @@ class Operations:
         Raises StreamlogError: UNKNOWN_TOPIC, INVALID_REPLICATION_FACTOR, MAJORITY_AT_RISK,
         METADATA_*.
         """
-        return await self._change_topic(
+        return await self._execute_topic_command(
             SetReplicationFactor(
-                topic, replication_factor, validate_only, request_id=self._request_id()
+                topic, replication_factor, validate_only, request_id=self._new_request_id()
             )
         )
 
-    async def plan_balance(self, count: int, worker: Worker) -> tuple[Assignment, ...]:
+    async def plan_balance(self, count: int, worker: ComputeWorker) -> tuple[Assignment, ...]:
         """Plan at most `count` moves that improve the balance, based on this node's view."""
         state = self._view.state
         if state is None:
             return ()
-        dead = state.dead_nodes(self._host.live_nodes())
-        return assignments(state, await worker.run(lambda: Relocation(state, dead).balance(count)))
+        dead = state.dead_nodes(self._group_host.live_nodes())
+        return moves_to_assignments(
+            state, await worker.run(lambda: MovePlanner(state, dead).plan_balance(count))
+        )
 
     # Access.
 
@@ -294,49 +308,53 @@ class Operations:
         INVALID_REQUEST, METADATA_*.
         """
         if command.merge_credentials:
-            self._check_version("changing single credentials")
+            self._require_kafka_cluster_version("changing single credentials")
         users = [each.name for each in command.put if isinstance(each, User)]
         may_be_new = not (command.validate_only or command.only_first)
-        for prepare in self.before_putting_users if users and may_be_new else ():
+        for prepare in self.user_creation_hooks if users and may_be_new else ():
             await prepare(users)
         key = self._random.getrandbits(256).to_bytes(32)
-        executed = await self._change(
-            replace(command, decoy_key=key, request_id=self._request_id())
+        executed = await self._execute_and_wait(
+            replace(command, decoy_key=key, request_id=self._new_request_id())
         )
         assert executed.access_changed is not None
         return executed.access_changed, executed.metadata_offset
 
-    def _check_version(self, what: str) -> None:
+    def _require_kafka_cluster_version(self, what: str) -> None:
         """Raise UNSUPPORTED_VERSION unless the cluster has the version that added Kafka's features.
 
         `what` names the feature. The check is made here, because a metadata leader of an older release
         would ignore the field.
         """
-        if self._view.state is None or self._view.state.cluster_version < KAFKA:
+        if self._view.state is None or self._view.state.cluster_version < VERSION_WITH_KAFKA:
             raise StreamlogError(
                 Reason.UNSUPPORTED_VERSION,
-                f"{what} needs cluster version {KAFKA}: upgrade all nodes, then"
+                f"{what} needs cluster version {VERSION_WITH_KAFKA}: upgrade all nodes, then"
                 " `streamlog cluster raise-version`",
             )
 
-    def _request_id(self) -> int:
+    def _new_request_id(self) -> int:
         """Return a random request id, which makes a retry after a lost response safe."""
         return self._random.getrandbits(64) or 1
 
-    async def _change_topic(self, command: Command, timeout_ms: float | None = None) -> Topic:
-        executed = await self._change(command, timeout_ms)
+    async def _execute_topic_command(
+        self, command: Command, timeout_ms: float | None = None
+    ) -> Topic:
+        executed = await self._execute_and_wait(command, timeout_ms)
         if executed.topic is None:
             raise StreamlogError(Reason.INTERNAL_ERROR, "the metadata leader named no topic")
         return executed.topic
 
-    async def _change(self, command: Command, timeout_ms: float | None = None) -> Executed:
+    async def _execute_and_wait(
+        self, command: Command, timeout_ms: float | None = None
+    ) -> CommandResult:
         """Execute a command on the metadata leader, and wait until this node's view shows it."""
         if self._view.cluster_id == 0:
             raise StreamlogError(
                 Reason.METADATA_UNAVAILABLE, "this node has not joined its cluster yet"
             )
-        executed = await self._forwarding.execute(
-            command, timeout_ms or self._settings.now.request_timeout_ms
+        executed = await self._forwarder.execute(
+            command, timeout_ms or self._settings.current.request_timeout_ms
         )
         await self.wait_until_applied(executed.metadata_offset)
         return executed
@@ -347,7 +365,9 @@ class Operations:
         Raises StreamlogError: METADATA_*.
         """
         # Any command would do that the controllers confirm and that changes nothing.
-        executed = await self._change(RaiseClusterVersion(0, True, self._request_id()))
+        executed = await self._execute_and_wait(
+            RaiseClusterVersion(0, True, self._new_request_id())
+        )
         if self._view.state is None or self._view.metadata_offset < executed.metadata_offset:
             raise StreamlogError(Reason.METADATA_UNAVAILABLE, "this node's metadata is behind")
         return self._view.state
@@ -360,6 +380,6 @@ class Operations:
         """
         try:
             async with asyncio.timeout(VIEW_WAIT_MS / 1_000):
-                await self._view.until_applied(offset)
+                await self._view.wait_until_applied(offset)
         except TimeoutError:
             _log.warning("metadata_view_behind", extra={"waited_ms": VIEW_WAIT_MS})

@@ -35,8 +35,8 @@ class NodeProblems:
     """Holds the current problems of one node, and logs when each begins and ends."""
 
     def __init__(self) -> None:
-        self._open: dict[str, str] = {}
-        self.security: Callable[[], NodeSecurity] | None = None
+        self._current: dict[str, str] = {}
+        self.get_security: Callable[[], NodeSecurity] | None = None
         """A function that returns the node's security status. The owner of the certificates sets it.
 
         Operators are warned of an unsecured node and of a certificate that expires soon, but neither
@@ -44,48 +44,48 @@ class NodeProblems:
         """
 
     @property
-    def open(self) -> Mapping[str, str]:
+    def current(self) -> Mapping[str, str]:
         """The current problems by name, oldest first, each with its meaning and what to do."""
-        return self._open
+        return self._current
 
-    def found(self, problem: Problem, detail: str) -> None:
+    def report(self, problem: Problem, detail: str) -> None:
         """Record a problem, or update the detail of one that is already recorded."""
-        if problem not in self._open:
+        if problem not in self._current:
             _LOG.error("problem_found", extra={"problem": problem.value, "note": detail})
-        self._open[problem] = detail
+        self._current[problem] = detail
 
-    def over(self, problem: Problem) -> None:
+    def clear(self, problem: Problem) -> None:
         """Clear a problem if it is recorded."""
-        if self._open.pop(problem, None) is not None:
+        if self._current.pop(problem, None) is not None:
             _LOG.info("problem_over", extra={"problem": problem.value})
 
 
-def report_clock(problems: NodeProblems, clock: ClusterClock) -> None:
+def report_clock_problems(problems: NodeProblems, clock: ClusterClock) -> None:
     """Record or clear the clock problems, after the nodes' clocks were compared."""
     if clock.state is ClockState.WRONG:
-        problems.found(Problem.CLOCK_WRONG, _wrong(clock))
+        problems.report(Problem.CLOCK_WRONG, _describe_wrong_clock(clock))
     else:
-        problems.over(Problem.CLOCK_WRONG)
+        problems.clear(Problem.CLOCK_WRONG)
     if clock.state is ClockState.DISPUTED:
-        problems.found(Problem.CLOCKS_DISAGREE, _disputed(clock))
+        problems.report(Problem.CLOCKS_DISAGREE, _describe_disputed_clock(clock))
     else:
-        problems.over(Problem.CLOCKS_DISAGREE)
+        problems.clear(Problem.CLOCKS_DISAGREE)
 
 
-def _wrong(clock: ClusterClock) -> str:
+def _describe_wrong_clock(clock: ClusterClock) -> str:
     ahead_ms = clock.own_ahead_ms
     if abs(ahead_ms) <= clock.offset_max_ms:
         return "the clock was wrong until just now"
     return (
-        f"the clock is {_seconds(abs(ahead_ms))} {'behind' if ahead_ms < 0 else 'ahead of'} that of"
-        f" most nodes, {_seconds(clock.offset_max_ms)} are allowed. Correct it with NTP. Until then,"
+        f"the clock is {_format_seconds(abs(ahead_ms))} {'behind' if ahead_ms < 0 else 'ahead of'} that of"
+        f" most nodes, {_format_seconds(clock.offset_max_ms)} are allowed. Correct it with NTP. Until then,"
         " records get the other nodes' time, and this node deletes no records by age"
     )
 
 
-def _disputed(clock: ClusterClock) -> str:
+def _describe_disputed_clock(clock: ClusterClock) -> str:
     others = ", ".join(
-        f"node {node_id} {_seconds(ahead_ms - clock.own_ahead_ms)}"
+        f"node {node_id} {_format_seconds(ahead_ms - clock.own_ahead_ms)}"
         for node_id, ahead_ms in sorted(clock.others_ahead_ms().items())
     )
     return (
@@ -95,5 +95,5 @@ def _disputed(clock: ClusterClock) -> str:
     )
 
 
-def _seconds(span_ms: float) -> str:
+def _format_seconds(span_ms: float) -> str:
     return f"{span_ms / 1_000:.1f} s"

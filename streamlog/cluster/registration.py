@@ -11,25 +11,33 @@ import logging
 from typing import Final
 
 from replication.ports import Clock
-from streamlog.cluster.executor import Executed
-from streamlog.cluster.forwarding import Forwarding
-from streamlog.cluster.membership_rules import Identity, controllers_text, overtaken_refusal
+from streamlog.cluster.executor import CommandResult
+from streamlog.cluster.forwarding import CommandForwarder
+from streamlog.cluster.membership_rules import (
+    DirectoryIdentity,
+    format_controllers,
+    superseded_start_refusal,
+)
 from streamlog.cluster.metadata.records import RegisterNode
 from streamlog.cluster.metadata.state import Node, Partition
 from streamlog.cluster.problems import NodeProblems, Problem
 from streamlog.cluster.view import ClusterView
-from streamlog.model.cluster_version import HOSTS, LISTENERS, NEWEST
+from streamlog.model.cluster_version import (
+    NEWEST_VERSION,
+    VERSION_WITH_HOSTS,
+    VERSION_WITH_LISTENERS,
+)
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.live import LiveSettings
 
 TIMEOUT_MS: Final = 5_000
-PAUSE_MS: Final = 200
+RETRY_PAUSE_MS: Final = 200
 DUPLICATE_REFUSALS_MAX: Final = 50
 """How many IDENTITY_IN_USE refusals are retried. The other process may be dead but still seem
 alive.
 """
 
-REFUSALS: Final = frozenset(
+FATAL_REASONS: Final = frozenset(
     {
         Reason.CLUSTER_MISMATCH,
         Reason.NODE_ID_TAKEN,
@@ -43,23 +51,27 @@ REFUSALS: Final = frozenset(
 _log = logging.getLogger(__name__)
 
 
-class Registration:
+class NodeRegistrar:
     """Registers one start of a node and watches that registration."""
 
     def __init__(
         self,
         settings: LiveSettings,
-        identity: Identity,
+        identity: DirectoryIdentity,
         boot_id: int,
         *,
         view: ClusterView,
-        forwarding: Forwarding,
+        forwarding: CommandForwarder,
         clock: Clock,
         problems: NodeProblems,
     ) -> None:
-        self._settings, self._identity, self._boot_id = settings, identity, boot_id
-        self._view, self._forwarding = view, forwarding
-        self._clock, self._problems = clock, problems
+        self._settings = settings
+        self._identity = identity
+        self._boot_id = boot_id
+        self._view = view
+        self._forwarder = forwarding
+        self._clock = clock
+        self._problems = problems
         self.caught_up = asyncio.Event()
         """An event that is set when the view contains the registration of this start of the node.
 
@@ -68,7 +80,7 @@ class Registration:
         """
         self._first_new_group_id: int | None = None
 
-    def saw_creation(self, partition: Partition) -> bool:
+    def is_created_since_start(self, partition: Partition) -> bool:
         """Return whether the partition was created after this start of the node had caught up."""
         first = self._first_new_group_id
         return first is not None and partition.group_id >= first
@@ -76,60 +88,67 @@ class Registration:
     @property
     def is_applied(self) -> bool:
         """Whether the applied metadata contains the registration of this start of the node."""
-        return self._node is not None and self._node.boot_id == self._boot_id
+        return self._registered_node is not None and self._registered_node.boot_id == self._boot_id
 
     @property
     def _listeners(self) -> tuple[tuple[str, str], ...]:
-        return tuple((each.name, each.advertised) for each in self._settings.now.listeners)
+        return tuple((each.name, each.advertised) for each in self._settings.current.listeners)
 
     @property
     def _is_incomplete(self) -> bool:
         """Whether the registration lacks something that the cluster version now allows."""
-        state, node = self._view.state, self._node
+        state = self._view.state
+        node = self._registered_node
         if state is None or node is None:
             return False
-        if state.cluster_version >= HOSTS and node.host != self._settings.now.host_name:
+        if (
+            state.cluster_version >= VERSION_WITH_HOSTS
+            and node.host != self._settings.current.host_name
+        ):
             return True
-        return state.cluster_version >= LISTENERS and node.listeners != self._listeners
+        return state.cluster_version >= VERSION_WITH_LISTENERS and node.listeners != self._listeners
 
     @property
-    def _node(self) -> Node | None:
+    def _registered_node(self) -> Node | None:
         """This node's entry in the applied metadata, or None if it has never registered."""
         return self._view.node(self._identity.node_id)
 
-    def command(self, cluster_id: int) -> RegisterNode:
+    def build_command(self, cluster_id: int) -> RegisterNode:
         """Build the command that registers this node now."""
         return RegisterNode(
             cluster_id,
             self._identity.node_id,
-            self._settings.now.advertised,
-            self._settings.now.rack,
+            self._settings.current.advertised,
+            self._settings.current.rack,
             self._identity.directory_id,
             self._boot_id,
             self._clock.wall_ms(),
-            supported_version=NEWEST,
+            supported_version=NEWEST_VERSION,
             listeners=self._listeners,
-            host=self._settings.now.host_name,
+            host=self._settings.current.host_name,
         )
 
-    async def register(self, cluster_id: int) -> Executed:
+    async def register(self, cluster_id: int) -> CommandResult:
         """Register, retrying without a timeout. Raises StreamlogError if the node is refused."""
-        duplicates, since_ms = 0, self._clock.monotonic_ms()
+        duplicates = 0
+        since_ms = self._clock.monotonic_ms()
         while True:
             try:
-                executed = await self._forwarding.execute(self.command(cluster_id), TIMEOUT_MS)
-                self._problems.over(Problem.CONTROLLERS_UNREACHABLE)
+                executed = await self._forwarder.execute(self.build_command(cluster_id), TIMEOUT_MS)
+                self._problems.clear(Problem.CONTROLLERS_UNREACHABLE)
                 return executed
             except StreamlogError as error:
                 if self._clock.monotonic_ms() - since_ms > TIMEOUT_MS:
-                    self._problems.found(Problem.CONTROLLERS_UNREACHABLE, self._unreachable(error))
+                    self._problems.report(
+                        Problem.CONTROLLERS_UNREACHABLE, self._describe_unreachable(error)
+                    )
                 duplicates += error.reason is Reason.IDENTITY_IN_USE
-                if error.reason in REFUSALS or duplicates > DUPLICATE_REFUSALS_MAX:
+                if error.reason in FATAL_REASONS or duplicates > DUPLICATE_REFUSALS_MAX:
                     raise
                 _log.info("registration_postponed", extra={"reason": str(error)})
-            await asyncio.sleep(PAUSE_MS / 1_000)
+            await asyncio.sleep(RETRY_PAUSE_MS / 1_000)
 
-    async def keep(self, cluster_id: int, registered: Executed | None) -> None:
+    async def keep_registered(self, cluster_id: int, registered: CommandResult | None) -> None:
         """Register this start of the node, and watch for a later start that supersedes it.
 
         `registered` is the result of a registration that was already made, if there is one. Raises
@@ -138,26 +157,31 @@ class Registration:
         while True:
             executed = registered or await self.register(cluster_id)
             registered = None
-            await self._view.until_applied(executed.metadata_offset)
+            await self._view.wait_until_applied(executed.metadata_offset)
             if not self.caught_up.is_set() and (state := self._view.state) is not None:
                 self._first_new_group_id = state.next_group_id
             self._view.has_caught_up = True
             self.caught_up.set()
-            while (refusal := overtaken_refusal(self._identity, self._boot_id, self._node)) is None:
+            while (
+                refusal := superseded_start_refusal(
+                    self._identity, self._boot_id, self._registered_node
+                )
+            ) is None:
                 if self._is_incomplete:
                     break
-                await self._view.changed()
+                await self._view.wait_for_change()
             if refusal is None:
                 continue
-            own, other = executed.node, self._node
+            own = executed.node
+            other = self._registered_node
             if own is None or other is None or own.registered_at_ms <= other.registered_at_ms:
                 raise refusal
             # An earlier start's registration was committed late, so register this one again.
 
-    def _unreachable(self, error: StreamlogError) -> str:
+    def _describe_unreachable(self, error: StreamlogError) -> str:
         return (
             f"the node cannot register: {error.message}. It advertises"
-            f" {self._settings.now.advertised}, and looks for controllers at"
-            f" {controllers_text(self._settings.now)}: start a majority of them; if their addresses"
+            f" {self._settings.current.advertised}, and looks for controllers at"
+            f" {format_controllers(self._settings.current)}: start a majority of them; if their addresses"
             " changed, correct controllers on every node"
         )

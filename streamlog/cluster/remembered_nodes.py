@@ -43,11 +43,11 @@ class RememberedAddress:
     """A node's address, taken from a registration in the log that may not be applied yet."""
 
     address: str
-    known_at: Position
+    applied_at_offset: Position
     """The offset from which the applied metadata has this address or a newer one."""
 
 
-async def addresses_in_log(
+async def read_addresses_from_log(
     log: ReplicaLog, codec: EntryCodec, begin: Position
 ) -> dict[NodeId, RememberedAddress]:
     """Return the newest address of each node that registered from offset `begin` on.

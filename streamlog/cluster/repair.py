@@ -32,28 +32,28 @@ from google.protobuf.message import DecodeError
 
 from replication.errors import LogCorrupt, OffsetOutOfRange, ReplicationError
 from replication.group import GroupHost, ReplicatedGroup
-from replication.ports import Call, CallFailed
+from replication.ports import CallFailed, IncomingCall
 from replication.raft.effects import Role
 from replication.types import GroupCreation, GroupId, NodeId, Position
-from streamlog.cluster.calls import PeerChannels, decoded, to_call_failed
+from streamlog.cluster.calls import PeerChannels, decode_request, to_call_failed
 from streamlog.cluster.v1 import cluster_service_pb2 as pb
 from streamlog.cluster.view import ClusterView
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.storage.damage import DamagedRange, DamageReports
+from streamlog.storage.damage import DamagedLogRange, DamageReports
 from streamlog.storage.entry_codec import BatchEntryCodec
 from streamlog.storage.group.group_log import GroupLog
-from streamlog.storage.segments.segment import Copy, FetchCopy
+from streamlog.storage.segments.segment import FetchCopy, FetchedEntries
 
 READ_BYTES: Final = 1 << 20
 """The size limit of one ReadLog call. A single entry always fits."""
 READ_TIMEOUT_MS: Final = 10_000.0
 RETRY_PAUSE_MS: Final = 500.0
 RETRY_PAUSE_MS_MAX: Final = 30_000.0
-COPY_PAUSE_MS_MAX: Final = 1_000.0
+INSTALL_RETRY_PAUSE_MS_MAX: Final = 1_000.0
 """The longest pause before an install is requested again. A replica accepts no install while
 entries are in flight to it.
 """
-DELETED_WITHIN_MS: Final = 8_000.0
+SEGMENT_DELETION_WAIT_MS: Final = 8_000.0
 """The time within which a segment wholly below the log's start is normally deleted. A retry pause
 above this means that it was not.
 """
@@ -61,7 +61,7 @@ above this means that it was not.
 _LOG = logging.getLogger(__name__)
 
 
-class NoCopy(Exception):
+class NoIntactCopy(Exception):
     """No reachable replica has an intact copy of the range."""
 
     def __init__(self, failures: Sequence[str], *, deleted: bool) -> None:
@@ -84,60 +84,63 @@ class Repairer:
     ) -> None:
         """`hand_over` transfers the leadership of a Raft group to another replica, if possible."""
         self._hand_over = hand_over
-        self._node_id, self._view, self._host = node_id, view, host
-        self._channels, self._damage = channels, damage
+        self._node_id = node_id
+        self._view = view
+        self._group_host = host
+        self._channels = channels
+        self._damage_reports = damage
         self._codec = BatchEntryCodec()
         self._wake = asyncio.Event()
-        damage.on_report(self._wake.set)
+        damage.add_listener(self._wake.set)
 
     async def run(self) -> None:
         """Repair what is reported, until cancelled."""
         pause_ms = RETRY_PAUSE_MS
         while True:
-            if not self._damage.open:
+            if not self._damage_reports.unrepaired:
                 self._wake.clear()
                 await self._wake.wait()
                 pause_ms = RETRY_PAUSE_MS
             copies = 0
-            for damaged in list(self._damage.open.values()):
-                copies += await self._handle(damaged, waited=pause_ms > DELETED_WITHIN_MS)
-            if self._damage.open:
-                longest_ms = COPY_PAUSE_MS_MAX if copies else RETRY_PAUSE_MS_MAX
+            for damaged in list(self._damage_reports.unrepaired.values()):
+                copies += await self._handle_damage(
+                    damaged, waited=pause_ms > SEGMENT_DELETION_WAIT_MS
+                )
+            if self._damage_reports.unrepaired:
+                longest_ms = INSTALL_RETRY_PAUSE_MS_MAX if copies else RETRY_PAUSE_MS_MAX
                 await asyncio.sleep(min(pause_ms, longest_ms) / 1_000)
                 pause_ms = min(2 * pause_ms, RETRY_PAUSE_MS_MAX)
 
-    async def _handle(self, damaged: DamagedRange, *, waited: bool) -> bool:
+    async def _handle_damage(self, damaged: DamagedLogRange, *, waited: bool) -> bool:
         """Try to repair the range. Return whether a snapshot install is requested or in progress."""
-        group = self._host.groups.get(damaged.group_id)
+        group = self._group_host.groups.get(damaged.group_id)
         if group is None or group.log.needs_install:
             # Removed, or a snapshot install is on its way.
-            self._damage.close(
+            self._damage_reports.close_report(
                 damaged.group_id, damaged.start, repaired=False, of_snapshot=damaged.of_snapshot
             )
             return False
-        if group.installing:
+        if group.is_installing:
             return True
         if min(damaged.end, group.log.end.end) > group.commit_end:
             return False  # Only what is committed is the same everywhere.
-        reason, is_copied = (
-            "the snapshot or the history needs a copy of the log",
-            damaged.of_snapshot,
-        )
+        reason = "the snapshot or the history needs a copy of the log"
+        is_copied = damaged.of_snapshot
         if not damaged.of_snapshot:
             try:
-                await self._repair(group, damaged)
-            except (ReplicationError, OSError, NoCopy) as error:
-                deleted = isinstance(error, NoCopy) and error.deleted
-                is_copied = deleted and _needs_copy(group, damaged, waited=waited)
+                await self._repair_from_replicas(group, damaged)
+            except (ReplicationError, OSError, NoIntactCopy) as error:
+                deleted = isinstance(error, NoIntactCopy) and error.deleted
+                is_copied = deleted and _needs_snapshot_install(group, damaged, waited=waited)
                 reason = str(error)
             else:
                 return False
-        if (damaged.of_snapshot or not waited) and group.ask_for_snapshot(damaged.end):
+        if (damaged.of_snapshot or not waited) and group.request_snapshot(damaged.end):
             return False  # The snapshot replaces a damaged one, or frees the damaged segment.
         if len(group.membership.replicas()) == 1:
             is_copied = False  # There is no other replica to copy.
         if is_copied:
-            await self._ask_for_copy(group)
+            await self._request_snapshot_install(group)
         _LOG.warning(
             "repair_postponed",
             extra={
@@ -148,46 +151,47 @@ class Repairer:
         )
         return is_copied
 
-    async def _repair(self, group: ReplicatedGroup, damaged: DamagedRange) -> None:
+    async def _repair_from_replicas(self, group: ReplicatedGroup, damaged: DamagedLogRange) -> None:
         log = cast("GroupLog", group.log)
-        failures, deleted = [], False
-        for source, fetch in self._sources(group):
+        failures = []
+        deleted = False
+        for source, fetch in self._repair_sources(group):
             try:
                 await log.repair(damaged.start, fetch)
             except (CallFailed, StreamlogError, LogCorrupt, DecodeError) as error:
                 failures.append(f"{source}: {error}")
-                deleted = deleted or _is_deleted(error)
+                deleted = deleted or _is_range_deleted_error(error)
             else:
                 return
-        raise NoCopy(failures, deleted=deleted)
+        raise NoIntactCopy(failures, deleted=deleted)
 
-    async def _ask_for_copy(self, group: ReplicatedGroup) -> None:
+    async def _request_snapshot_install(self, group: ReplicatedGroup) -> None:
         if group.role is Role.LEADER:
             await self._hand_over(group.creation.group_id)
-        group.ask_for_copy()
+        group.request_install()
 
-    def _sources(self, group: ReplicatedGroup) -> Sequence[tuple[str, FetchCopy]]:
+    def _repair_sources(self, group: ReplicatedGroup) -> Sequence[tuple[str, FetchCopy]]:
         """Return the nodes to fetch from: the leader, then live replicas, then the others.
 
         If there are none, return a source that always fails. The repair attempt then still finds
         out whether the range was deleted, and it seals a damaged active segment so that it can be
         deleted.
         """
-        live = self._host.live_nodes()
+        live = self._group_host.live_nodes()
         nodes = dict.fromkeys(r.node_id for r in group.membership.replicas())
         nodes.pop(self._node_id, None)
         order = sorted(nodes, key=lambda n: (n != group.leader, n not in live, n))
         addresses = ((node_id, self._view.address_of(node_id)) for node_id in order)
         sources: list[tuple[str, FetchCopy]] = [
-            (f"node {node_id}", partial(self._fetch, node_id, address, group.creation))
+            (f"node {node_id}", partial(self._fetch_range, node_id, address, group.creation))
             for node_id, address in addresses
             if address is not None
         ]
         return sources or [("nobody", _fetch_from_nobody)]
 
-    async def _fetch(
+    async def _fetch_range(
         self, node_id: NodeId, address: str, creation: GroupCreation, start: Position, end: Position
-    ) -> Copy:
+    ) -> FetchedEntries:
         request = pb.ReadLogRequest(
             group_id=creation.group_id, start_offset=start, end_offset=end, max_bytes=READ_BYTES
         )
@@ -199,34 +203,39 @@ class Repairer:
         return entries, frames
 
 
-async def _fetch_from_nobody(start: Position, end: Position) -> Copy:
-    raise NoCopy([], deleted=False)
+async def _fetch_from_nobody(start: Position, end: Position) -> FetchedEntries:
+    raise NoIntactCopy([], deleted=False)
 
 
-def _needs_copy(group: ReplicatedGroup, damaged: DamagedRange, *, waited: bool) -> bool:
+def _needs_snapshot_install(
+    group: ReplicatedGroup, damaged: DamagedLogRange, *, waited: bool
+) -> bool:
     """Return whether only a snapshot install can fix a damaged range that other replicas have deleted."""
     orders = cast("GroupLog", group.log).orders
-    if group.creation.freed_by_snapshots or (orders and orders[-1].owns_start):
+    if group.creation.freed_by_snapshots or (orders and orders[-1].defines_start):
         return True
     return damaged.start < group.start and (waited or group.start < damaged.end)
 
 
-def _is_deleted(error: Exception) -> bool:
+def _is_range_deleted_error(error: Exception) -> bool:
     return isinstance(error, StreamlogError) and error.reason is Reason.OFFSET_OUT_OF_RANGE
 
 
-async def serve_read_log(host: GroupHost, _: Call, data: bytes) -> bytes:
+async def serve_read_log(host: GroupHost, _: IncomingCall, data: bytes) -> bytes:
     """Serve ReadLog with committed frames of a local replica. Raises CallFailed."""
-    request = decoded(pb.ReadLogRequest, data)
+    request = decode_request(pb.ReadLogRequest, data)
     try:
-        return pb.ReadLogResponse(frames=await _read(host, request)).SerializeToString()
+        return pb.ReadLogResponse(
+            frames=await _read_committed_frames(host, request)
+        ).SerializeToString()
     except StreamlogError as error:
         raise to_call_failed(error) from error
 
 
-async def _read(host: GroupHost, request: pb.ReadLogRequest) -> bytes:
+async def _read_committed_frames(host: GroupHost, request: pb.ReadLogRequest) -> bytes:
     group = host.groups.get(GroupId(request.group_id))
-    start, end = Position(request.start_offset), Position(request.end_offset)
+    start = Position(request.start_offset)
+    end = Position(request.end_offset)
     if group is None or group.log.needs_install:
         raise StreamlogError(
             Reason.OFFSET_NOT_AVAILABLE, f"this node has no log of group {request.group_id}"

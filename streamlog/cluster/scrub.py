@@ -19,10 +19,10 @@ from replication.types import Offset, Position
 from streamlog.model.batch import iterate_frames
 from streamlog.storage.damage import DamageReports
 from streamlog.storage.group.group_log import GroupLog
-from streamlog.storage.history.history import History
+from streamlog.storage.history.history import ReplicaHistory
 
 READ_BYTES: Final = 1 << 20
-FIRST_WITHIN_MS: Final = 600_000
+FIRST_ROUND_WITHIN_MS: Final = 600_000
 """The longest delay before the first round, so that nodes that restart often are scrubbed too."""
 
 _LOG = logging.getLogger(__name__)
@@ -40,36 +40,39 @@ class Scrubber:
         bytes_per_second: Callable[[], int],
     ) -> None:
         """`bytes_per_second` is called after every read, and must return at least 1."""
-        self._host, self._clock, self._random, self._damage = host, clock, random, damage
+        self._group_host = host
+        self._clock = clock
+        self._random = random
+        self._damage_reports = damage
         self._bytes_per_second = bytes_per_second
-        self.rounds = 0
+        self.complete_rounds = 0
         """The number of rounds since the start that read every log to its end."""
         self.incomplete_rounds = 0
         """The number of finished rounds since the start that could not read some log to its end."""
         self.scrubbed_bytes = 0
         """The number of bytes read since the start."""
 
-    async def round(self) -> None:
+    async def run_round(self) -> None:
         """Read the committed part of every log once. A reported damaged range counts as read.
 
         The order is random, so that interrupted rounds do not always skip the same logs.
         """
         complete = True
-        for group in sorted(self._host.groups.values(), key=lambda _: self._random.random()):
+        for group in sorted(self._group_host.groups.values(), key=lambda _: self._random.random()):
             try:
-                await self._scrub(group)
+                await self._scrub_log(group)
             except (ReplicationError, OSError) as error:
                 group_id = group.creation.group_id
-                if self._host.groups.get(group_id) is not group or group.log.needs_install:
+                if self._group_host.groups.get(group_id) is not group or group.log.needs_install:
                     continue  # Removed, or a snapshot install is on its way: nothing is left to read.
                 complete = False
                 _LOG.info("scrub_interrupted", extra={"group": group_id, "reason": str(error)})
         if complete:
-            self.rounds += 1
+            self.complete_rounds += 1
         else:
             self.incomplete_rounds += 1
 
-    async def _scrub(self, group: ReplicatedGroup) -> None:
+    async def _scrub_log(self, group: ReplicatedGroup) -> None:
         """Read one log to its end. Raises ReplicationError or OSError if that fails."""
         log = cast("GroupLog", group.log)
         if log.needs_install:
@@ -78,7 +81,8 @@ class Scrubber:
             await self._scrub_snapshot(log)
         if log.orders:
             await self._scrub_history(log.records.history)
-        at, end = log.start.end, group.commit_end
+        at = log.start.end
+        end = group.commit_end
         while at < end:
             began_ms = self._clock.monotonic_ms()
             try:
@@ -92,7 +96,7 @@ class Scrubber:
             if not frames:
                 return
             for _, header in iterate_frames(frames):
-                at = Position(header.positions()[1])
+                at = Position(header.raft_positions()[1])
             await self._throttle(len(frames), began_ms)
 
     async def _scrub_snapshot(self, log: ReplicaLog) -> None:
@@ -104,14 +108,14 @@ class Scrubber:
         if loaded is not None:
             await self._throttle(len(loaded[1]), began_ms)
 
-    async def _scrub_history(self, history: History) -> None:
+    async def _scrub_history(self, history: ReplicaHistory) -> None:
         await history.scrub_manifest()
         for file in history.files:
             at = file.info.base
             while at < file.info.end and file in history.files:  # The cleaner may replace it.
                 began_ms = self._clock.monotonic_ms()
                 try:
-                    with history.using(file):
+                    with history.pin_files(file):
                         frames = await file.read(at, READ_BYTES)
                 except LogCorrupt:
                     return  # A copy will replace the whole history.
@@ -135,7 +139,7 @@ class Scrubber:
             return group.log.start.end
         ends = [
             damaged.end
-            for damaged in self._damage.open.values()
+            for damaged in self._damage_reports.unrepaired.values()
             if damaged.group_id == group.creation.group_id and damaged.start <= at < damaged.end
         ]
         return ends[0] if ends else None

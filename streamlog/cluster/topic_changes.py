@@ -17,32 +17,34 @@ CHANGES_MAX: Final = 1_024
 class TopicChanges:
     """The latest changes of topics on one node.
 
-    A reader remembers `TopicChanges.mark`, and later passes it to `TopicChanges.since`.
+    A reader remembers `TopicChanges.change_count`, and later passes it to `TopicChanges.changed_since`.
     """
 
     def __init__(self) -> None:
-        self._newest_first: deque[tuple[int, str]] = deque(maxlen=CHANGES_MAX)
-        self.mark = 0
+        self._recent_changes: deque[tuple[int, str]] = deque(maxlen=CHANGES_MAX)
+        self.change_count = 0
         """The number of changes so far."""
 
-    def since(self, mark: int) -> dict[int, str] | None:
+    def changed_since(self, seen_count: int) -> dict[int, str] | None:
         """Return the names, by id, of the topics created, changed or deleted after the given count.
 
         Return None if that is not known, in which case any topic may have changed. The name is empty
         if the topic was deleted before anyone on this node could see it.
         """
-        if self.mark - mark > len(self._newest_first):
+        if self.change_count - seen_count > len(self._recent_changes):
             return None
-        return dict(islice(self._newest_first, self.mark - mark))
+        return dict(islice(self._recent_changes, self.change_count - seen_count))
 
-    def add(self, records: Iterable[Record], before: MetadataState, after: MetadataState) -> None:
+    def record_changes(
+        self, records: Iterable[Record], before: MetadataState, after: MetadataState
+    ) -> None:
         """Remember which topics the records changed. They led from the state `before` to `after`."""
         for topic_id in dict.fromkeys(each for one in records for each in topics_changed_by(one)):
             topic = after.topics.get(topic_id) or before.topics.get(topic_id)
-            self._newest_first.appendleft((topic_id, topic.name if topic else ""))
-            self.mark += 1
+            self._recent_changes.appendleft((topic_id, topic.name if topic else ""))
+            self.change_count += 1
 
-    def add_unknown(self) -> None:
+    def mark_all_changed(self) -> None:
         """Record that any topic may have changed, for example because a snapshot was loaded."""
-        self._newest_first.clear()
-        self.mark += 1
+        self._recent_changes.clear()
+        self.change_count += 1

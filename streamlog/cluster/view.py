@@ -19,11 +19,15 @@ from streamlog.cluster.metadata.records import Record, users_deleted_by
 from streamlog.cluster.metadata.state import MetadataState, Node, Partition, Topic
 from streamlog.cluster.remembered_nodes import RememberedAddress
 from streamlog.cluster.topic_changes import TopicChanges
-from streamlog.model.access.policy import Policy
-from streamlog.model.cluster_version import CONTROLLER_REPORTS, PURPOSES, version_needed
+from streamlog.model.access.policy import AccessPolicy
+from streamlog.model.cluster_version import (
+    VERSION_WITH_CONTROLLER_REPORTS,
+    VERSION_WITH_TOPIC_PURPOSES,
+    version_needed_message,
+)
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.model.purposes import settings_for
-from streamlog.model.settings.address import CLIENTS
+from streamlog.model.purposes import settings_for_purpose
+from streamlog.model.settings.address import CLIENTS_LISTENER
 from streamlog.model.settings.node import NodeConfig
 
 
@@ -40,13 +44,13 @@ class NodeAddresses:
     def address_of(self, node_id: NodeId) -> str | None:
         return self._view.address_of(node_id)
 
-    def registered(self, node_id: NodeId) -> bool:
+    def is_self_registered(self, node_id: NodeId) -> bool:
         return self._view.has_registered(node_id)
 
-    def fallback_of(self, node_id: NodeId) -> str | None:
+    def fallback_address_of(self, node_id: NodeId) -> str | None:
         return self._view.fallback_address_of(node_id)
 
-    def founded_alone(self, node_id: NodeId) -> bool:
+    def is_sole_founder(self, node_id: NodeId) -> bool:
         state = self._view.state
         founders = state.bootstrap_record.membership.voters if state else ()
         return [each.node_id for each in founders] == [node_id]
@@ -60,13 +64,15 @@ class ClusterView:
 
     def __init__(self, config: NodeConfig) -> None:
         self._node_id = NodeId(config.node_id)
-        self._configured = {NodeId(node_id): address for node_id, address in config.controllers}
-        self._remembered: dict[NodeId, RememberedAddress] = {}
+        self._configured_addresses = {
+            NodeId(node_id): address for node_id, address in config.controllers
+        }
+        self._remembered_addresses: dict[NodeId, RememberedAddress] = {}
         self._cluster_id = 0
         self._state: MetadataState | None = None
         self._metadata_offset = Position(0)
-        self._others: tuple[NodeId, ...] = ()
-        self._waiting: dict[Future[None], None] = {}
+        self._other_node_ids: tuple[NodeId, ...] = ()
+        self._change_waiters: dict[Future[None], None] = {}
         """The futures that wait for the next change."""
         self._policy_watchers: list[Callable[[], None]] = []
         self._user_watchers: list[Callable[[Sequence[str]], None]] = []
@@ -74,7 +80,7 @@ class ClusterView:
         """Whether this start of the node has applied its own registration."""
         self.topic_changes = TopicChanges()
         self.addresses = NodeAddresses(self)
-        self._list_others()
+        self._refresh_other_nodes()
 
     @property
     def cluster_id(self) -> int:
@@ -92,9 +98,9 @@ class ClusterView:
         return self._state
 
     @cached_property
-    def policy(self) -> Policy:
+    def policy(self) -> AccessPolicy:
         """The access policy. It is a new object after each change to the access entries."""
-        return Policy(() if self._state is None else self._state.access.values())
+        return AccessPolicy(() if self._state is None else self._state.access.values())
 
     def on_policy_changed(self, watcher: Callable[[], None]) -> None:
         """Call `watcher` synchronously at each policy change, before anyone else learns of it."""
@@ -117,30 +123,30 @@ class ClusterView:
         """Return a registered node, or None."""
         return None if self._state is None else self._state.nodes.get(node_id)
 
-    def address_of(self, node_id: NodeId, listener: str = CLIENTS) -> str | None:
+    def address_of(self, node_id: NodeId, listener: str = CLIENTS_LISTENER) -> str | None:
         """Return a node's registered address, or else its configured one, or None.
 
         Other nodes reach a node at the address of its first listener.
         """
-        if node_id in self._remembered:
-            return self._remembered[node_id].address
+        if node_id in self._remembered_addresses:
+            return self._remembered_addresses[node_id].address
         if self._state is not None:
             node = self._state.nodes.get(node_id)
             if node is not None:
                 return node.address_at(listener)
-        return self._configured.get(node_id)
+        return self._configured_addresses.get(node_id)
 
     def fallback_address_of(self, node_id: NodeId) -> str | None:
         """Return a controller's configured address, if the registered one differs and may be stale.
 
         When all nodes have moved, none can register until a majority has found each other.
         """
-        configured = None if self.has_caught_up else self._configured.get(node_id)
+        configured = None if self.has_caught_up else self._configured_addresses.get(node_id)
         return None if configured == self.address_of(node_id) else configured
 
     def has_registered(self, node_id: NodeId) -> bool:
         """Return whether `address_of` has the node's registered address, not a configured one."""
-        return node_id in self._remembered or self.node(node_id) is not None
+        return node_id in self._remembered_addresses or self.node(node_id) is not None
 
     def other_nodes(self) -> Sequence[NodeId]:
         """Return the ids of all other known nodes, in ascending order.
@@ -148,22 +154,22 @@ class ClusterView:
         These are the registered and remembered nodes and the configured controllers, except removed
         nodes.
         """
-        return self._others
+        return self._other_node_ids
 
     def host_count(self) -> int:
         """Return the number of hosts of all known nodes. An unregistered node counts as one."""
         sharing = len(self.nodes()) - host_count(self.nodes())
-        return len(self._others) + 1 - sharing
+        return len(self._other_node_ids) + 1 - sharing
 
     def purpose_of(self, topic: Topic) -> str:
         """Return a topic's purpose, which marks the topics that store a queue or a stream."""
         return self._state.purpose_of(topic) if self._state else topic.config.purpose
 
-    def settings_for(self, purpose: str) -> dict[str, str]:
+    def settings_for_purpose(self, purpose: str) -> dict[str, str]:
         """Return the settings of a new topic for a queue or a stream."""
         state = self._state
-        version = max(state.cluster_version, state.newest_version) if state else 0
-        return settings_for(purpose, is_known=version >= PURPOSES)
+        version = max(state.cluster_version, state.newest_supported_version) if state else 0
+        return settings_for_purpose(purpose, is_known=version >= VERSION_WITH_TOPIC_PURPOSES)
 
     def topic(self, name: str) -> Topic | None:
         """Return the topic with this name, or None."""
@@ -186,9 +192,9 @@ class ClusterView:
             return None
         return topic.partitions[number]
 
-    def allows_reports(self) -> bool:
+    def allows_controller_reports(self) -> bool:
         """Return whether the cluster version lets controllers send reports to the other nodes."""
-        return self.has_version(CONTROLLER_REPORTS)
+        return self.has_version(VERSION_WITH_CONTROLLER_REPORTS)
 
     def has_version(self, version: int) -> bool:
         """Return whether the cluster is known to have at least this version."""
@@ -202,38 +208,38 @@ class ClusterView:
         existing.add(METADATA_GROUP)
         return [each for each in group_ids if each < state.next_group_id and each not in existing]
 
-    async def changed(self) -> None:
+    async def wait_for_change(self) -> None:
         """Wait for the next change of the metadata. Callers check their condition in a loop."""
         waiter: Future[None] = get_running_loop().create_future()
-        self._waiting[waiter] = None
+        self._change_waiters[waiter] = None
         try:
             await waiter
         finally:
-            self._waiting.pop(waiter, None)
+            self._change_waiters.pop(waiter, None)
 
-    async def until_applied(self, offset: Position) -> None:
+    async def wait_until_applied(self, offset: Position) -> None:
         """Wait until this node has applied all metadata below `offset`."""
         while self._metadata_offset < offset:
-            await self.changed()
+            await self.wait_for_change()
 
-    def joined(self, cluster_id: int) -> None:
+    def set_cluster_id(self, cluster_id: int) -> None:
         """Set the cluster that the node belongs to. Only the view's owner calls this."""
         self._cluster_id = cluster_id
 
-    def remember(self, addresses: Mapping[NodeId, RememberedAddress]) -> None:
+    def remember_addresses(self, addresses: Mapping[NodeId, RememberedAddress]) -> None:
         """Use node addresses from the unapplied metadata log, each until its record is applied."""
-        self._remembered = dict(addresses)
-        self._forget_remembered()
-        self._list_others()
+        self._remembered_addresses = dict(addresses)
+        self._drop_applied_addresses()
+        self._refresh_other_nodes()
 
     # AppliedListener.
 
-    def records_applied(
+    def on_records_applied(
         self, records: Sequence[tuple[Position, Record]], state: MetadataState, end: Position
     ) -> None:
         self.update(state, end, [record for _, record in records])
 
-    def state_replaced(self, state: MetadataState, end: Position) -> None:
+    def on_state_replaced(self, state: MetadataState, end: Position) -> None:
         self.update(state, end)
 
     def update(
@@ -244,12 +250,13 @@ class ClusterView:
         Pass the `records` that have led to this state, if they are known.
         """
         if records is None or self._state is None:
-            self.topic_changes.add_unknown()
+            self.topic_changes.mark_all_changed()
         else:
-            self.topic_changes.add(records, self._state, state)
+            self.topic_changes.record_changes(records, self._state, state)
         nodes_changed = self._state is None or self._state.nodes is not state.nodes
         access_changed = self._state is None or self._state.access is not state.access
-        self._state, self._metadata_offset = state, offset
+        self._state = state
+        self._metadata_offset = offset
         if access_changed:
             vars(self).pop("policy", None)
             for watcher in self._policy_watchers:
@@ -257,28 +264,39 @@ class ClusterView:
         if deleted := [name for each in records or () for name in users_deleted_by(each)]:
             for user_watcher in self._user_watchers:
                 user_watcher(deleted)
-        if self._forget_remembered() or nodes_changed:
-            self._list_others()
-        waiting, self._waiting = self._waiting, {}
+        if self._drop_applied_addresses() or nodes_changed:
+            self._refresh_other_nodes()
+        waiting = self._change_waiters
+        self._change_waiters = {}
         for waiter in waiting:
             if not waiter.done():
                 waiter.set_result(None)
 
-    def _forget_remembered(self) -> bool:
+    def _drop_applied_addresses(self) -> bool:
         """Drop the remembered addresses that the applied metadata now has. Return whether any was."""
-        known = [n for n, at in self._remembered.items() if at.known_at <= self._metadata_offset]
+        known = [
+            n
+            for n, at in self._remembered_addresses.items()
+            if at.applied_at_offset <= self._metadata_offset
+        ]
         for node_id in known:
-            del self._remembered[node_id]
+            del self._remembered_addresses[node_id]
         return bool(known)
 
-    def _list_others(self) -> None:
+    def _refresh_other_nodes(self) -> None:
         registered = () if self._state is None else tuple(self._state.nodes)
         removed = frozenset() if self._state is None else self._state.removed_nodes
-        every = {*registered, *self._remembered, *self._configured} - {self._node_id} - removed
-        self._others = tuple(sorted(every))
+        every = (
+            {*registered, *self._remembered_addresses, *self._configured_addresses}
+            - {self._node_id}
+            - removed
+        )
+        self._other_node_ids = tuple(sorted(every))
 
 
 def require_version(view: ClusterView, what: str, needed: int) -> None:
     """Raise UNSUPPORTED_VERSION unless the cluster has version `needed`. `what` names the feature."""
     if (version := view.state.cluster_version if view.state else 0) < needed:
-        raise StreamlogError(Reason.UNSUPPORTED_VERSION, version_needed(what, needed, version))
+        raise StreamlogError(
+            Reason.UNSUPPORTED_VERSION, version_needed_message(what, needed, version)
+        )

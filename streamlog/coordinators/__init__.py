@@ -10,5 +10,5 @@ that partition is the key's coordinator.
 - `forwarding` sends a client's call to the coordinator, on whichever node it runs.
 
 A new feature supplies a pure `replication.runtime.machine.StateMachine`, a subclass of
-`Coordinator` with its commands, and a subclass of `Coordinators` that creates those.
+`PartitionCoordinator` with its commands, and a subclass of `CoordinatorSet` that creates those.
 """

@@ -6,7 +6,7 @@ committed before its term, and discards its leader state when it steps down.
 A command is answered only when everything that it depends on is committed. A query passes a read
 barrier, so a deposed coordinator that has not noticed its deposition answers nobody.
 
-Invariant: `_lead` exists only during a term in which this replica leads.
+Invariant: `_leader_state` exists only during a term in which this replica leads.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from typing import Any, Final, Generic, Protocol, TypeVar
 from replication.errors import NotLeader, ReplicationError, StateMachineFailed
 from replication.group import ReplicatedGroup
 from replication.log import EntryCodec
-from replication.ports import Clock, Worker
+from replication.ports import Clock, ComputeWorker
 from replication.raft.effects import Role
 from replication.runtime.limits import RuntimeLimits
 from replication.runtime.machine import StateMachine
@@ -30,14 +30,14 @@ from replication.types import Membership, NodeId, Position, Term
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.live import LiveSettings
 
-LEAD_RETRY_MS: Final = 100
+READ_BARRIER_RETRY_MS: Final = 100
 """How long a new leader waits before it retries its first read barrier."""
 
 
-class Leading(Protocol):
+class LeaderState(Protocol):
     """The state that a leader keeps in memory for one term, such as timers and streams."""
 
-    def duties(self) -> Sequence[Coroutine[Any, Any, None]]:
+    def background_tasks(self) -> Sequence[Coroutine[Any, Any, None]]:
         """Return the background tasks that run for as long as this node leads."""
         ...
 
@@ -49,11 +49,11 @@ class Leading(Protocol):
 StateT = TypeVar("StateT")
 CommandT = TypeVar("CommandT")
 RecordT = TypeVar("RecordT")
-LeadingT = TypeVar("LeadingT", bound=Leading)
+LeadingT = TypeVar("LeadingT", bound=LeaderState)
 Answer = TypeVar("Answer")
 
 
-class Coordinator(ABC, Generic[StateT, CommandT, RecordT, LeadingT]):
+class PartitionCoordinator(ABC, Generic[StateT, CommandT, RecordT, LeadingT]):
     """The base class of a coordinator, which serves the keys of one partition.
 
     Calls raise the state machine's errors, or a ReplicationError such as NotLeader. While a new
@@ -67,14 +67,15 @@ class Coordinator(ABC, Generic[StateT, CommandT, RecordT, LeadingT]):
         codec: EntryCodec,
         clock: Clock,
         settings: LiveSettings,
-        worker: Worker | None = None,
+        worker: ComputeWorker | None = None,
     ) -> None:
         """Create a coordinator.
 
         Pass a `worker` for snapshots if the state is large and fully immutable.
         """
         self.group = group
-        self._clock, self._settings = clock, settings
+        self._clock = clock
+        self._settings = settings
         self._runtime = StateMachineRuntime(
             group,
             machine,
@@ -82,34 +83,36 @@ class Coordinator(ABC, Generic[StateT, CommandT, RecordT, LeadingT]):
             clock,
             limits=RuntimeLimits(
                 parked_batches=1,  # Commands that arrive during a commit share the next entry.
-                snapshot_bytes=settings.now.snapshot_bytes,
-                snapshot_records=settings.now.snapshot_records,
+                snapshot_bytes=settings.current.snapshot_bytes,
+                snapshot_records=settings.current.snapshot_records,
             ),
-            on_failure=self._machine_failed,
+            on_failure=self._step_down_and_report,
             worker=worker,
         )
         self._runtime.subscribe(self)
-        self._tasks = TaskOwner(self.task_failed)
-        self._lead: LeadingT | None = None
-        self._lead_term = Term(0)
-        self._duties: list[Task[None]] = []
+        self._tasks = TaskOwner(self.on_task_failed)
+        self._leader_state: LeadingT | None = None
+        self._leader_term = Term(0)
+        self._leader_tasks: list[Task[None]] = []
 
     # Methods that each subclass implements.
 
     @abstractmethod
-    def begin(self) -> LeadingT:
+    def create_leader_state(self) -> LeadingT:
         """Create the leader state. Everything committed before this term has been applied."""
 
     @abstractmethod
-    def follow(self, leading: LeadingT, records: Sequence[RecordT], state: StateT) -> None:
+    def update_leader_state(
+        self, leading: LeadingT, records: Sequence[RecordT], state: StateT
+    ) -> None:
         """Update the leader state for newly committed records, which produced `state`."""
 
     @abstractmethod
-    def machine_failed(self, failure: StateMachineFailed) -> None:
+    def on_machine_failed(self, failure: StateMachineFailed) -> None:
         """Report that this replica can no longer replay the log."""
 
     @abstractmethod
-    def task_failed(self, error: BaseException) -> None:
+    def on_task_failed(self, error: BaseException) -> None:
         """Report an unexpected exception in a background task."""
 
     # Methods that all coordinators share.
@@ -118,8 +121,8 @@ class Coordinator(ABC, Generic[StateT, CommandT, RecordT, LeadingT]):
         """Replay the log, and coordinate whenever this replica leads. Raises StateMachineFailed."""
         await self._runtime.start()
         self.group.add_observer(self)
-        if self.group.established:
-            self.leadership_established(self.group.term)
+        if self.group.is_established_leader:
+            self.on_leadership_established(self.group.term)
 
     async def stop(self) -> None:
         """Stop coordinating and stop replaying the log."""
@@ -128,9 +131,9 @@ class Coordinator(ABC, Generic[StateT, CommandT, RecordT, LeadingT]):
         await self._runtime.stop()
 
     @property
-    def leads(self) -> bool:
+    def is_leading(self) -> bool:
         """Whether this replica is coordinating its keys now."""
-        return self._lead is not None
+        return self._leader_state is not None
 
     @property
     def term(self) -> Term:
@@ -143,21 +146,21 @@ class Coordinator(ABC, Generic[StateT, CommandT, RecordT, LeadingT]):
         return self._runtime.state
 
     @property
-    def applied(self) -> Position:
+    def applied_end(self) -> Position:
         """The exclusive end of the entries that `state` includes."""
         return self._runtime.applied
 
-    def leading(self) -> LeadingT:
+    def leader_state(self) -> LeadingT:
         """Return the leader state.
 
         Raises NotLeader, or LEADER_NOT_AVAILABLE while a new leader is starting.
         """
-        if self._lead is not None:
-            return self._lead
+        if self._leader_state is not None:
+            return self._leader_state
         if self._runtime.failure is not None:
             raise self._runtime.failure
         if self.group.role is not Role.LEADER:
-            raise self.not_leader()
+            raise self.not_leader_error()
         raise StreamlogError(
             Reason.LEADER_NOT_AVAILABLE,
             "the coordinator has just been elected and is still starting",
@@ -166,53 +169,53 @@ class Coordinator(ABC, Generic[StateT, CommandT, RecordT, LeadingT]):
 
     async def execute(self, command: CommandT) -> object:
         """Run a command, and return its response once everything it read and wrote is committed."""
-        self.leading()
+        self.leader_state()
         return await self._runtime.execute(command, self._timeout_ms())
 
     async def read(self, function: Callable[[StateT], Answer]) -> Answer:
         """Evaluate a function on a state that includes everything committed before the call."""
-        self.leading()
+        self.leader_state()
         return await self._runtime.read(function, self._timeout_ms())
 
-    def not_leader(self) -> NotLeader:
+    def not_leader_error(self) -> NotLeader:
         """Return a NotLeader error that names the leader, if it is known."""
         return NotLeader(self.group.creation.group_id, self.group.term, self.group.leader)
 
     # AppliedListener.
 
-    def records_applied(
+    def on_records_applied(
         self, records: Sequence[tuple[Position, RecordT]], state: StateT, end: Position
     ) -> None:
         del end
-        if self._lead is not None and records:
-            self.follow(self._lead, [record for _, record in records], state)
+        if self._leader_state is not None and records:
+            self.update_leader_state(self._leader_state, [record for _, record in records], state)
 
-    def state_replaced(self, state: StateT, end: Position) -> None:
+    def on_state_replaced(self, state: StateT, end: Position) -> None:
         del state, end
         self._step_down()
 
     # GroupObserver.
 
-    def role_changed(self, role: Role, term: Term, leader: NodeId | None) -> None:
+    def on_role_changed(self, role: Role, term: Term, leader: NodeId | None) -> None:
         del leader
-        if role is not Role.LEADER or self._lead_term != term:
+        if role is not Role.LEADER or self._leader_term != term:
             self._step_down()
 
-    def leadership_established(self, term: Term) -> None:
-        self._tasks.start(self._begin(term), "begin to coordinate")
+    def on_leadership_established(self, term: Term) -> None:
+        self._tasks.start(self._start_leading(term), "begin to coordinate")
 
-    def committed(self, end: Position) -> None:
+    def on_commit_advanced(self, end: Position) -> None:
         pass
 
-    def log_replaced(self) -> None:
+    def on_log_replaced(self) -> None:
         self._step_down()
 
-    def membership_changed(self, membership: Membership, committed: bool) -> None:
+    def on_membership_changed(self, membership: Membership, committed: bool) -> None:
         pass
 
     # Leading.
 
-    async def _begin(self, term: Term) -> None:
+    async def _start_leading(self, term: Term) -> None:
         """Start coordinating once everything committed before this term is applied."""
         while self._leads_in(term):
             try:
@@ -220,30 +223,34 @@ class Coordinator(ABC, Generic[StateT, CommandT, RecordT, LeadingT]):
             except StateMachineFailed:
                 return
             except ReplicationError:
-                await asyncio.sleep(LEAD_RETRY_MS / 1_000)
+                await asyncio.sleep(READ_BARRIER_RETRY_MS / 1_000)
                 continue
             break
-        if self._lead is not None or not self._leads_in(term):
+        if self._leader_state is not None or not self._leads_in(term):
             return
-        lead = self._lead = self.begin()
-        self._lead_term = term
-        started = [self._tasks.start(duty, "duty of a coordinator") for duty in lead.duties()]
-        self._duties = [task for task in started if task is not None]
+        lead = self._leader_state = self.create_leader_state()
+        self._leader_term = term
+        started = [
+            self._tasks.start(duty, "duty of a coordinator") for duty in lead.background_tasks()
+        ]
+        self._leader_tasks = [task for task in started if task is not None]
 
     def _leads_in(self, term: Term) -> bool:
         return self.group.role is Role.LEADER and self.group.term == term
 
     def _step_down(self) -> None:
-        lead, self._lead = self._lead, None
-        duties, self._duties = self._duties, []
+        lead = self._leader_state
+        self._leader_state = None
+        duties = self._leader_tasks
+        self._leader_tasks = []
         for task in duties:
             task.cancel()
         if lead is not None:
-            lead.end(self.not_leader())
+            lead.end(self.not_leader_error())
 
-    def _machine_failed(self, failure: StateMachineFailed) -> None:
+    def _step_down_and_report(self, failure: StateMachineFailed) -> None:
         self._step_down()
-        self.machine_failed(failure)
+        self.on_machine_failed(failure)
 
     def _timeout_ms(self) -> int:
-        return self._settings.now.request_timeout_ms
+        return self._settings.current.request_timeout_ms

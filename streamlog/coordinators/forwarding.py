@@ -9,37 +9,40 @@ from google.protobuf.message import Message
 
 from streamlog.cluster.metadata.state import Topic
 from streamlog.cluster.view import ClusterView
-from streamlog.coordinators.coordinators import Coordinators, CoordinatorT
+from streamlog.coordinators.coordinators import CoordinatorSet, CoordinatorT
 from streamlog.coordinators.internal_topic import partition_of
-from streamlog.model.cluster_version import QUEUES, version_needed
+from streamlog.model.cluster_version import VERSION_WITH_QUEUES, version_needed_message
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.partitioning import PartitionId
-from streamlog.partitions.leader_calls import LeaderCalls, ResponseT
-from streamlog.partitions.partition import Partition
+from streamlog.partitions.leader_calls import PartitionLeaderCalls, ResponseT
+from streamlog.partitions.partition import LocalPartition
 from streamlog.queues.v1.owner_pb2 import Owner
 
-TRIES: Final = 100
+ATTEMPTS_MAX: Final = 100
 RETRY_S: Final = 0.05
 """The pause between attempts while a coordinator is being elected."""
 
 
-class Forwarding(Generic[CoordinatorT]):
+class CoordinatorForwarder(Generic[CoordinatorT]):
     """The base class of a service whose calls are answered by one topic's coordinators."""
 
     def __init__(
         self,
-        what: str,
+        feature_name: str,
         view: ClusterView,
-        calls: LeaderCalls,
-        coordinators: Coordinators[CoordinatorT],
-        cluster_version: int = QUEUES,
+        calls: PartitionLeaderCalls,
+        coordinators: CoordinatorSet[CoordinatorT],
+        cluster_version: int = VERSION_WITH_QUEUES,
     ) -> None:
         """Create the service.
 
-        `what` names the feature in errors, and `cluster_version` is the one it needs.
+        `feature_name` names the feature in errors, and `cluster_version` is the one it needs.
         """
-        self._what, self._view, self._cluster_version = what, view, cluster_version
-        self._calls, self._coordinators = calls, coordinators
+        self._feature_name = feature_name
+        self._view = view
+        self._cluster_version = cluster_version
+        self._calls = calls
+        self._coordinators = coordinators
 
     async def _partition_of(self, key: str) -> PartitionId:
         topic = await self._internal_topic()
@@ -47,7 +50,7 @@ class Forwarding(Generic[CoordinatorT]):
 
     async def _internal_topic(self) -> Topic:
         self._check_cluster_version()
-        return await self._coordinators.topic.ensured()
+        return await self._coordinators.topic.get_or_create()
 
     def _check_cluster_version(self) -> None:
         state = self._view.state
@@ -55,10 +58,12 @@ class Forwarding(Generic[CoordinatorT]):
         if state.cluster_version < self._cluster_version:
             raise StreamlogError(
                 Reason.UNSUPPORTED_VERSION,
-                version_needed(self._what, self._cluster_version, state.cluster_version),
+                version_needed_message(
+                    self._feature_name, self._cluster_version, state.cluster_version
+                ),
             )
 
-    async def _ask(
+    async def _call_coordinator(
         self,
         to: PartitionId,
         method: str,
@@ -67,7 +72,7 @@ class Forwarding(Generic[CoordinatorT]):
         owner: Owner | None = None,
     ) -> ResponseT:
         """Call a coordinator, and retry while its partition has no leader."""
-        for _ in range(TRIES):
+        for _ in range(ATTEMPTS_MAX):
             try:
                 return await self._calls.call(to, method, request, answer, owner)
             except StreamlogError as error:
@@ -76,5 +81,5 @@ class Forwarding(Generic[CoordinatorT]):
             await asyncio.sleep(RETRY_S)
         return await self._calls.call(to, method, request, answer, owner)
 
-    def _coordinator(self, partition: Partition) -> CoordinatorT:
-        return self._coordinators.on(partition)
+    def _local_coordinator(self, partition: LocalPartition) -> CoordinatorT:
+        return self._coordinators.coordinator_on(partition)

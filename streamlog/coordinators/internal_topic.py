@@ -36,40 +36,42 @@ class InternalTopic:
     def __init__(
         self, name: str, settings: LiveSettings, cluster: Cluster, partition_count: int = 0
     ) -> None:
-        self.name, self._partition_count = name, partition_count
-        self._settings, self._cluster = settings, cluster
-        self._making = asyncio.Lock()
+        self.name = name
+        self._partition_count = partition_count
+        self._settings = settings
+        self._cluster = cluster
+        self._creation_lock = asyncio.Lock()
 
     @property
-    def known(self) -> Topic | None:
+    def known_topic(self) -> Topic | None:
         """The topic, or None if this node's metadata does not have it."""
         return self._cluster.view.topic(self.name)
 
-    async def ensured(self) -> Topic:
+    async def get_or_create(self) -> Topic:
         """Return the topic, creating it if necessary.
 
         Raises StreamlogError with METADATA_OUTCOME_UNKNOWN or METADATA_UNAVAILABLE. The latter also
         means that there are too few nodes.
         """
-        topic = self.known
+        topic = self.known_topic
         if topic is not None:
             return topic
-        async with self._making:
-            return self.known or await self._make()
+        async with self._creation_lock:
+            return self.known_topic or await self._create_topic()
 
-    async def grown_to(self, partition_count: int) -> Topic:
+    async def grow_to(self, partition_count: int) -> Topic:
         """Add partitions until the topic has this many, and return it. Raises StreamlogError.
 
         Use this only for a topic whose partitions are not chosen by key.
         """
-        if len((topic := await self.ensured()).partitions) >= partition_count:
+        if len((topic := await self.get_or_create()).partitions) >= partition_count:
             return topic
         operations = self._cluster.operations
         return await operations.add_partitions(self.name, partition_count=partition_count)
 
-    async def existing(self) -> Topic | None:
-        """Return the topic, or None if it did not exist when the call began. Raises as `ensured`."""
-        if (topic := self.known) is not None:
+    async def find_existing(self) -> Topic | None:
+        """Return the topic, or None if it did not exist when the call began. Raises as `get_or_create`."""
+        if (topic := self.known_topic) is not None:
             return topic
         try:
             # This node's metadata may lag, and a trial creation makes the controllers decide.
@@ -78,14 +80,14 @@ class InternalTopic:
             )
         except StreamlogError as error:
             if error.reason is Reason.TOPIC_EXISTS:
-                timeout_ms = self._settings.now.request_timeout_ms
+                timeout_ms = self._settings.current.request_timeout_ms
                 return await self._cluster.wait_for_topic(self.name, timeout_ms)
             if error.reason is not Reason.INVALID_REPLICATION_FACTOR:
                 raise
         return None
 
-    async def _make(self) -> Topic:
-        now = self._settings.now
+    async def _create_topic(self) -> Topic:
+        now = self._settings.current
         hosts = self._cluster.view.host_count()
         try:
             await self._cluster.create_topic(

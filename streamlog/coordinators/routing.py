@@ -7,23 +7,23 @@ from dataclasses import dataclass
 from typing import Generic, NamedTuple, TypeVar
 
 from replication.errors import ReplicationError
-from streamlog.coordinators.coordinators import Coordinators, CoordinatorT
+from streamlog.coordinators.coordinators import CoordinatorSet, CoordinatorT
 from streamlog.coordinators.internal_topic import partition_of
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.partitions.partition import Partition
-from streamlog.partitions.partitions import Partitions
-from streamlog.serving.by_listener import ByListener
+from streamlog.partitions.partition import LocalPartition
+from streamlog.partitions.partitions import LocalPartitions
+from streamlog.serving.caller_bound import CallerBoundService
 from streamlog.serving.error_mapping import to_streamlog_error
 
 AnswerT = TypeVar("AnswerT")
 
 
 @dataclass(frozen=True, slots=True)
-class Coordination(Generic[CoordinatorT]):
+class LocatedCoordinator(Generic[CoordinatorT]):
     """A key's coordinator, together with the partition that it leads."""
 
     coordinator: CoordinatorT
-    partition: Partition
+    partition: LocalPartition
 
 
 class KeyLocation(NamedTuple):
@@ -34,19 +34,21 @@ class KeyLocation(NamedTuple):
     raft_group_id: int
 
 
-class CoordinatorRouting(ByListener, Generic[CoordinatorT]):
+class CoordinatorRouting(CallerBoundService, Generic[CoordinatorT]):
     """Routes calls by key to this node's coordinators of one internal topic."""
 
     def __init__(
         self,
-        coordinators: Coordinators[CoordinatorT],
-        partitions: Partitions,
+        coordinators: CoordinatorSet[CoordinatorT],
+        partitions: LocalPartitions,
         kind: str,
         check_key: Callable[[str], None],
     ) -> None:
         """Create the router. `kind` names a key in error messages, and `check_key` validates a key."""
-        self._coordinators, self._partitions = coordinators, partitions
-        self._kind, self._check_key = kind, check_key
+        self._coordinators = coordinators
+        self._partitions = partitions
+        self._kind = kind
+        self._check_key = check_key
 
     async def locate(self, key: str) -> KeyLocation:
         """Return the topic id, partition number and Raft group id that the key belongs to.
@@ -58,17 +60,17 @@ class CoordinatorRouting(ByListener, Generic[CoordinatorT]):
             self._check_key(key)
         except Exception as error:
             raise to_streamlog_error(error) from error
-        topic = await self._coordinators.topic.ensured()
+        topic = await self._coordinators.topic.get_or_create()
         number = partition_of(key, len(topic.partitions))
         return KeyLocation(topic.topic_id, number, topic.partitions[number].group_id)
 
-    async def of(self, key: str) -> Coordination[CoordinatorT]:
+    async def find_coordinator(self, key: str) -> LocatedCoordinator[CoordinatorT]:
         """Return the key's coordinator, which must be on this node.
 
         Raises NOT_LEADER with the leader's address, LEADER_NOT_AVAILABLE, or as `locate` does.
         """
         topic_id, number, _ = await self.locate(key)
-        partition = self._partitions.at(self.listener).find_leader(topic_id, number)
+        partition = self._partitions.for_listener(self.listener).find_leader(topic_id, number)
         coordinator = self._coordinators.coordinator(partition.group.creation.group_id)
         if coordinator is None or coordinator.group is not partition.group:
             raise StreamlogError(
@@ -76,18 +78,22 @@ class CoordinatorRouting(ByListener, Generic[CoordinatorT]):
                 f"the coordinator of {self._kind} {key} is being started",
                 retry_after_ms=50,
             )
-        return Coordination(coordinator, partition)
+        return LocatedCoordinator(coordinator, partition)
 
     async def call(self, key: str, work: Callable[[CoordinatorT], Awaitable[AnswerT]]) -> AnswerT:
         """Run `work` on the key's coordinator. Raises StreamlogError."""
-        found = await self.of(key)
+        found = await self.find_coordinator(key)
         try:
             return await work(found.coordinator)
         except Exception as error:
-            raise self.explain(found, error) from error
+            raise self.translate_error(found, error) from error
 
-    def explain(self, found: Coordination[CoordinatorT], error: Exception) -> StreamlogError:
+    def translate_error(
+        self, found: LocatedCoordinator[CoordinatorT], error: Exception
+    ) -> StreamlogError:
         """Translate a coordinator's exception into the error that its client receives."""
         if isinstance(error, ReplicationError):
-            return self._partitions.at(self.listener).explain(found.partition, error)
+            return self._partitions.for_listener(self.listener).to_client_error(
+                found.partition, error
+            )
         return to_streamlog_error(error)

@@ -30,7 +30,7 @@ static inline uint32_t stored_crc(const Frame *frame) {
 
 static inline unsigned slot_bits(const Frame *frame) {
     if (field(frame, FLAGS) & HAS_DELETE_HORIZON) return 0;
-    return field(frame, DELETE_HORIZON_MS) >> SLOT_BITS_AT & SLOT_BITS_MASK;
+    return field(frame, DELETE_HORIZON_MS) >> SLOT_BITS_SHIFT & SLOT_BITS_MASK;
 }
 
 /* As `BatchHeader.positions` for a data frame. Returns false if a position needs over 64 bits. */
@@ -44,10 +44,10 @@ static inline bool read_positions(const Frame *frame, uint64_t *base, uint64_t *
 }
 
 static inline uint32_t computed_crc(const uint8_t *frame, size_t size) {
-    return crc_extend(0, frame + CHECKED_FROM, size - CHECKED_FROM);
+    return crc_extend(0, frame + CRC_COVERAGE_START, size - CRC_COVERAGE_START);
 }
 
-/* Returns `crc` extended by the frame's bytes from `start` on, where start >= CHECKED_FROM.
+/* Returns `crc` extended by the frame's bytes from `start` on, where start >= CRC_COVERAGE_START.
  * A large frame is not read, because its checksum was verified before and covers those bytes. */
 static uint32_t extend_by_rest(uint32_t crc, const Frame *frame, size_t start) {
     size_t size = frame->size - start;
@@ -147,8 +147,8 @@ FUNCTION(extend_checksum) {
     if (!take_count(count, 2) || !take_number(args[0], U32, &before) ||
         !take_bytes(args[1], &input) || !read_frame(input, 0, &frame) || frame.size != input.size)
         return declined();
-    uint32_t crc = crc_extend((uint32_t)before, frame.data, CHECKED_FROM);
-    return PyLong_FromSize_t(extend_by_rest(crc, &frame, CHECKED_FROM));
+    uint32_t crc = crc_extend((uint32_t)before, frame.data, CRC_COVERAGE_START);
+    return PyLong_FromSize_t(extend_by_rest(crc, &frame, CRC_COVERAGE_START));
 }
 
 /* Building a frame. ---------------------------------------------------------------------------- */
@@ -303,7 +303,7 @@ enum {
     KAFKA_HEADER_BYTES = 61,
     KAFKA_UNCOUNTED_BYTES = 12,
     KAFKA_CRC_AT = 17,
-    KAFKA_CHECKED_FROM = 21,
+    KAFKA_CRC_COVERAGE_START = 21,
     KAFKA_MAGIC = 2,
     KAFKA_LOG_APPEND_TIME = 1 << 3,
 };
@@ -336,7 +336,7 @@ static uint8_t *put_kafka_batch(uint8_t *batch, const Frame *frame) {
     at = put_big_endian(at, KAFKA_HEADER_BYTES - KAFKA_UNCOUNTED_BYTES + frame->payload_size, 4);
     at = put_big_endian(at, UINT64_MAX, 4); /* The leader's epoch is not reported. */
     put_big_endian(at, KAFKA_MAGIC, 1);
-    at = put_big_endian(batch + KAFKA_CHECKED_FROM, (uint64_t)attributes, 2);
+    at = put_big_endian(batch + KAFKA_CRC_COVERAGE_START, (uint64_t)attributes, 2);
     at = put_big_endian(at, field(frame, LAST_OFFSET_DELTA), 4);
     at = put_big_endian(at, field(frame, FIRST_TIMESTAMP_MS), 8);
     at = put_big_endian(at, field(frame, MAX_TIMESTAMP_MS), 8);
@@ -344,13 +344,13 @@ static uint8_t *put_kafka_batch(uint8_t *batch, const Frame *frame) {
     at = put_big_endian(at, field(frame, PRODUCER_EPOCH) | no_producer, 2);
     at = put_big_endian(at, field(frame, BASE_SEQUENCE) | no_producer, 4);
     at = put_big_endian(at, field(frame, RECORD_COUNT), 4);
-    uint32_t crc = crc_extend(0, batch + KAFKA_CHECKED_FROM, KAFKA_HEADER_BYTES - KAFKA_CHECKED_FROM);
+    uint32_t crc = crc_extend(0, batch + KAFKA_CRC_COVERAGE_START, KAFKA_HEADER_BYTES - KAFKA_CRC_COVERAGE_START);
     put_big_endian(batch + KAFKA_CRC_AT, extend_by_rest(crc, frame, PREFIX_BYTES), 4);
     memcpy(at, frame->data + PREFIX_BYTES, frame->payload_size);
     return at + frame->payload_size;
 }
 
-/* A ServedRun, with the size of its batches in place of their bytes. */
+/* A KafkaBatchRun, with the size of its batches in place of their bytes. */
 typedef struct {
     uint64_t size, position, frames, end_offset, records, left_out_bytes;
 } Run;

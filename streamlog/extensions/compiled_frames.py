@@ -49,7 +49,7 @@ class FrameCodec(Protocol):
     def kafka_batches(
         self, frames: bytes, position: int, room_bytes: int, takes_first: bool, frames_max: int, /
     ) -> tuple[bytes, int, int, int, int, int] | None:
-        """Convert stored frames to Kafka's record batches, like `kafka.records.batches.served_run`.
+        """Convert stored frames to Kafka's record batches, like `kafka.records.batches.convert_to_kafka_batches`.
 
         The tuple has the fields of that function's result.
         """

@@ -19,11 +19,11 @@ from streamlog.extensions.loading import load_extension
 
 Decompress = Callable[[bytes, int], bytes | None]
 """Returns the decompressed payload of the frame at a position, or None if it is malformed."""
-Piece = tuple[int, int, bool, int, tuple[bytes, int, int, bool, int]]
+RewritePiece = tuple[int, int, bool, int, tuple[bytes, int, int, bool, int]]
 """A batch that is to be copied, or consecutive survivors that go into the same merged batch.
 
 The items are the position of its first frame, its first offset, whether the frames before that
-offset must be completed first, the term that those frames get, and the arguments of `_Merged.add`.
+offset must be completed first, the term that those frames get, and the arguments of `_MergedBatch.add`.
 A copy has no records.
 """
 
@@ -82,7 +82,7 @@ class SieveCodec(Protocol):
         bounds: tuple[int, int, int, int],
         merged: tuple[int, int, int, int, bool],
         /,
-    ) -> tuple[list[Piece], int, int | None, int, int] | None:
+    ) -> tuple[list[RewritePiece], int, int | None, int, int] | None:
         """Return what `Rewriter.feed` would do, without changing anything.
 
         `bounds` has MERGED_BYTES, SPAN_MAX, and the base and term of the next frame. `merged` has the

@@ -15,7 +15,7 @@ enum {
     PAYLOAD_TAG = 0x01A2,
     FRAME_LENGTH_END = 5,
     CRC_AT = 6,
-    CHECKED_FROM = 10,
+    CRC_COVERAGE_START = 10,
     PAYLOAD_TAG_AT = 132,
     PAYLOAD_LENGTH_AT = 134,
     PREFIX_BYTES = 138,
@@ -30,7 +30,7 @@ enum {
     CONTROL = 1 << 13,
     HAS_PRODUCER = 1 << 15,
     HAS_DELETE_HORIZON = 1 << 17,
-    SLOT_BITS_AT = 32,
+    SLOT_BITS_SHIFT = 32,
     SLOT_BITS_MASK = 0xF,
 };
 

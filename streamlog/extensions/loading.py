@@ -11,13 +11,13 @@ from importlib import import_module
 from pathlib import Path
 from typing import Any, Final
 
-SWITCH: Final = "STREAMLOG_NO_EXTENSIONS"
+DISABLE_VARIABLE: Final = "STREAMLOG_NO_EXTENSIONS"
 
 
 def load_extension(name: str, folder: Path) -> tuple[Any, str]:
     """Return the module, or None and the reason why it is unavailable. `folder` has its sources."""
-    if os.environ.get(SWITCH, "") not in ("", "0"):
-        return None, f"{SWITCH} is set"
+    if os.environ.get(DISABLE_VARIABLE, "") not in ("", "0"):
+        return None, f"{DISABLE_VARIABLE} is set"
     try:
         module = import_module(name)
     except ModuleNotFoundError:

@@ -18,19 +18,19 @@ from pathlib import Path
 from typing import BinaryIO, Final
 
 BYTES_MAX: Final = 4 * 1024 * 1024
-HEAD_BYTES: Final = 4
+ENCODING_PROBE_BYTES: Final = 4
 """The number of bytes that `detect_encoding` needs."""
 QUOTES: Final = "\"'\u201c\u201d\u201e\u2018\u2019"
 """Straight quotes, and the curly ones that word processors put in their place."""
 
-_MARKS: Final = (
+_BYTE_ORDER_MARKS: Final = (
     (codecs.BOM_UTF8, "utf-8"),
     (codecs.BOM_UTF32_LE, "utf-32-le"),  # It begins with the mark of UTF-16, so it comes first.
     (codecs.BOM_UTF32_BE, "utf-32-be"),
     (codecs.BOM_UTF16_LE, "utf-16-le"),
     (codecs.BOM_UTF16_BE, "utf-16-be"),
 )
-_UNMARKED: Final = (
+_UTF16_WITHOUT_MARK: Final = (
     (re.compile(rb"([\t\n\r\x20-\x7e]\0){2}"), "utf-16-le"),
     (re.compile(rb"(\0[\t\n\r\x20-\x7e]){2}"), "utf-16-be"),
 )
@@ -47,7 +47,7 @@ _PEM_FOR_OPENSSL: Final = re.compile(
 class UnusableFile(ValueError):
     """A file cannot be used. The message completes a sentence that begins with the file's name."""
 
-    def about(self, name: object) -> str:
+    def message_for(self, name: object) -> str:
         """Return the complete error message for the file with this name."""
         if isinstance(self.__cause__, OSError):
             return f"cannot read {name}: {self.__cause__.strerror}"
@@ -89,10 +89,10 @@ def detect_encoding(head: bytes) -> tuple[str | None, int]:
 
     The encoding is None when the bytes show none. The size is 0 for a file without a mark.
     """
-    for mark, encoding in _MARKS:
+    for mark, encoding in _BYTE_ORDER_MARKS:
         if head.startswith(mark):
             return encoding, len(mark)
-    return next((encoding for form, encoding in _UNMARKED if form.match(head)), None), 0
+    return next((encoding for form, encoding in _UTF16_WITHOUT_MARK if form.match(head)), None), 0
 
 
 def decode_text(content: bytes, *, fallback: str | None = None) -> str:
@@ -122,7 +122,7 @@ def decode_text(content: bytes, *, fallback: str | None = None) -> str:
     return re.sub("(?m)^\ufeff+", "", re.sub(r"\r+\n|\r", "\n", text)).removesuffix("\x1a")
 
 
-def password_in(content: bytes) -> str:
+def parse_password_file(content: bytes) -> str:
     """Return the only line of a password file that is not blank. Raises UnusableFile.
 
     Spaces and quotes on that line belong to the password, since a password may have them.
@@ -160,12 +160,12 @@ def password_warning(password: str) -> str:
     return f"has {found}, and that counts as part of the password"
 
 
-def token_in(content: bytes) -> str:
+def parse_token_file(content: bytes) -> str:
     """Return an API key or a JWT without the spaces and quotes around it. Raises UnusableFile."""
     return decode_text(content).replace("\u200b", "").strip().strip(QUOTES)
 
 
-def pem_in(content: bytes, *, opened_by_name: bool = False) -> bytes:
+def normalize_pem(content: bytes, *, opened_by_name: bool = False) -> bytes:
     """Return PEM in the form that every TLS library accepts.
 
     This repairs the encoding, the line ends, indentation, and blocks that were pasted as one line.

@@ -15,14 +15,14 @@ from typing import Any, Final
 
 from streamlog.files.small_files import UnusableFile, decode_text, read_bytes
 
-_PIECE: Final = re.compile(
+_REPAIRABLE_TOKEN: Final = re.compile(
     r"""(?P<kept>"(?:[^"\\\n]|\\.)*"|'[^'\n]*'|#.*)"""
     r"""|["\u201c\u201d\u201e](?P<double>[^"\u201c\u201d\n]*)["\u201c\u201d]"""
     r"""|['\u2018\u2019\u201a](?P<single>[^'\u2018\u2019\n]*)['\u2018\u2019]"""
     r"|[\u00a0\u2000-\u200b\u202f\u3000]"
 )
 _DOTTED_KEY: Final = re.compile(r"(?m)^[ \t]*([\w-]+(?:\.[\w-]+)+)(?=[ \t]*=)")
-_CAUSES: Final = (
+_COMMON_MISTAKES: Final = (
     (r"^\s*```", "remove the code fence (```) around the text"),
     (r"[\u201c\u201d\u201e\u2018\u2019]", 'replace the curly quotes with straight ones (")'),
     (r"^\s*(//|;)", "a comment begins with #"),
@@ -41,14 +41,14 @@ def read_toml(path: Path) -> dict[str, Any]:
     with suppress(ValueError, RecursionError):
         return tomllib.loads(text)
     # TOML refuses `bind` beside `bind.protocol` unless the longer key is in quotes.
-    text = _DOTTED_KEY.sub(r'"\1"', _PIECE.sub(_repaired, text))
+    text = _DOTTED_KEY.sub(r'"\1"', _REPAIRABLE_TOKEN.sub(_repair_token, text))
     try:
         return tomllib.loads(text)
     except (ValueError, RecursionError) as error:  # Also thousands of digits, or of brackets.
-        raise UnusableFile(f"is not TOML: {error}{_advice(str(error), text)}") from error
+        raise UnusableFile(f"is not TOML: {error}{_advice_for_error(str(error), text)}") from error
 
 
-def _repaired(piece: re.Match[str]) -> str:
+def _repair_token(piece: re.Match[str]) -> str:
     if piece["double"] is not None:
         return f'"{piece["double"]}"'
     if piece["single"] is not None:
@@ -56,9 +56,9 @@ def _repaired(piece: re.Match[str]) -> str:
     return piece["kept"] or " "
 
 
-def _advice(message: str, text: str) -> str:
+def _advice_for_error(message: str, text: str) -> str:
     if "overwrite a value" in message:
         return "; a key is there twice, or a [table] has the name of a key"
     number = re.search(r"at line (\d+)", message)
     line = text.split("\n")[int(number[1]) - 1 if number else -1]
-    return next((f"; {advice}" for form, advice in _CAUSES if re.search(form, line)), "")
+    return next((f"; {advice}" for form, advice in _COMMON_MISTAKES if re.search(form, line)), "")

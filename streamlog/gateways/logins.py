@@ -13,9 +13,9 @@ from dataclasses import dataclass
 from typing import Final, Generic, TypeVar
 
 from streamlog.client import Admin, AuthenticationFailed, Client, ClientError
-from streamlog.model.access.entries import USER
+from streamlog.model.access.entries import USER_PREFIX
 from streamlog.model.errors import Reason
-from streamlog.model.shares import ANONYMOUS, Shares
+from streamlog.model.shares import ANONYMOUS, SharedLimit
 
 CLIENTS_MAX: Final = 200
 """The most clients that are cached. One more login closes the least recently used client."""
@@ -30,13 +30,13 @@ class TooManyLogins(Exception):
 
 
 @dataclass(slots=True)
-class Login(Generic[ClientT]):
+class GatewayLogin(Generic[ClientT]):
     """The cluster client that is logged in with one caller's credential."""
 
     client: ClientT
     user: str
     """The principal, or ANONYMOUS if the cluster does not know the caller as a user."""
-    requests: int = 0
+    active_requests: int = 0
     """The number of requests that are using the client. It is closed only when there are none."""
 
     async def close(self) -> None:
@@ -45,55 +45,57 @@ class Login(Generic[ClientT]):
             await self.client.close()
 
 
-class KeptLogins(Generic[ClientT]):
+class LoginCache(Generic[ClientT]):
     """Caches a cluster client for each credential. `connect` returns a new client for a credential."""
 
     def __init__(self, connect: Callable[[str], ClientT]) -> None:
         self._connect = connect
-        self._kept: dict[bytes, Login[ClientT]] = {}
+        self._logins: dict[bytes, GatewayLogin[ClientT]] = {}
         """The logins by the hash of their credential, with the least recently used first."""
-        self._trying = Shares(NEW_LOGINS_MAX)
+        self._attempt_shares = SharedLimit(NEW_LOGINS_MAX)
 
     @asynccontextmanager
-    async def of(self, credential: str, address: str) -> AsyncIterator[Login[ClientT]]:
+    async def use_login(
+        self, credential: str, address: str
+    ) -> AsyncIterator[GatewayLogin[ClientT]]:
         """Yield the caller's login for one request. Raises TooManyLogins or ClientError."""
         key = hashlib.sha256(credential.encode()).digest()
-        login = self._kept.pop(key, None) or await self._log_in(credential, address)
-        login.requests += 1
+        login = self._logins.pop(key, None) or await self._log_in(credential, address)
+        login.active_requests += 1
         try:
-            self._kept.setdefault(key, login)  # Another request may have logged in meanwhile.
-            if len(self._kept) > CLIENTS_MAX:
-                oldest = self._kept.pop(next(iter(self._kept)))
-                if not oldest.requests:
+            self._logins.setdefault(key, login)  # Another request may have logged in meanwhile.
+            if len(self._logins) > CLIENTS_MAX:
+                oldest = self._logins.pop(next(iter(self._logins)))
+                if not oldest.active_requests:
                     await oldest.close()
             yield login
         except ClientError as error:
-            if is_refused_login(error) and self._kept.get(key) is login:
-                del self._kept[key]
+            if is_refused_login(error) and self._logins.get(key) is login:
+                del self._logins[key]
             raise
         finally:
-            login.requests -= 1
-            if not login.requests and self._kept.get(key) is not login:
+            login.active_requests -= 1
+            if not login.active_requests and self._logins.get(key) is not login:
                 await login.close()
 
     async def aclose(self) -> None:
         """Close all connections."""
-        while self._kept:
-            await self._kept.popitem()[1].close()
+        while self._logins:
+            await self._logins.popitem()[1].close()
 
-    async def _log_in(self, credential: str, address: str) -> Login[ClientT]:
-        if not self._trying.fits(address):
+    async def _log_in(self, credential: str, address: str) -> GatewayLogin[ClientT]:
+        if not self._attempt_shares.may_take(address):
             raise TooManyLogins("Too many logins are in progress. Try again.")
         client = self._connect(credential)
         try:
-            with self._trying.holding(address):
+            with self._attempt_shares.holding(address):
                 principal = await _principal_of(client)
         except BaseException as error:
             await client.close()
             if isinstance(error, ClientError):
                 error.indefinite = False  # The request itself has not been sent.
             raise
-        return Login(client, principal if principal.startswith(USER) else ANONYMOUS)
+        return GatewayLogin(client, principal if principal.startswith(USER_PREFIX) else ANONYMOUS)
 
 
 async def _principal_of(client: Admin | Client) -> str:

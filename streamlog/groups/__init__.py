@@ -5,7 +5,7 @@
 - `groups` manages the node's coordinators.
 - `coordinator` answers for the groups of one partition of `__consumer_offsets`.
 - `machine` adapts the rules to the state machine interface of `replication.runtime`.
-- `leading` holds a leader's timers and streams, which are not replicated.
+- `leader_state` holds a leader's timers and streams, which are not replicated.
 - `sessions` buffers what is sent to one member, and `held` keeps the records that it reports.
 - `waiting_commits` gathers the members' offset commits into one command.
 - `classic` and `classic_waits` serve members that use Kafka's classic protocol.

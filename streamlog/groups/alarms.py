@@ -12,7 +12,7 @@ from typing import Final
 from consumer_groups.types import GroupName, MemberId, TopicPartition
 from streamlog.groups.survey import GroupSurvey
 
-EVENTS_MAX: Final = 100
+ALARMS_PER_ROUND_MAX: Final = 100
 
 _log = logging.getLogger(__name__)
 
@@ -22,49 +22,51 @@ class GroupAlarms:
 
     def __init__(self, name_of: Callable[[TopicPartition], str]) -> None:
         """`name_of` returns a partition's name for the log."""
-        self._name_of = name_of
-        self._stalled: dict[tuple[GroupName, MemberId], None] = {}
-        self._unowned: dict[GroupName, None] = {}
+        self._partition_name_of = name_of
+        self._stalled_members: dict[tuple[GroupName, MemberId], None] = {}
+        self._groups_with_unowned: dict[GroupName, None] = {}
 
-    def follow(self, survey: GroupSurvey) -> None:
+    def update(self, survey: GroupSurvey) -> None:
         """Log the alarms that have begun or ended since the previous survey."""
-        self._over(survey)
-        room = EVENTS_MAX
+        self._log_ended_alarms(survey)
+        room = ALARMS_PER_ROUND_MAX
         for (group, member_id), for_ms in survey.stalled.items():
-            if room and (group, member_id) not in self._stalled:
+            if room and (group, member_id) not in self._stalled_members:
                 room -= 1
-                self._stalled[group, member_id] = None
+                self._stalled_members[group, member_id] = None
                 _log.warning(
                     "group_member_stalled",
                     extra={"group": group, "member_id": member_id, "idle_ms": int(for_ms)},
                 )
         for group, partitions in survey.unowned.items():
-            if room and group not in self._unowned:
+            if room and group not in self._groups_with_unowned:
                 room -= 1
-                self._unowned[group] = None
-                self._tell_unowned(group, partitions)
+                self._groups_with_unowned[group] = None
+                self._log_unowned_partitions(group, partitions)
 
-    def _tell_unowned(self, group: GroupName, partitions: Mapping[TopicPartition, float]) -> None:
+    def _log_unowned_partitions(
+        self, group: GroupName, partitions: Mapping[TopicPartition, float]
+    ) -> None:
         longest = max(partitions, key=lambda each: (partitions[each], each))
         _log.warning(
             "group_partitions_unowned",
             extra={
                 "group": group,
                 "partitions": len(partitions),
-                "longest": self._name_of(longest),
+                "longest": self._partition_name_of(longest),
                 "unowned_ms": int(partitions[longest]),
             },
         )
 
-    def _over(self, survey: GroupSurvey) -> None:
-        for group, member_id in [key for key in self._stalled if key not in survey.stalled]:
-            del self._stalled[group, member_id]
+    def _log_ended_alarms(self, survey: GroupSurvey) -> None:
+        for group, member_id in [key for key in self._stalled_members if key not in survey.stalled]:
+            del self._stalled_members[group, member_id]
             _log.info(
                 "group_alarm_over",
                 extra={"group": group, "what": "group_member_stalled", "member_id": member_id},
             )
-        for group in [name for name in self._unowned if name not in survey.unowned]:
-            del self._unowned[group]
+        for group in [name for name in self._groups_with_unowned if name not in survey.unowned]:
+            del self._groups_with_unowned[group]
             _log.info(
                 "group_alarm_over",
                 extra={"group": group, "what": "group_partitions_unowned", "member_id": ""},

@@ -14,7 +14,7 @@ from streamlog.cluster.view import ClusterView
 from streamlog.model.internal_topics import is_internal
 
 
-def same_topics(one: TopicCatalog, other: TopicCatalog) -> bool:
+def have_same_topics(one: TopicCatalog, other: TopicCatalog) -> bool:
     """Return whether the catalogs have the same topics, whatever their versions."""
     return one.by_name is other.by_name
 
@@ -30,12 +30,12 @@ def _serials_of(topic: Topic) -> Sequence[PartitionSerial]:
     return tuple(PartitionSerial(partition.group_id) for partition in topic.partitions)
 
 
-class Catalogs:
+class TopicCatalogCache:
     """Builds catalogs from the applied metadata, and reuses their contents until topics change."""
 
     def __init__(self, view: ClusterView) -> None:
         self._view = view
-        self._mark = 0
+        self._seen_change_count = 0
         self._catalog = TopicCatalog.of(0, ())
 
     def current(self) -> TopicCatalog:
@@ -45,15 +45,18 @@ class Catalogs:
         if state is None:
             return self._catalog
         next_serial = PartitionSerial(state.next_group_id)
-        if self._mark != (changes := self._view.topic_changes).mark:
-            changed, self._mark = changes.since(self._mark), changes.mark
+        if self._seen_change_count != (changes := self._view.topic_changes).change_count:
+            changed = changes.changed_since(self._seen_change_count)
+            self._seen_change_count = changes.change_count
             topic_ids = {*self._catalog.by_id, *state.topics} if changed is None else changed
-            self._catalog = self._updated(state.topics, map(TopicId, sorted(topic_ids)))
+            self._catalog = self._with_topics_updated(state.topics, map(TopicId, sorted(topic_ids)))
         if (self._catalog.version, self._catalog.next_serial) != (version, next_serial):
             self._catalog = replace(self._catalog, version=version, next_serial=next_serial)
         return self._catalog
 
-    def _updated(self, topics: Mapping[int, Topic], topic_ids: Iterable[TopicId]) -> TopicCatalog:
+    def _with_topics_updated(
+        self, topics: Mapping[int, Topic], topic_ids: Iterable[TopicId]
+    ) -> TopicCatalog:
         """Return a catalog in which these topics are current, or the same one if they already are.
 
         The ids ascend, so a deleted topic gives up its name before a newer topic takes it.
@@ -63,7 +66,9 @@ class Catalogs:
         changed = {each: view for each, view in views.items() if view != catalog.by_id.get(each)}
         if not changed:
             return catalog
-        by_name, by_id, serials = dict(catalog.by_name), dict(catalog.by_id), dict(catalog.serials)
+        by_name = dict(catalog.by_name)
+        by_id = dict(catalog.by_id)
+        serials = dict(catalog.serials)
         for topic_id, view in changed.items():
             if view is None:
                 del by_name[by_id.pop(topic_id).name], serials[topic_id]
@@ -72,8 +77,8 @@ class Catalogs:
                 serials[topic_id] = _serials_of(topics[topic_id])
         return TopicCatalog(0, by_name, by_id, serials)
 
-    async def changed(self, since: TopicCatalog) -> TopicCatalog:
+    async def wait_for_change(self, since: TopicCatalog) -> TopicCatalog:
         """Wait until the topics differ from those of `since`, and return the new catalog."""
-        while same_topics(catalog := self.current(), since):
-            await self._view.changed()
+        while have_same_topics(catalog := self.current(), since):
+            await self._view.wait_for_change()
         return catalog

@@ -24,45 +24,45 @@ Above this limit, the oldest one is forgotten, and its client asks for another.
 """
 
 
-class ClassicWaits:
+class ClassicGroupWaiters:
     """Tracks issued member ids that are not used yet (KIP-394), and wakes waiting requests."""
 
     def __init__(self) -> None:
-        self._pending: dict[tuple[GroupName, MemberId], bool] = {}
-        self._changed: dict[GroupName, asyncio.Event] = {}
+        self._pending_member_ids: dict[tuple[GroupName, MemberId], bool] = {}
+        self._change_events: dict[GroupName, asyncio.Event] = {}
 
-    def add_pending(self, name: GroupName, member_id: MemberId) -> None:
+    def add_pending_id(self, name: GroupName, member_id: MemberId) -> None:
         """Allow a new member to join with this id."""
-        self._pending[name, member_id] = True
-        if len(self._pending) > PENDING_IDS_MAX:
-            del self._pending[next(iter(self._pending))]
+        self._pending_member_ids[name, member_id] = True
+        if len(self._pending_member_ids) > PENDING_IDS_MAX:
+            del self._pending_member_ids[next(iter(self._pending_member_ids))]
 
-    def take_pending(self, name: GroupName, member_id: MemberId) -> bool:
+    def take_pending_id(self, name: GroupName, member_id: MemberId) -> bool:
         """Consume a pending id, and return whether it was pending.
 
         An id works only once, so that an expired member learns that it lost its partitions.
         """
-        return self._pending.pop((name, member_id), False)
+        return self._pending_member_ids.pop((name, member_id), False)
 
-    async def changed(self, name: GroupName, timeout_ms: float) -> None:
+    async def wait_for_change(self, name: GroupName, timeout_ms: float) -> None:
         """Wait until the group changes phase or loses a member, or until the timeout."""
         with suppress(TimeoutError):
             async with asyncio.timeout(timeout_ms / 1_000):
-                await self._changed.setdefault(name, asyncio.Event()).wait()
+                await self._change_events.setdefault(name, asyncio.Event()).wait()
 
-    def follow(self, records: Iterable[Record]) -> None:
+    def wake_affected(self, records: Iterable[Record]) -> None:
         """Wake the requests that these committed records affect."""
         for record in records:
-            if record.group in self._changed and _ends_waits(record):
-                self._changed.pop(record.group).set()
+            if record.group in self._change_events and _should_wake_waiters(record):
+                self._change_events.pop(record.group).set()
 
-    def end(self) -> None:
+    def wake_all(self) -> None:
         """Wake all requests, because this node is no longer the leader."""
-        for event in self._changed.values():
+        for event in self._change_events.values():
             event.set()
 
 
-def _ends_waits(record: Record) -> bool:
+def _should_wake_waiters(record: Record) -> bool:
     if isinstance(record, MemberJoined):
         return bool(record.replaces)
     return isinstance(record, RebalanceBegan | GenerationBegan | AssignmentsSent | MemberRemoved)

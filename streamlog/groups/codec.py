@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 from consumer_groups.commands import OffsetToCommit
-from consumer_groups.coordinator.queries import GroupDescription, GroupListing
+from consumer_groups.coordinator.queries import GroupDetails, GroupListing
 from consumer_groups.limits import CLIENT_CHARACTERS_MAX
 from consumer_groups.responses import MemberAssignment
 from consumer_groups.types import (
@@ -37,12 +37,12 @@ DESCRIBED_OFFSETS_MAX: Final = 20_000
 DESCRIBED_METADATA_BYTES_MAX: Final = 1 << 20
 
 
-def member_info(join: pb.MemberJoin, peer: str) -> MemberInfo:
+def member_info_from_proto(join: pb.MemberJoin, peer: str) -> MemberInfo:
     """Build a member's description from its join request and its address, `peer`."""
     host = peer if peer.isprintable() else ascii(peer)
     return MemberInfo(
         MemberId(join.member_id),
-        Subscription.to(*join.topics, pattern=join.pattern),
+        Subscription.of(*join.topics, pattern=join.pattern),
         InstanceId(join.instance_id),
         join.client_id,
         host[:CLIENT_CHARACTERS_MAX],
@@ -57,11 +57,11 @@ def heartbeat_interval_ms(session_timeout_ms: int) -> int:
     return min(session_timeout_ms // HEARTBEATS_PER_SESSION, HEARTBEAT_INTERVAL_MS_MAX)
 
 
-def partitions_of(messages: Iterable[pb.GroupPartition]) -> list[TopicPartition]:
+def partitions_from_proto(messages: Iterable[pb.GroupPartition]) -> list[TopicPartition]:
     return [topic_partition_from_proto(message) for message in messages]
 
 
-def offsets_of(messages: Iterable[pb.GroupOffset]) -> list[OffsetToCommit]:
+def offsets_from_proto(messages: Iterable[pb.GroupOffset]) -> list[OffsetToCommit]:
     return [
         OffsetToCommit(
             TopicPartition(TopicId(message.topic_id), PartitionNumber(message.partition)),
@@ -73,15 +73,15 @@ def offsets_of(messages: Iterable[pb.GroupOffset]) -> list[OffsetToCommit]:
     ]
 
 
-def to_partitions(partitions: Iterable[TopicPartition]) -> list[pb.GroupPartition]:
+def partitions_to_proto(partitions: Iterable[TopicPartition]) -> list[pb.GroupPartition]:
     return [topic_partition_to_proto(partition) for partition in partitions]
 
 
-def to_offsets(commits: Iterable[tuple[TopicPartition, Commit]]) -> list[pb.GroupOffset]:
-    return [to_offset(partition, commit) for partition, commit in commits]
+def offsets_to_proto(commits: Iterable[tuple[TopicPartition, Commit]]) -> list[pb.GroupOffset]:
+    return [offset_to_proto(partition, commit) for partition, commit in commits]
 
 
-def to_offset(
+def offset_to_proto(
     partition: TopicPartition, commit: Commit, *, metadata: bool = True
 ) -> pb.GroupOffset:
     return pb.GroupOffset(
@@ -94,14 +94,14 @@ def to_offset(
     )
 
 
-def to_assignment(
+def assignment_to_proto(
     assignment: MemberAssignment, info: MemberInfo, names: Mapping[int, str]
 ) -> pb.MemberAssignment:
     """Encode an assignment. `names` maps the ids of the group's topics to their names."""
     message = pb.MemberAssignment(
         member_epoch=assignment.member_epoch,
         group_epoch=assignment.group_epoch,
-        revoking=to_partitions(assignment.revoking),
+        revoking=partitions_to_proto(assignment.revoking),
         session_timeout_ms=info.session_timeout_ms,
         heartbeat_interval_ms=heartbeat_interval_ms(info.session_timeout_ms),
     )
@@ -111,13 +111,15 @@ def to_assignment(
             topic=names.get(partition.topic_id, ""),
             partition=partition.partition,
             grant_epoch=epoch,
-            committed=None if commit is None else to_offset(partition, commit, metadata=False),
+            committed=None
+            if commit is None
+            else offset_to_proto(partition, commit, metadata=False),
             from_start=from_start,
         )
     return message
 
 
-def to_description(group: GroupDescription) -> pb.DescribeGroupResponse:
+def description_to_proto(group: GroupDetails) -> pb.DescribeGroupResponse:
     """Encode a description. The caller adds the connection states and the coordinator."""
     counts = (
         len(group.members),
@@ -129,8 +131,8 @@ def to_description(group: GroupDescription) -> pb.DescribeGroupResponse:
     return pb.DescribeGroupResponse(
         summary=group_listing_to_proto(GroupListing(group.name, group.phase, *counts)),
         members=[member_description_to_proto(member) for member in group.members],
-        offsets=_described_offsets(group.commits[:DESCRIBED_OFFSETS_MAX]),
-        unowned=to_partitions(group.unowned),
+        offsets=_offsets_for_description(group.commits[:DESCRIBED_OFFSETS_MAX]),
+        unowned=partitions_to_proto(group.unowned),
         rebalances=[
             pb.GroupRebalance(
                 group_epoch=each.epoch,
@@ -145,17 +147,19 @@ def to_description(group: GroupDescription) -> pb.DescribeGroupResponse:
     )
 
 
-def _described_offsets(commits: Sequence[tuple[TopicPartition, Commit]]) -> list[pb.GroupOffset]:
+def _offsets_for_description(
+    commits: Sequence[tuple[TopicPartition, Commit]],
+) -> list[pb.GroupOffset]:
     """Encode the offsets, with their metadata until DESCRIBED_METADATA_BYTES_MAX is reached."""
     left = DESCRIBED_METADATA_BYTES_MAX
     found = []
     for partition, commit in commits:
         left -= len(commit.metadata.encode())
-        found.append(to_offset(partition, commit, metadata=left >= 0))
+        found.append(offset_to_proto(partition, commit, metadata=left >= 0))
     return found
 
 
-def topic_ids_of(group: GroupDescription) -> list[int]:
+def topic_ids_of(group: GroupDetails) -> list[int]:
     """Return the sorted ids of the topics that the description mentions."""
     named = {view.topic_id: None for view in group.topics}
     for partition, _ in group.commits:

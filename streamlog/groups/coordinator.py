@@ -12,13 +12,13 @@ from typing import cast
 
 from consumer_groups.commands import (
     AcknowledgeRevocation,
+    BatchedCommits,
     Command,
     CommitOffsets,
     DeleteGroup,
     DeleteOffsets,
     EndStaging,
     ExpireOffsets,
-    GatheredCommits,
     Join,
     Leave,
     MemberCommit,
@@ -32,14 +32,14 @@ from consumer_groups.coordinator import queries
 from consumer_groups.coordinator.state import CoordinatorState
 from consumer_groups.deadlines import MemberInactivity, StalledMember, UnownedPartition
 from consumer_groups.errors import GroupError
-from consumer_groups.errors import Reason as GroupReason
+from consumer_groups.errors import GroupErrorReason as GroupReason
 from consumer_groups.records import OffsetsStaged, Record, StagingEnded
 from consumer_groups.responses import (
-    Changed,
-    CommitsDecided,
+    BatchedCommitsResult,
     MemberAssignment,
+    MemberNotifications,
     OffsetsRemoved,
-    Polled,
+    PollResult,
     Response,
 )
 from consumer_groups.types import (
@@ -55,25 +55,25 @@ from replication.errors import ReplicationError, StateMachineFailed
 from replication.group import ReplicatedGroup
 from replication.log import EntryCodec
 from replication.ports import Clock
-from streamlog.coordinators.coordinator import Coordinator
-from streamlog.groups.catalogs import Catalogs, same_topics
+from streamlog.coordinators.coordinator import PartitionCoordinator
+from streamlog.groups.catalogs import TopicCatalogCache, have_same_topics
 from streamlog.groups.counters import GroupCounters
-from streamlog.groups.findings import AlarmBounds, Finding
-from streamlog.groups.held import Held
-from streamlog.groups.leading import Leading
+from streamlog.groups.findings import AlarmThresholds, Finding
+from streamlog.groups.held import HeldOffsetRange
+from streamlog.groups.leader_state import GroupLeaderState
 from streamlog.groups.machine import GroupMachine
 from streamlog.groups.sessions import MemberSession
-from streamlog.groups.waiting_commits import WaitingCommits
+from streamlog.groups.waiting_commits import CommitBatcher
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.live import LiveSettings
 
 _log = logging.getLogger(__name__)
 
 
-class GroupCoordinator(Coordinator[CoordinatorState, Command, Record, Leading]):
+class GroupCoordinator(PartitionCoordinator[CoordinatorState, Command, Record, GroupLeaderState]):
     """Answers members, operators and metrics for the consumer groups of one partition.
 
-    Its methods raise GroupError in addition to the errors of every `Coordinator`.
+    Its methods raise GroupError in addition to the errors of every `PartitionCoordinator`.
     """
 
     def __init__(
@@ -81,12 +81,13 @@ class GroupCoordinator(Coordinator[CoordinatorState, Command, Record, Leading]):
         group: ReplicatedGroup,
         codec: EntryCodec,
         clock: Clock,
-        catalogs: Catalogs,
+        catalogs: TopicCatalogCache,
         settings: LiveSettings,
         counters: GroupCounters,
     ) -> None:
         super().__init__(group, GroupMachine(), codec, clock, settings)
-        self._catalogs, self._counters = catalogs, counters
+        self._catalogs = catalogs
+        self._counters = counters
 
     # Members.
 
@@ -97,78 +98,94 @@ class GroupCoordinator(Coordinator[CoordinatorState, Command, Record, Leading]):
 
         If the group is new, `user` becomes its creator.
         """
-        lead = self.leading()
-        await self._join(lead, name, info, epoch, user)
-        if self._lead is not lead:
-            raise self.not_leader()
-        return lead.connect(name, info.member_id)
+        lead = self.leader_state()
+        await self._execute_join(lead, name, info, epoch, user)
+        if self._leader_state is not lead:
+            raise self.not_leader_error()
+        return lead.open_session(name, info.member_id)
 
-    async def change(self, session: MemberSession, info: MemberInfo, epoch: Epoch) -> None:
+    async def update_member(self, session: MemberSession, info: MemberInfo, epoch: Epoch) -> None:
         """Update the subscription and the settings of a connected member."""
-        lead = self._of(session)
-        lead.heard(session)
-        await self._join(lead, session.group, info, epoch)
-        session.tell_assignment()
+        lead = self._leader_state_for(session)
+        lead.record_contact(session)
+        await self._execute_join(lead, session.group, info, epoch)
+        session.mark_assignment_due()
 
-    async def _join(
-        self, lead: Leading, name: GroupName, info: MemberInfo, epoch: Epoch, user: str = ""
+    async def _execute_join(
+        self,
+        lead: GroupLeaderState,
+        name: GroupName,
+        info: MemberInfo,
+        epoch: Epoch,
+        user: str = "",
     ) -> None:
         catalog = self._catalogs.current()
-        with lead.joining(name, info) as held:
+        with lead.track_join(name, info) as is_instance_connected:
             now_ms = self._clock.wall_ms()
             await self._execute(
-                Join(name, info, catalog, now_ms, epoch, holder_connected=held, user=user)
+                Join(
+                    name,
+                    info,
+                    catalog,
+                    now_ms,
+                    epoch,
+                    holder_connected=is_instance_connected,
+                    user=user,
+                )
             )
-        self.refresh_if_changed(name, catalog)
+        self.refresh_topics_if_changed(name, catalog)
 
-    async def poll(self, command: Poll) -> Polled:
+    async def poll(self, command: Poll) -> PollResult:
         """Handle a heartbeat of a member that has no stream.
 
         Such a member cannot take the instance id of a member that has one.
         """
-        lead, name = self.leading(), command.group
-        with lead.joining(name, command.member) as held:
-            response = await self._execute(replace(command, holder_connected=held))
-        lead.polled(name, command.member.member_id)
-        self.refresh_if_changed(name, command.catalog)
-        return cast("Polled", response)
+        lead = self.leader_state()
+        name = command.group
+        with lead.track_join(name, command.member) as is_instance_connected:
+            response = await self._execute(
+                replace(command, is_instance_connected=is_instance_connected)
+            )
+        lead.record_poll(name, command.member.member_id)
+        self.refresh_topics_if_changed(name, command.catalog)
+        return cast("PollResult", response)
 
-    def disconnected(self, session: MemberSession) -> None:
+    def on_disconnected(self, session: MemberSession) -> None:
         """End the session of a stream that has closed. The member stays in its group."""
         session.end(None)
-        if self._lead is not None:
-            self._lead.disconnected(session)
+        if self._leader_state is not None:
+            self._leader_state.on_disconnected(session)
 
     async def heartbeat(
         self, session: MemberSession, epoch: Epoch, assigned_count: int, handled_count: int
-    ) -> queries.Heartbeat:
+    ) -> queries.HeartbeatResult:
         """Renew the member's session, and resend its assignment if the member's is outdated."""
-        self._of(session).heard(session, handled_count)
+        self._leader_state_for(session).record_contact(session, handled_count)
         answer = await self.read(
-            lambda state: queries.heartbeat(
+            lambda state: queries.check_heartbeat(
                 state, session.group, session.member_id, epoch, assigned_count
             )
         )
-        if not answer.current:
-            session.tell_assignment()
+        if not answer.is_up_to_date:
+            session.mark_assignment_due()
         return answer
 
-    async def acknowledge(
+    async def acknowledge_revocation(
         self, session: MemberSession, epoch: Epoch, revoked: Sequence[TopicPartition]
     ) -> None:
         """Record that the member has released `revoked`, and send it its new assignment."""
-        self._of(session).heard(session)
+        self._leader_state_for(session).record_contact(session)
         await self._execute(
             AcknowledgeRevocation(session.group, session.member_id, epoch, tuple(revoked))
         )
-        session.tell_assignment()
+        session.mark_assignment_due()
 
     async def commit(
         self, session: MemberSession, epoch: Epoch, offsets: Sequence[OffsetToCommit]
     ) -> None:
         """Store the member's offsets, and return once they are committed."""
-        lead = self._of(session)
-        lead.heard(session)
+        lead = self._leader_state_for(session)
+        lead.record_contact(session)
         await lead.commits.add(
             CommitOffsets(
                 session.group, session.member_id, epoch, tuple(offsets), self._clock.wall_ms()
@@ -177,28 +194,30 @@ class GroupCoordinator(Coordinator[CoordinatorState, Command, Record, Leading]):
 
     async def leave(self, session: MemberSession) -> None:
         """Remove the member from its group, and return once that is committed."""
-        lead = self._of(session)
+        lead = self._leader_state_for(session)
         # Disconnect first, so that the stream ends normally instead of with UNKNOWN_MEMBER.
-        lead.disconnected(session)
+        lead.on_disconnected(session)
         await self._execute(Leave(session.group, session.member_id, self._clock.wall_ms()))
 
-    def assignment(self, session: MemberSession) -> tuple[MemberAssignment, MemberInfo]:
+    def assignment_to_send(self, session: MemberSession) -> tuple[MemberAssignment, MemberInfo]:
         """Return the assignment to send to the member now, and the member's details.
 
         A new grant carries the offset to start from. So it is withheld while an open transaction may
         still change that offset.
         """
-        found = queries.assignment(self.state, session.group, session.member_id)
+        found = queries.current_assignment(self.state, session.group, session.member_id)
         group = self.state.groups[session.group]
-        if unstable := group.unstable():
+        if unstable := group.staged_partitions():
             ready = tuple(
                 grant
                 for grant in found.assigned
                 if grant.partition not in unstable
                 or (*grant.partition, grant.epoch) in session.grants
             )
-            if len(ready) < len(found.assigned) and self._lead is not None:
-                self._lead.awaiting_offsets.setdefault(session.group, {})[session] = None
+            if len(ready) < len(found.assigned) and self._leader_state is not None:
+                self._leader_state.sessions_awaiting_offsets.setdefault(session.group, {})[
+                    session
+                ] = None
             found = replace(found, assigned=ready)
         session.grants = {(*grant.partition, grant.epoch) for grant in found.assigned}
         return found, group.members[session.member_id].info
@@ -210,32 +229,32 @@ class GroupCoordinator(Coordinator[CoordinatorState, Command, Record, Leading]):
 
     # Calls from non-members.
 
-    async def store(
+    async def commit_as_non_member(
         self, name: GroupName, offsets: Sequence[OffsetToCommit], user: str = ""
     ) -> None:
         """Commit without being a member. If the group is new, `user` becomes its creator."""
         catalog = self._catalogs.current()
         now_ms = self._clock.wall_ms()
         await self._execute(StoreOffsets(name, tuple(offsets), catalog, now_ms, user))
-        self.refresh_if_changed(name, catalog)
+        self.refresh_topics_if_changed(name, catalog)
 
-    async def stage(self, command: StageOffsets) -> None:
+    async def stage_offsets(self, command: StageOffsets) -> None:
         """Stage the offsets of a transaction. The command is queued before the first `await` suspends."""
         await self._execute(command)
-        self.refresh_if_changed(command.caller.group, command.catalog)
+        self.refresh_topics_if_changed(command.caller.group, command.catalog)
 
     async def end_staging(self, command: EndStaging) -> None:
         """Commit or discard the offsets of a transaction, if it has any."""
         await self._execute(command)
 
-    async def reset(self, name: GroupName, offsets: Sequence[OffsetToCommit]) -> Epoch:
+    async def reset_offsets(self, name: GroupName, offsets: Sequence[OffsetToCommit]) -> Epoch:
         """Set committed offsets, and return the group's resulting epoch."""
         catalog = self._catalogs.current()
         response = await self._execute(
             ResetOffsets(name, tuple(offsets), catalog, self._clock.wall_ms())
         )
-        self.refresh_if_changed(name, catalog)
-        return cast("Changed", response).group_epoch
+        self.refresh_topics_if_changed(name, catalog)
+        return cast("MemberNotifications", response).group_epoch
 
     async def delete_offsets(self, name: GroupName, partitions: Iterable[TopicPartition]) -> int:
         """Delete committed offsets, and return how many were deleted."""
@@ -259,8 +278,8 @@ class GroupCoordinator(Coordinator[CoordinatorState, Command, Record, Leading]):
         try:
             commits, from_start, group = await self.read(
                 lambda state: (
-                    queries.committed(state, name, partitions),
-                    queries.due_from_start(state, name, partitions or (), catalog),
+                    queries.committed_offsets(state, name, partitions),
+                    queries.partitions_to_read_from_start(state, name, partitions or (), catalog),
                     state.groups[name],
                 )
             )
@@ -268,7 +287,7 @@ class GroupCoordinator(Coordinator[CoordinatorState, Command, Record, Leading]):
             if error.reason is GroupReason.UNKNOWN_GROUP:
                 return {}, ()
             raise
-        unstable = group.unstable() if stable else frozenset()
+        unstable = group.staged_partitions() if stable else frozenset()
         if unstable and (partitions is None or not unstable.isdisjoint(partitions)):
             raise StreamlogError(
                 Reason.CONCURRENT_TRANSACTIONS,
@@ -281,8 +300,8 @@ class GroupCoordinator(Coordinator[CoordinatorState, Command, Record, Leading]):
         """Return all groups, sorted by name."""
         return await self.read(queries.list_groups)
 
-    async def describe(self, name: GroupName) -> queries.GroupDescription:
-        return await self.read(lambda state: queries.describe(state, name))
+    async def describe(self, name: GroupName) -> queries.GroupDetails:
+        return await self.read(lambda state: queries.describe_group(state, name))
 
     def is_connected(self, name: GroupName, member_id: MemberId) -> bool:
         """Return whether the member has a stream here or polls, as Kafka's members do."""
@@ -292,50 +311,63 @@ class GroupCoordinator(Coordinator[CoordinatorState, Command, Record, Leading]):
             return not member.poller.away
         if member is not None and member.protocols:
             return True
-        return self._lead is not None and self._lead.is_connected(name, member_id)
+        return self._leader_state is not None and self._leader_state.is_connected(name, member_id)
 
-    def vitals(self, name: GroupName, member_id: MemberId) -> MemberInactivity:
+    def inactivity_of(self, name: GroupName, member_id: MemberId) -> MemberInactivity:
         """Return the milliseconds since the member's last contact and since its last progress.
 
         The second is 0 while the member owns nothing. Both are 0 for an unknown member.
         """
-        found = self._lead.vitals(name, member_id) if self._lead is not None else None
+        found = (
+            self._leader_state.inactivity_of(name, member_id)
+            if self._leader_state is not None
+            else None
+        )
         return found or MemberInactivity(0.0, 0.0)
 
-    def held(self, name: GroupName, member_id: MemberId) -> dict[Held, int]:
+    def records_in_progress(
+        self, name: GroupName, member_id: MemberId
+    ) -> dict[HeldOffsetRange, int]:
         """Return the offset ranges that a connected member is working on, and for how many ms."""
-        return {} if self._lead is None else self._lead.held(name, member_id)
+        return (
+            {}
+            if self._leader_state is None
+            else self._leader_state.records_in_progress(name, member_id)
+        )
 
-    def note_held(self, session: MemberSession, held: Iterable[Held]) -> None:
+    def report_records_in_progress(
+        self, session: MemberSession, held: Iterable[HeldOffsetRange]
+    ) -> None:
         """Store the offset ranges that the member's heartbeat reports as being worked on."""
-        session.held.report(held, self._clock.monotonic_ms())
+        session.held_records.report(held, self._clock.monotonic_ms())
 
     def findings(self, name: GroupName) -> tuple[Finding, ...]:
         """Return the group's problems, or none if this node is not the leader."""
         group = self.state.groups.get(name)
-        if self._lead is None or group is None:
+        if self._leader_state is None or group is None:
             return ()
-        now = self._settings.now
-        bounds = AlarmBounds(now.groups_alarm_no_progress_ms, now.groups_alarm_unowned_ms)
-        return self._lead.findings(group, bounds)
+        now = self._settings.current
+        bounds = AlarmThresholds(now.groups_alarm_no_progress_ms, now.groups_alarm_unowned_ms)
+        return self._leader_state.findings(group, bounds)
 
     def alarms(self) -> tuple[list[StalledMember], list[UnownedPartition]]:
         """Return the stalled members and unowned partitions that exceed the alarm settings.
 
         Each comes with its duration in milliseconds. Only the leader returns any.
         """
-        now = self._settings.now
-        if self._lead is None:
+        now = self._settings.current
+        if self._leader_state is None:
             return [], []
-        stalled_ms, unowned_ms = now.groups_alarm_no_progress_ms, now.groups_alarm_unowned_ms
+        stalled_ms = now.groups_alarm_no_progress_ms
+        unowned_ms = now.groups_alarm_unowned_ms
         return (
-            self._lead.stalled(stalled_ms) if stalled_ms else [],
-            self._lead.unowned(unowned_ms) if unowned_ms else [],
+            self._leader_state.stalled_members(stalled_ms) if stalled_ms else [],
+            self._leader_state.unowned_partitions(unowned_ms) if unowned_ms else [],
         )
 
     async def expire_offsets(self, retention_ms: int, now_ms: int) -> None:
         """Delete the offsets of groups that have been empty for `retention_ms`."""
-        if self._lead is None:
+        if self._leader_state is None:
             return
         due = [
             name
@@ -350,14 +382,14 @@ class GroupCoordinator(Coordinator[CoordinatorState, Command, Record, Leading]):
             except (ReplicationError, StreamlogError):
                 return  # Not the leader any more, or no majority: the next round is soon enough.
 
-    def topics_changed(self) -> None:
+    def on_topics_changed(self) -> None:
         """Update the affected groups after the cluster's topics have changed."""
-        if self._lead is not None:
-            self._lead.topics_changed()
+        if self._leader_state is not None:
+            self._leader_state.on_topics_changed()
 
     # Hooks of Coordinator.
 
-    def begin(self) -> Leading:
+    def create_leader_state(self) -> GroupLeaderState:
         _log.info(
             "group_coordinator_leads",
             extra={
@@ -366,55 +398,59 @@ class GroupCoordinator(Coordinator[CoordinatorState, Command, Record, Leading]):
                 "groups": len(self.state.groups),
             },
         )
-        return Leading(
+        return GroupLeaderState(
             self.state,
             execute=self._execute,
             now_state=lambda: self.state,
             clock=self._clock,
             catalogs=self._catalogs,
-            commits=WaitingCommits(
-                self.group, self._commit_all, self.not_leader, self._tasks.start
+            commits=CommitBatcher(
+                self.group, self._commit_batch, self.not_leader_error, self._tasks.start
             ),
-            no_progress_ms=self._settings.now.groups_no_progress_ms,
+            no_progress_ms=self._settings.current.groups_no_progress_ms,
         )
 
-    def follow(self, leading: Leading, records: Sequence[Record], state: CoordinatorState) -> None:
-        leading.follow(dict.fromkeys(record.group for record in records), state)
-        leading.classic.follow(records)
-        if leading.awaiting_offsets:
+    def update_leader_state(
+        self, leading: GroupLeaderState, records: Sequence[Record], state: CoordinatorState
+    ) -> None:
+        leading.on_groups_changed(dict.fromkeys(record.group for record in records), state)
+        leading.classic_waiters.wake_affected(records)
+        if leading.sessions_awaiting_offsets:
             for record in records:
                 if isinstance(record, StagingEnded | OffsetsStaged):  # Either may release offsets.
-                    for session in leading.awaiting_offsets.pop(record.group, ()):
-                        session.tell_assignment()
-        self._counters.applied(records)
+                    for session in leading.sessions_awaiting_offsets.pop(record.group, ()):
+                        session.mark_assignment_due()
+        self._counters.count_applied(records)
 
-    def machine_failed(self, failure: StateMachineFailed) -> None:
+    def on_machine_failed(self, failure: StateMachineFailed) -> None:
         _log.error("group_coordinator_failed", extra={"reason": str(failure)})
 
-    def task_failed(self, error: BaseException) -> None:
+    def on_task_failed(self, error: BaseException) -> None:
         _log.error("group_task_failed", exc_info=error)
 
     # Helpers.
 
-    def _of(self, session: MemberSession) -> Leading:
+    def _leader_state_for(self, session: MemberSession) -> GroupLeaderState:
         """Return the leader's state, or raise the error that ended the session."""
         if session.ended:
-            raise session.reason or self.not_leader()
-        return self.leading()
+            raise session.end_error or self.not_leader_error()
+        return self.leader_state()
 
     async def _execute(self, command: Command) -> Response:
         return cast("Response", await self.execute(command))
 
-    async def _commit_all(self, commits: tuple[MemberCommit, ...]) -> CommitsDecided:
-        command = GatheredCommits(commits, self._catalogs.current())
-        decided = cast("CommitsDecided", await self.execute(command))
-        self._counters.merged(decided)
+    async def _commit_batch(self, commits: tuple[MemberCommit, ...]) -> BatchedCommitsResult:
+        command = BatchedCommits(commits, self._catalogs.current())
+        decided = cast("BatchedCommitsResult", await self.execute(command))
+        self._counters.count_merged(decided)
         return decided
 
-    def refresh_if_changed(self, name: GroupName, catalog: TopicCatalog) -> None:
+    def refresh_topics_if_changed(self, name: GroupName, catalog: TopicCatalog) -> None:
         """Refresh the group's topics if they changed while a command was using `catalog`.
 
         The group may not have existed yet when the other groups were refreshed.
         """
-        if self._lead is not None and not same_topics(self._catalogs.current(), catalog):
-            self._lead.refresh_soon(name)
+        if self._leader_state is not None and not have_same_topics(
+            self._catalogs.current(), catalog
+        ):
+            self._leader_state.schedule_topic_refresh(name)

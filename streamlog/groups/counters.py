@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from consumer_groups.records import Cause, EpochBumped, OffsetsCommitted, Record
-from consumer_groups.responses import CommitsDecided
+from consumer_groups.responses import BatchedCommitsResult
 
 
 class GroupCounters:
@@ -14,19 +14,19 @@ class GroupCounters:
     def __init__(self) -> None:
         self.commits = 0
         """The successful commits of members and non-members, including resets."""
-        self.committed_positions = 0
+        self.committed_offsets = 0
         self.rebalances: dict[Cause, int] = dict.fromkeys(Cause, 0)
 
-    def applied(self, records: Iterable[Record]) -> None:
+    def count_applied(self, records: Iterable[Record]) -> None:
         """Count records that were committed while this node was the leader."""
         for record in records:
             if isinstance(record, OffsetsCommitted):
                 self.commits += 1
-                self.committed_positions += len(record.offsets)
+                self.committed_offsets += len(record.offsets)
             elif isinstance(record, EpochBumped):
                 self.rebalances[record.cause] += 1
 
-    def merged(self, decided: CommitsDecided) -> None:
-        """Count the commits and offsets that `applied` missed, because they shared a record."""
+    def count_merged(self, decided: BatchedCommitsResult) -> None:
+        """Count the commits and offsets that `count_applied` missed, because they shared a record."""
         self.commits += decided.merged_commits
-        self.committed_positions += decided.merged_offsets
+        self.committed_offsets += decided.merged_offsets

@@ -13,8 +13,8 @@ from itertools import islice
 from typing import Final
 
 from consumer_groups.coordinator.state import Group
-from consumer_groups.deadlines import Deadlines
-from consumer_groups.types import NOBODY, MemberId, TopicPartition
+from consumer_groups.deadlines import MemberDeadlines
+from consumer_groups.types import NO_MEMBER, MemberId, TopicPartition
 
 FINDINGS_MAX: Final = 1_000
 """The most findings that are reported for one group."""
@@ -24,7 +24,7 @@ TOPIC_MISSING: Final = "topic_missing"
 
 
 @dataclass(frozen=True, slots=True)
-class AlarmBounds:
+class AlarmThresholds:
     """How many milliseconds each problem must last to be reported. 0 disables the check."""
 
     no_progress_ms: int
@@ -38,26 +38,26 @@ class Finding:
     kind: str
     """NO_PROGRESS, PARTITION_UNOWNED or TOPIC_MISSING."""
     for_ms: int = 0
-    member_id: MemberId = NOBODY
+    member_id: MemberId = NO_MEMBER
     partition: TopicPartition | None = None
     detail: str = ""
     """A description for operators."""
 
 
 def findings_of(
-    group: Group, deadlines: Deadlines, now_ms: float, bounds: AlarmBounds
+    group: Group, deadlines: MemberDeadlines, now_ms: float, bounds: AlarmThresholds
 ) -> tuple[Finding, ...]:
     """Return up to FINDINGS_MAX findings. `now_ms` must be on the clock of the deadlines."""
-    return tuple(islice(_all(group, deadlines, now_ms, bounds), FINDINGS_MAX))
+    return tuple(islice(_iterate_findings(group, deadlines, now_ms, bounds), FINDINGS_MAX))
 
 
-def _all(
-    group: Group, deadlines: Deadlines, now_ms: float, bounds: AlarmBounds
+def _iterate_findings(
+    group: Group, deadlines: MemberDeadlines, now_ms: float, bounds: AlarmThresholds
 ) -> Iterator[Finding]:
     known = {view.name: None for view in group.topics.values()}
-    for member in group.in_order():
+    for member in group.members_in_join_order():
         member_id = member.info.member_id
-        inactivity = deadlines.vitals(group.name, member_id, now_ms)
+        inactivity = deadlines.inactivity_of(group.name, member_id, now_ms)
         idle_ms = inactivity.idle_ms if inactivity is not None else 0.0
         if member.owned and bounds.no_progress_ms and idle_ms >= bounds.no_progress_ms:
             yield Finding(
@@ -75,7 +75,7 @@ def _all(
                 )
     if not bounds.unowned_ms:
         return
-    for partition, for_ms in deadlines.unowned_of(group.name, now_ms).items():
+    for partition, for_ms in deadlines.unowned_durations_ms(group.name, now_ms).items():
         if for_ms >= bounds.unowned_ms:
             view = group.topics.get(partition.topic_id)
             name = view.name if view is not None else f"topic {partition.topic_id}"

@@ -10,11 +10,11 @@ from collections.abc import Iterable
 from itertools import islice
 from typing import Final, NamedTuple
 
-HELD_MAX: Final = 32
+HELD_RANGES_MAX: Final = 32
 """The number of entries that are kept for one member."""
 
 
-class Held(NamedTuple):
+class HeldOffsetRange(NamedTuple):
     """A range of offsets in one partition that a member is working on. The end is exclusive."""
 
     topic_id: int
@@ -23,22 +23,28 @@ class Held(NamedTuple):
     end_offset: int
 
 
-class HeldRecords:
+class HeldRecordsTracker:
     """The offset ranges that one member last reported as in progress, with the age of each."""
 
     def __init__(self) -> None:
-        self._since_ms: dict[Held, float] = {}
-        self._reported_ms = 0.0
+        self._first_reported_ms: dict[HeldOffsetRange, float] = {}
+        self._last_report_ms = 0.0
 
-    def report(self, held: Iterable[Held], now_ms: float) -> None:
+    def report(self, held: Iterable[HeldOffsetRange], now_ms: float) -> None:
         """Replace the last report. An entry that is repeated keeps its age."""
-        self._since_ms = {each: self._since_ms.get(each, now_ms) for each in islice(held, HELD_MAX)}
-        self._reported_ms = now_ms
+        self._first_reported_ms = {
+            each: self._first_reported_ms.get(each, now_ms)
+            for each in islice(held, HELD_RANGES_MAX)
+        }
+        self._last_report_ms = now_ms
 
-    def durations_ms(self) -> dict[Held, int]:
+    def durations_ms(self) -> dict[HeldOffsetRange, int]:
         """Return the time between the first and the last report of each entry.
 
         The time since the last report does not count: a member that has gone silent may have moved
         on to another record.
         """
-        return {each: int(self._reported_ms - at_ms) for each, at_ms in self._since_ms.items()}
+        return {
+            each: int(self._last_report_ms - at_ms)
+            for each, at_ms in self._first_reported_ms.items()
+        }

@@ -18,20 +18,20 @@ from replication.ports import CallFailed
 from replication.types import NodeId
 from streamlog.groups.survey import GroupPosition
 from streamlog.model.errors import StreamlogError
-from streamlog.partitions.leader_calls import LeaderCalls
+from streamlog.partitions.leader_calls import PartitionLeaderCalls
 from streamlog.v1 import log_service_pb2 as log
 
-QUERIES_AT_ONCE: Final = 100
+QUERIES_PER_CALL: Final = 100
 """The queries per call, which keep a leader's event loop busy for a few milliseconds at most."""
-POSITIONS_AT_ONCE: Final = 1_000
+POSITIONS_PER_YIELD: Final = 1_000
 """The number of positions to process before yielding to the event loop."""
-NODES_AT_ONCE: Final = 8
+CONCURRENT_NODES_MAX: Final = 8
 
-Place = tuple[int, int, int]
+PartitionOffsetKey = tuple[int, int, int]
 """A topic id, a partition number and an offset."""
 
 
-class Unread(NamedTuple):
+class UnreadBacklog(NamedTuple):
     """The part of a partition that a consumer group has not read yet."""
 
     records: int
@@ -43,34 +43,42 @@ class Unread(NamedTuple):
 class GroupLagReader:
     """Measures lag by asking partition leaders, including this node, what follows committed offsets."""
 
-    def __init__(self, calls: LeaderCalls) -> None:
+    def __init__(self, calls: PartitionLeaderCalls) -> None:
         self._calls = calls
 
-    async def read(self, positions: Iterable[GroupPosition]) -> dict[Place, Unread]:
+    async def read(
+        self, positions: Iterable[GroupPosition]
+    ) -> dict[PartitionOffsetKey, UnreadBacklog]:
         """Return the unread backlog after each position. Positions without an answer are omitted."""
-        by_node: dict[NodeId, list[Place]] = {}
-        asked: dict[Place, None] = {}
+        by_node: dict[NodeId, list[PartitionOffsetKey]] = {}
+        seen: dict[PartitionOffsetKey, None] = {}
         for count, position in enumerate(positions, start=1):
-            if count % POSITIONS_AT_ONCE == 0:
+            if count % POSITIONS_PER_YIELD == 0:
                 await asyncio.sleep(0)
             place = (*position.partition, position.offset)
-            if place not in asked:
-                asked[place] = None
+            if place not in seen:
+                seen[place] = None
                 leader = self._calls.leader_of(position.partition)
                 if leader is not None:
                     by_node.setdefault(leader, []).append(place)
-        found: dict[Place, Unread] = {}
+        found: dict[PartitionOffsetKey, UnreadBacklog] = {}
         await gather_bounded(
-            [partial(self._ask, node_id, places, found) for node_id, places in by_node.items()],
-            NODES_AT_ONCE,
+            [
+                partial(self._query_leader, node_id, places, found)
+                for node_id, places in by_node.items()
+            ],
+            CONCURRENT_NODES_MAX,
         )
         return found
 
-    async def _ask(
-        self, node_id: NodeId, places: Sequence[Place], found: dict[Place, Unread]
+    async def _query_leader(
+        self,
+        node_id: NodeId,
+        places: Sequence[PartitionOffsetKey],
+        found: dict[PartitionOffsetKey, UnreadBacklog],
     ) -> None:
-        for first in range(0, len(places), QUERIES_AT_ONCE):
-            some = places[first : first + QUERIES_AT_ONCE]
+        for first in range(0, len(places), QUERIES_PER_CALL):
+            some = places[first : first + QUERIES_PER_CALL]
             request = log.ListOffsetsRequest(
                 queries=[
                     log.OffsetQuery(
@@ -88,11 +96,11 @@ class GroupLagReader:
                 return
             for place, answer in zip(some, response.answers, strict=False):
                 if not answer.HasField("error"):
-                    found[place] = _unread(answer)
+                    found[place] = _backlog_of_answer(answer)
             await asyncio.sleep(0)
 
 
-def _unread(answer: log.OffsetAnswer) -> Unread:
+def _backlog_of_answer(answer: log.OffsetAnswer) -> UnreadBacklog:
     if not answer.HasField("timestamp_ms"):
-        return Unread(0, None)
-    return Unread(max(0, answer.high_watermark - answer.offset), answer.timestamp_ms)
+        return UnreadBacklog(0, None)
+    return UnreadBacklog(max(0, answer.high_watermark - answer.offset), answer.timestamp_ms)

@@ -1,6 +1,6 @@
 """Adapts the rules of `consumer_groups` to the state machine interface of `replication.runtime`.
 
-Neither package imports the other, so each has its own `Decision` type.
+Neither package imports the other, so each has its own `CommandDecision` type.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from consumer_groups.coordinator.machine import CoordinatorMachine
 from consumer_groups.coordinator.replay import replay_all
 from consumer_groups.coordinator.state import CoordinatorState
 from consumer_groups.records import Record
-from replication.runtime.machine import Decision
+from replication.runtime.machine import CommandDecision
 from replication.types import Position
 
 
@@ -25,10 +25,10 @@ class GroupMachine:
     def initial(self) -> CoordinatorState:
         return self._machine.initial()
 
-    def decide(self, state: CoordinatorState, command: Command) -> Decision[Record]:
+    def decide(self, state: CoordinatorState, command: Command) -> CommandDecision[Record]:
         """Return the command's records and response. Raises GroupError."""
         decision = self._machine.decide(state, command)
-        return Decision(decision.records, decision.response)
+        return CommandDecision(decision.records, decision.response)
 
     def replay(self, state: CoordinatorState, record: Record, offset: Position) -> CoordinatorState:
         return self._machine.replay(state, record, offset)

@@ -20,18 +20,18 @@ from consumer_groups.types import Epoch, GroupName
 from replication.errors import ReplicationError
 from replication.ports import ServerStream
 from streamlog.cluster.calls import to_call_failed
-from streamlog.coordinators.routing import Coordination, CoordinatorRouting
+from streamlog.coordinators.routing import CoordinatorRouting, LocatedCoordinator
 from streamlog.groups.codec import (
-    member_info,
-    offsets_of,
-    partitions_of,
-    to_assignment,
+    assignment_to_proto,
+    member_info_from_proto,
+    offsets_from_proto,
+    partitions_from_proto,
 )
 from streamlog.groups.coordinator import GroupCoordinator
-from streamlog.groups.held import Held
+from streamlog.groups.held import HeldOffsetRange
 from streamlog.groups.sessions import MemberSession
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.model.shares import Shares
+from streamlog.model.shares import SharedLimit
 from streamlog.partitions.counters import TrafficCounters
 from streamlog.serving.duplex import run_duplex
 from streamlog.serving.error_mapping import parse, to_proto
@@ -44,7 +44,7 @@ JOIN_TIMEOUT_MS: Final = 30_000
 """How long a new stream may take to send `join` before it is ended."""
 SEND_TIMEOUT_MS: Final = 30_000
 
-CALL: Final = "GroupService/Membership"
+METHOD_NAME: Final = "GroupService/Membership"
 
 
 class MembershipService:
@@ -53,50 +53,52 @@ class MembershipService:
     def __init__(
         self, coordinators: CoordinatorRouting[GroupCoordinator], counters: TrafficCounters
     ) -> None:
-        self._coordinators, self._counters = coordinators, counters
-        self._streams = Shares(STREAMS_MAX)
+        self._coordinators = coordinators
+        self._counters = counters
+        self._streams = SharedLimit(STREAMS_MAX)
 
     async def serve(self, stream: ServerStream) -> None:
         """Handle one stream until either side ends it."""
-        streams, user = self._streams, stream.call.principal.user
-        if not streams.fits(user):
+        streams = self._streams
+        user = stream.call.principal.user
+        if not streams.may_take(user):
             raise to_call_failed(
                 StreamlogError(
                     Reason.OVERLOADED,
                     f"this node serves {streams.used} of at most {STREAMS_MAX} members"
-                    + streams.explain(user),
+                    + streams.explain_refusal(user),
                     retry_after_ms=1_000,
                 )
             )
         try:
             with streams.holding(user):
-                await self._serve(stream)
+                await self._join_and_serve(stream)
         except StreamlogError as error:
-            self._counters.refuse(CALL, error.reason.name)
+            self._counters.count_error(METHOD_NAME, error.reason.name)
             raise to_call_failed(error) from error
 
-    async def _serve(self, stream: ServerStream) -> None:
-        join = await _first_join(stream)
+    async def _join_and_serve(self, stream: ServerStream) -> None:
+        join = await _receive_first_join(stream)
         if join is None:
             return
-        coordinators = self._coordinators.at(stream.call.listener)
-        found = await coordinators.of(join.group)
-        info = member_info(join, stream.call.peer)
+        coordinators = self._coordinators.for_listener(stream.call.listener)
+        found = await coordinators.find_coordinator(join.group)
+        info = member_info_from_proto(join, stream.call.peer)
         try:
             session = await found.coordinator.join(
                 GroupName(join.group), info, Epoch(join.member_epoch), stream.call.principal.user
             )
         except Exception as error:
-            raise coordinators.explain(found, error) from error
+            raise coordinators.translate_error(found, error) from error
         session.grants = {(each.topic_id, each.partition, each.grant_epoch) for each in join.grants}
-        part = _Part(coordinators, found, session, stream)
+        part = _MemberStream(coordinators, found, session, stream)
         try:
-            await run_duplex(part.read(), part.write(), drain=True)
+            await run_duplex(part.read_requests(), part.write_responses(), drain=True)
         finally:
-            found.coordinator.disconnected(session)
+            found.coordinator.on_disconnected(session)
 
 
-async def _first_join(stream: ServerStream) -> pb.MemberJoin | None:
+async def _receive_first_join(stream: ServerStream) -> pb.MemberJoin | None:
     """Receive the initial join request, or return None if the client closes the stream first."""
     try:
         async with asyncio.timeout(JOIN_TIMEOUT_MS / 1_000):
@@ -113,54 +115,56 @@ async def _first_join(stream: ServerStream) -> pb.MemberJoin | None:
     return request.join
 
 
-class _Part:
+class _MemberStream:
     """Serves the stream of one member that has joined."""
 
     def __init__(
         self,
         coordinators: CoordinatorRouting[GroupCoordinator],
-        found: Coordination[GroupCoordinator],
+        found: LocatedCoordinator[GroupCoordinator],
         session: MemberSession,
         stream: ServerStream,
     ) -> None:
-        self._coordinators, self._found = coordinators, found
+        self._coordinators = coordinators
+        self._coordination = found
         self._coordinator = found.coordinator
-        self._session, self._stream = session, stream
+        self._session = session
+        self._stream = stream
         self._loop = asyncio.get_running_loop()
-        self._writing = asyncio.timeout(None)
-        """A timeout that `_check_send` expires, to interrupt a blocked send."""
-        self._send_due_s: float | None = None
+        self._write_timeout = asyncio.timeout(None)
+        """A timeout that `_check_send_deadline` expires, to interrupt a blocked send."""
+        self._send_deadline_s: float | None = None
         """The deadline of the send in progress."""
         self._send_timer: asyncio.TimerHandle | None = None
         """The timer that detects a blocked send. It keeps running after a send, so it serves many."""
 
     # Requests from the member.
 
-    async def read(self) -> None:
+    async def read_requests(self) -> None:
         """Handle the member's requests until it closes the stream or leaves.
 
-        An error ends the session. `write` raises it after sending the buffered responses.
+        An error ends the session. `write_responses` raises it after sending the buffered responses.
         """
         try:
             while not self._session.ended and (data := await self._stream.receive()) is not None:
-                if not await self._take(parse(pb.MemberRequest, data)):
+                if not await self._handle_request(parse(pb.MemberRequest, data)):
                     break
         except (GroupError, ReplicationError, StreamlogError) as error:
             self._session.end(error)
         finally:
             self._session.end(None)
 
-    async def _take(self, request: pb.MemberRequest) -> bool:
+    async def _handle_request(self, request: pb.MemberRequest) -> bool:
         """Handle one request. Return False if the member has left."""
         match request.WhichOneof("request"):
             case "join":
-                await self._change(request.join)
+                await self._handle_member_update(request.join)
             case "heartbeat":
-                await self._heartbeat(request.heartbeat)
+                await self._handle_heartbeat(request.heartbeat)
             case "acknowledge":
-                await self._acknowledge(request.acknowledge)
+                await self._handle_acknowledge(request.acknowledge)
             case "commit":
-                await self._commit(request.commit)
+                await self._handle_commit(request.commit)
             case "leave":
                 await self._coordinator.leave(self._session)
                 return False
@@ -172,9 +176,12 @@ class _Part:
                 assert_never(other)
         return True
 
-    async def _heartbeat(self, request: pb.MemberHeartbeat) -> None:
-        held = (Held(e.topic_id, e.partition, e.start_offset, e.end_offset) for e in request.held)
-        self._coordinator.note_held(self._session, held)
+    async def _handle_heartbeat(self, request: pb.MemberHeartbeat) -> None:
+        held = (
+            HeldOffsetRange(e.topic_id, e.partition, e.start_offset, e.end_offset)
+            for e in request.held
+        )
+        self._coordinator.report_records_in_progress(self._session, held)
         answer = await self._coordinator.heartbeat(
             self._session,
             Epoch(request.member_epoch),
@@ -191,8 +198,8 @@ class _Part:
             )
         )
 
-    async def _change(self, request: pb.MemberJoin) -> None:
-        info = member_info(request, self._stream.call.peer)
+    async def _handle_member_update(self, request: pb.MemberJoin) -> None:
+        info = member_info_from_proto(request, self._stream.call.peer)
         if (request.group, info.member_id) != (self._session.group, self._session.member_id):
             raise StreamlogError(
                 Reason.INVALID_REQUEST,
@@ -200,42 +207,42 @@ class _Part:
                 f" {self._session.group}: each member needs its own stream",
             )
         try:
-            await self._coordinator.change(self._session, info, Epoch(request.member_epoch))
+            await self._coordinator.update_member(self._session, info, Epoch(request.member_epoch))
         except GroupError as error:
-            self._reply(pb.MemberResponse(error=self._told(error)))
+            self._reply(pb.MemberResponse(error=self._error_to_proto(error)))
 
-    async def _acknowledge(self, request: pb.MemberAcknowledge) -> None:
+    async def _handle_acknowledge(self, request: pb.MemberAcknowledge) -> None:
         try:
-            await self._coordinator.acknowledge(
-                self._session, Epoch(request.member_epoch), partitions_of(request.revoked)
+            await self._coordinator.acknowledge_revocation(
+                self._session, Epoch(request.member_epoch), partitions_from_proto(request.revoked)
             )
         except GroupError as error:
-            self._reply(pb.MemberResponse(error=self._told(error)))
+            self._reply(pb.MemberResponse(error=self._error_to_proto(error)))
 
-    async def _commit(self, request: pb.MemberCommit) -> None:
+    async def _handle_commit(self, request: pb.MemberCommit) -> None:
         answer = pb.MemberCommitAnswer(sequence=request.sequence)
         try:
             await self._coordinator.commit(
-                self._session, Epoch(request.member_epoch), offsets_of(request.offsets)
+                self._session, Epoch(request.member_epoch), offsets_from_proto(request.offsets)
             )
         except (GroupError, ReplicationError) as error:
             # Whether it took effect is in the error; a coordinator that moved ends the stream too.
-            answer.error.CopyFrom(self._told(error))
+            answer.error.CopyFrom(self._error_to_proto(error))
         self._reply(pb.MemberResponse(commit=answer))
 
-    def _told(self, error: GroupError | ReplicationError) -> Error:
-        return to_proto(self._coordinators.explain(self._found, error))
+    def _error_to_proto(self, error: GroupError | ReplicationError) -> Error:
+        return to_proto(self._coordinators.translate_error(self._coordination, error))
 
     def _reply(self, response: pb.MemberResponse) -> None:
         self._session.reply(response.SerializeToString())
 
     # Messages to the member.
 
-    async def write(self) -> None:
+    async def write_responses(self) -> None:
         """Send assignments and responses until the session ends, then raise its error, if any."""
         try:
-            async with self._writing:
-                await self._write()
+            async with self._write_timeout:
+                await self._write_until_ended()
         except TimeoutError:
             raise StreamlogError(
                 Reason.OVERLOADED,
@@ -245,40 +252,40 @@ class _Part:
             if self._send_timer is not None:
                 self._send_timer.cancel()
 
-    async def _write(self) -> None:
+    async def _write_until_ended(self) -> None:
         session = self._session
         while True:
-            await session.something_to_send()
+            await session.wait_for_output()
             if session.take_assignment_due():
-                await self._send(self._assignment())
+                await self._send(self._encode_assignment())
             for message in session.take_replies():
                 await self._send(message)
-            if session.over:
-                if session.reason is not None:
-                    raise self._coordinators.explain(self._found, session.reason)
+            if session.is_finished:
+                if session.end_error is not None:
+                    raise self._coordinators.translate_error(self._coordination, session.end_error)
                 return
 
-    def _assignment(self) -> bytes:
+    def _encode_assignment(self) -> bytes:
         try:
-            assignment, info = self._coordinator.assignment(self._session)
+            assignment, info = self._coordinator.assignment_to_send(self._session)
         except GroupError as error:
-            raise self._coordinators.explain(self._found, error) from error
+            raise self._coordinators.translate_error(self._coordination, error) from error
         names = self._coordinator.topic_names(self._session.group)
         return pb.MemberResponse(
-            assignment=to_assignment(assignment, info, names)
+            assignment=assignment_to_proto(assignment, info, names)
         ).SerializeToString()
 
     async def _send(self, message: bytes) -> None:
-        due_s = self._send_due_s = self._loop.time() + SEND_TIMEOUT_MS / 1_000
+        due_s = self._send_deadline_s = self._loop.time() + SEND_TIMEOUT_MS / 1_000
         if self._send_timer is None:
-            self._send_timer = self._loop.call_at(due_s, self._check_send, due_s)
+            self._send_timer = self._loop.call_at(due_s, self._check_send_deadline, due_s)
         await self._stream.send(message)
-        self._send_due_s = None
+        self._send_deadline_s = None
 
-    def _check_send(self, now_s: float) -> None:
-        if (due_s := self._send_due_s) is None:
+    def _check_send_deadline(self, now_s: float) -> None:
+        if (due_s := self._send_deadline_s) is None:
             self._send_timer = None
         elif due_s > now_s:
-            self._send_timer = self._loop.call_at(due_s, self._check_send, due_s)
+            self._send_timer = self._loop.call_at(due_s, self._check_send_deadline, due_s)
         else:
-            self._writing.reschedule(now_s)
+            self._write_timeout.reschedule(now_s)

@@ -18,24 +18,24 @@ from replication.ports import Service, UnaryHandler
 from streamlog.cluster.view import ClusterView
 from streamlog.coordinators.routing import CoordinatorRouting
 from streamlog.groups.codec import (
-    offsets_of,
-    partitions_of,
-    to_description,
-    to_offsets,
-    to_partitions,
+    description_to_proto,
+    offsets_from_proto,
+    offsets_to_proto,
+    partitions_from_proto,
+    partitions_to_proto,
     topic_ids_of,
 )
 from streamlog.groups.coordinator import GroupCoordinator
 from streamlog.groups.group_mapping import finding_to_proto, group_listing_to_proto
-from streamlog.groups.groups import Groups
+from streamlog.groups.groups import GroupCoordinators
 from streamlog.groups.membership import MembershipService
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.partitions.counters import TrafficCounters
 from streamlog.partitions.leaders import known_leader
-from streamlog.partitions.partitions import Partitions
-from streamlog.serving.by_listener import ByListener
-from streamlog.serving.handlers import Handlers
-from streamlog.serving.page_tokens import decode_token, encode_token, page_size
+from streamlog.partitions.partitions import LocalPartitions
+from streamlog.serving.caller_bound import CallerBoundService
+from streamlog.serving.handlers import HandlerFactory
+from streamlog.serving.page_tokens import decode_token, effective_page_size, encode_token
 from streamlog.v1 import group_service_pb2 as pb
 
 PAGE_SIZE_MAX: Final = 1_000
@@ -45,19 +45,22 @@ OFFSETS_PAGE_SIZE_MAX: Final = 20_000
 RequestT = TypeVar("RequestT", bound=Message)
 
 
-class GroupService(ByListener):
+class GroupService(CallerBoundService):
     """Answers the calls of GroupService with the coordinators on this node."""
 
     def __init__(
         self,
         node_id: int,
-        groups: Groups,
-        partitions: Partitions,
+        groups: GroupCoordinators,
+        partitions: LocalPartitions,
         host: GroupHost,
         view: ClusterView,
         counters: TrafficCounters,
     ) -> None:
-        self._node_id, self._groups, self._host, self._view = node_id, groups, host, view
+        self._node_id = node_id
+        self._groups = groups
+        self._host = host
+        self._view = view
         self.routing = CoordinatorRouting(
             groups, partitions, "group", lambda name: check_group_name(GroupName(name))
         )
@@ -65,15 +68,17 @@ class GroupService(ByListener):
 
     @property
     def _coordinators(self) -> CoordinatorRouting[GroupCoordinator]:
-        return self.routing.at(self.listener)
+        return self.routing.for_listener(self.listener)
 
-    def service(self, handlers: Handlers) -> Service:
+    def service(self, handlers: HandlerFactory) -> Service:
         """Return GroupService for the listeners."""
 
         def unary(
             kind: type[RequestT], method: Callable[[GroupService, RequestT], Awaitable[Message]]
         ) -> UnaryHandler:
-            return handlers.with_call(kind, lambda call, asked: method(self.for_call(call), asked))
+            return handlers.unary_with_call(
+                kind, lambda call, asked: method(self.for_call(call), asked)
+            )
 
         return Service(
             "streamlog.v1.GroupService",
@@ -108,8 +113,11 @@ class GroupService(ByListener):
 
     async def commit_offsets(self, request: pb.CommitOffsetsRequest) -> pb.CommitOffsetsResponse:
         """Commit offsets for a caller that is not a member."""
-        name, offsets = GroupName(request.group), offsets_of(request.offsets)
-        await self._coordinators.call(name, lambda at: at.store(name, offsets, self.user))
+        name = GroupName(request.group)
+        offsets = offsets_from_proto(request.offsets)
+        await self._coordinators.call(
+            name, lambda at: at.commit_as_non_member(name, offsets, self.user)
+        )
         return pb.CommitOffsetsResponse()
 
     async def fetch_offsets(self, request: pb.FetchOffsetsRequest) -> pb.FetchOffsetsResponse:
@@ -117,9 +125,10 @@ class GroupService(ByListener):
 
         The result reflects every commit that was completed before the call.
         """
-        size = page_size(request.page_size, OFFSETS_PAGE_SIZE_MAX)
-        after = _partition_after(request.page_token)
-        name, wanted = GroupName(request.group), partitions_of(request.partitions)
+        size = effective_page_size(request.page_size, OFFSETS_PAGE_SIZE_MAX)
+        after = _decode_page_token(request.page_token)
+        name = GroupName(request.group)
+        wanted = partitions_from_proto(request.partitions)
         if len(wanted) > PARTITIONS_PER_REQUEST_MAX:
             raise StreamlogError(
                 Reason.TOO_MANY_PARTITIONS,
@@ -137,18 +146,18 @@ class GroupService(ByListener):
         rest = sorted(item for item in seen if after is None or item[0] > after)
         page = rest[:size]
         return pb.FetchOffsetsResponse(
-            offsets=to_offsets(page),
-            next_page_token=_token_of(page[-1][0]) if len(rest) > size else "",
-            from_start=to_partitions(from_start) if after is None else (),
+            offsets=offsets_to_proto(page),
+            next_page_token=_encode_page_token(page[-1][0]) if len(rest) > size else "",
+            from_start=partitions_to_proto(from_start) if after is None else (),
         )
 
     async def list_groups(self, request: pb.ListGroupsRequest) -> pb.ListGroupsResponse:
         """Return a page of the groups that this node coordinates, sorted by name (AIP-158)."""
-        size = page_size(request.page_size, PAGE_SIZE_MAX)
+        size = effective_page_size(request.page_size, PAGE_SIZE_MAX)
         after = decode_token(request.page_token, "ListGroups")
         listings: list[GroupListing] = []
         for coordinator in self._groups.coordinators():
-            if coordinator.leads:
+            if coordinator.is_leading:
                 try:
                     listings += await coordinator.list_groups()
                 except ReplicationError:
@@ -168,16 +177,17 @@ class GroupService(ByListener):
 
         async def describe(at: GroupCoordinator) -> pb.DescribeGroupResponse:
             group = await at.describe(name)
-            response = to_description(group)
+            response = description_to_proto(group)
             seen = [each for each in response.offsets if self.permit.allows(each.topic_id)]
             del response.offsets[:]
             response.offsets.extend(seen)
             for message, member in zip(response.members, group.members, strict=True):
                 member_id = member.info.member_id
                 message.connected = at.is_connected(name, member_id)
-                silent_ms, idle_ms = at.vitals(name, member_id)
-                message.silent_ms, message.idle_ms = int(silent_ms), int(idle_ms)
-                for held, for_ms in at.held(name, member_id).items():
+                silent_ms, idle_ms = at.inactivity_of(name, member_id)
+                message.silent_ms = int(silent_ms)
+                message.idle_ms = int(idle_ms)
+                for held, for_ms in at.records_in_progress(name, member_id).items():
                     if self.permit.allows(held.topic_id):
                         message.held.add(**held._asdict(), for_ms=for_ms)
             response.findings.extend(map(finding_to_proto, at.findings(name)))
@@ -192,12 +202,14 @@ class GroupService(ByListener):
         return await self._coordinators.call(name, describe)
 
     async def reset_offsets(self, request: pb.ResetOffsetsRequest) -> pb.ResetOffsetsResponse:
-        name, offsets = GroupName(request.group), offsets_of(request.offsets)
-        epoch = await self._coordinators.call(name, lambda at: at.reset(name, offsets))
+        name = GroupName(request.group)
+        offsets = offsets_from_proto(request.offsets)
+        epoch = await self._coordinators.call(name, lambda at: at.reset_offsets(name, offsets))
         return pb.ResetOffsetsResponse(group_epoch=epoch)
 
     async def delete_offsets(self, request: pb.DeleteOffsetsRequest) -> pb.DeleteOffsetsResponse:
-        name, partitions = GroupName(request.group), partitions_of(request.partitions)
+        name = GroupName(request.group)
+        partitions = partitions_from_proto(request.partitions)
         count = await self._coordinators.call(name, lambda at: at.delete_offsets(name, partitions))
         return pb.DeleteOffsetsResponse(deleted_count=count)
 
@@ -207,11 +219,11 @@ class GroupService(ByListener):
         return pb.DeleteGroupResponse(deleted_count=count)
 
 
-def _token_of(partition: TopicPartition) -> str:
+def _encode_page_token(partition: TopicPartition) -> str:
     return encode_token(f"{partition.topic_id}/{partition.partition}")
 
 
-def _partition_after(token: str) -> TopicPartition | None:
+def _decode_page_token(token: str) -> TopicPartition | None:
     """Decode a page token, or return None for the first page. Raises INVALID_REQUEST."""
     text = decode_token(token, "FetchOffsets")
     if text is None:

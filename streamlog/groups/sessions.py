@@ -14,7 +14,7 @@ from consumer_groups.coordinator.state import Member
 from consumer_groups.types import GroupName, MemberId
 from replication.errors import Overloaded
 from replication.wakeup import Wakeup
-from streamlog.groups.held import HeldRecords
+from streamlog.groups.held import HeldRecordsTracker
 
 REPLIES_MAX: Final = 256
 
@@ -23,32 +23,34 @@ class MemberSession:
     """The coordinator's side of one member's stream."""
 
     def __init__(self, group: GroupName, member_id: MemberId) -> None:
-        self.group, self.member_id = group, member_id
+        self.group = group
+        self.member_id = member_id
         self.handled_count = -1
         """The highest progress count that the member has reported."""
-        self.held = HeldRecords()
+        self.held_records = HeldRecordsTracker()
         self.grants: set[tuple[int, int, int]] = set()
         """The topic id, partition and epoch of each grant that the member has received."""
         self.ended = False
-        self.reason: Exception | None = None
+        self.end_error: Exception | None = None
         """The error that ended the session, or None after a normal end."""
-        self._seen: Member | None = None
+        self._last_seen_member: Member | None = None
         self._assignment_due = False
         self._replies: list[bytes] = []
         self._wake = Wakeup()
 
-    def follow(self, member: Member) -> None:
+    def on_member_updated(self, member: Member) -> None:
         """Mark an assignment as due if the member's epoch or partitions have changed."""
-        seen, self._seen = self._seen, member
+        seen = self._last_seen_member
+        self._last_seen_member = member
         if (
             seen is None
             or seen.epoch != member.epoch
             or seen.owned is not member.owned
             or seen.revoking is not member.revoking
         ):
-            self.tell_assignment()
+            self.mark_assignment_due()
 
-    def tell_assignment(self) -> None:
+    def mark_assignment_due(self) -> None:
         """Mark an assignment as due."""
         self._assignment_due = True
         self._wake.notify()
@@ -64,25 +66,28 @@ class MemberSession:
     def end(self, reason: Exception | None) -> None:
         """End the stream after the buffered responses are sent. Only the first reason is kept."""
         if not self.ended:
-            self.ended, self.reason = True, reason
+            self.ended = True
+            self.end_error = reason
             self._wake.notify()
 
-    async def something_to_send(self) -> None:
+    async def wait_for_output(self) -> None:
         """Wait until there is an assignment or a response to send, or the session ends."""
         if not (self._assignment_due or self._replies or self.ended):
             await self._wake.wait()
 
     def take_assignment_due(self) -> bool:
         """Return whether an assignment must be sent now, and clear the mark."""
-        due, self._assignment_due = self._assignment_due, False
+        due = self._assignment_due
+        self._assignment_due = False
         return due and not self.ended
 
     @property
-    def over(self) -> bool:
+    def is_finished(self) -> bool:
         """Whether the session has ended and all responses have been taken."""
         return self.ended and not self._replies
 
     def take_replies(self) -> list[bytes]:
         """Remove and return the buffered responses, oldest first."""
-        taken, self._replies = self._replies, []
+        taken = self._replies
+        self._replies = []
         return taken

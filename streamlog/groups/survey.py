@@ -23,7 +23,7 @@ from consumer_groups.types import (
 )
 from streamlog.groups.coordinator import GroupCoordinator
 
-GROUPS_AT_ONCE: Final = 100
+GROUPS_PER_YIELD: Final = 100
 """The number of groups to visit before yielding to the event loop."""
 POSITIONS_MAX: Final = 20_000
 """The most committed offsets whose lag a node measures in one round."""
@@ -59,7 +59,7 @@ async def take_group_survey(coordinators: Sequence[GroupCoordinator]) -> GroupSu
     survey = GroupSurvey()
     seen = 0
     for coordinator in coordinators:
-        if not coordinator.leads:
+        if not coordinator.is_leading:
             continue
         stalled, unowned = coordinator.alarms()
         for name, member_id, for_ms in stalled:
@@ -68,7 +68,7 @@ async def take_group_survey(coordinators: Sequence[GroupCoordinator]) -> GroupSu
             survey.unowned.setdefault(name, {})[partition] = for_ms
         for name, group in coordinator.state.groups.items():
             seen += 1
-            if seen % GROUPS_AT_ONCE == 0:
+            if seen % GROUPS_PER_YIELD == 0:
                 await asyncio.sleep(0)
             survey.phases[group_phase(group)] += 1
             survey.members[name] = len(group.members)

@@ -17,35 +17,37 @@ from collections.abc import Awaitable, Callable, Coroutine
 from typing import Final
 
 from consumer_groups.commands import MemberCommit
-from consumer_groups.responses import CommitsDecided
+from consumer_groups.responses import BatchedCommitsResult
 from replication.errors import CommitTimedOut, LeadershipLost, Overloaded, ReplicationError
 from replication.group import ReplicatedGroup
 from streamlog.model.errors import StreamlogError
 
-WAITING_MAX: Final = 10_000
+WAITING_COMMITS_MAX: Final = 10_000
 COMMAND_SIZE_MAX: Final = 128 << 10
 """The most characters of metadata in one command, unless its only commit has more."""
-OFFSET_SIZE: Final = 64
+SIZE_PER_OFFSET: Final = 64
 """How much each offset adds to the size of a command, in addition to its metadata."""
 
-_Waiting = tuple[MemberCommit, "asyncio.Future[None]"]
+_WaitingCommit = tuple[MemberCommit, "asyncio.Future[None]"]
 
 
-class WaitingCommits:
+class CommitBatcher:
     """Queues members' offset commits and executes them in batches, during one term as the leader."""
 
     def __init__(
         self,
         group: ReplicatedGroup,
-        execute: Callable[[tuple[MemberCommit, ...]], Awaitable[CommitsDecided]],
+        execute: Callable[[tuple[MemberCommit, ...]], Awaitable[BatchedCommitsResult]],
         not_leader: Callable[[], Exception],
         start: Callable[[Coroutine[object, object, None], str], object],
     ) -> None:
         """`start` starts a background task, which may outlast the term to learn a commit's outcome."""
-        self._lost = LeadershipLost(group.creation.group_id, group.term)
-        self._execute, self._not_leader, self._start = execute, not_leader, start
+        self._leadership_lost_error = LeadershipLost(group.creation.group_id, group.term)
+        self._execute = execute
+        self._not_leader = not_leader
+        self._start_task = start
         self._loop = asyncio.get_running_loop()
-        self._waiting: deque[_Waiting] = deque()
+        self._waiting: deque[_WaitingCommit] = deque()
         self._is_running = False
 
     def add(self, commit: MemberCommit) -> asyncio.Future[None]:
@@ -53,52 +55,52 @@ class WaitingCommits:
 
         The future fails with a GroupError or an error of the runtime. Raises Overloaded.
         """
-        if len(self._waiting) >= WAITING_MAX:
-            raise Overloaded("queue of offset commits", len(self._waiting), WAITING_MAX)
+        if len(self._waiting) >= WAITING_COMMITS_MAX:
+            raise Overloaded("queue of offset commits", len(self._waiting), WAITING_COMMITS_MAX)
         answer: asyncio.Future[None] = self._loop.create_future()
         self._waiting.append((commit, answer))
         if not self._is_running:
             self._is_running = True
-            self._start(self._run(), "offset commits")
+            self._start_task(self._run_until_empty(), "offset commits")
         return answer
 
-    def refuse(self) -> None:
+    def fail_waiting(self) -> None:
         """Fail the commits that are not in flight. They have had no effect."""
         while self._waiting:
-            _answer(self._waiting.popleft()[1], self._not_leader())
+            _complete_future(self._waiting.popleft()[1], self._not_leader())
 
-    async def _run(self) -> None:
+    async def _run_until_empty(self) -> None:
         try:
             while self._waiting:
-                await self._decide(self._take())
+                await self._execute_batch(self._take_batch())
         finally:
             self._is_running = False
 
-    def _take(self) -> list[_Waiting]:
-        taken: list[_Waiting] = []
+    def _take_batch(self) -> list[_WaitingCommit]:
+        taken: list[_WaitingCommit] = []
         size = 0
         while self._waiting:
             for offset in self._waiting[0][0].offsets:
-                size += OFFSET_SIZE + len(offset.metadata)
+                size += SIZE_PER_OFFSET + len(offset.metadata)
             if taken and size > COMMAND_SIZE_MAX:
                 break
             taken.append(self._waiting.popleft())
         return taken
 
-    async def _decide(self, taken: list[_Waiting]) -> None:
-        errors: tuple[Exception | None, ...] = (self._lost,) * len(taken)
+    async def _execute_batch(self, taken: list[_WaitingCommit]) -> None:
+        errors: tuple[Exception | None, ...] = (self._leadership_lost_error,) * len(taken)
         try:
             errors = (await self._execute(tuple([commit for commit, _ in taken]))).refusals
         except (ReplicationError, StreamlogError) as error:
             errors = (error,) * len(taken)
             if isinstance(error, CommitTimedOut):
-                self.refuse()  # Otherwise they would wait for a second timeout.
+                self.fail_waiting()  # Otherwise they would wait for a second timeout.
         finally:
             for (_, answer), refusal in zip(taken, errors, strict=True):
-                _answer(answer, refusal)
+                _complete_future(answer, refusal)
 
 
-def _answer(answer: asyncio.Future[None], error: Exception | None) -> None:
+def _complete_future(answer: asyncio.Future[None], error: Exception | None) -> None:
     if answer.done():
         return
     if error is None:

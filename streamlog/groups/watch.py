@@ -19,13 +19,13 @@ from replication.ports import Clock
 from streamlog.cluster.view import ClusterView
 from streamlog.groups.alarms import GroupAlarms
 from streamlog.groups.counters import GroupCounters
-from streamlog.groups.groups import Groups
-from streamlog.groups.lag import GroupLagReader, Place, Unread
+from streamlog.groups.groups import GroupCoordinators
+from streamlog.groups.lag import GroupLagReader, PartitionOffsetKey, UnreadBacklog
 from streamlog.groups.survey import GroupSurvey, take_group_survey
 
 GROUPS_SHOWN_MAX: Final = 500
 PARTITIONS_SHOWN_MAX: Final = 500
-POSITIONS_AT_ONCE: Final = 1_000
+POSITIONS_PER_YIELD: Final = 1_000
 """The number of positions to process before yielding to the event loop."""
 
 
@@ -70,16 +70,18 @@ class GroupReport:
     """The number of committed offsets whose leaders did not answer or that exceeded the limit."""
 
 
-class GroupWatch:
+class GroupMonitor:
     """Keeps the latest report on the node's consumer groups."""
 
     def __init__(
-        self, groups: Groups, reader: GroupLagReader, view: ClusterView, clock: Clock
+        self, groups: GroupCoordinators, reader: GroupLagReader, view: ClusterView, clock: Clock
     ) -> None:
-        self._groups, self._reader = groups, reader
-        self._view, self._clock = view, clock
-        self._alarms = GroupAlarms(self._name_of)
-        self.latest: GroupReport | None = None
+        self._groups = groups
+        self._lag_reader = reader
+        self._view = view
+        self._clock = clock
+        self._alarms = GroupAlarms(self._partition_name_of)
+        self.latest_report: GroupReport | None = None
         """The latest report, or None before the first round."""
 
     @property
@@ -87,23 +89,26 @@ class GroupWatch:
         """The coordinators' counters since the node started."""
         return self._groups.counters
 
-    async def round(self) -> None:
-        """Survey the groups, log alarms, measure the lag, and replace `latest`."""
+    async def run_round(self) -> None:
+        """Survey the groups, log alarms, measure the lag, and replace `latest_report`."""
         survey = await take_group_survey(self._groups.coordinators())
-        self._alarms.follow(survey)
-        unread = await self._reader.read(survey.positions)
-        self.latest = await report_of(
+        self._alarms.update(survey)
+        unread = await self._lag_reader.read(survey.positions)
+        self.latest_report = await build_report(
             survey, unread, self._clock.monotonic_ms(), self._clock.wall_ms()
         )
 
-    def _name_of(self, partition: TopicPartition) -> str:
+    def _partition_name_of(self, partition: TopicPartition) -> str:
         topic = self._view.topic_by_id(partition.topic_id)
         name = f"({partition.topic_id})" if topic is None else topic.name
         return f"{name}/{partition.partition}"
 
 
-async def report_of(
-    survey: GroupSurvey, unread: Mapping[Place, Unread], now_ms: float, wall_ms: int
+async def build_report(
+    survey: GroupSurvey,
+    unread: Mapping[PartitionOffsetKey, UnreadBacklog],
+    now_ms: float,
+    wall_ms: int,
 ) -> GroupReport:
     """Summarize a survey and its lag, yielding to the event loop at intervals."""
     worst: list[PartitionLag] = []
@@ -112,8 +117,9 @@ async def report_of(
     longest_ms = dict.fromkeys(survey.members, 0)
     measured = 0
     for count, (group, partition, offset) in enumerate(survey.positions, start=1):
-        if count % POSITIONS_AT_ONCE == 0:
-            worst, slice_ = _worst_partitions([*worst, *slice_]), []
+        if count % POSITIONS_PER_YIELD == 0:
+            worst = _most_lagging_partitions([*worst, *slice_])
+            slice_ = []
             await asyncio.sleep(0)
         found = unread.get((*partition, offset))
         if found is None:
@@ -124,7 +130,7 @@ async def report_of(
         slice_.append(PartitionLag(group, partition, found.records, lag_ms))
         records[group] += found.records
         longest_ms[group] = max(longest_ms[group], lag_ms)
-    worst = _worst_partitions([*worst, *slice_])
+    worst = _most_lagging_partitions([*worst, *slice_])
     await asyncio.sleep(0)
     shown = heapq.nsmallest(
         GROUPS_SHOWN_MAX, survey.members, key=lambda group: (-records[group], group)
@@ -144,7 +150,7 @@ async def report_of(
     )
 
 
-def _worst_partitions(lags: list[PartitionLag]) -> list[PartitionLag]:
+def _most_lagging_partitions(lags: list[PartitionLag]) -> list[PartitionLag]:
     return heapq.nsmallest(
         PARTITIONS_SHOWN_MAX, lags, key=lambda lag: (-lag.records, lag.group, lag.partition)
     )

@@ -12,8 +12,8 @@ its queues, and over another link to the node of a consumer.
 - `endpoints` declares queues and subscriptions for the protocols that have no declarations.
 - `catalog` replicates the definitions to every node, and routes messages.
 - `transactions` stores the messages and the acknowledgements of a commit together (ADR 74).
-- `outlets` stores routed messages in batches. `destinations` keeps the writers of one node.
-- `link` is the writer for a queue, and also carries deliveries. `wires` carries links between nodes.
+- `writers` stores routed messages in batches. `destinations` keeps the writers of one node.
+- `link` is the writer for a queue, and also carries deliveries. `link_transport` carries links between nodes.
 - `hosts` runs the queues, and `forwarding` publishes the messages that leave them. `delays` does that
   for the delayed messages of STOMP and JMS.
 - `hub` keeps the sessions of MQTT clients, and delivers to them (ADR 67).

@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from typing import Final
 
-from streamlog.messaging.definitions import Definitions
+from streamlog.messaging.definitions import VirtualHostOperations
 from streamlog.messaging.v1.links_pb2 import Browse, Browsed
-from streamlog.model.access.rules import Usage
-from streamlog.model.cluster_version import STREAMS
+from streamlog.model.access.rules import QuotaKind
+from streamlog.model.cluster_version import VERSION_WITH_STREAMS
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.entries import QUEUE
 from streamlog.model.messaging.values import to_bytes
@@ -21,28 +21,34 @@ BROWSE_BYTES: Final = 1 << 20
 
 
 async def browse(
-    session: Definitions, name: str, from_number: int, count: int, group_id: str | None = None
+    session: VirtualHostOperations,
+    name: str,
+    from_number: int,
+    count: int,
+    group_id: str | None = None,
 ) -> list[Browsed]:
     """Return up to `count` messages from a sequence number on, including unacknowledged ones.
 
     The result is empty only if the queue has no such message. Raises StreamlogError.
     """
-    session.core.require_version("peeks by sequence number", STREAMS)
+    session.core.require_version("peeks by sequence number", VERSION_WITH_STREAMS)
     if count < 1:
         why = f"the number of messages to peek at is {count}, but must be at least 1"
         raise StreamlogError(Reason.INVALID_REQUEST, why)
-    queue, guard = await session.find(name, "take from"), session.guard
+    queue = await session.find_queue(name, "take from")
+    guard = session.guard
     page = Browse(
         first=min(max(1, from_number), 1 << 63),
         count=min(count, BROWSE_MESSAGES_MAX),
         group_id=None if group_id is None else to_bytes(group_id),
     )
-    found, size_bytes = list[Browsed](), 0
+    found = list[Browsed]()
+    size_bytes = 0
     while page.first and page.count and size_bytes < BROWSE_BYTES:
-        await guard.wait(Usage.FETCH)
-        response = await session.core.destinations.link(queue).call(browse=page)
+        await guard.wait_for_quota(QuotaKind.FETCH)
+        response = await session.core.destinations.link_to(queue).call(browse=page)
         guard.check("take from", QUEUE, name)
-        guard.charge(Usage.FETCH, response.ByteSize())
+        guard.charge_quota(QuotaKind.FETCH, response.ByteSize())
         found += response.browsed
         size_bytes += sum([each.ByteSize() for each in response.browsed])
         page.first, page.count = response.next_number, page.count - len(response.browsed)

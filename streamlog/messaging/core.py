@@ -14,42 +14,42 @@ from streamlog.cluster.cluster import Cluster
 from streamlog.cluster.view import require_version
 from streamlog.coordinators.internal_topic import InternalTopic
 from streamlog.messaging.catalog.leader import CatalogReplicas, log_failure
-from streamlog.messaging.catalog.mirror import Mirror
+from streamlog.messaging.catalog.mirror import CatalogMirror
 from streamlog.messaging.catalog.topology import Topology
-from streamlog.messaging.destinations import Destinations
-from streamlog.messaging.forwarding import Forwarder
-from streamlog.messaging.hosts.fences import Fences
-from streamlog.messaging.hosts.hosts import Hosts, Switchboard
-from streamlog.messaging.hosts.storage import Storage
-from streamlog.messaging.hub.deleted_users import DeletedUsers
-from streamlog.messaging.hub.directory import Directory
-from streamlog.messaging.hub.guests import review_guests
+from streamlog.messaging.destinations import DestinationWriters
+from streamlog.messaging.forwarding import MessageForwarder
+from streamlog.messaging.hosts.fences import DeletionFences
+from streamlog.messaging.hosts.hosts import LinkDispatcher, QueueHosts
+from streamlog.messaging.hosts.storage import QueueStorage
+from streamlog.messaging.hub.deleted_users import DeletedUserCleaner
+from streamlog.messaging.hub.directory import HubDirectory
+from streamlog.messaging.hub.guests import expire_guest_sessions
+from streamlog.messaging.hub.hub_client import HubClients
 from streamlog.messaging.hub.participant import HubParticipant
-from streamlog.messaging.hub.seat import Seat
+from streamlog.messaging.hub.runner import HubRunner
 from streamlog.messaging.hub.spill import MailboxLog
-from streamlog.messaging.hub.uplink import Uplinks
-from streamlog.messaging.live.relay import Relay
-from streamlog.messaging.outlets import Epochs
-from streamlog.messaging.transactions.producers import Producers
-from streamlog.messaging.wires import Wires
+from streamlog.messaging.link_transport import LinkTransports
+from streamlog.messaging.live.relay import LiveRelay
+from streamlog.messaging.transactions.producers import TransactionalProducerPool
+from streamlog.messaging.writers import ProducerEpochs
 from streamlog.model import internal_topics
-from streamlog.model.cluster_version import MESSAGING
-from streamlog.model.internal_topics import MAILBOXES, SESSIONS
+from streamlog.model.cluster_version import VERSION_WITH_MESSAGING
+from streamlog.model.internal_topics import MAILBOXES_TOPIC, SESSIONS_TOPIC
 from streamlog.model.settings.live import LiveSettings
-from streamlog.model.shares import Shares
+from streamlog.model.shares import SharedLimit
 from streamlog.partitions.data_plane import DataPlane
-from streamlog.queues.queues import Queues
+from streamlog.queues.queues import QueueSubsystem
 from streamlog.storage.disk_space import DiskSpace
-from streamlog.transactions.acknowledgements import Acknowledgements
-from streamlog.transactions.own import OwnTransactions
-from streamlog.transactions.transactions import Transactions
+from streamlog.transactions.acknowledgements import QueueAcknowledgements
+from streamlog.transactions.internal import InternalTransactions
+from streamlog.transactions.transactions import TransactionCoordinators
 
 CONSUMERS_MAX: Final = 100_000
 """The most consumers of one node. Their users divide this limit."""
 
 
-class Core:
-    """The parts of the messaging core that all sessions of a node share. `Messaging` runs them."""
+class MessagingCore:
+    """The parts of the messaging core that all sessions of a node share. `MessagingRuntime` runs them."""
 
     def __init__(
         self,
@@ -60,29 +60,43 @@ class Core:
         raft: GroupHost,
         codec: EntryCodec,
         data: DataPlane,
-        queues: Queues,
-        transactions: Transactions,
+        queues: QueueSubsystem,
+        transactions: TransactionCoordinators,
         access: Access,
         space: DiskSpace,
     ) -> None:
-        node_id, calls, random = settings.now.node_id, data.leader_calls, ports.random
-        self.view, self.clock, self.random, self.access = cluster.view, clock, random, access
+        node_id = settings.current.node_id
+        calls = data.leader_calls
+        random = ports.random
+        self.view = cluster.view
+        self.clock = clock
+        self.random = random
+        self.access = access
         self.tasks = tasks = TaskOwner(log_failure)
-        spread = InternalTopic(
-            SESSIONS, settings, cluster, max(1, settings.now.mqtt_session_partitions)
+        sessions_topic = InternalTopic(
+            SESSIONS_TOPIC, settings, cluster, max(1, settings.current.mqtt_session_partitions)
         )
-        self.replicas, self.session_replicas = replicas = [
+        self.catalog_replicas, self.session_replicas = replicas = [
             CatalogReplicas(topic, settings, cluster, raft, codec, clock, ports.worker, calls)
-            for topic in (InternalTopic(internal_topics.MESSAGING, settings, cluster, 1), spread)
+            for topic in (
+                InternalTopic(internal_topics.MESSAGING_TOPIC, settings, cluster, 1),
+                sessions_topic,
+            )
         ]
-        directory = Directory(self.replicas.topic, spread, cluster.view, settings, clock)
-        self.mirror = mirror = Mirror(node_id, self.replicas.topic, calls, ports.worker, space)
-        self.storage = storage = Storage(cluster, queues, mirror)
-        wires = Wires(node_id, calls, lambda send: Switchboard(self.hosts, self.relay, send), tasks)
+        directory = HubDirectory(
+            self.catalog_replicas.topic, sessions_topic, cluster.view, settings, clock
+        )
+        self.mirror = mirror = CatalogMirror(
+            node_id, self.catalog_replicas.topic, calls, ports.worker, space
+        )
+        self.storage = storage = QueueStorage(cluster, queues, mirror)
+        wires = LinkTransports(
+            node_id, calls, lambda send: LinkDispatcher(self.hosts, self.relay, send), tasks
+        )
         self.service = wires.service
-        self.uplinks = Uplinks(directory, calls, mirror, clock, tasks)
-        self.relay: Relay = Relay(mirror, wires, raft.live_nodes, clock, random, tasks)
-        self.destinations = Destinations(
+        self.hub_clients = HubClients(directory, calls, mirror, clock, tasks)
+        self.relay: LiveRelay = LiveRelay(mirror, wires, raft.live_nodes, clock, random, tasks)
+        self.destinations = DestinationWriters(
             cluster,
             raft,
             data,
@@ -90,39 +104,41 @@ class Core:
             mirror,
             storage,
             wires,
-            self.uplinks,
+            self.hub_clients,
             self.relay,
             clock,
             random,
             tasks,
         )
-        topic = InternalTopic(MAILBOXES, settings, cluster, partition_count=1)
-        log_of = partial(MailboxLog, topic, queues.topic_access, Epochs(cluster), clock)
-        shared = replicas, calls, mirror, self.destinations, self.uplinks, clock, ports.worker
-        self.seat = Seat(cluster, *shared, space, settings, log_of)
-        self.seat.duties.append(partial(review_guests, self.uplinks))
-        DeletedUsers(self.seat, cluster, self.uplinks, calls, mirror)
-        own = OwnTransactions(cluster.view, calls, transactions, queues.topic_access, clock)
-        self.acknowledgements = Acknowledgements(cluster.view, calls, queues.coordinators, own)
-        self.producers, self.end_lost_transactions = Producers(node_id, own), own.end_lost
-        HubParticipant(self.seat, calls, own)
-        forwarder = Forwarder(cluster.view, mirror, self.destinations, clock)
-        fences = Fences(mirror, cluster.view, random)
-        self.hosts: Hosts = Hosts(settings, mirror, storage, forwarder, clock, fences)
+        topic = InternalTopic(MAILBOXES_TOPIC, settings, cluster, partition_count=1)
+        log_of = partial(MailboxLog, topic, queues.topic_access, ProducerEpochs(cluster), clock)
+        shared = replicas, calls, mirror, self.destinations, self.hub_clients, clock, ports.worker
+        self.hub_runner = HubRunner(cluster, *shared, space, settings, log_of)
+        self.hub_runner.background_tasks.append(partial(expire_guest_sessions, self.hub_clients))
+        DeletedUserCleaner(self.hub_runner, cluster, self.hub_clients, calls, mirror)
+        own = InternalTransactions(cluster.view, calls, transactions, queues.topic_access, clock)
+        self.acknowledgements = QueueAcknowledgements(cluster.view, calls, queues.coordinators, own)
+        self.producers = TransactionalProducerPool(node_id, own)
+        self.end_lost_transactions = own.end_lost_transactions
+        HubParticipant(self.hub_runner, calls, own)
+        forwarder = MessageForwarder(cluster.view, mirror, self.destinations, clock)
+        fences = DeletionFences(mirror, cluster.view, random)
+        self.hosts: QueueHosts = QueueHosts(settings, mirror, storage, forwarder, clock, fences)
         queues.service.check_unowned = self.hosts.check_unowned
-        self.cluster, self.topic_access = cluster, queues.topic_access
+        self.cluster = cluster
+        self.topic_access = queues.topic_access
         self.stream_groups = queues.stream_groups
         self.count_scheduled = queues.schedule_service.count
         self.cancel_scheduled = queues.schedule_service.cancel
-        self.consumers = Shares(CONSUMERS_MAX)
+        self.consumer_shares = SharedLimit(CONSUMERS_MAX)
 
-    async def current(self) -> Topology:
+    async def current_topology(self) -> Topology:
         """Return an up-to-date copy of the catalog, which is created on first use.
 
         Raises StreamlogError.
         """
-        self.require_version("exchanges and their queues", MESSAGING)
-        return await self.mirror.current()
+        self.require_version("exchanges and their queues", VERSION_WITH_MESSAGING)
+        return await self.mirror.wait_until_current()
 
     def require_version(self, what: str, needed: int) -> None:
         """Raise UNSUPPORTED_VERSION unless the cluster version is `needed` or higher.

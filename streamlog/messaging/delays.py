@@ -13,25 +13,25 @@ from dataclasses import replace
 from typing import Final, NamedTuple
 
 from streamlog.cluster.view import ClusterView
-from streamlog.messaging.catalog.router import keys_of, route
+from streamlog.messaging.catalog.router import route_message, routing_keys_of
 from streamlog.messaging.catalog.topology import Topology
-from streamlog.messaging.destinations import Destinations
-from streamlog.messaging.guard import KEY, check_destination, check_owner, check_owner_route
-from streamlog.messaging.outlets import may_pass
+from streamlog.messaging.destinations import DestinationWriters
+from streamlog.messaging.guard import ROUTING_KEY, check_destination, check_owner, check_owner_route
+from streamlog.messaging.writers import is_transient_refusal
 from streamlog.model.errors import StreamlogError
-from streamlog.model.messaging.entries import EXCHANGE, Binding, Queue
+from streamlog.model.messaging.entries import EXCHANGE, CatalogBinding, CatalogQueue
 from streamlog.model.messaging.envelope import Envelope
 from streamlog.model.messaging.names import TOPIC_EXCHANGE
 from streamlog.v1.record_pb2 import Record
 
-ONLY_HEADER: Final = "streamlog.retry_for"
+RETRY_DESTINATION_HEADER: Final = "streamlog.retry_for"
 """The header that names the only destination for which a message is retried, as KIND:NAME."""
 FIRST_PAUSE_MS: Final = 1_000
 PAUSE_MS_MAX: Final = 300_000
 """The first and the longest pause before a retry. Each pause is twice the one before."""
 
 
-class _Due(NamedTuple):
+class _DueMessage(NamedTuple):
     """A delayed message that is due, with the pause that would precede its next attempt."""
 
     message: Envelope
@@ -39,27 +39,29 @@ class _Due(NamedTuple):
     pause_ms: int
 
     @classmethod
-    def of(cls, record: Record) -> tuple[_Due, object]:
+    def from_record(cls, record: Record) -> tuple[_DueMessage, object]:
         """Return a record's message without its delay, and the only destination to retry, if any."""
-        message = Envelope.of(record)
+        message = Envelope.from_record(record)
         waited_ms = message.properties.pop("delay_ms", 0)
         message.properties.pop("retain", None)
-        only = (message.headers or {}).pop(ONLY_HEADER, None)
+        only = (message.headers or {}).pop(RETRY_DESTINATION_HEADER, None)
         pause_ms = min(max(2 * waited_ms if only else 0, FIRST_PAUSE_MS), PAUSE_MS_MAX)
         return cls(message, record.value, pause_ms), only
 
-    def delayed_for(self, to: Binding) -> bytes:
+    def retry_record(self, to: CatalogBinding) -> bytes:
         """Return the serialized record that schedules another attempt for one destination."""
-        headers = {**(self.message.headers or {}), ONLY_HEADER: to.destination_label}
+        headers = {**(self.message.headers or {}), RETRY_DESTINATION_HEADER: to.destination_label}
         properties = {**self.message.properties, "delay_ms": self.pause_ms}
-        return replace(self.message, properties=properties, headers=headers).record(self.body)
+        return replace(self.message, properties=properties, headers=headers).serialize_record(
+            self.body
+        )
 
 
-async def send_due(
+async def send_due_messages(
     view: ClusterView,
     topology: Topology,
-    destinations: Destinations,
-    queue: Queue,
+    destinations: DestinationWriters,
+    queue: CatalogQueue,
     records: Sequence[Record],
     on_retry: Callable[[StreamlogError, int], None],
 ) -> list[bytes]:
@@ -67,39 +69,44 @@ async def send_due(
 
     `on_retry` gets the reason and the pause in milliseconds for each such record.
     """
-    parcels, again = dict[Binding, list[_Due]](), list[bytes]()
+    batches = dict[CatalogBinding, list[_DueMessage]]()
+    again = list[bytes]()
 
-    def retry(due: _Due, to: Binding, error: StreamlogError) -> None:
-        again.append(due.delayed_for(to))
+    def retry(due: _DueMessage, to: CatalogBinding, error: StreamlogError) -> None:
+        again.append(due.retry_record(to))
         on_retry(error, due.pause_ms)
 
-    for due, only in map(_Due.of, records):
-        for to in route(topology, queue.vhost, due.message, due.message.exchange):
+    for due, only in map(_DueMessage.from_record, records):
+        for to in route_message(topology, queue.vhost, due.message, due.message.exchange):
             if only in (None, to.destination_label):
                 try:
-                    _check(view, topology, queue, due.message, to)
-                    parcels.setdefault(to.destination_only(), []).append(due)
+                    _check_owner_may_send(view, topology, queue, due.message, to)
+                    batches.setdefault(to.destination_only(), []).append(due)
                 except StreamlogError as error:
-                    destinations.refused(to, 1, error)
+                    destinations.report_refusal(to, 1, error)
                     retry(due, to, error)
 
-    async def store(to: Binding, parcel: list[_Due]) -> None:
-        encoded = [each.message.record(each.body) for each in parcel]
+    async def store(to: CatalogBinding, batch: list[_DueMessage]) -> None:
+        encoded = [each.message.serialize_record(each.body) for each in batch]
         refusals = await destinations.store(to, encoded, queue.owner)
         for index in sorted(refusals):
-            if may_pass(refusals[index]):
-                retry(parcel[index], to, refusals[index])
+            if is_transient_refusal(refusals[index]):
+                retry(batch[index], to, refusals[index])
 
-    await asyncio.gather(*(store(*each) for each in parcels.items()))
+    await asyncio.gather(*(store(*each) for each in batches.items()))
     return again
 
 
-def _check(
-    view: ClusterView, topology: Topology, queue: Queue, message: Envelope, to: Binding
+def _check_owner_may_send(
+    view: ClusterView,
+    topology: Topology,
+    queue: CatalogQueue,
+    message: Envelope,
+    to: CatalogBinding,
 ) -> None:
     if (start := message.exchange) == TOPIC_EXCHANGE:
-        for key in keys_of(message):
-            check_owner(view, queue, "send to", KEY, key)
+        for key in routing_keys_of(message):
+            check_owner(view, queue, "send to", ROUTING_KEY, key)
     elif start:
         check_owner(view, queue, "send to", EXCHANGE, start)
     else:

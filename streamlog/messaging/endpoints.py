@@ -11,31 +11,31 @@ import json
 import re
 from typing import Final, NamedTuple
 
-from streamlog.messaging.channel import Channel
-from streamlog.messaging.definitions import Definitions
-from streamlog.messaging.guard import source_of
-from streamlog.messaging.subscription import Subscription
+from streamlog.messaging.channel import MessagingChannel
+from streamlog.messaging.definitions import VirtualHostOperations
+from streamlog.messaging.guard import binding_source_resource
+from streamlog.messaging.subscription import ChannelConsumer
 from streamlog.messaging.v1.catalog_pb2 import ACTION_UPDATE
-from streamlog.model.cluster_version import DEVICES
+from streamlog.model.cluster_version import VERSION_WITH_MQTT
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging import names
 from streamlog.model.messaging.addresses import Address
 from streamlog.model.messaging.arguments import (
-    arguments_text,
     queue_options,
+    serialize_arguments,
 )
-from streamlog.model.messaging.conditions import binding_condition
-from streamlog.model.messaging.entries import QUEUE, Binding, Queue
+from streamlog.model.messaging.conditions import compile_binding_filter
+from streamlog.model.messaging.entries import QUEUE, CatalogBinding, CatalogQueue
 from streamlog.model.messaging.envelope import Envelope
 from streamlog.model.messaging.selectors import NO_LOCAL, SELECTOR
 from streamlog.model.messaging.values import Table
 
-_SPECIAL: Final = re.compile(
+_UNSUPPORTED_ACTIVEMQ_NAME: Final = re.compile(
     r",(/queue/|/topic/|\w+://)|\?consumer\.|\.[>*]$|^Consumer\..+\.VirtualTopic\."
 )
 
 
-class Interest(NamedTuple):
+class SubscriptionOptions(NamedTuple):
     """The kind of topic subscription that a client asks for.
 
     Only a named one can be durable or shared.
@@ -51,20 +51,23 @@ class Interest(NamedTuple):
     """The `client_id` whose messages are left out, as with noLocal in JMS."""
 
 
-class Endpoints:
+class ImplicitDestinations:
     """One session's queues and topic subscriptions, which are declared implicitly on first use."""
 
-    def __init__(self, session: Definitions) -> None:
-        session.core.require_version("STOMP and AMQP 1.0 clients", DEVICES)
-        self._session, self._mirror, self._vhost = session, session.core.mirror, session.vhost
-        self._guard, self._has_delays = session.guard, False
+    def __init__(self, session: VirtualHostOperations) -> None:
+        session.core.require_version("STOMP and AMQP 1.0 clients", VERSION_WITH_MQTT)
+        self._session = session
+        self._mirror = session.core.mirror
+        self._vhost = session.vhost
+        self._guard = session.guard
+        self._has_delay_queue = False
 
     # Sending.
 
     def is_ready(self, address: Address, *, is_delayed: bool = False) -> bool:
         """Return whether a message may be published without calling `prepare` first."""
-        is_missing = address.creates_queue and self._queue(address.key) is None
-        return not is_missing and (self._has_delays or not is_delayed)
+        is_missing = address.creates_queue and self._find_queue(address.key) is None
+        return not is_missing and (self._has_delay_queue or not is_delayed)
 
     async def prepare(
         self, address: Address, arguments: Table | None = None, *, is_delayed: bool = False
@@ -73,27 +76,27 @@ class Endpoints:
 
         The arguments apply only to a new queue. A delayed message has the property `delay_ms`.
         """
-        topology, (exchange, key, _) = await self._session.core.current(), address
+        topology, (exchange, key, _) = await self._session.core.current_topology(), address
         if exchange:
             self._guard.check_message(topology, Envelope(exchange, key))
             topology.require_exchange(self._vhost, exchange)
         elif key.startswith(names.TOPIC_PREFIX):
-            await self._session.count(key)
+            await self._session.count_queue(key)
         elif not names.node_of_reply_queue(key):
             names.check_not_native(key)
             self._guard.check("send to", QUEUE, key)
             await self._create_if_missing(address, arguments)
-            self.require(address)
-        if is_delayed and not self._has_delays:
-            await self._create_delays()
+            self.require_exists(address)
+        if is_delayed and not self._has_delay_queue:
+            await self._create_delay_queue()
 
-    def require(self, address: Address) -> None:
+    def require_exists(self, address: Address) -> None:
         """Raise UNKNOWN_QUEUE if an address names a missing queue, unless that is a reply queue."""
         exchange, key, _ = address
         if not (
             exchange
-            or self._queue(key)
-            or address.is_for_replies
+            or self._find_queue(key)
+            or address.is_reply_queue
             or key.startswith(names.TOPIC_PREFIX)
         ):
             names.check_not_native(key)
@@ -102,7 +105,7 @@ class Endpoints:
 
     async def _create_if_missing(self, address: Address, arguments: Table | None) -> None:
         if not self.is_ready(address):
-            if _SPECIAL.search(address.key):
+            if _UNSUPPORTED_ACTIVEMQ_NAME.search(address.key):
                 raise StreamlogError(
                     Reason.INVALID_REQUEST,
                     f"{address.key!r} looks like a composite destination, a wildcard, an option or a"
@@ -111,49 +114,54 @@ class Endpoints:
                 )
             await self._session.declare_queue(address.key, arguments=arguments)
 
-    async def _create_delays(self) -> None:
+    async def _create_delay_queue(self) -> None:
         """Create the queue through which the user's delayed messages reach their exchanges."""
-        name, roles = names.delay_queue_name(self._guard.user), self._guard.roles
-        queue = self._new(name)._replace(forward_to=names.TOPIC_EXCHANGE, owner_roles=roles)
+        name = names.delay_queue_name(self._guard.user)
+        roles = self._guard.roles
+        queue = self._new_queue_entry(name)._replace(
+            forward_to=names.TOPIC_EXCHANGE, owner_roles=roles
+        )
         await self._session.create_queue(queue)
-        if (known := self._queue(name)) and known.owner_roles != roles:
+        if (known := self._find_queue(name)) and known.owner_roles != roles:
             await self._mirror.execute(ACTION_UPDATE, known._replace(owner_roles=roles))
-        self._has_delays = True
+        self._has_delay_queue = True
 
-    async def temporary_queue(self) -> str:
+    async def create_temporary_queue(self) -> str:
         """Create a queue that ends with the session. Whoever knows its name may send to it."""
         name = names.TEMPORARY_PREFIX + self._random_name()
-        return (await self._session.create_queue(self._new(name, is_exclusive=True))).name
+        return (
+            await self._session.create_queue(self._new_queue_entry(name, is_exclusive=True))
+        ).name
 
-    async def claim(self, client_id: str) -> None:
+    async def claim_client_id(self, client_id: str) -> None:
         """Reserve a client id for this session.
 
         Raises QUEUE_LOCKED if another session of the user has it.
         """
-        name = names.own_queue_name(self._guard.user, "client", client_id)
-        await self._session.create_queue(self._new(name, is_exclusive=True))
+        name = names.user_queue_name(self._guard.user, "client", client_id)
+        await self._session.create_queue(self._new_queue_entry(name, is_exclusive=True))
 
     # Receiving.
 
     async def consume(
         self,
-        channel: Channel,
+        channel: MessagingChannel,
         address: Address,
         tag: str,
-        interest: Interest,
+        options: SubscriptionOptions,
         *,
         auto_ack: bool = False,
         arguments: Table | None = None,
-    ) -> Subscription:
+    ) -> ChannelConsumer:
         """Consume a queue, or subscribe to a topic or an exchange.
 
         Message groups stick to their consumer.
 
         The arguments are those of the consumer, and of its queue if that is new.
         """
-        await self._session.core.current()
+        await self._session.core.current_topology()
         if not address.exchange:
-            if interest.selector.strip():
+            if options.selector.strip():
                 why = f"selectors are supported only on topics, and {address.key!r} is a queue"
                 raise StreamlogError(Reason.INVALID_REQUEST, why)
             if not self.is_ready(address):
@@ -162,84 +170,91 @@ class Endpoints:
             return await channel.consume(
                 address.key, tag, auto_ack=auto_ack, arguments=arguments, keeps_groups=True
             )
-        self._guard.check("take from", *source_of(address.exchange, address.pattern))
-        queue, condition = await self._plan(address, interest, arguments)
+        self._guard.check(
+            "take from", *binding_source_resource(address.exchange, address.binding_key)
+        )
+        queue, condition = await self._plan_subscription(address, options, arguments)
         try:
-            if self._queue(queue.name) is None:
+            if self._find_queue(queue.name) is None:
                 await self._session.create_queue(queue)
             await self._session.bind(
-                address.exchange, QUEUE, queue.name, address.pattern, condition
+                address.exchange, QUEUE, queue.name, address.binding_key, condition
             )
             return await channel.consume(
                 queue.name,
                 tag,
                 auto_ack=auto_ack,
-                exclusive=not interest.is_shared,
+                exclusive=not options.is_shared,
                 arguments=arguments,
-                keeps_groups=interest.is_shared,
+                keeps_groups=options.is_shared,
             )
         except BaseException as error:
-            if queue.session and (left := self._queue(queue.name)):
-                self._session.core.hosts.delete_soon(left)
+            if queue.session and (left := self._find_queue(queue.name)):
+                self._session.core.hosts.delete_in_background(left)
             if isinstance(error, StreamlogError) and error.reason is Reason.RESOURCE_RESERVED:
-                what = f"the subscription {interest.name!r} of the client id {interest.client_id!r}"
+                what = f"the subscription {options.name!r} of the client id {options.client_id!r}"
                 raise StreamlogError(error.reason, f"{what} already has a consumer") from None
             raise
 
-    async def _plan(
-        self, address: Address, interest: Interest, arguments: Table | None
-    ) -> tuple[Queue, Table]:
+    async def _plan_subscription(
+        self, address: Address, options: SubscriptionOptions, arguments: Table | None
+    ) -> tuple[CatalogQueue, Table]:
         """Return the queue and the binding arguments for a subscription.
 
         An existing subscription of the same name is deleted if its topic or selector differs.
         """
         self._mirror.topology.require_exchange(self._vhost, address.exchange)
-        wishes = {SELECTOR: interest.selector.strip(), NO_LOCAL: interest.not_from}
-        condition: Table = {name: value for name, value in wishes.items() if value}
-        binding_condition(text := arguments_text(condition))
-        is_named = interest.is_durable or interest.is_shared
-        if interest.is_shared and not interest.is_durable:
+        filters = {SELECTOR: options.selector.strip(), NO_LOCAL: options.not_from}
+        condition: Table = {name: value for name, value in filters.items() if value}
+        compile_binding_filter(text := serialize_arguments(condition))
+        is_named = options.is_durable or options.is_shared
+        if options.is_shared and not options.is_durable:
             # The queue must expire even if it never gets a consumer.
             arguments = {"x-expires": 60_000, **(arguments or {})}
-        if queue_options(arguments_text(arguments)).dead_letter_exchange is not None:
+        if queue_options(serialize_arguments(arguments)).dead_letter_exchange is not None:
             why = "a subscription cannot have x-dead-letter-exchange; bind a queue that has it instead"
             raise StreamlogError(Reason.INVALID_REQUEST, why)
-        name = self._name_of(interest if is_named else Interest(self._random_name()))
-        known = self._binding(name)
-        wanted = address.exchange, address.pattern, text
+        name = self._subscription_queue_name(
+            options if is_named else SubscriptionOptions(self._random_name())
+        )
+        known = self._first_binding_to(name)
+        wanted = address.exchange, address.binding_key, text
         differs = known and (known.source, known.key, known.arguments) != wanted
-        if is_named and (differs or self._queue(name) is None):
+        if is_named and (differs or self._find_queue(name) is None):
             self._guard.check("declare", QUEUE, name)
         if differs:
             await self._session.delete_queue(name, if_unused=True)  # JMS asks for this.
-        queue = self._new(name, is_exclusive=not is_named)
+        queue = self._new_queue_entry(name, is_exclusive=not is_named)
         return queue._replace(
-            auto_delete=not interest.is_durable, arguments=arguments_text(arguments)
+            auto_delete=not options.is_durable, arguments=serialize_arguments(arguments)
         ), condition
 
-    async def describe(self, interest: Interest) -> tuple[Address, str] | None:
+    async def describe_subscription(
+        self, options: SubscriptionOptions
+    ) -> tuple[Address, str] | None:
         """Return the address and the selector of a named subscription, or None if there is none."""
-        await self._session.core.current()
-        if (known := self._binding(self._name_of(interest))) is None:
+        await self._session.core.current_topology()
+        if (known := self._first_binding_to(self._subscription_queue_name(options))) is None:
             return None
         return Address(known.source, known.key), json.loads(known.arguments).get(SELECTOR, "")
 
-    async def unsubscribe(self, interest: Interest) -> None:
+    async def unsubscribe(self, options: SubscriptionOptions) -> None:
         """Delete a named subscription. Raises DECLARATION_CONFLICT if it has a consumer."""
-        await self._session.delete_queue(self._name_of(interest), if_unused=True)
+        await self._session.delete_queue(self._subscription_queue_name(options), if_unused=True)
 
-    def _name_of(self, interest: Interest) -> str:
-        kind = "durable" if interest.is_durable else "subscription"
-        return names.own_queue_name(self._guard.user, kind, interest.client_id, interest.name)
+    def _subscription_queue_name(self, options: SubscriptionOptions) -> str:
+        kind = "durable" if options.is_durable else "subscription"
+        return names.user_queue_name(self._guard.user, kind, options.client_id, options.name)
 
-    def _binding(self, queue: str) -> Binding | None:
+    def _first_binding_to(self, queue: str) -> CatalogBinding | None:
         return next(iter(self._mirror.topology.bindings_to(self._vhost, queue)), None)
 
-    def _queue(self, name: str) -> Queue | None:
+    def _find_queue(self, name: str) -> CatalogQueue | None:
         return self._mirror.topology.queues.get((self._vhost, name))
 
-    def _new(self, name: str, *, is_exclusive: bool = False) -> Queue:
-        queue, caller = Queue(self._vhost, name, owner=self._guard.user), self._mirror.caller
+    def _new_queue_entry(self, name: str, *, is_exclusive: bool = False) -> CatalogQueue:
+        queue = CatalogQueue(self._vhost, name, owner=self._guard.user)
+        caller = self._mirror.caller
         if not is_exclusive:
             return queue
         return queue._replace(

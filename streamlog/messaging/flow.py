@@ -6,12 +6,12 @@ import asyncio
 from collections.abc import Callable
 from typing import Final
 
-from streamlog.messaging.core import Core
-from streamlog.messaging.guard import Guard
-from streamlog.model.access.rules import Usage
+from streamlog.messaging.core import MessagingCore
+from streamlog.messaging.guard import AccessGuard
+from streamlog.model.access.rules import QuotaKind
 from streamlog.model.errors import Reason, StreamlogError
 
-SESSION_BYTES_MAX: Final = 2 << 20
+SESSION_UNSTORED_BYTES_MAX: Final = 2 << 20
 """The most bytes that a connection may have published but not stored. At the limit, it is not read."""
 STALLED_MS: Final = 12_000
 """A connection is not read once none of its messages was stored for this long, as with a full disk.
@@ -20,16 +20,21 @@ The time is longer than the wait for the transient queues of a dead node.
 """
 
 
-class Flow:
-    """The flow control of one session. It calls `review_credit` when `may_receive` may have changed."""
+class FlowControl:
+    """The flow control of one session. It calls `refresh_credit` when `may_receive` may have changed."""
 
-    def __init__(self, core: Core, guard: Guard, review_credit: Callable[[], None]) -> None:
-        self._core, self._guard, self._review_credit = core, guard, review_credit
-        self.unstored_bytes, self._progress_ms = 0, 0.0
+    def __init__(
+        self, core: MessagingCore, guard: AccessGuard, refresh_credit: Callable[[], None]
+    ) -> None:
+        self._core = core
+        self._guard = guard
+        self._refresh_credit = refresh_credit
+        self.unstored_bytes = 0
+        self._last_progress_ms = 0.0
         self.blocked_since_ms: float | None = None
         """When the publish that is waiting now began to wait, on the monotonic clock."""
         self._is_writable = True
-        self._throttled: asyncio.Task[None] | None = None
+        self._quota_wait_task: asyncio.Task[None] | None = None
 
     @property
     def may_publish(self) -> bool:
@@ -42,33 +47,42 @@ class Flow:
             return "this node cannot reach a majority of the cluster"
         if not self._has_room():
             return "earlier messages are not stored yet; a disk may be full, or a queue unavailable"
-        return "" if self._guard.is_within(Usage.PRODUCE) else "the user has reached its quota"
+        return (
+            ""
+            if self._guard.is_within_quota(QuotaKind.PRODUCE)
+            else "the user has reached its quota"
+        )
 
-    async def until_may_publish(self) -> None:
+    async def wait_until_may_publish(self) -> None:
         """Wait, without a time limit, until the messages that have arrived may be published."""
         mirror = self._core.mirror
         self.blocked_since_ms = self._core.clock.monotonic_ms()
         try:
-            await self._guard.wait(Usage.PRODUCE)
-            await self._core.destinations.changes.until(self._has_room)
-            await mirror.changes.until(lambda: mirror.is_current)
+            await self._guard.wait_for_quota(QuotaKind.PRODUCE)
+            await self._core.destinations.changes.wait_until(self._has_room)
+            await mirror.changes.wait_until(lambda: mirror.is_current)
         finally:
             self.blocked_since_ms = None
 
-    def count_unstored(self, added_bytes: int) -> None:
+    def add_unstored_bytes(self, added_bytes: int) -> None:
         """Add to the bytes that are sent but not stored yet.
 
         Pass a negative number once they are stored.
         """
         if added_bytes < 0 or not self.unstored_bytes:
-            self._progress_ms = self._core.clock.monotonic_ms()
+            self._last_progress_ms = self._core.clock.monotonic_ms()
         self.unstored_bytes += added_bytes
 
     def _has_room(self) -> bool:
-        if self.unstored_bytes and self._core.clock.monotonic_ms() > self._progress_ms + STALLED_MS:
+        if (
+            self.unstored_bytes
+            and self._core.clock.monotonic_ms() > self._last_progress_ms + STALLED_MS
+        ):
             return False
-        unstored = self._core.destinations.unstored
-        return self.unstored_bytes < SESSION_BYTES_MAX and unstored.fits(self._guard.user)
+        unstored = self._core.destinations.unstored_bytes
+        return self.unstored_bytes < SESSION_UNSTORED_BYTES_MAX and unstored.may_take(
+            self._guard.user
+        )
 
     def set_writable(self, *, is_writable: bool) -> None:
         """Pause or resume the consumers when the connection's output fills up or drains.
@@ -76,27 +90,31 @@ class Flow:
         Messages that are in flight still arrive.
         """
         self._is_writable = is_writable
-        self._review_credit()
+        self._refresh_credit()
 
     def may_receive(self) -> bool:
         """Return whether consumers may get more messages. If not, credit is refreshed once they may."""
-        if self._throttled is None and not self._guard.is_within(Usage.FETCH):
-            self._throttled = self._core.tasks.start(self._wait_for_quota(), "wait for a quota")
-        return self._is_writable and self._throttled is None
+        if self._quota_wait_task is None and not self._guard.is_within_quota(QuotaKind.FETCH):
+            self._quota_wait_task = self._core.tasks.start(
+                self._wait_for_quota(), "wait for a quota"
+            )
+        return self._is_writable and self._quota_wait_task is None
 
     async def _wait_for_quota(self) -> None:
-        await self._guard.wait(Usage.FETCH)
-        self._throttled = None
-        self._review_credit()
+        await self._guard.wait_for_quota(QuotaKind.FETCH)
+        self._quota_wait_task = None
+        self._refresh_credit()
 
     def check_room_for_consumer(self) -> None:
         """Raise INVALID_REQUEST if the node has too many consumers."""
-        if not (consumers := self._core.consumers).fits(self._guard.user):
+        if not (consumers := self._core.consumer_shares).may_take(self._guard.user):
             why = f"the node has reached its limit of {consumers.limit:,} consumers"
-            raise StreamlogError(Reason.INVALID_REQUEST, why + consumers.explain(self._guard.user))
+            raise StreamlogError(
+                Reason.INVALID_REQUEST, why + consumers.explain_refusal(self._guard.user)
+            )
 
     def close(self) -> None:
         """Stop waiting for quotas, and drop the reference to the session."""
-        self._review_credit = lambda: None
-        if self._throttled is not None:
-            self._throttled.cancel()
+        self._refresh_credit = lambda: None
+        if self._quota_wait_task is not None:
+            self._quota_wait_task.cancel()

@@ -1,6 +1,6 @@
 """Applies the cluster's permissions, quotas and audit log to the users of the messaging core.
 
-`MESSAGING_RIGHTS` in `streamlog.model.access.rules` names each permission by a verb and a kind of
+`MESSAGING_PERMISSIONS` in `streamlog.model.access.rules` names each permission by a verb and a kind of
 resource.
 
 The exchange `amq.topic` has permissions for each routing key, which are the ACLs on MQTT topics. A
@@ -15,71 +15,83 @@ from contextlib import contextmanager
 from dataclasses import replace
 from typing import Final
 
-from replication.ports import Call
+from replication.ports import IncomingCall
 from streamlog.access.access import Access
-from streamlog.access.owners import lacking, owner_of
-from streamlog.access.permit import require
+from streamlog.access.owners import owner_of, why_owner_denied
+from streamlog.access.permit import require_permission
 from streamlog.cluster.metadata.checks import check_topic_name
 from streamlog.cluster.view import ClusterView
-from streamlog.messaging.catalog.router import keys_of, reaches
+from streamlog.messaging.catalog.router import passes_through_exchange, routing_keys_of
 from streamlog.messaging.catalog.topology import Topology
-from streamlog.model.access.entries import Operation, ResourceType, resource_text
-from streamlog.model.access.policy import Policy
-from streamlog.model.access.rules import MESSAGING_RIGHTS, Right, Usage
-from streamlog.model.access.topic_filters import name_of_key, name_of_pattern
+from streamlog.model.access.entries import Operation, ResourceType, describe_resource
+from streamlog.model.access.policy import AccessPolicy
+from streamlog.model.access.rules import MESSAGING_PERMISSIONS, QuotaKind, RequiredPermission
+from streamlog.model.access.topic_filters import acl_name_of_binding_key, acl_name_of_routing_key
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.internal_topics import check_not_internal
 from streamlog.model.messaging import names
-from streamlog.model.messaging.entries import EXCHANGE, KINDS, QUEUE, TOPIC, Binding, Entry, Queue
+from streamlog.model.messaging.entries import (
+    ENTRY_KINDS,
+    EXCHANGE,
+    QUEUE,
+    TOPIC,
+    CatalogBinding,
+    CatalogEntry,
+    CatalogQueue,
+)
 from streamlog.model.messaging.envelope import Envelope
 from streamlog.queues.v1.owner_pb2 import Owner
 
 NATIVE_QUEUE: Final = "native queue"
-KEY: Final = "routing key"
-PATTERN: Final = "binding key"
-START: Final = "start of routing keys"
+ROUTING_KEY: Final = "routing key"
+BINDING_KEY: Final = "binding key"
+KEY_PREFIX: Final = "start of routing keys"
 """A kind of resource of the exchange `amq.topic`, like KEY and PATTERN."""
-ALLOWED_MAX: Final = 100
+CACHED_DECISIONS_MAX: Final = 100
 """The most permission checks whose results one connection caches."""
 _INTERNAL_FIELDS: Final = ("queue_id", "member", "session", "was_consumed", "owner", "owner_roles")
 
 
-def needed(vhost: str, verb: str, kind: str, name: str) -> tuple[Right, str]:
+def required_permission(
+    vhost: str, verb: str, kind: str, name: str
+) -> tuple[RequiredPermission, str]:
     """Return the permission that a verb needs on a resource, and the resource's name in ACLs."""
-    if kind == START:
-        right, resource = needed(vhost, verb, KEY, name)
+    if kind == KEY_PREFIX:
+        right, resource = required_permission(vhost, verb, ROUTING_KEY, name)
         return replace(right, is_pattern=True), resource
-    if kind in (KEY, PATTERN):
-        name_of = name_of_key if kind == KEY else name_of_pattern
-        return MESSAGING_RIGHTS[f"{verb} an MQTT topic"], name_of(vhost, name)
+    if kind in (ROUTING_KEY, BINDING_KEY):
+        name_of = acl_name_of_routing_key if kind == ROUTING_KEY else acl_name_of_binding_key
+        return MESSAGING_PERMISSIONS[f"{verb} an MQTT topic"], name_of(vhost, name)
     if kind == EXCHANGE:
-        return MESSAGING_RIGHTS[f"{verb} an {kind}"], names.exchange_resource(vhost, name)
+        return MESSAGING_PERMISSIONS[f"{verb} an {kind}"], names.exchange_resource(vhost, name)
     resource = names.stored_name(vhost, name) if kind == QUEUE else name
-    return MESSAGING_RIGHTS[f"{verb} a {kind}"], resource
+    return MESSAGING_PERMISSIONS[f"{verb} a {kind}"], resource
 
 
-def check_owner(view: ClusterView, entry: Queue | Binding, verb: str, kind: str, name: str) -> None:
+def check_owner(
+    view: ClusterView, entry: CatalogQueue | CatalogBinding, verb: str, kind: str, name: str
+) -> None:
     """Raise PERMISSION_DENIED unless an entry's owner may still apply a verb to a resource."""
     owner = Owner(user=entry.owner, given_roles=entry.owner_roles)
     if not _needs_no_acl(entry.owner, kind, name):
-        right, resource = needed(entry.vhost, verb, kind, name)
-        with _naming(_known_as(kind, name), right, resource):
-            _require_of(view, owner, right, resource)
+        right, resource = required_permission(entry.vhost, verb, kind, name)
+        with _with_display_name(_display_name(kind, name), right, resource):
+            _require_permission(view, owner, right, resource)
 
 
-def _known_as(kind: str, name: str) -> str:
+def _display_name(kind: str, name: str) -> str:
     return f"the queue {name!r}" if kind == QUEUE else ""
 
 
 @contextmanager
-def _naming(known_as: str, right: Right, resource: str) -> Iterator[None]:
+def _with_display_name(known_as: str, right: RequiredPermission, resource: str) -> Iterator[None]:
     """Add the name that the user knows a resource by to a denial, beside its name in ACLs."""
     try:
         yield
     except StreamlogError as error:
         if not known_as:
             raise
-        text = resource_text(right.resource_type, resource)
+        text = describe_resource(right.resource_type, resource)
         message = error.message.replace(text, f"{known_as} (in ACLs, {text})")
         raise StreamlogError(error.reason, message, error.metadata) from None
 
@@ -87,49 +99,63 @@ def _naming(known_as: str, right: Right, resource: str) -> Iterator[None]:
 def _needs_no_acl(user: str, kind: str, name: str) -> bool:
     """Return whether a resource is a temporary queue, or the queue of the user's own subscription."""
     return kind == QUEUE and name.startswith(
-        (names.TEMPORARY_PREFIX, names.own_queue_name(user, ""))
+        (names.TEMPORARY_PREFIX, names.user_queue_name(user, ""))
     )
 
 
-def source_of(exchange: str, key: str) -> tuple[str, str]:
+def binding_source_resource(exchange: str, key: str) -> tuple[str, str]:
     """Return the kind and the name of the resource that a binding's owner must be allowed to read."""
-    return (PATTERN, key) if exchange == names.TOPIC_EXCHANGE else (EXCHANGE, exchange)
+    return (BINDING_KEY, key) if exchange == names.TOPIC_EXCHANGE else (EXCHANGE, exchange)
 
 
 def check_owner_key(
     view: ClusterView, vhost: str, user: str, roles: Sequence[str], key: str
 ) -> None:
     """Raise PERMISSION_DENIED unless a user still exists and may send to a key of `amq.topic`."""
-    _require_of(view, Owner(user=user, given_roles=roles), *needed(vhost, "send to", KEY, key))
+    _require_permission(
+        view,
+        Owner(user=user, given_roles=roles),
+        *required_permission(vhost, "send to", ROUTING_KEY, key),
+    )
 
 
 def check_owner_route(
-    view: ClusterView, topology: Topology, queue: Queue, message: Envelope, start: str
+    view: ClusterView, topology: Topology, queue: CatalogQueue, message: Envelope, start: str
 ) -> None:
     """Raise PERMISSION_DENIED if a message would reach a key that the queue's owner is denied."""
     if queue.owner and view.policy.denies_mqtt_topics:
         principals = view.policy.principals_of(queue.owner, queue.owner_roles)
         denied = _denied_keys(view.policy, principals, queue.vhost, message)
-        if denied and reaches(topology, queue.vhost, message, start, names.TOPIC_EXCHANGE):
-            check_owner(view, queue, "send to", KEY, denied[0])
+        if denied and passes_through_exchange(
+            topology, queue.vhost, message, start, names.TOPIC_EXCHANGE
+        ):
+            check_owner(view, queue, "send to", ROUTING_KEY, denied[0])
 
 
-def _denied_keys(policy: Policy, principals: list[str], vhost: str, message: Envelope) -> list[str]:
+def _denied_keys(
+    policy: AccessPolicy, principals: list[str], vhost: str, message: Envelope
+) -> list[str]:
     kind = ResourceType.MQTT_TOPIC
     return [
         key
-        for key in keys_of(message)
-        if (acl := policy.decide(principals, Operation.WRITE, kind, name_of_key(vhost, key)).acl)
+        for key in routing_keys_of(message)
+        if (
+            acl := policy.decide(
+                principals, Operation.WRITE, kind, acl_name_of_routing_key(vhost, key)
+            ).acl
+        )
         if acl.deny and acl.resource_type is kind
     ]
 
 
-def _require_of(view: ClusterView, owner: Owner, right: Right, resource: str) -> None:
-    if why := lacking(view, owner, right.operation, right.resource_type, resource):
+def _require_permission(
+    view: ClusterView, owner: Owner, right: RequiredPermission, resource: str
+) -> None:
+    if why := why_owner_denied(view, owner, right.operation, right.resource_type, resource):
         raise StreamlogError(Reason.PERMISSION_DENIED, why)
 
 
-def check_topic(name: str) -> None:
+def check_bindable_topic(name: str) -> None:
     """Raise StreamlogError unless a topic of this name may be connected to an exchange."""
     check_topic_name(name)
     check_not_internal(name)
@@ -138,27 +164,31 @@ def check_topic(name: str) -> None:
         raise StreamlogError(Reason.RESOURCE_RESERVED, why)
 
 
-def check_destination(view: ClusterView, to: Binding) -> None:
+def check_destination(view: ClusterView, to: CatalogBinding) -> None:
     """Raise StreamlogError if a binding leads to a topic in which it may not store messages."""
     if to.kind == TOPIC:
-        check_topic(to.destination)
+        check_bindable_topic(to.destination)
         check_owner(view, to, "send to", TOPIC, to.destination)
 
 
-class Guard:
+class AccessGuard:
     """Checks permissions and quotas, and writes audit events, for one caller in one virtual host.
 
     A caller without a login may do anything.
     """
 
-    def __init__(self, call: Call, vhost: str, view: ClusterView, access: Access) -> None:
-        self.call, self._vhost, self._view = call, vhost, view
-        self._quotas, self._audit = access.quotas, access.audit
+    def __init__(self, call: IncomingCall, vhost: str, view: ClusterView, access: Access) -> None:
+        self.call = call
+        self._vhost = vhost
+        self._view = view
+        self._quotas = access.quotas
+        self._audit = access.audit
         owner = owner_of(call) or Owner()
-        self.user, self.roles = owner.user, tuple(owner.given_roles)
-        self._edition: object = None
-        self._allowed: set[tuple[str, str, str]] = set()
-        self._has_all_keys: dict[str, bool] = {}
+        self.user = owner.user
+        self.roles = tuple(owner.given_roles)
+        self._policy_edition: object = None
+        self._allowed_cache: set[tuple[str, str, str]] = set()
+        self._may_use_all_keys: dict[str, bool] = {}
 
     def check(self, verb: str, kind: str, name: str, known_as: str = "") -> None:
         """Raise PERMISSION_DENIED unless the caller may apply a verb to a resource. A denial is audited.
@@ -167,78 +197,88 @@ class Guard:
         """
         if not self.user:
             return
-        if self._edition is not self._view.policy.edition or len(self._allowed) > ALLOWED_MAX:
-            self._forget()
-        if (verb, kind, name) not in self._allowed:
+        if (
+            self._policy_edition is not self._view.policy.cache_token
+            or len(self._allowed_cache) > CACHED_DECISIONS_MAX
+        ):
+            self._reset_cache()
+        if (verb, kind, name) not in self._allowed_cache:
             if verb == "declare" or not _needs_no_acl(self.user, kind, name):
-                right, resource = needed(self._vhost, verb, kind, name)
-                with _naming(known_as or _known_as(kind, name), right, resource):
-                    require(self.call, right, resource)
-            self._allowed.add((verb, kind, name))
+                right, resource = required_permission(self._vhost, verb, kind, name)
+                with _with_display_name(known_as or _display_name(kind, name), right, resource):
+                    require_permission(self.call, right, resource)
+            self._allowed_cache.add((verb, kind, name))
 
     def check_key(self, verb: str, key: str) -> None:
         """Check that the caller may "send to" or "take from" a routing key of `amq.topic`."""
         if not self.user:
             return
-        if self._edition is not self._view.policy.edition:
-            self._forget()
-        if verb not in self._has_all_keys:
-            self._has_all_keys[verb] = self.may(verb, PATTERN, "#")
-        if not self._has_all_keys[verb]:
-            self.check(verb, KEY, key)
+        if self._policy_edition is not self._view.policy.cache_token:
+            self._reset_cache()
+        if verb not in self._may_use_all_keys:
+            self._may_use_all_keys[verb] = self.is_allowed(verb, BINDING_KEY, "#")
+        if not self._may_use_all_keys[verb]:
+            self.check(verb, ROUTING_KEY, key)
 
-    def check_pattern(self, pattern: str) -> None:
+    def check_binding_key(self, pattern: str) -> None:
         """Check that the caller may take every message that a binding key of `amq.topic` matches."""
-        self.check("take from", PATTERN, pattern)
+        self.check("take from", BINDING_KEY, pattern)
 
     def check_message(self, topology: Topology, message: Envelope) -> None:
         """Check that the caller may publish a message to its exchange, with each of its keys."""
         if not self.user:
             return
         if (start := message.exchange) == names.TOPIC_EXCHANGE:
-            for key in keys_of(message) if message.headers else (message.routing_key,):
+            for key in routing_keys_of(message) if message.headers else (message.routing_key,):
                 self.check_key("send to", key)
             return
         self.check("send to", EXCHANGE, start)
         if (policy := self._view.policy).denies_mqtt_topics:
             principals = policy.principals_of(self.user, self.roles)
             denied = _denied_keys(policy, principals, self._vhost, message)
-            if denied and reaches(topology, self._vhost, message, start, names.TOPIC_EXCHANGE):
+            if denied and passes_through_exchange(
+                topology, self._vhost, message, start, names.TOPIC_EXCHANGE
+            ):
                 self.check_key("send to", denied[0])
 
-    def may(self, verb: str, kind: str, name: str) -> bool:
+    def is_allowed(self, verb: str, kind: str, name: str) -> bool:
         """Return whether the caller may apply a verb to a resource, without auditing a denial."""
-        (right, resource), policy = needed(self._vhost, verb, kind, name), self._view.policy
+        (right, resource), policy = (
+            required_permission(self._vhost, verb, kind, name),
+            self._view.policy,
+        )
         principals = policy.principals_of(self.user, self.roles)
         decision = policy.decide(
             principals, right.operation, right.resource_type, resource, prefixed=right.is_pattern
         )
         return decision.allowed or not self.user
 
-    def _forget(self) -> None:
-        self._edition, self._allowed, self._has_all_keys = self._view.policy.edition, set(), {}
+    def _reset_cache(self) -> None:
+        self._policy_edition = self._view.policy.cache_token
+        self._allowed_cache = set()
+        self._may_use_all_keys = {}
 
-    def is_within(self, usage: Usage) -> bool:
+    def is_within_quota(self, usage: QuotaKind) -> bool:
         """Return whether the caller need not wait for this quota."""
-        return not self.user or self._quotas.take_now(self.user, usage, 0)
+        return not self.user or self._quotas.try_take(self.user, usage, 0)
 
-    async def wait(self, usage: Usage, amount: int = 0) -> None:
+    async def wait_for_quota(self, usage: QuotaKind, amount: int = 0) -> None:
         """Wait until the caller is within a quota, and then charge an amount to it."""
         if self.user:
             await self._quotas.take(self.user, usage, amount)
 
-    def charge(self, usage: Usage, amount: int) -> None:
+    def charge_quota(self, usage: QuotaKind, amount: int) -> None:
         """Charge an amount to a quota without waiting. The caller's later requests wait instead."""
         if self.user:
             self._quotas.charge(self.user, usage, amount)
 
-    def changed(self, verb: str, entry: Entry, outcome: str = "OK") -> None:
+    def record_change(self, verb: str, entry: CatalogEntry, outcome: str = "OK") -> None:
         """Charge a catalog change to the quota, and audit it under a method such as DeclareQueue."""
-        self.charge(Usage.CHANGE, 1)
+        self.charge_quota(QuotaKind.CHANGE, 1)
         fields = {k: v for k, v in entry._asdict().items() if v and k not in _INTERNAL_FIELDS}
-        self.audit(f"{verb}{KINDS[type(entry)].name.title()}", fields, outcome)
+        self.audit(f"{verb}{ENTRY_KINDS[type(entry)].name.title()}", fields, outcome)
 
     def audit(self, method: str, fields: Mapping[str, object], outcome: str) -> None:
         """Write a change to the audit log, under a method of the caller's protocol."""
         method = f"{self.call.method.rpartition('/')[0]}/{method}"
-        self._audit.change(replace(self.call, method=method), fields, outcome)
+        self._audit.record_change(replace(self.call, method=method), fields, outcome)

@@ -12,25 +12,25 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final, NamedTuple
 
-from streamlog.messaging.channel import Channel
-from streamlog.messaging.core import Core
-from streamlog.messaging.guard import Guard
-from streamlog.messaging.link import Link, Outcome
+from streamlog.messaging.channel import MessagingChannel
+from streamlog.messaging.core import MessagingCore
+from streamlog.messaging.guard import AccessGuard
+from streamlog.messaging.link import QueueLink, SettleOutcome
 from streamlog.messaging.v1 import links_pb2 as pb
-from streamlog.model.access.rules import Usage
+from streamlog.model.access.rules import QuotaKind
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.model.messaging.deaths import has_own_dead_letters
-from streamlog.model.messaging.entities import dead_letter_queue
+from streamlog.model.messaging.deaths import has_own_dead_letter_queue
+from streamlog.model.messaging.entities import dead_letter_queue_name
 from streamlog.model.messaging.entries import QUEUE
 from streamlog.model.messaging.envelope import Envelope
 from streamlog.model.messaging.names import check_name
 from streamlog.model.messaging.values import Table
 
-GIVEN_HEADERS_BYTES_MAX: Final = 64 << 10
+REJECTION_HEADERS_BYTES_MAX: Final = 64 << 10
 """The limit for the size of all headers that a consumer adds to a dead letter."""
 
 
-class Lock(NamedTuple):
+class MessageLock(NamedTuple):
     """A message lock's token of 16 bytes, and its expiry on the wall clock."""
 
     token: bytes
@@ -38,50 +38,51 @@ class Lock(NamedTuple):
 
 
 @dataclass(slots=True)
-class _Held:
-    channel: Channel
+class _LockedDelivery:
+    channel: MessagingChannel
     number: int
-    link: Link
+    link: QueueLink
     receipt: bytes
     timer: asyncio.TimerHandle | None = None
 
 
-class Locks:
+class MessageLocks:
     """The message locks of one connection. A lock ends when its delivery is settled in any way."""
 
-    def __init__(self, core: Core, guard: Guard) -> None:
-        self._core, self._guard = core, guard
-        self._held: dict[bytes, _Held] = {}
+    def __init__(self, core: MessagingCore, guard: AccessGuard) -> None:
+        self._core = core
+        self._guard = guard
+        self._by_token: dict[bytes, _LockedDelivery] = {}
 
-    def lock(self, channel: Channel, number: int, *, is_timed: bool = True) -> Lock:
+    def lock(self, channel: MessagingChannel, number: int, *, is_timed: bool = True) -> MessageLock:
         """Lock an unsettled delivery. If the lock expires, the delivery counts as failed."""
         receipt, origin = channel.unsettled[number]
         token = self._core.random.getrandbits(128).to_bytes(16)
-        held = self._held[token] = _Held(channel, number, origin.link, receipt)
+        held = self._by_token[token] = _LockedDelivery(channel, number, origin.link, receipt)
         channel.on_settled[number] = partial(self._unlock, token)
-        return Lock(token, self._extend(held, is_timed=is_timed))
+        return MessageLock(token, self._extend_lock(held, is_timed=is_timed))
 
     async def renew(self, tokens: Sequence[bytes]) -> list[int] | None:
         """Renew locks and return their new expiry times, or None if one is lost.
 
         Raises StreamlogError.
         """
-        await self._guard.wait(Usage.CALL, 1)
-        by_link: dict[Link, dict[bytes, bytes]] = {}
+        await self._guard.wait_for_quota(QuotaKind.CALL, 1)
+        by_link: dict[QueueLink, dict[bytes, bytes]] = {}
         for token in tokens:
-            if (held := self._held.get(token)) is None:
+            if (held := self._by_token.get(token)) is None:
                 return None
             self._guard.check("take from", QUEUE, held.link.queue.name)
             by_link.setdefault(held.link, {})[held.receipt] = token
-        self._restart(tokens)  # The host may be slow to answer during a failover.
+        self._extend_all(tokens)  # The host may be slow to answer during a failover.
         for link, by_receipt in by_link.items():
             for receipt in (await link.call(verify={"receipts": list(by_receipt)})).ended:
-                if held := self._held.get(by_receipt[receipt]):
+                if held := self._by_token.get(by_receipt[receipt]):
                     held.channel.settle([held.number], "requeued")
-        return self._restart(tokens) if all(map(self._held.get, tokens)) else None
+        return self._extend_all(tokens) if all(map(self._by_token.get, tokens)) else None
 
     def settle(
-        self, token: bytes, outcome: Outcome, headers: Table | None = None
+        self, token: bytes, outcome: SettleOutcome, headers: Table | None = None
     ) -> asyncio.Future[bool]:
         """Settle a locked message. A rejected one becomes a dead letter with these further headers.
 
@@ -93,35 +94,35 @@ class Locks:
         Raises:
             StreamlogError: The settlement is not allowed. The message stays locked.
         """
-        if (held := self._held.get(token)) is None:
+        if (held := self._by_token.get(token)) is None:
             lost = asyncio.get_running_loop().create_future()
             lost.set_result(False)
             return lost
         self._guard.check("take from", QUEUE, held.link.queue.name)
-        verdict = pb.Verdict(receipt=held.receipt, outcome=outcome)
+        settlement = pb.Verdict(receipt=held.receipt, outcome=outcome)
         if outcome == "rejected":
             self._require_dead_letter_queue(held.link)
-            verdict.headers = _encoded(headers) if headers else b""
-            self._guard.charge(Usage.FETCH, len(verdict.headers))
+            settlement.headers = _encode_rejection_headers(headers) if headers else b""
+            self._guard.charge_quota(QuotaKind.FETCH, len(settlement.headers))
         elif headers:
             why = "the properties of a message can be modified only when it is dead-lettered"
             raise StreamlogError(Reason.INVALID_REQUEST, why)
-        committed = held.link.settle_if_held(verdict)
+        committed = held.link.settle_confirmed(settlement)
         held.channel.settle([held.number], outcome)
         return committed
 
-    def _require_dead_letter_queue(self, link: Link) -> None:
+    def _require_dead_letter_queue(self, link: QueueLink) -> None:
         vhost, name = link.queue.key
-        exists = (vhost, dead_letter_queue(name)) in self._core.mirror.topology.queues
-        if not (exists and has_own_dead_letters(name, link.options)):
+        exists = (vhost, dead_letter_queue_name(name)) in self._core.mirror.topology.queues
+        if not (exists and has_own_dead_letter_queue(name, link.options)):
             why = f"the message cannot be dead-lettered, because {name!r} has no dead-letter queue"
             raise StreamlogError(Reason.INVALID_REQUEST, f"{why} of its own")
 
-    def _restart(self, tokens: Sequence[bytes]) -> list[int]:
-        locks = [self._held[each] for each in tokens]
-        return [self._extend(each, is_timed=each.timer is not None) for each in locks]
+    def _extend_all(self, tokens: Sequence[bytes]) -> list[int]:
+        locks = [self._by_token[each] for each in tokens]
+        return [self._extend_lock(each, is_timed=each.timer is not None) for each in locks]
 
-    def _extend(self, held: _Held, *, is_timed: bool) -> int:
+    def _extend_lock(self, held: _LockedDelivery, *, is_timed: bool) -> int:
         duration_ms = held.link.options.lock_duration_ms
         if held.timer is not None:
             held.timer.cancel()
@@ -131,17 +132,17 @@ class Locks:
         return self._core.clock.wall_ms() + duration_ms
 
     def _unlock(self, token: bytes) -> None:
-        if timer := self._held.pop(token).timer:
+        if timer := self._by_token.pop(token).timer:
             timer.cancel()
 
 
-def _encoded(headers: Table) -> bytes:
+def _encode_rejection_headers(headers: Table) -> bytes:
     for name in headers:
         check_name("property", name)
-    if len(data := Envelope(headers=headers).record(b"")) > GIVEN_HEADERS_BYTES_MAX:
+    if len(data := Envelope(headers=headers).serialize_record(b"")) > REJECTION_HEADERS_BYTES_MAX:
         raise StreamlogError(
             Reason.INVALID_REQUEST,
             f"the dead letter's reason, description and properties have {len(data):,} bytes, and"
-            f" the limit is {GIVEN_HEADERS_BYTES_MAX:,}",
+            f" the limit is {REJECTION_HEADERS_BYTES_MAX:,}",
         )
     return data

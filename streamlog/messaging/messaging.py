@@ -6,63 +6,65 @@ import asyncio
 from collections.abc import Callable, Mapping
 from typing import Final
 
-from replication.intervals import run_rounds
-from replication.ports import Call
-from streamlog.messaging.core import Core
-from streamlog.messaging.session import STOPPING, Session
+from replication.intervals import run_periodically
+from replication.ports import IncomingCall
+from streamlog.messaging.core import MessagingCore
+from streamlog.messaging.session import STOPPING_MESSAGE, MessagingSession
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.model.messaging.entries import Entry, Queue, VirtualHost
+from streamlog.model.messaging.entries import CatalogEntry, CatalogQueue, CatalogVirtualHost
 from streamlog.model.messaging.names import check_name
-from streamlog.partitions.leader_calls import unavailable
+from streamlog.partitions.leader_calls import leader_unavailable_error
 
-TIDY_MS: Final = 5_000
-STOP_MS: Final = 2_000
+CLEANUP_INTERVAL_MS: Final = 5_000
+STOP_TIMEOUT_MS: Final = 2_000
 """How long a stopping node waits until the messages and settlements of its clients are committed."""
 STOP_POLL_MS: Final = 10
-MOVE_MS: Final = 2_000
+CLIENT_MOVE_TIMEOUT_MS: Final = 2_000
 """How long a stopping node serves the clients that it has warned, unless they leave earlier."""
-MOVE_POLL_MS: Final = 50
+CLIENT_MOVE_POLL_MS: Final = 50
 
 
-class Messaging:
+class MessagingRuntime:
     """Starts and stops one node's messaging core, and keeps its sessions.
 
     It does nothing until the cluster has a messaging catalog.
     """
 
-    def __init__(self, core: Core) -> None:
-        self.core, self.sessions = core, dict[int, Session]()
+    def __init__(self, core: MessagingCore) -> None:
+        self.core = core
+        self.sessions = dict[int, MessagingSession]()
         self.is_stopping = False
         self._addresses: dict[str, list[str]] = {}
-        self._addresses_of: object = None
+        self._addresses_source: object = None
         """The metadata from which `_addresses` was computed. It is cached because it is needed often."""
-        core.mirror.watchers.append(self._follow)
+        core.mirror.watchers.append(self._on_catalog_change)
 
     async def start(self) -> None:
         """Start the messaging core, which joins the catalog once that exists.
 
         The node needs its metadata.
         """
-        await self.core.replicas.start()
+        await self.core.catalog_replicas.start()
         await self.core.session_replicas.start()
-        self.core.tasks.start(self._take_part(), "follow the messaging catalog")
+        self.core.tasks.start(self._join_catalog(), "follow the messaging catalog")
 
     async def warn_of_stop(self, timeout_ms: int) -> None:
         """Warn the clients whose protocol has a shutdown notification, and wait for them to leave."""
-        self.is_stopping, self._addresses = True, {}
+        self.is_stopping = True
+        self._addresses = {}
         warned = {key: each.on_stopping for key, each in self.sessions.items() if each.on_stopping}
         for warn in warned.values():
             warn()
-        for _ in range(min(timeout_ms, MOVE_MS) // MOVE_POLL_MS):
+        for _ in range(min(timeout_ms, CLIENT_MOVE_TIMEOUT_MS) // CLIENT_MOVE_POLL_MS):
             if not any(key in self.sessions for key in warned):
                 return
-            await asyncio.sleep(MOVE_POLL_MS / 1_000)
+            await asyncio.sleep(CLIENT_MOVE_POLL_MS / 1_000)
 
     async def stop(self) -> None:
         """End the sessions and the hosts, and leave the catalog."""
         for session in list(self.sessions.values()):
-            session.end(unavailable(STOPPING))
-        for _ in range(STOP_MS // STOP_POLL_MS):
+            session.end(leader_unavailable_error(STOPPING_MESSAGE))
+        for _ in range(STOP_TIMEOUT_MS // STOP_POLL_MS):
             if not self.core.destinations.has_unconfirmed:
                 break
             await asyncio.sleep(STOP_POLL_MS / 1_000)
@@ -70,34 +72,35 @@ class Messaging:
         await self.core.mirror.leave()
         await self.core.hosts.stop()
         await self.core.session_replicas.stop()
-        await self.core.replicas.stop()
+        await self.core.catalog_replicas.stop()
 
-    async def open(
+    async def open_session(
         self,
-        call: Call,
+        call: IncomingCall,
         vhost: str,
         details: Mapping[str, str],
         on_end: Callable[[StreamlogError], None],
-    ) -> Session:
+    ) -> MessagingSession:
         """Open a session for a connection.
 
-        `streamlog.messaging.session.Sessions` describes the arguments.
+        `streamlog.messaging.session.SessionFactory` describes the arguments.
         """
         check_name("virtual host", vhost)
-        (await self.core.current()).require_vhost(vhost)
-        session = Session(self.core, self.sessions, call, vhost, details, on_end)
+        (await self.core.current_topology()).require_vhost(vhost)
+        session = MessagingSession(self.core, self.sessions, call, vhost, details, on_end)
         self.sessions[session.id] = session
         return session
 
     async def has_vhost(self, name: str) -> bool:
         """Return whether a virtual host exists. Raises StreamlogError."""
-        return name in (await self.core.current()).vhosts
+        return name in (await self.core.current_topology()).vhosts
 
-    def addresses(self, listener: str) -> list[str]:
+    def listener_addresses(self, listener: str) -> list[str]:
         """Return the nodes' addresses for a listener's name. A stopping node leaves out its own."""
         view = self.core.view
-        if self._addresses_of is not view.state:
-            self._addresses_of, self._addresses = view.state, {}
+        if self._addresses_source is not view.state:
+            self._addresses_source = view.state
+            self._addresses = {}
         if listener not in self._addresses:
             leaving = self.core.mirror.caller.node if self.is_stopping else None
             nodes = [each for each in view.nodes() if each.node_id != leaving]
@@ -105,16 +108,18 @@ class Messaging:
             self._addresses[listener] = found
         return self._addresses[listener]
 
-    async def _take_part(self) -> None:
+    async def _join_catalog(self) -> None:
         """Wait for the catalog's topic, start the background tasks, and follow the catalog."""
-        while (topic := self.core.replicas.topic.known) is None:
-            await self.core.view.changed()
+        while (topic := self.core.catalog_replicas.topic.known_topic) is None:
+            await self.core.view.wait_for_change()
         self.core.mirror.caller.member = self.core.random.getrandbits(63) + 1
         self.core.tasks.start(self.core.hosts.run(), "hosts of queues")
-        self.core.tasks.start(run_rounds(self._tidy, lambda: TIDY_MS), "idle links and timeouts")
-        await self.core.mirror.follow(topic.topic_id)
+        self.core.tasks.start(
+            run_periodically(self._clean_up, lambda: CLEANUP_INTERVAL_MS), "idle links and timeouts"
+        )
+        await self.core.mirror.follow_leader(topic.topic_id)
 
-    async def _tidy(self) -> None:
+    async def _clean_up(self) -> None:
         """Apply consumer timeouts, drop idle writers, detect isolation, and end lost transactions."""
         now_ms = self.core.clock.monotonic_ms()
         for channel in [each for session in self.sessions.values() for each in session.channels]:
@@ -123,22 +128,26 @@ class Messaging:
         self.core.relay.check_contact()
         await self.core.end_lost_transactions()
 
-    def _follow(self, old: Entry | None, new: Entry | None) -> None:
+    def _on_catalog_change(self, old: CatalogEntry | None, new: CatalogEntry | None) -> None:
         """React to a change of the catalog.
 
         End the sessions that have lost their virtual host or an exclusive queue. Start this node's
         new transient queues, and delete those whose session has ended.
         """
         member = self.core.mirror.caller.member
-        if isinstance(old, VirtualHost) and new is None:
+        if isinstance(old, CatalogVirtualHost) and new is None:
             deleted = StreamlogError(Reason.UNKNOWN_VIRTUAL_HOST, f"vhost {old.name!r} was deleted")
             for session in [each for each in self.sessions.values() if each.vhost == old.name]:
                 session.end(deleted)
-        elif isinstance(old, Queue) and (owner := self.sessions.get(old.session)):
+        elif isinstance(old, CatalogQueue) and (owner := self.sessions.get(old.session)):
             host = self.core.hosts.running.get(old.stored_name)  # A wanted deletion seals it.
             if host and host.has_ended and not host.is_sealed:
-                owner.end(unavailable("this node was cut off, and has lost its exclusive queues"))
-        elif isinstance(new, Queue) and new.member == member:
-            self.core.hosts.start(new)
+                owner.end(
+                    leader_unavailable_error(
+                        "this node was cut off, and has lost its exclusive queues"
+                    )
+                )
+        elif isinstance(new, CatalogQueue) and new.member == member:
+            self.core.hosts.get_or_start(new)
             if new.session and new.session not in self.sessions:
-                self.core.hosts.delete_soon(new)
+                self.core.hosts.delete_in_background(new)

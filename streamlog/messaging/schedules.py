@@ -15,22 +15,22 @@ from hashlib import sha256
 from typing import Final
 
 from streamlog.messaging.catalog.router import DELAY
-from streamlog.messaging.definitions import Definitions
-from streamlog.messaging.endpoints import Endpoints
-from streamlog.messaging.flow import Flow
-from streamlog.messaging.publisher import Publisher
+from streamlog.messaging.definitions import VirtualHostOperations
+from streamlog.messaging.endpoints import ImplicitDestinations
+from streamlog.messaging.flow import FlowControl
+from streamlog.messaging.publisher import ChannelPublisher
 from streamlog.messaging.waiting import retrying
-from streamlog.model.access.rules import Usage
+from streamlog.model.access.rules import QuotaKind
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging import names
 from streamlog.model.messaging.addresses import Address
-from streamlog.model.messaging.entries import Binding
+from streamlog.model.messaging.entries import CatalogBinding
 from streamlog.model.messaging.envelope import Envelope
 from streamlog.v1.record_pb2 import Record
 
 SCHEDULED_MAX: Final = 5_000
 """The most messages that one call schedules or cancels."""
-STEP: Final = 100
+STEP_MESSAGES: Final = 100
 _NUMBER_BITS: Final = 52
 """The random bits in a scheduled message's number.
 
@@ -38,14 +38,17 @@ Such a number is above every real sequence number, and is still exact as a float
 """
 
 
-class Schedules:
+class MessageScheduler:
     """Schedules and cancels messages for one Service Bus connection. Its methods raise StreamlogError."""
 
-    def __init__(self, session: Definitions, flow: Flow) -> None:
-        self._core, self._guard, self._vhost = session.core, session.guard, session.vhost
-        self._flow, self._endpoints = flow, Endpoints(session)
-        self._publisher = Publisher(session, flow, lambda *_: None)
-        self._queue = names.delay_queue_name(self._guard.user)
+    def __init__(self, session: VirtualHostOperations, flow: FlowControl) -> None:
+        self._core = session.core
+        self._guard = session.guard
+        self._vhost = session.vhost
+        self._flow = flow
+        self._endpoints = ImplicitDestinations(session)
+        self._publisher = ChannelPublisher(session, flow, lambda *_: None)
+        self._delay_queue = names.delay_queue_name(self._guard.user)
 
     async def schedule(self, messages: Sequence[tuple[Envelope, bytes]]) -> list[int]:
         """Store messages until their `delay_ms` has passed, and return their numbers.
@@ -56,29 +59,35 @@ class Schedules:
         addresses = [Address(each.exchange, each.routing_key) for each, _ in messages]
         for address in dict.fromkeys(addresses):
             await self._endpoints.prepare(address, is_delayed=True)
-        await self._flow.until_may_publish()
+        await self._flow.wait_until_may_publish()
         numbers = [
             1 << _NUMBER_BITS | self._core.random.getrandbits(_NUMBER_BITS) for _ in messages
         ]
-        ids, records = list(map(_id_of, addresses, numbers)), list[bytes]()
+        ids = list(map(_schedule_id, addresses, numbers))
+        records = list[bytes]()
         for id_, (message, body) in zip(ids, messages, strict=True):
-            records.append(self._record(id_, message, body))
-            if not len(records) % STEP:
+            records.append(self._scheduled_record(id_, message, body))
+            if not len(records) % STEP_MESSAGES:
                 await asyncio.sleep(0)
-        self._guard.charge(Usage.PRODUCE, sum(map(len, records)))
+        self._guard.charge_quota(QuotaKind.PRODUCE, sum(map(len, records)))
         self._core.destinations.counters["published"] += len(records)
-        to, destinations = Binding(self._vhost, "", DELAY, self._queue), self._core.destinations
-        for at in range(0, len(records), STEP):
-            if refusals := await destinations.store(to, records[at : at + STEP], self._guard.user):
-                await self._cancel_in(self._queue, ids[: at + STEP])
+        to = CatalogBinding(self._vhost, "", DELAY, self._delay_queue)
+        destinations = self._core.destinations
+        for at in range(0, len(records), STEP_MESSAGES):
+            if refusals := await destinations.store(
+                to, records[at : at + STEP_MESSAGES], self._guard.user
+            ):
+                await self._cancel_in_queue(self._delay_queue, ids[: at + STEP_MESSAGES])
                 raise refusals[min(refusals)]
         return numbers
 
-    def _record(self, id_: str, message: Envelope, body: bytes) -> bytes:
-        self._publisher.destinations_of(message)
+    def _scheduled_record(self, id_: str, message: Envelope, body: bytes) -> bytes:
+        self._publisher.route_checked(message)
         delay = {"delay_ms": max(1, message.properties.get("delay_ms", 0))}
-        message = self._publisher.prepared(replace(message, properties=message.properties | delay))
-        return message.record(body) + Record(record_id=id_.encode()).SerializeToString()
+        message = self._publisher.prepare_envelope(
+            replace(message, properties=message.properties | delay)
+        )
+        return message.serialize_record(body) + Record(record_id=id_.encode()).SerializeToString()
 
     async def cancel(self, address: Address, numbers: Sequence[int]) -> list[bool]:
         """Cancel messages of any user, and return for each whether it will never be sent.
@@ -92,15 +101,18 @@ class Schedules:
             for vhost, name in self._core.mirror.topology.queues
             if name.startswith(names.DELAY_PREFIX) and vhost == self._vhost
         ]
-        ids, cancelled = [_id_of(address, each) for each in numbers], set[str]()
-        for queue in sorted(queues, key=lambda name: name != self._queue):
+        ids = [_schedule_id(address, each) for each in numbers]
+        cancelled = set[str]()
+        for queue in sorted(queues, key=lambda name: name != self._delay_queue):
             if left := [each for each in ids if each not in cancelled]:
-                await self._guard.wait(Usage.CALL, 1)
-                cancelled |= await self._cancel_in(queue, left)
+                await self._guard.wait_for_quota(QuotaKind.CALL, 1)
+                cancelled |= await self._cancel_in_queue(queue, left)
         return [each in cancelled for each in ids]
 
-    async def _cancel_in(self, queue: str, ids: Sequence[str]) -> set[str]:
-        topic, cancelled, errors = names.stored_name(self._vhost, queue), set[str](), []
+    async def _cancel_in_queue(self, queue: str, ids: Sequence[str]) -> set[str]:
+        topic = names.stored_name(self._vhost, queue)
+        cancelled = set[str]()
+        errors = []
 
         async def cancel(id_: str) -> None:
             try:
@@ -110,14 +122,14 @@ class Schedules:
                 if error.reason is not Reason.UNKNOWN_TOPIC:
                     errors.append(error)
 
-        for at in range(0, len(ids), STEP):
-            await asyncio.gather(*map(cancel, ids[at : at + STEP]))
+        for at in range(0, len(ids), STEP_MESSAGES):
+            await asyncio.gather(*map(cancel, ids[at : at + STEP_MESSAGES]))
             if errors:
                 raise errors[0]
         return cancelled
 
 
-def _id_of(address: Address, number: int) -> str:
+def _schedule_id(address: Address, number: int) -> str:
     address_text = ascii((address.exchange, address.key))
     return f"{number:d}.{sha256(address_text.encode()).hexdigest()[:32]}"
 

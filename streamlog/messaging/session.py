@@ -4,8 +4,8 @@ An adapter decodes bytes and keeps the state of its protocol. It must do the fol
 
 1. Open one session for each connection after its login, and close it when the connection ends.
 2. Check `flow.may_publish` after reading from the connection, and before publishing what was read. If it
-   is false, stop reading and wait with `flow.until_may_publish`.
-3. Wait for `Publisher.until_stored` before an operation that must see a channel's earlier messages.
+   is false, stop reading and wait with `flow.wait_until_may_publish`.
+3. Wait for `ChannelPublisher.wait_until_stored` before an operation that must see a channel's earlier messages.
 4. Call `flow.set_writable` when the connection's output fills up or drains.
 
 Any coroutine may be cancelled. One that fails with a retriable error has already been retried for a
@@ -17,54 +17,99 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Final, Protocol
 
-from replication.ports import Call
+from replication.ports import IncomingCall
 from streamlog.messaging.browsing import browse
-from streamlog.messaging.channel import Channel, Got
-from streamlog.messaging.core import Core
-from streamlog.messaging.definitions import Definitions, QueueCounts
-from streamlog.messaging.endpoints import Endpoints, Interest
-from streamlog.messaging.flow import Flow
-from streamlog.messaging.held_session import HeldSession, list_sessions
-from streamlog.messaging.hub.client import Client, ClientListener, Filter, Terms, Will
-from streamlog.messaging.hub.inbox import Delivery
-from streamlog.messaging.hub.uplink import Message
-from streamlog.messaging.link import Outcome
-from streamlog.messaging.lists.lists import Lists
-from streamlog.messaging.lists.pop import Pop
-from streamlog.messaging.lists.queues import End
+from streamlog.messaging.channel import FetchedMessage, MessagingChannel
+from streamlog.messaging.core import MessagingCore
+from streamlog.messaging.definitions import QueueCounts, VirtualHostOperations
+from streamlog.messaging.endpoints import ImplicitDestinations, SubscriptionOptions
+from streamlog.messaging.flow import FlowControl
+from streamlog.messaging.hub.connection import (
+    ConnectOptions,
+    HubConnection,
+    HubConnectionListener,
+    LastWill,
+    SubscribeOptions,
+)
+from streamlog.messaging.hub.hub_client import DecodedMessage
+from streamlog.messaging.hub.inbox import MqttDelivery
+from streamlog.messaging.link import SettleOutcome
+from streamlog.messaging.lists.lists import RedisLists
+from streamlog.messaging.lists.pop import ListPop
+from streamlog.messaging.lists.queues import ListEnd
 from streamlog.messaging.live.routes import LiveSubscription
-from streamlog.messaging.live.subscriber import Subscriber
-from streamlog.messaging.locks import Lock, Locks
-from streamlog.messaging.schedules import Schedules
-from streamlog.messaging.streams.entries import FIRST_ID, LAST_ID, Entry, EntryId
-from streamlog.messaging.streams.group_reading import Claim, GroupReading
-from streamlog.messaging.streams.groups import Group, NoGroup, groups_of
-from streamlog.messaging.streams.reading import STREAMS_MAX, Cursor, Reading
-from streamlog.messaging.streams.stream import Stream, Trim
-from streamlog.messaging.streams.streams import Streams
-from streamlog.messaging.subscription import Listener, Position, Subscription
-from streamlog.messaging.transactions.bundle import Bundle
+from streamlog.messaging.live.subscriber import LiveSubscriber
+from streamlog.messaging.locked_session import LockedSession, list_sessions
+from streamlog.messaging.locks import MessageLock, MessageLocks
+from streamlog.messaging.schedules import MessageScheduler
+from streamlog.messaging.streams.entries import FIRST_ID, LAST_ID, EntryId, StreamEntry
+from streamlog.messaging.streams.group_reading import ClaimOptions, StreamGroupReader
+from streamlog.messaging.streams.groups import (
+    GroupNotFound,
+    StreamGroupHandle,
+    describe_stream_groups,
+)
+from streamlog.messaging.streams.reading import STREAMS_MAX, StreamCursor, StreamReplyReader
+from streamlog.messaging.streams.stream import StreamTrim, TopicStream
+from streamlog.messaging.streams.streams import RedisStreams
+from streamlog.messaging.subscription import ChannelConsumer, ChannelListener, QueuePosition
+from streamlog.messaging.transactions.bundle import CommitBundle
 from streamlog.messaging.transactions.parts import PartlyStored
 from streamlog.messaging.v1.catalog_pb2 import ACTION_DELETE
 from streamlog.messaging.v1.links_pb2 import Browsed
-from streamlog.model.cluster_version import DEVICES, STREAMS
+from streamlog.model.cluster_version import VERSION_WITH_MQTT, VERSION_WITH_STREAMS
 from streamlog.model.errors import StreamlogError
-from streamlog.model.messaging.entries import EXACT, GLOB, WORDS, Queue
+from streamlog.model.messaging.entries import EXACT, GLOB, WORDS, CatalogQueue
 
 __all__ = [
-    "EXACT", "GLOB", "WORDS",
-    "Bundle", "Channel", "Client", "ClientListener", "Delivery", "End", "Endpoints", "Filter", "Got", "Interest",
-    "Listener", "LiveSubscription", "Message", "Outcome", "Pop", "QueueCounts", "Session", "Sessions",
-    "Subscriber", "Subscription", "Terms", "Will",
+    "EXACT",
+    "GLOB",
+    "WORDS",
+    "ChannelConsumer",
+    "ChannelListener",
+    "CommitBundle",
+    "ConnectOptions",
+    "DecodedMessage",
+    "FetchedMessage",
+    "HubConnection",
+    "HubConnectionListener",
+    "ImplicitDestinations",
+    "LastWill",
+    "ListEnd",
+    "ListPop",
+    "LiveSubscriber",
+    "LiveSubscription",
+    "MessagingChannel",
+    "MessagingSession",
+    "MqttDelivery",
+    "QueueCounts",
+    "SessionFactory",
+    "SettleOutcome",
+    "SubscribeOptions",
+    "SubscriptionOptions",
 ]  # fmt: skip
-__all__ += ["Browsed", "Lock", "Position", "Schedules", "browse"]
+__all__ += ["Browsed", "MessageLock", "MessageScheduler", "QueuePosition", "browse"]
 __all__ += [
-    "FIRST_ID", "LAST_ID", "STREAMS_MAX", "Cursor", "Entry", "EntryId", "Reading", "Stream", "Trim",
+    "FIRST_ID",
+    "LAST_ID",
+    "STREAMS_MAX",
+    "EntryId",
+    "StreamCursor",
+    "StreamEntry",
+    "StreamReplyReader",
+    "StreamTrim",
+    "TopicStream",
 ]  # fmt: skip
-__all__ += ["Claim", "Group", "GroupReading", "NoGroup", "groups_of"]
-__all__ += ["HeldSession", "PartlyStored", "list_sessions"]
+__all__ += [
+    "ClaimOptions",
+    "GroupNotFound",
+    "StreamGroupHandle",
+    "StreamGroupReader",
+    "describe_stream_groups",
+]
+__all__ += ["LockedSession", "PartlyStored", "list_sessions"]
 
-STOPPING: Final = "the node is stopping"
+STOPPING_MESSAGE: Final = "the node is stopping"
 CLOSED_BY_OPERATOR: Final = "closed by an operator"
 """The beginning of the error message when an operator closes a session.
 
@@ -72,19 +117,19 @@ Protocols that have a code for this case, or for STOPPING, recognize it by the t
 """
 
 
-class Sessions(Protocol):
+class SessionFactory(Protocol):
     """The interface by which a protocol adapter opens sessions on its node's messaging core."""
 
     is_stopping: bool
     """Whether the node has begun to stop gracefully."""
 
-    async def open(
+    async def open_session(
         self,
-        call: Call,
+        call: IncomingCall,
         vhost: str,
         details: Mapping[str, str],
         on_end: Callable[[StreamlogError], None],
-    ) -> Session:
+    ) -> MessagingSession:
         """Open a session. Raises StreamlogError, such as UNKNOWN_VIRTUAL_HOST.
 
         Args:
@@ -95,7 +140,7 @@ class Sessions(Protocol):
         """
         ...
 
-    def addresses(self, listener: str) -> list[str]:
+    def listener_addresses(self, listener: str) -> list[str]:
         """Return the nodes' addresses for a listener's name. A stopping node leaves out its own."""
         ...
 
@@ -104,68 +149,73 @@ class Sessions(Protocol):
         ...
 
 
-class Session(Definitions):
+class MessagingSession(VirtualHostOperations):
     """One client's connection to a virtual host."""
 
     def __init__(
         self,
-        core: Core,
-        sessions: dict[int, Session],
-        call: Call,
+        core: MessagingCore,
+        sessions: dict[int, MessagingSession],
+        call: IncomingCall,
         vhost: str,
         details: Mapping[str, str],
         on_end: Callable[[StreamlogError], None],
     ) -> None:
         super().__init__(core, call, vhost)
-        self.id, self.details, self._on_end = core.random.getrandbits(63) + 1, details, on_end
+        self.id = core.random.getrandbits(63) + 1
+        self.details = details
+        self._on_end = on_end
         self.opened_at_ms = core.clock.wall_ms()
-        self.channels: dict[Channel, None] = {}
-        self.client: Client | None = None
-        self._lists: Lists | None = None
-        self.live: Subscriber | None = None
+        self.channels: dict[MessagingChannel, None] = {}
+        self.hub_connection: HubConnection | None = None
+        self._lists: RedisLists | None = None
+        self.live_subscriber: LiveSubscriber | None = None
         self.on_stopping: Callable[[], None] | None = None
         """A callback that warns the client when the node begins to stop, so that it can move."""
-        self._sessions, self.flow = sessions, Flow(core, self.guard, self._review_credit)
-        self.locks = Locks(core, self.guard)
-        self.streams = Streams(core, vhost, self.guard, self.flow)
+        self._sessions = sessions
+        self.flow = FlowControl(core, self.guard, self._refresh_credit)
+        self.locks = MessageLocks(core, self.guard)
+        self.streams = RedisStreams(core, vhost, self.guard, self.flow)
 
-    def channel(self, listener: Listener) -> Channel:
+    def open_channel(self, listener: ChannelListener) -> MessagingChannel:
         """Open a channel."""
-        self.channels[channel := Channel(self, self.flow, self.channels, listener)] = None
+        self.channels[channel := MessagingChannel(self, self.flow, self.channels, listener)] = None
         return channel
 
-    async def connect(self, client_id: str, listener: ClientListener, terms: Terms) -> Client:
+    async def connect_to_hub(
+        self, client_id: str, listener: HubConnectionListener, options: ConnectOptions
+    ) -> HubConnection:
         """Begin or resume an MQTT session at its hub. Call this once for each connection."""
-        self.core.require_version("MQTT clients", DEVICES)
-        client = self.client = Client(self, self.flow, listener, self.end)
+        self.core.require_version("MQTT clients", VERSION_WITH_MQTT)
+        client = self.hub_connection = HubConnection(self, self.flow, listener, self.end)
         try:
-            await client.connect(client_id, terms)
+            await client.connect(client_id, options)
         except BaseException:
             client.leave()
             raise
         return client
 
-    def subscriber(self, ready: Callable[[], None]) -> Subscriber:
+    def open_live_subscriber(self, ready: Callable[[], None]) -> LiveSubscriber:
         """Create the connection's Redis or NATS subscriber. Call this once. Raises StreamlogError."""
-        self.core.require_version("Redis and NATS clients", STREAMS)
-        self.live = Subscriber(self, self.flow, ready, self.end)
-        return self.live
+        self.core.require_version("Redis and NATS clients", VERSION_WITH_STREAMS)
+        self.live_subscriber = LiveSubscriber(self, self.flow, ready, self.end)
+        return self.live_subscriber
 
     @property
-    def lists(self) -> Lists:
+    def lists(self) -> RedisLists:
         """The virtual host's queues as Redis lists. Raises StreamlogError."""
         if self._lists is None:
-            self.core.require_version("Redis clients", STREAMS)
-            self._lists = Lists(self, self.flow, self.channel)
+            self.core.require_version("Redis clients", VERSION_WITH_STREAMS)
+            self._lists = RedisLists(self, self.flow, self.open_channel)
         return self._lists
 
-    def _review_credit(self) -> None:
-        if self.live is not None:
-            self.live.wake()
-        if self.client is not None:
-            self.client.wake()
+    def _refresh_credit(self) -> None:
+        if self.live_subscriber is not None:
+            self.live_subscriber.wake()
+        if self.hub_connection is not None:
+            self.hub_connection.wake()
         for each in list(self.channels):
-            each.review_credit()
+            each.refresh_credit()
 
     # Closing.
 
@@ -175,15 +225,16 @@ class Session(Definitions):
         if self._sessions.pop(self.id, None) is None:
             return
         self.flow.close()
-        if self.live is not None:
-            self.live.close()
-        client, self.client = self.client, None
+        if self.live_subscriber is not None:
+            self.live_subscriber.close()
+        client = self.hub_connection
+        self.hub_connection = None
         if client is not None:
             client.leave(send_will=True)
         for channel in list(self.channels):
             channel.close()
         for queue in self._exclusive_queues():
-            self.core.hosts.delete_soon(queue)
+            self.core.hosts.delete_in_background(queue)
 
     async def close_and_wait(self) -> None:
         """Close the session, and wait until every other connection would see all that it did."""
@@ -203,7 +254,7 @@ class Session(Definitions):
             self.close()
             self._on_end(error)
 
-    def _exclusive_queues(self) -> list[Queue]:
+    def _exclusive_queues(self) -> list[CatalogQueue]:
         topology = self.core.mirror.topology
-        entries = map(topology.entries.get, topology.children("session", self.id))
-        return [each for each in entries if isinstance(each, Queue)]
+        entries = map(topology.entries.get, topology.dependent_keys("session", self.id))
+        return [each for each in entries if isinstance(each, CatalogQueue)]

@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Container, Sequence
 from typing import Final, NamedTuple, Protocol
 
-from streamlog.messaging.definitions import Definitions
-from streamlog.messaging.flow import Flow
-from streamlog.messaging.link import Link
+from streamlog.messaging.definitions import VirtualHostOperations
+from streamlog.messaging.flow import FlowControl
+from streamlog.messaging.link import QueueLink
 from streamlog.messaging.v1 import links_pb2 as pb
-from streamlog.model.access.rules import Usage
+from streamlog.model.access.rules import QuotaKind
 from streamlog.model.errors import StreamlogError
 from streamlog.model.messaging import names
-from streamlog.queues.receipts import message_of
+from streamlog.queues.receipts import message_key_of
 from streamlog.v1.record_pb2 import Record
 
 UNSETTLED_MAX: Final = 25_000
@@ -26,15 +26,15 @@ WINDOW_MESSAGES limits the number of those messages.
 UNLIMITED: Final = 1 << 62
 
 
-class Listener(Protocol):
+class ChannelListener(Protocol):
     """The callbacks of a channel's protocol adapter. They must not block or raise."""
 
-    def confirmed(self, numbers: range, refusal: StreamlogError | None) -> None:
+    def on_confirmed(self, numbers: range, refusal: StreamlogError | None) -> None:
         """Handle the outcome of published messages: all destinations stored them, or one refused them."""
 
     def deliver(
         self,
-        consumer: Subscription,
+        consumer: ChannelConsumer,
         first: int,
         records: Sequence[Record],
         *,
@@ -46,70 +46,81 @@ class Listener(Protocol):
         `failures` counts their earlier deliveries, without those that were settled as "unseen".
         """
 
-    def cancelled(self, consumer: Subscription) -> None:
+    def on_cancelled(self, consumer: ChannelConsumer) -> None:
         """Handle the end of a consumer whose queue is gone."""
 
-    def failed(self, error: StreamlogError) -> None:
+    def on_failed(self, error: StreamlogError) -> None:
         """Handle the channel's closing, after a lost permission or a consumer's timeout."""
 
 
-class Position(NamedTuple):
+class QueuePosition(NamedTuple):
     """A message's position in its queue. Sequence numbers rise, but may have gaps."""
 
     sequence_number: int
     enqueued_at_ms: int
 
 
-class _Channel(Protocol):
-    """The part of `Channel` that its consumers need."""
+class _ConsumerChannel(Protocol):
+    """The part of `MessagingChannel` that its consumers need."""
 
-    session: Definitions
-    flow: Flow
-    listener: Listener
+    session: VirtualHostOperations
+    flow: FlowControl
+    listener: ChannelListener
 
     @property
-    def room(self) -> int: ...
+    def prefetch_room(self) -> int: ...
 
-    def hand_over(self, consumer: Subscription) -> None: ...
+    def deliver_waiting(self, consumer: ChannelConsumer) -> None: ...
 
-    def forget(self, consumer: Subscription) -> None: ...
+    def remove_consumer(self, consumer: ChannelConsumer) -> None: ...
 
 
-class Subscription:
+class ChannelConsumer:
     """A queue's consumer at its client's node. It gets no messages until `start` is called."""
 
     def __init__(
-        self, channel: _Channel, link: Link, tag: str, told: pb.Consumer, *, auto_ack: bool
+        self,
+        channel: _ConsumerChannel,
+        link: QueueLink,
+        tag: str,
+        registration: pb.Consumer,
+        *,
+        auto_ack: bool,
     ) -> None:
-        self._channel, self.link, self.tag = channel, link, tag
-        self.told, self.auto_ack = told, auto_ack
-        self.prefetch = self.unsettled = self._received = self._received_bytes = 0
-        self.timeout_ms, self.is_running = link.options.consumer_timeout_ms, False
+        self._channel = channel
+        self.link = link
+        self.tag = tag
+        self.registration = registration
+        self.auto_ack = auto_ack
+        self.prefetch = self.unsettled_count = self._received = self._received_bytes = 0
+        self.timeout_ms = link.options.consumer_timeout_ms
+        self.is_running = False
         self._is_paused = self.is_rewinding = False
-        self.allowance = UNLIMITED
+        self.remaining_credit = UNLIMITED
         """How many more messages the client has asked for, in a protocol with credit such as AMQP 1.0."""
-        self._untold = 0.0
+        self._window_used = 0.0
         """The fraction of the window that was used since credit was last sent to the host."""
-        self.positions: Sequence[Position] = ()
-        """During `Listener.deliver`, the position of each record, if the consumer asked for them."""
-        self.waiting: list[pb.Delivery] = []
+        self.positions: Sequence[QueuePosition] = ()
+        """During `ChannelListener.deliver`, the position of each record, if the consumer asked for them."""
+        self.waiting_deliveries: list[pb.Delivery] = []
         """The messages for which the channel's own prefetch has no room yet."""
 
     def start(self, prefetch: int = 0) -> None:
         """Let the messages flow, or change the prefetch of a running consumer."""
-        self.prefetch, self.is_running = prefetch, True
+        self.prefetch = prefetch
+        self.is_running = True
         self.link.renew_credit(self)
 
     @property
-    def why_cancelled(self) -> str:
+    def cancellation_reason(self) -> str:
         """The explanation for a client whose consumer the core has cancelled."""
-        if self.link.queue.node and self.link.queue.name.startswith(names.OWN_PREFIX):
+        if self.link.queue.node and self.link.queue.name.startswith(names.USER_QUEUE_PREFIX):
             return "the subscriber fell too far behind its topic, or an operator removed it"
         return f"the queue {self.link.queue.name!r} was deleted"
 
-    def allow(self, count: int) -> None:
+    def grant_credit(self, count: int) -> None:
         """Start the consumer if necessary, and let only this many further messages flow."""
-        self.allowance = count
+        self.remaining_credit = count
         self.start(self.prefetch)
 
     def set_paused(self, *, is_paused: bool) -> None:
@@ -118,7 +129,7 @@ class Subscription:
             self._is_paused = is_paused
             self.link.renew_credit(self)
 
-    def rewind(self) -> None:
+    def preserve_session_order(self) -> None:
         """Keep a message session's in-flight messages from overtaking one that is requeued now.
 
         They are requeued too, and the consumer has no credit until the host has confirmed the first
@@ -129,65 +140,73 @@ class Subscription:
             self.is_rewinding = False
             self.link.renew_credit(self)
 
-        if self.told.session_token and not self.is_rewinding:
+        if self.registration.session_token and not self.is_rewinding:
             self.is_rewinding = True
             self.link.renew_credit(self)
-            self.link.when_confirmed(resume)
+            self.link.call_when_confirmed(resume)
 
     async def drain(self) -> None:
         """Deliver the queue's current messages within the client's credit, and then zero the credit."""
-        while before := self.allowance:
+        while before := self.remaining_credit:
             self.link.renew_credit(self)
             if (
                 not (await self.link.call(query=pb.QUERY_COUNT)).messages
-                or self.allowance == before
+                or self.remaining_credit == before
             ):
                 break
-        self.allow(0)
+        self.grant_credit(0)
 
-    def credit(self, *, is_new_link: bool = False) -> pb.Credit:
+    def current_credit(self, *, is_new_link: bool = False) -> pb.Credit:
         if is_new_link:
             self._received = self._received_bytes = 0
-        room, channel, self._untold = min(WINDOW_MESSAGES, self.allowance), self._channel, 0
+        room = min(WINDOW_MESSAGES, self.remaining_credit)
+        channel = self._channel
+        self._window_used = 0
         if not self.auto_ack:
-            room = min(room, channel.room, (self.prefetch or UNSETTLED_MAX) - self.unsettled)
-        is_held_up = self.waiting or self._is_paused or self.is_rewinding
+            room = min(
+                room, channel.prefetch_room, (self.prefetch or UNSETTLED_MAX) - self.unsettled_count
+            )
+        is_held_up = self.waiting_deliveries or self._is_paused or self.is_rewinding
         if is_held_up or not (self.is_running and channel.flow.may_receive()):
             room = 0
         return pb.Credit(
-            consumer=self.told.id,
+            consumer=self.registration.id,
             messages=self._received + max(0, room),
             size_bytes=self._received_bytes + WINDOW_BYTES,
         )
 
-    def receive(self, delivery: pb.Delivery) -> None:
+    def on_delivery(self, delivery: pb.Delivery) -> None:
         self._received += len(delivery.receipts)
         self._received_bytes += delivery.size_bytes
-        self.told.was_active = True
+        self.registration.was_active = True
         if delivery.buckets:
-            self.told.buckets[:] = sorted({*self.told.buckets, *delivery.buckets})
-        self._channel.session.guard.charge(Usage.FETCH, delivery.size_bytes)
-        self.waiting.append(delivery)
-        self._channel.hand_over(self)
-        self._untold += max(
+            self.registration.buckets[:] = sorted({*self.registration.buckets, *delivery.buckets})
+        self._channel.session.guard.charge_quota(QuotaKind.FETCH, delivery.size_bytes)
+        self.waiting_deliveries.append(delivery)
+        self._channel.deliver_waiting(self)
+        self._window_used += max(
             len(delivery.receipts) / WINDOW_MESSAGES, delivery.size_bytes / WINDOW_BYTES
         )
-        if self._untold >= 1 / 2 or self.waiting or not self._channel.flow.may_receive():
+        if (
+            self._window_used >= 1 / 2
+            or self.waiting_deliveries
+            or not self._channel.flow.may_receive()
+        ):
             self.link.renew_credit(self)
 
-    def drop(self, messages: Container[bytes]) -> None:
+    def drop_duplicates(self, messages: Container[bytes]) -> None:
         """Discard the waiting copies of messages that a client has acknowledged."""
-        for each in self.waiting:
+        for each in self.waiting_deliveries:
             for index in reversed(range(len(each.receipts))):
-                if message_of(each.receipts[index]) in messages:
+                if message_key_of(each.receipts[index]) in messages:
                     self.link.settle([each.receipts.pop(index)], "acknowledged")
                     del each.records[index]
                     del each.sequence_numbers[index : index + 1]
                     del each.enqueued_at_ms[index : index + 1]
-        if not all(each.receipts for each in self.waiting):
-            self.waiting = [each for each in self.waiting if each.receipts]
+        if not all(each.receipts for each in self.waiting_deliveries):
+            self.waiting_deliveries = [each for each in self.waiting_deliveries if each.receipts]
             self.link.renew_credit(self)
 
-    def lost(self) -> None:
-        self._channel.forget(self)
-        self._channel.listener.cancelled(self)
+    def on_cancelled(self) -> None:
+        self._channel.remove_consumer(self)
+        self._channel.listener.on_cancelled(self)

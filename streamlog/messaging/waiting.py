@@ -9,9 +9,9 @@ from typing import Any, Final, TypeVar
 
 from replication.tasks import TaskOwner
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.partitions.leader_calls import unavailable
+from streamlog.partitions.leader_calls import leader_unavailable_error
 
-OPERATION_S: Final = 60.0
+OPERATION_TIMEOUT_S: Final = 60.0
 """How long a client's operation is retried. Clients of message brokers do not retry by themselves."""
 FIRST_PAUSE_S: Final = 0.005
 PAUSE_S_MAX: Final = 0.5
@@ -21,7 +21,7 @@ ItemT = TypeVar("ItemT")
 ResultT = TypeVar("ResultT")
 
 
-class Changes:
+class ChangeSignal:
     """Wakes each waiting task when its own condition has become true."""
 
     __slots__ = ("_is_due", "_waiting")
@@ -43,7 +43,9 @@ class Changes:
             if not woken.done() and is_met():
                 woken.set_result(None)
 
-    async def until(self, is_met: Callable[[], object], timeout_s: float | None = None) -> bool:
+    async def wait_until(
+        self, is_met: Callable[[], object], timeout_s: float | None = None
+    ) -> bool:
         """Wait until the condition is true or the time is over, and return whether it is true."""
         if is_met():
             return True
@@ -58,13 +60,13 @@ class Changes:
         return bool(is_met())
 
 
-async def first_done(
+async def wait_for_first(
     owner: TaskOwner, watch: Callable[[ItemT], Coroutine[Any, Any, None]], items: Sequence[ItemT]
 ) -> list[ItemT]:
     """Wait for all items at once, and return the items whose wait ends first. Raises StreamlogError."""
     started = [owner.start(watch(each), "wait for one of several") for each in items]
     if not (tasks := [task for task in started if task is not None]):
-        raise unavailable("the node is stopping")
+        raise leader_unavailable_error("the node is stopping")
     try:
         done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
     finally:
@@ -73,23 +75,24 @@ async def first_done(
     return [item for item, task in zip(items, tasks, strict=True) if task in done]
 
 
-def is_temporary(error: StreamlogError) -> bool:
+def is_temporary_error(error: StreamlogError) -> bool:
     """Return whether work that is safe to repeat should be repeated after this error."""
     return error.reason.info.retriable or error.reason.info.indefinite
 
 
 async def retrying(
-    attempt: Callable[[], Awaitable[ResultT]], timeout_s: float | None = OPERATION_S
+    attempt: Callable[[], Awaitable[ResultT]], timeout_s: float | None = OPERATION_TIMEOUT_S
 ) -> ResultT:
     """Repeat an attempt while it fails temporarily. Raises its other errors, or REQUEST_TIMED_OUT."""
-    pause_s, why = FIRST_PAUSE_S, "there was no answer"
+    pause_s = FIRST_PAUSE_S
+    why = "there was no answer"
     with suppress(TimeoutError):
         async with asyncio.timeout(timeout_s):
             while True:
                 try:
                     return await attempt()
                 except StreamlogError as error:
-                    if not is_temporary(error):
+                    if not is_temporary_error(error):
                         raise
                     why = error.message
                 await asyncio.sleep(pause_s)

@@ -98,29 +98,29 @@ KAFKA_RECORDS_PER_BATCH_MAX: Final = 1 << 20
 PAYLOAD_BYTES_MAX: Final = 64 * 1024 * 1024
 """The size limit of a payload, both before and after decompression."""
 
-SLOT_BITS_AT: Final = 32
+SLOT_BITS_SHIFT: Final = 32
 SLOT_BITS_MASK: Final = 0xF
 
 FRAME_TAG: Final = 0x0A
 FRAME_LENGTH_END: Final = 5
 """The position after a frame's length field. The length counts the bytes from here on."""
-CHECKED_FROM: Final = 10
+CRC_COVERAGE_START: Final = 10
 """The position from which the frame's CRC covers the frame."""
-VERSION_AT: Final = 11
+VERSION_POSITION: Final = 11
 """The position of the format version in a frame."""
 PREFIX_BYTES: Final = 138
 """The position of the payload in a frame."""
 
 _CRC_TAG: Final = 0x0D
 _PAYLOAD_TAG: Final = 0x01A2
-_PREFIX = struct.Struct("<BIBIxIxQxIxQxQxIxIxqxqxQxIxIxIxI2xI2xq2xI2xIHI")
-_HEAD = struct.Struct("<BIBI")
-_REST = struct.Struct("<BIBQBIBQBQBIBIBqBqBQBIBIBIBIHIHqHIHIHI")
-_PLACE = struct.Struct("<BI25xQ10xI")
-_SLOT = struct.Struct("<11xI97xq")
-_CONTENT = struct.Struct("<11xI38xI")
+_HEADER_STRUCT = struct.Struct("<BIBIxIxQxIxQxQxIxIxqxqxQxIxIxIxI2xI2xq2xI2xIHI")
+_LENGTH_AND_CRC_STRUCT = struct.Struct("<BIBI")
+_FIELDS_AFTER_CRC_STRUCT = struct.Struct("<BIBQBIBQBQBIBIBqBqBQBIBIBIBIHIHqHIHIHI")
+_SIZE_AND_OFFSETS_STRUCT = struct.Struct("<BI25xQ10xI")
+_FLAGS_AND_SLOT_STRUCT = struct.Struct("<11xI97xq")
+_FLAGS_AND_COUNT_STRUCT = struct.Struct("<11xI38xI")
 _PRODUCER_FIELDS = struct.Struct("<IIIIqqQIIIIII")
-_CONTINUED: Final = 0x00808080
+_VARINT_PADDING: Final = 0x00808080
 _CONTINUATION_BITS: Final = 0x80808080
 
 
@@ -128,7 +128,8 @@ class CorruptFrame(Exception):
     """The bytes are not a complete, valid frame."""
 
     def __init__(self, position: int, detail: str) -> None:
-        self.position, self.detail = position, detail
+        self.position = position
+        self.detail = detail
         super().__init__(f"no valid frame at byte {position}: {detail}")
 
 
@@ -168,16 +169,18 @@ class BatchHeader(NamedTuple):
         """How many low bits of a position count control entries in the frame's Raft log."""
         if self.format_and_flags & HAS_DELETE_HORIZON:
             return 0
-        return self.delete_horizon_ms >> SLOT_BITS_AT & SLOT_BITS_MASK
+        return self.delete_horizon_ms >> SLOT_BITS_SHIFT & SLOT_BITS_MASK
 
-    def positions(self) -> tuple[int, int]:
+    def raft_positions(self) -> tuple[int, int]:
         """Return the positions at which the frame begins and ends in its Raft log."""
         base = self.base_offset
         end = base + self.last_offset_delta + 1
         slot = self.delete_horizon_ms
         if self.format_and_flags & (CONTROL | HAS_DELETE_HORIZON):
-            return _positions(base, end, self.format_and_flags, slot)
-        bits = slot >> SLOT_BITS_AT & SLOT_BITS_MASK  # Every append comes here, so it saves a call.
+            return _raft_positions(base, end, self.format_and_flags, slot)
+        bits = (
+            slot >> SLOT_BITS_SHIFT & SLOT_BITS_MASK
+        )  # Every append comes here, so it saves a call.
         return base << bits | slot & (1 << bits) - 1, end << bits
 
     @property
@@ -206,12 +209,12 @@ class BatchHeader(NamedTuple):
         return bool(self.format_and_flags & HAS_PRODUCER)
 
     @property
-    def append_time(self) -> bool:
+    def has_append_time(self) -> bool:
         """Whether every record's timestamp is the time of the append, which is in max_timestamp_ms."""
         return bool(self.format_and_flags & APPEND_TIME)
 
     @property
-    def encrypted(self) -> bool:
+    def is_encrypted(self) -> bool:
         """Whether the payload is encrypted, so that nodes cannot read it."""
         return bool(self.format_and_flags & ENCRYPTED)
 
@@ -252,8 +255,8 @@ class ProducerFields(Protocol):
     def uncompressed_bytes(self) -> int: ...
 
 
-def _positions(base_offset: int, end_offset: int, flags: int, slot: int) -> tuple[int, int]:
-    bits = slot >> SLOT_BITS_AT & SLOT_BITS_MASK
+def _raft_positions(base_offset: int, end_offset: int, flags: int, slot: int) -> tuple[int, int]:
+    bits = slot >> SLOT_BITS_SHIFT & SLOT_BITS_MASK
     if flags & HAS_DELETE_HORIZON or not bits:
         return base_offset, end_offset
     base = base_offset << bits | slot & (1 << bits) - 1
@@ -263,7 +266,7 @@ def _positions(base_offset: int, end_offset: int, flags: int, slot: int) -> tupl
 def padded_varint(value: int) -> int:
     """Encode `value`, from 0 to 2^28 - 1, as a four-byte varint in a little-endian integer."""
     return (
-        _CONTINUED
+        _VARINT_PADDING
         | (value & 0x7F)
         | (value & 0x3F80) << 1
         | (value & 0x1FC000) << 2
@@ -273,7 +276,7 @@ def padded_varint(value: int) -> int:
 
 def read_padded_varint(word: int) -> int:
     """Decode the result of `padded_varint`. Return -1 if the four bytes are not a padded varint."""
-    if word & _CONTINUATION_BITS != _CONTINUED:
+    if word & _CONTINUATION_BITS != _VARINT_PADDING:
         return -1
     return (word & 0x7F) | (word & 0x7F00) >> 1 | (word & 0x7F0000) >> 2 | (word >> 24) << 21
 
@@ -353,7 +356,7 @@ class BatchDraft:
         """Whether the producer id, epoch and sequence are set."""
         return bool(self.format_and_flags & HAS_PRODUCER)
 
-    def stamped(self, append_time_ms: int) -> BatchDraft:
+    def with_append_time(self, append_time_ms: int) -> BatchDraft:
         """Return a copy whose records have the append time, in Unix milliseconds, as timestamp."""
         changed = replace(
             self,
@@ -367,16 +370,19 @@ class BatchDraft:
     ) -> bytes:
         """Build the bytes to store at Raft position `base` in `term`, with the append time if given."""
         if append_time_ms is not None:
-            return self.stamped(append_time_ms).frame(base, term, slot_bits=slot_bits)
+            return self.with_append_time(append_time_ms).frame(base, term, slot_bits=slot_bits)
         slot = self.delete_horizon_ms
         if slot_bits:
-            base, slot = base >> slot_bits, slot_bits << SLOT_BITS_AT | base & (1 << slot_bits) - 1
+            base, slot = (
+                base >> slot_bits,
+                slot_bits << SLOT_BITS_SHIFT | base & (1 << slot_bits) - 1,
+            )
         codec = compiled_frames.codec
         if codec and (frame := codec.build_frame(self, base, term, slot)):
             return frame
         payload = self.payload
         size = len(payload)
-        rest = _REST.pack(
+        rest = _FIELDS_AFTER_CRC_STRUCT.pack(
             0x15, self.format_and_flags,
             0x19, self.topic_id,
             0x25, self.partition,
@@ -399,7 +405,9 @@ class BatchDraft:
         )  # fmt: skip
         checksum = google_crc32c.extend(google_crc32c.value(rest), payload)
         length = padded_varint(PREFIX_BYTES - FRAME_LENGTH_END + size)
-        return b"".join((_HEAD.pack(FRAME_TAG, length, _CRC_TAG, checksum), rest, payload))
+        return b"".join(
+            (_LENGTH_AND_CRC_STRUCT.pack(FRAME_TAG, length, _CRC_TAG, checksum), rest, payload)
+        )
 
 
 class ProducerBatchMessage(ProducerFields, Protocol):
@@ -483,16 +491,16 @@ def frame_length(buffer: bytes, position: int) -> int | None:
     return FRAME_LENGTH_END + length
 
 
-def read_place(buffer: bytes, position: int) -> tuple[int, int, int]:
+def read_size_and_offsets(buffer: bytes, position: int) -> tuple[int, int, int]:
     """Return the size, base offset and exclusive end offset of the frame at `position`.
 
     This is the cheapest way to step over frames. Raises CorruptFrame.
     """
     try:
-        tag, word, base, last_delta = _PLACE.unpack_from(buffer, position)
+        tag, word, base, last_delta = _SIZE_AND_OFFSETS_STRUCT.unpack_from(buffer, position)
     except struct.error:
         raise CorruptFrame(position, "cut short within the header") from None
-    if tag != FRAME_TAG or word & _CONTINUATION_BITS != _CONTINUED:
+    if tag != FRAME_TAG or word & _CONTINUATION_BITS != _VARINT_PADDING:
         raise CorruptFrame(position, "no frame begins here")
     length = (word & 0x7F) | (word & 0x7F00) >> 1 | (word & 0x7F0000) >> 2 | (word >> 24) << 21
     if length < PREFIX_BYTES - FRAME_LENGTH_END:
@@ -500,24 +508,24 @@ def read_place(buffer: bytes, position: int) -> tuple[int, int, int]:
     return FRAME_LENGTH_END + length, base, base + last_delta + 1
 
 
-def read_positions(buffer: bytes, at: int) -> tuple[int, int, int]:
+def read_size_and_positions(buffer: bytes, at: int) -> tuple[int, int, int]:
     """Return the size of the frame at `at`, and its start and end as positions in the Raft log."""
-    length, base, end = read_place(buffer, at)
+    length, base, end = read_size_and_offsets(buffer, at)
     try:
-        flags, slot = _SLOT.unpack_from(buffer, at)
+        flags, slot = _FLAGS_AND_SLOT_STRUCT.unpack_from(buffer, at)
     except struct.error:
         raise CorruptFrame(at, "cut short within the header") from None
-    return (length, *_positions(base, end, flags, slot)) if slot else (length, base, end)
+    return (length, *_raft_positions(base, end, flags, slot)) if slot else (length, base, end)
 
 
-def with_offsets(frames: bytes, slot_bits: int) -> bytes:
+def drop_offsetless_frames(frames: bytes, slot_bits: int) -> bytes:
     """Return the frames without the control frames that take no offset. This seldom needs a copy."""
     if not slot_bits or ((codec := compiled_frames.codec) and codec.has_only_data(frames)):
         return frames
     kept: list[bytes] = []
     begin = at = 0
     while at < len(frames):
-        length, base, end = read_positions(frames, at)
+        length, base, end = read_size_and_positions(frames, at)
         if base >> slot_bits == end >> slot_bits:
             kept.append(frames[begin:at])
             begin = at + length
@@ -525,12 +533,12 @@ def with_offsets(frames: bytes, slot_bits: int) -> bytes:
     return b"".join((*kept, frames[begin:])) if kept else frames
 
 
-def users_records(buffer: bytes, position: int) -> int:
+def count_user_records(buffer: bytes, position: int) -> int:
     """Return the number of records in the frame at `position`, or 0 for a control batch.
 
-    The caller must already have checked the frame with `read_place`.
+    The caller must already have checked the frame with `read_size_and_offsets`.
     """
-    flags, count = _CONTENT.unpack_from(buffer, position)
+    flags, count = _FLAGS_AND_COUNT_STRUCT.unpack_from(buffer, position)
     return 0 if flags & CONTROL else int(count)
 
 
@@ -543,16 +551,17 @@ def read_header(buffer: bytes, position: int = 0) -> BatchHeader:
     if codec and (header := codec.read_header(buffer, position, BatchHeader)):
         return header
     try:
-        fields = _PREFIX.unpack_from(buffer, position)
+        fields = _HEADER_STRUCT.unpack_from(buffer, position)
     except struct.error:
         raise CorruptFrame(position, "cut short within the header") from None
-    word, payload_word = fields[1], fields[-1]
+    word = fields[1]
+    payload_word = fields[-1]
     if (
         fields[0] != FRAME_TAG
         or fields[2] != _CRC_TAG
         or fields[-2] != _PAYLOAD_TAG
-        or word & _CONTINUATION_BITS != _CONTINUED
-        or payload_word & _CONTINUATION_BITS != _CONTINUED
+        or word & _CONTINUATION_BITS != _VARINT_PADDING
+        or payload_word & _CONTINUATION_BITS != _VARINT_PADDING
     ):
         raise CorruptFrame(position, "the fixed tags are not there")
     size = FRAME_LENGTH_END + (
@@ -574,7 +583,7 @@ def check_frame(buffer: bytes, position: int, header: BatchHeader) -> None:
     end = position + header.frame_bytes
     if end > len(buffer):
         raise CorruptFrame(position, f"{header.frame_bytes} bytes, but the buffer ends before")
-    checksum = checksum_of(buffer, position + CHECKED_FROM, end)
+    checksum = checksum_of(buffer, position + CRC_COVERAGE_START, end)
     if checksum != header.frame_crc32c:
         raise CorruptFrame(
             position, f"CRC32C is {checksum:#010x}, the frame says {header.frame_crc32c:#010x}"
@@ -599,7 +608,7 @@ def extend_checksum(checksum: int, frame: bytes) -> int:
     return google_crc32c.extend(checksum, frame) if extended is None else extended
 
 
-def check_payload(header: BatchHeader, payload: bytes) -> bool:
+def is_payload_intact(header: BatchHeader, payload: bytes) -> bool:
     """Return whether the payload matches the producer's end-to-end checksum."""
     return payload_crc32c(header, payload) == header.payload_crc32c
 

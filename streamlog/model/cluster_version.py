@@ -44,49 +44,49 @@ A new cluster starts with the newest version that its first node supports.
 
 from typing import Final
 
-FIRST: Final = 1
-LISTENERS: Final = 2
-ACCESS: Final = 3
-KAFKA: Final = 4
-QUEUES: Final = 5
-RETENTION_HOLDS: Final = 6
-QUEUE_RUNS: Final = 7
-DENSE_OFFSETS: Final = 8
-COMPACTION: Final = 9
-SCHEMA_REGISTRY: Final = 10
-TRANSACTIONS: Final = 11
-SCHEMA_VALIDATION: Final = 12
-RESTORE: Final = 13
-HOSTS: Final = 13
-CONTROLLER_REPORTS: Final = 13
-TRACED_SCHEDULES: Final = 13
-TIERED_STORAGE: Final = 13
-MESSAGING: Final = 14
-DEVICES: Final = 15
-STREAMS: Final = 16
-SHARED_ACCESS: Final = 17
-QUEUE_FENCES: Final = 17
-DELAYED_RETRIES: Final = 17
-UNCHECKED_DEFAULTS: Final = 17
-CHOSEN_VERSIONS: Final = 17
-MQTT_PREFIXES: Final = 17
-POSTPONED_KEYS: Final = 17
-LAST_ERASURE: Final = 17
-QUEUE_RECIPIENTS: Final = 17
-QUEUE_TRANSACTIONS: Final = 18
-MAILBOXES_ON_DISK: Final = 18
-PURPOSES: Final = 18
-USER_REVIEWS: Final = 19
-COUNTED_REPEATS: Final = 19
-SPREAD_SESSIONS: Final = 20
-NEWEST: Final = 20
+FIRST_VERSION: Final = 1
+VERSION_WITH_LISTENERS: Final = 2
+VERSION_WITH_ACLS: Final = 3
+VERSION_WITH_KAFKA: Final = 4
+VERSION_WITH_QUEUES: Final = 5
+VERSION_WITH_RETENTION_HOLDS: Final = 6
+VERSION_WITH_QUEUE_RUNS: Final = 7
+VERSION_WITH_DENSE_OFFSETS: Final = 8
+VERSION_WITH_COMPACTION: Final = 9
+VERSION_WITH_SCHEMA_REGISTRY: Final = 10
+VERSION_WITH_TRANSACTIONS: Final = 11
+VERSION_WITH_SCHEMA_VALIDATION: Final = 12
+VERSION_WITH_RESTORE: Final = 13
+VERSION_WITH_HOSTS: Final = 13
+VERSION_WITH_CONTROLLER_REPORTS: Final = 13
+VERSION_WITH_TRACED_SCHEDULES: Final = 13
+VERSION_WITH_TIERED_STORAGE: Final = 13
+VERSION_WITH_MESSAGING: Final = 14
+VERSION_WITH_MQTT: Final = 15
+VERSION_WITH_STREAMS: Final = 16
+VERSION_WITH_SHARED_ACCESS: Final = 17
+VERSION_WITH_QUEUE_FENCES: Final = 17
+VERSION_WITH_DELAYED_RETRIES: Final = 17
+VERSION_WITH_UNCHECKED_DEFAULTS: Final = 17
+VERSION_WITH_EXPLICIT_SCHEMA_NUMBERS: Final = 17
+VERSION_WITH_MQTT_PREFIXES: Final = 17
+VERSION_WITH_POSTPONED_KEYS: Final = 17
+VERSION_WITH_LAST_ERASURE: Final = 17
+VERSION_WITH_QUEUE_RECIPIENTS: Final = 17
+VERSION_WITH_QUEUE_TRANSACTIONS: Final = 18
+VERSION_WITH_MAILBOXES_ON_DISK: Final = 18
+VERSION_WITH_TOPIC_PURPOSES: Final = 18
+VERSION_WITH_DELETED_USER_CHECKS: Final = 19
+VERSION_WITH_COUNTED_REPEATS: Final = 19
+VERSION_WITH_MULTIPLE_HUBS: Final = 20
+NEWEST_VERSION: Final = 20
 """The newest cluster version that this release supports.
 
 Before it uses a feature, code checks `MetadataState.cluster_version` instead.
 """
 
 
-def version_needed(what: str, needed: int, has: int) -> str:
+def version_needed_message(what: str, needed: int, current: int) -> str:
     """Return the message that refuses a feature. `what` names the feature in the plural."""
     how = "upgrade all nodes, then run `streamlog cluster raise-version`"
-    return f"{what} need cluster version {needed}, and the cluster has {has}: {how}"
+    return f"{what} need cluster version {needed}, and the cluster has {current}: {how}"

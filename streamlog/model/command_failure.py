@@ -20,5 +20,6 @@ class CommandFailed(Exception):
     """An error that ends a command with a message for the user. The command line's `main` catches it."""
 
     def __init__(self, message: str, exit_code: int = EXIT_FAILED) -> None:
-        self.message, self.exit_code = redact_urls(message), exit_code
+        self.message = redact_urls(message)
+        self.exit_code = exit_code
         super().__init__(self.message)

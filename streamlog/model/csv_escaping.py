@@ -3,18 +3,18 @@
 import re
 from typing import Final
 
-FORMULA: Final = "^[ \t\r\n]*[-+=@\uff0d\uff0b\uff1d\uff20]|^[\t\r]"
+FORMULA_PATTERN: Final = "^[ \t\r\n]*[-+=@\uff0d\uff0b\uff1d\uff20]|^[\t\r]"
 """The regular expression for the start of a cell that a spreadsheet may evaluate as a formula.
 
 Its syntax works in both Python and Arrow.
 """
-NUMBER: Final = r"^[-+]?(([0-9]+\.?[0-9]*|\.[0-9]+)([eE][-+]?[0-9]+)?|inf)$"
-TEXT_MARK: Final = "'"
-_FORMULA, _NUMBER = re.compile(FORMULA), re.compile(NUMBER)
+NUMBER_PATTERN: Final = r"^[-+]?(([0-9]+\.?[0-9]*|\.[0-9]+)([eE][-+]?[0-9]+)?|inf)$"
+TEXT_PREFIX: Final = "'"
+_FORMULA, _NUMBER = re.compile(FORMULA_PATTERN), re.compile(NUMBER_PATTERN)
 
 
-def csv_cell(value: object) -> object:
+def escape_csv_cell(value: object) -> object:
     """Put an apostrophe before text that could be a formula. Leave numbers and other values alone."""
     if isinstance(value, str) and _FORMULA.match(value) and not _NUMBER.fullmatch(value):
-        return TEXT_MARK + value
+        return TEXT_PREFIX + value
     return value

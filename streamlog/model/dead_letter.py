@@ -10,9 +10,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 
-PREFIX: Final = "streamlog.dlq."
-QUEUE_HEADER: Final = PREFIX + "queue"
-TIMESTAMP_HEADER: Final = PREFIX + "timestamp_ms"
+DLQ_HEADER_PREFIX: Final = "streamlog.dlq."
+QUEUE_HEADER: Final = DLQ_HEADER_PREFIX + "queue"
+TIMESTAMP_HEADER: Final = DLQ_HEADER_PREFIX + "timestamp_ms"
 """The header with the original record's timestamp. Only a queue's dead letters have it.
 
 The dead letter's own timestamp is the time at which the queue gave the message up. `QUEUE_HEADER`
@@ -20,7 +20,7 @@ is also specific to queues.
 """
 ERROR_CHARACTERS_MAX: Final = 1_000
 """The length at which the header `error` is truncated."""
-_NUMBERS: Final = {
+_NUMERIC_HEADER_RANGES: Final = {
     "partition": range(1 << 31),
     "offset": range(1 << 63),
     "timestamp_ms": range(-1 << 62, 1 << 62),
@@ -46,7 +46,7 @@ def dead_letter_headers(
     Dead-letter headers from an earlier failure are replaced, so that they do not pile up when a
     record fails repeatedly.
     """
-    told = {
+    values = {
         "topic": topic,
         "partition": str(partition),
         "offset": str(offset),
@@ -54,12 +54,14 @@ def dead_letter_headers(
         "error": error[:ERROR_CHARACTERS_MAX],
         "time_ms": str(time_ms),
     }
-    kept = (header for header in own if not header[0].startswith(PREFIX))
-    added = ((PREFIX + name, text.encode(errors="replace")) for name, text in told.items())
+    kept = (header for header in own if not header[0].startswith(DLQ_HEADER_PREFIX))
+    added = (
+        (DLQ_HEADER_PREFIX + name, text.encode(errors="replace")) for name, text in values.items()
+    )
     return (*kept, *added)
 
 
-class Origin(NamedTuple):
+class DeadLetterOrigin(NamedTuple):
     """The origin and failure of a queue's dead letter, as its headers record them."""
 
     topic: str
@@ -71,17 +73,27 @@ class Origin(NamedTuple):
     died_at_ms: int
 
 
-def origin_of(headers: Iterable[Header], queue: str) -> Origin | None:
+def parse_dead_letter_origin(headers: Iterable[Header], queue: str) -> DeadLetterOrigin | None:
     """Parse a dead letter's headers. Return None unless they have the form that this queue writes.
 
     Other queues and producers may write to the same dead-letter topic.
     """
-    told = {name[len(PREFIX) :]: value or b"" for name, value in headers if name.startswith(PREFIX)}
-    if told.get("queue") != queue.encode():
+    values = {
+        name[len(DLQ_HEADER_PREFIX) :]: value or b""
+        for name, value in headers
+        if name.startswith(DLQ_HEADER_PREFIX)
+    }
+    if values.get("queue") != queue.encode():
         return None
     try:
-        numbers = {name: int(told[name]) for name in _NUMBERS}
-        origin = Origin(told["topic"][:255].decode(), told["error"].decode(), *numbers.values())
+        numbers = {name: int(values[name]) for name in _NUMERIC_HEADER_RANGES}
+        origin = DeadLetterOrigin(
+            values["topic"][:255].decode(), values["error"].decode(), *numbers.values()
+        )
     except (KeyError, ValueError):
         return None
-    return origin if all(numbers[name] in each for name, each in _NUMBERS.items()) else None
+    return (
+        origin
+        if all(numbers[name] in each for name, each in _NUMERIC_HEADER_RANGES.items())
+        else None
+    )

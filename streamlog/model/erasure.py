@@ -10,7 +10,7 @@ KEYS_MAX: Final = 1_000
 KEY_BYTES_MAX: Final = 512 << 10
 """The largest total size of the keys in one erasure."""
 REFERENCE_LENGTH_MAX: Final = 200
-_DISTINCTIVE_BYTES: Final = 6
+_RECOGNIZABLE_KEY_BYTES_MIN: Final = 6
 """The shortest key that is searched for inside a reference. A key such as 12 may occur by chance."""
 
 
@@ -25,7 +25,7 @@ def reference_problem(reference: str, keys: Sequence[bytes]) -> str | None:
         )
     text = reference.encode()
     if text and any(
-        key == text or (len(key) >= _DISTINCTIVE_BYTES and key in text) for key in keys
+        key == text or (len(key) >= _RECOGNIZABLE_KEY_BYTES_MIN and key in text) for key in keys
     ):
         return "the reference contains one of the keys, which the report must not reveal"
     return None

@@ -18,7 +18,7 @@ from enum import Enum
 from types import MappingProxyType
 from typing import Final
 
-from streamlog.model.redaction import redacted_start
+from streamlog.model.redaction import redact_and_truncate
 
 INVALID_ARGUMENT = 3
 DEADLINE_EXCEEDED = 4
@@ -817,9 +817,9 @@ class StreamlogError(Exception):
         retry_after_ms: int = 0,
     ) -> None:
         self.reason = reason
-        self.message = message = redacted_start(message, _TEXT_CHARACTERS_MAX)
+        self.message = message = redact_and_truncate(message, _TEXT_CHARACTERS_MAX)
         values = {
-            key: redacted_start(value, _TEXT_CHARACTERS_MAX)
+            key: redact_and_truncate(value, _TEXT_CHARACTERS_MAX)
             for key, value in (metadata or {}).items()
         }
         self.metadata: Mapping[str, str] = MappingProxyType(values)

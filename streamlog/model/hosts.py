@@ -5,15 +5,17 @@ import re
 from collections.abc import Container
 
 PORT_MAX = 65_535
-HOST_NAME = re.compile(r"(?![0-9]+$)[A-Za-z0-9][A-Za-z0-9._-]{0,252}")
+HOST_NAME_PATTERN = re.compile(r"(?![0-9]+$)[A-Za-z0-9][A-Za-z0-9._-]{0,252}")
 """The pattern of a host's name. It is never a number, so that commands can tell it from a node's id."""
-_HOST = re.compile(r"(\[[0-9A-Fa-f:.%]{2,64}\]|[A-Za-z0-9]([A-Za-z0-9._-]{0,251}[A-Za-z0-9])?)")
+_ADDRESS_HOST_PATTERN = re.compile(
+    r"(\[[0-9A-Fa-f:.%]{2,64}\]|[A-Za-z0-9]([A-Za-z0-9._-]{0,251}[A-Za-z0-9])?)"
+)
 
 
 def split_address(address: str) -> tuple[str, int] | None:
     """Return the host, without brackets, and the port. Return None if the address is invalid."""
     host, colon, port = address.rpartition(":")
-    if not colon or not _HOST.fullmatch(host):
+    if not colon or not _ADDRESS_HOST_PATTERN.fullmatch(host):
         return None
     if not (port.isascii() and port.isdigit()) or len(port) > 5 or int(port) > PORT_MAX:
         return None

@@ -6,7 +6,7 @@ import json
 import re
 from typing import Final
 
-_CAUSES: Final = (
+_COMMON_MISTAKES: Final = (
     (r"[\u201c\u201d\u201e\u2018\u2019']", 'JSON needs straight double quotes (")'),
     (r",?\s*[\]}]", "JSON allows no comma before a closing bracket, and no missing value"),
     (r"//|/\*|#", "JSON allows no comments"),
@@ -21,9 +21,9 @@ def json_advice(rest: str) -> str:
 
     `rest` is the text from the position at which the parser stopped.
     """
-    return next((f"; {advice}" for form, advice in _CAUSES if re.match(form, rest)), "")
+    return next((f"; {advice}" for form, advice in _COMMON_MISTAKES if re.match(form, rest)), "")
 
 
-def json_problem(error: json.JSONDecodeError) -> str:
+def describe_json_error(error: json.JSONDecodeError) -> str:
     """Return the parser's message, with advice if the cause is a common one."""
     return f"{error}{json_advice(error.doc[error.pos : error.pos + 80])}"

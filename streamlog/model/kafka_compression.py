@@ -36,7 +36,12 @@ def decompress(payload: bytes, codec: int, bytes_max: int = RECORDS_BYTES_MAX) -
         return payload
     import cramjam
 
-    readers = {CODEC_GZIP: _gzip, CODEC_SNAPPY: _snappy, CODEC_LZ4: _lz4, CODEC_ZSTD: _zstd}
+    readers = {
+        CODEC_GZIP: _decompress_gzip,
+        CODEC_SNAPPY: _decompress_snappy,
+        CODEC_LZ4: _decompress_lz4,
+        CODEC_ZSTD: _decompress_zstd,
+    }
     _require(codec in readers, f"codec is {codec}, allowed are {CODEC_NONE} to {CODEC_LZ4}")
     try:
         return readers[codec](payload, bytes_max)
@@ -46,7 +51,7 @@ def decompress(payload: bytes, codec: int, bytes_max: int = RECORDS_BYTES_MAX) -
         ) from None
 
 
-def _gzip(payload: bytes, bytes_max: int) -> bytes:
+def _decompress_gzip(payload: bytes, bytes_max: int) -> bytes:
     stream = zlib.decompressobj(16 + zlib.MAX_WBITS)
     plain = stream.decompress(payload, bytes_max + 1)
     _check_size(len(plain), bytes_max)
@@ -54,14 +59,16 @@ def _gzip(payload: bytes, bytes_max: int) -> bytes:
     return plain
 
 
-def _snappy(payload: bytes, bytes_max: int) -> bytes:
+def _decompress_snappy(payload: bytes, bytes_max: int) -> bytes:
     from cramjam import snappy
 
     blocks = [payload]
     if payload.startswith(_XERIAL_HEADER):
-        blocks, at = [], len(_XERIAL_HEADER)
-        for _ in _block_numbers(bytes_max):
-            start, at = at + 4, at + 4 + int.from_bytes(payload[at : at + 4], "big")
+        blocks = []
+        at = len(_XERIAL_HEADER)
+        for _ in _limited_block_range(bytes_max):
+            start = at + 4
+            at = at + 4 + int.from_bytes(payload[at : at + 4], "big")
             _require(start < at <= len(payload), "a snappy block is cut short")
             blocks.append(payload[start:at])
             if at == len(payload):
@@ -70,17 +77,19 @@ def _snappy(payload: bytes, bytes_max: int) -> bytes:
     return b"".join(bytes(snappy.decompress_raw(block)) for block in blocks)
 
 
-def _lz4(payload: bytes, bytes_max: int) -> bytes:
+def _decompress_lz4(payload: bytes, bytes_max: int) -> bytes:
     from cramjam import lz4
 
     _require(
         payload.startswith(_LZ4_MAGIC) and len(payload) > 6, "the records are not an lz4 frame"
     )
-    flags, block_bytes_max = payload[4], 256 << 2 * (payload[5] >> 4 & 7)
+    flags = payload[4]
+    block_bytes_max = 256 << 2 * (payload[5] >> 4 & 7)
     _require(flags & 0x21 == 0x20, "lz4 blocks must be independent, and need no dictionary")
     # Flags 0x08, 0x10 and 0x04 add the content's size, a checksum of each block, and one of all.
-    at, bound = 15 if flags & 0x08 else 7, 0
-    for _ in _block_numbers(bytes_max):
+    at = 15 if flags & 0x08 else 7
+    bound = 0
+    for _ in _limited_block_range(bytes_max):
         if not (size := int.from_bytes(payload[at : at + 4], "little") & 0x7FFFFFFF):
             break
         at += size + (8 if flags & 0x10 else 4)
@@ -92,13 +101,14 @@ def _lz4(payload: bytes, bytes_max: int) -> bytes:
     return bytes(memoryview(plain)[:size])
 
 
-def _zstd(payload: bytes, bytes_max: int) -> bytes:
+def _decompress_zstd(payload: bytes, bytes_max: int) -> bytes:
     _require(payload.startswith(ZSTD_MAGIC), "the records are not a zstd frame")
     frame = zstandard.get_frame_parameters(payload)
     if frame.content_size != zstandard.CONTENTSIZE_UNKNOWN:
         _check_size(frame.content_size, bytes_max)
-    at, bound = zstandard.frame_header_size(payload), 0
-    for _ in _block_numbers(bytes_max):
+    at = zstandard.frame_header_size(payload)
+    bound = 0
+    for _ in _limited_block_range(bytes_max):
         # From the lowest bit up: is it the last block, its type (1: one byte, repeated), its size.
         word = int.from_bytes(payload[at : at + 3], "little")
         at += 3 + (1 if word >> 1 & 3 == 1 else word >> 3)
@@ -111,7 +121,7 @@ def _zstd(payload: bytes, bytes_max: int) -> bytes:
     return zstandard.decompress(payload, max_output_size=min(bound, bytes_max))
 
 
-def _block_numbers(bytes_max: int) -> Iterator[int]:
+def _limited_block_range(bytes_max: int) -> Iterator[int]:
     """Yield the numbers of the allowed blocks, and raise MalformedPayload if the caller needs more."""
     blocks_max = BLOCKS_MAX * bytes_max // RECORDS_BYTES_MAX
     yield from range(blocks_max)

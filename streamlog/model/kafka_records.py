@@ -31,7 +31,7 @@ from streamlog.model.sparse import is_sparse, offset_deltas
 from streamlog.model.varint import zigzag_varint
 from streamlog.v1.record_pb2 import Record, RecordSet
 
-PIECE_BYTES: Final = 1024 * 1024
+CONVERSION_CHUNK_BYTES: Final = 1024 * 1024
 """The amount of input after which `kafka_to_native` ends a RecordSet, at the end of a record."""
 
 
@@ -52,7 +52,7 @@ def records_of(header: BatchHeader, payload: bytes) -> Iterator[Record]:
     """
     if header.version == KAFKA_FORMAT_VERSION:
         found = read_kafka_records(decompress(payload, header.codec))
-        return (_native(record, record.offset_delta) for record, _ in found)
+        return (_to_native_record(record, record.offset_delta) for record, _ in found)
     size_bytes = header.uncompressed_bytes
     records = decode_payload(payload, header.codec, size_bytes, new_decompressor()).records
     for record, offset_delta in zip(records, offset_deltas(header, records), strict=False):
@@ -69,7 +69,8 @@ def deltas_of(header: BatchHeader, payload: bytes) -> Iterator[tuple[int, int]]:
         for record in records_of(header, payload):
             yield record.offset_delta, record.timestamp_delta_ms
         return
-    plain, at = decompress(payload, header.codec), 0
+    plain = decompress(payload, header.codec)
+    at = 0
     for number in range(header.record_count):
         size, start = _read_varint(plain, at)
         yield number, _read_varint(plain, start + 1)[0]
@@ -110,7 +111,9 @@ def check_kafka_records(plain: bytes, count: int) -> tuple[int, int]:
     Raises MalformedPayload unless there are exactly `count` records, numbered from 0. `count` must
     be at least 1.
     """
-    found, least, greatest = 0, 2**63, -(2**63)
+    found = 0
+    least = 2**63
+    greatest = -(2**63)
     for record, _ in read_kafka_records(plain):
         if found == count:
             raise MalformedPayload(f"the batch says {count} records, and has more")
@@ -134,8 +137,8 @@ def kafka_to_native(plain: bytes, start: int) -> tuple[bytes, int, int, int]:
     """
     records: list[Record] = []
     for record, end in read_kafka_records(plain, start):
-        records.append(_native(record, len(records)))
-        if len(records) == RECORDS_PER_BATCH_MAX or end - start >= PIECE_BYTES:
+        records.append(_to_native_record(record, len(records)))
+        if len(records) == RECORDS_PER_BATCH_MAX or end - start >= CONVERSION_CHUNK_BYTES:
             break
     greatest = max(each.timestamp_delta_ms for each in records)
     return RecordSet(records=records).SerializeToString(), len(records), greatest, end
@@ -155,11 +158,11 @@ def native_to_kafka(serialized: bytes, header: BatchHeader | None = None) -> byt
         value = record.value if record.HasField("value") else None
         headers = [(h.name, h.value if h.HasField("value") else None) for h in record.headers]
         converted = KafkaRecord(number, record.timestamp_delta_ms, key, value, headers)
-        parts.append(kafka_record_bytes(converted))
+        parts.append(encode_kafka_record(converted))
     return b"".join(parts)
 
 
-def kafka_record_bytes(record: KafkaRecord) -> bytes:
+def encode_kafka_record(record: KafkaRecord) -> bytes:
     """Encode a record as it is stored in a Kafka batch, with its length before it."""
     fields = [
         b"\0",
@@ -174,7 +177,7 @@ def kafka_record_bytes(record: KafkaRecord) -> bytes:
     return _sized(b"".join(fields))
 
 
-def _native(record: KafkaRecord, offset_delta: int) -> Record:
+def _to_native_record(record: KafkaRecord, offset_delta: int) -> Record:
     return Record(
         key=record.key,
         value=record.value,

@@ -12,12 +12,12 @@ from __future__ import annotations
 
 from typing import Final
 
-OWN_KEYS: Final = ("RSA", "ECDSA P-256", "ECDSA P-384")
+ENDPOINT_KEY_TYPES: Final = ("RSA", "ECDSA P-256", "ECDSA P-384")
 """The key types with which a server or a client can prove who it is."""
-ISSUER_KEYS: Final = (*OWN_KEYS, "ECDSA P-521", "Ed25519")
+ISSUER_KEY_TYPES: Final = (*ENDPOINT_KEY_TYPES, "ECDSA P-521", "Ed25519")
 """The key types of the CAs whose signatures can be verified."""
-OWN_KEYS_TEXT: Final = "RSA (2,048 bits or more), ECDSA P-256 and ECDSA P-384"
-ISSUER_KEYS_TEXT: Final = "RSA, ECDSA (P-256, P-384 or P-521) and Ed25519"
+ENDPOINT_KEY_TYPES_TEXT: Final = "RSA (2,048 bits or more), ECDSA P-256 and ECDSA P-384"
+ISSUER_KEY_TYPES_TEXT: Final = "RSA, ECDSA (P-256, P-384 or P-521) and Ed25519"
 SIGNATURES_TEXT: Final = (
     "Ed25519, and RSA or ECDSA with SHA-2 (RSA-PSS only with a salt as long as the hash)"
 )
@@ -27,21 +27,21 @@ _PKCS1: Final = "2a864886f70d0101"
 _RSA_PSS: Final = f"{_PKCS1}0a"
 _ED25519: Final = "2b6570"
 _ELLIPTIC_CURVE: Final = "2a8648ce3d0201"
-_KEYS: Final = {
+_KEY_TYPE_BY_OID: Final = {
     f"{_PKCS1}01": "RSA",
     _RSA_PSS: "RSA-PSS",
     _ED25519: "Ed25519",
     "2b6571": "Ed448",
     "2a8648ce380401": "DSA",
 }
-_CURVES: Final = {
+_CURVE_BY_OID: Final = {
     "2a8648ce3d030107": "P-256",
     "2b81040022": "P-384",
     "2b81040023": "P-521",
     "2b81040021": "P-224",
     "2b8104000a": "secp256k1",
 }
-_SIGNATURES: Final = frozenset(
+_SUPPORTED_SIGNATURE_OIDS: Final = frozenset(
     {
         _ED25519,
         *(f"{_PKCS1}{hash_}" for hash_ in ("05", "0b", "0c", "0d", "0e")),  # RSA, SHA-1 and SHA-2
@@ -55,60 +55,65 @@ _PSS_SALT_BYTES: Final = {
     "608648016503040203": 64,
 }
 """The only salt length that is supported, for SHA-256, SHA-384 and SHA-512."""
-_SEQUENCE: Final = 0x30
-_OPTIONAL_0: Final = 0xA0
-_OPTIONAL_2: Final = 0xA2
+_DER_SEQUENCE_TAG: Final = 0x30
+_DER_CONTEXT_TAG_0: Final = 0xA0
+_DER_CONTEXT_TAG_2: Final = 0xA2
 
 
 def key_type(certificate: bytes) -> str:
     """Return the type of the certificate's key, such as "RSA" or "ECDSA P-521"."""
     try:
         _, public_key = _signed_fields(certificate)[5]
-        (_, algorithm), *parameters = _elements(_elements(public_key)[0][1])
+        (_, algorithm), *parameters = _split_der_elements(_split_der_elements(public_key)[0][1])
         if algorithm.hex() != _ELLIPTIC_CURVE:
-            return _KEYS.get(algorithm.hex(), "unknown")
+            return _KEY_TYPE_BY_OID.get(algorithm.hex(), "unknown")
         tag, curve = parameters[0]
     except IndexError:
         raise ValueError("the certificate has no public key") from None
-    if tag == _SEQUENCE:
+    if tag == _DER_SEQUENCE_TAG:
         return "ECDSA with explicit curve parameters"
-    return f"ECDSA {_CURVES.get(curve.hex(), 'on another curve')}"
+    return f"ECDSA {_CURVE_BY_OID.get(curve.hex(), 'on another curve')}"
 
 
 def has_supported_signature(certificate: bytes) -> bool:
     """Return whether both OpenSSL and BoringSSL support the certificate's signature algorithm."""
     try:
-        (_, algorithm), *parameters = _elements(_signed_fields(certificate)[1][1])
+        (_, algorithm), *parameters = _split_der_elements(_signed_fields(certificate)[1][1])
         if algorithm.hex() != _RSA_PSS:
-            return algorithm.hex() in _SIGNATURES
-        options = {tag: _elements(value)[0][1] for tag, value in _elements(parameters[0][1])}
-        _, hash_ = _elements(options[_OPTIONAL_0])[0]
-        return _PSS_SALT_BYTES[hash_.hex()] == int.from_bytes(options[_OPTIONAL_2])
+            return algorithm.hex() in _SUPPORTED_SIGNATURE_OIDS
+        options = {
+            tag: _split_der_elements(value)[0][1]
+            for tag, value in _split_der_elements(parameters[0][1])
+        }
+        _, hash_ = _split_der_elements(options[_DER_CONTEXT_TAG_0])[0]
+        return _PSS_SALT_BYTES[hash_.hex()] == int.from_bytes(options[_DER_CONTEXT_TAG_2])
     except LookupError:
         return False
 
 
-def own_key_problem(certificate: bytes) -> str:
+def endpoint_key_problem(certificate: bytes) -> str:
     """Return why a server or a client cannot use this certificate's key, or "" if it can."""
-    if (found := key_type(certificate)) in OWN_KEYS:
+    if (found := key_type(certificate)) in ENDPOINT_KEY_TYPES:
         return ""
     return (
         f"has a key of the type {found}, which the TLS library of gRPC cannot use; the supported"
-        f" key types are {OWN_KEYS_TEXT}"
+        f" key types are {ENDPOINT_KEY_TYPES_TEXT}"
     )
 
 
 def _signed_fields(certificate: bytes) -> list[tuple[int, bytes]]:
     """Return the fields of the signed part, starting with the serial number."""
-    fields = _elements(_elements(_elements(certificate)[0][1])[0][1])
-    return fields[1:] if fields[0][0] == _OPTIONAL_0 else fields
+    fields = _split_der_elements(_split_der_elements(_split_der_elements(certificate)[0][1])[0][1])
+    return fields[1:] if fields[0][0] == _DER_CONTEXT_TAG_0 else fields
 
 
-def _elements(data: bytes) -> list[tuple[int, bytes]]:
+def _split_der_elements(data: bytes) -> list[tuple[int, bytes]]:
     """Split DER into the tag and the content of each element. Raises IndexError if it is cut off."""
-    elements, position = [], 0
+    elements = []
+    position = 0
     while position < len(data):
-        tag, length = data[position], data[position + 1]
+        tag = data[position]
+        length = data[position + 1]
         position += 2
         if length & 0x80:
             width = length & 0x7F

@@ -9,19 +9,20 @@ LOG_WINDOW_S: Final = 10.0
 LOG_LINES_MAX: Final = 20
 
 
-class LogLimit:
+class LogRateLimiter:
     """Limits one kind of log line to one per host and reason, and LOG_LINES_MAX in all, per window."""
 
     def __init__(self, monotonic_s: Callable[[], float]) -> None:
         self._monotonic_s = monotonic_s
-        self._told: set[tuple[str, str]] = set()
-        self._until_s = 0.0
+        self._logged_in_window: set[tuple[str, str]] = set()
+        self._window_end_s = 0.0
 
     def allows(self, host: str, reason: str) -> bool:
         """Return whether to log this line now, and count it if so."""
-        if (now_s := self._monotonic_s()) >= self._until_s:
-            self._told, self._until_s = set(), now_s + LOG_WINDOW_S
-        if (host, reason) in self._told or len(self._told) >= LOG_LINES_MAX:
+        if (now_s := self._monotonic_s()) >= self._window_end_s:
+            self._logged_in_window = set()
+            self._window_end_s = now_s + LOG_WINDOW_S
+        if (host, reason) in self._logged_in_window or len(self._logged_in_window) >= LOG_LINES_MAX:
             return False
-        self._told.add((host, reason))
+        self._logged_in_window.add((host, reason))
         return True

@@ -62,5 +62,5 @@ class ObjectStore(Protocol):
     async def delete(self, name: str) -> None:
         """Remove an object if it exists."""
 
-    async def objects(self, folder: str) -> list[StoredObject]:
+    async def list_objects(self, folder: str) -> list[StoredObject]:
         """Return all objects whose names begin with `folder` and a slash, sorted by name."""

@@ -9,7 +9,7 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Sequence
 
 
-def has(bounds: Sequence[int], offset: int) -> bool:
+def contains(bounds: Sequence[int], offset: int) -> bool:
     """Return whether the set contains the offset."""
     return bisect_right(bounds, offset) % 2 == 1
 
@@ -17,7 +17,8 @@ def has(bounds: Sequence[int], offset: int) -> bool:
 def add(bounds: list[int], start: int, end: int) -> None:
     """Add the offsets from `start` up to `end` to the set, in place."""
     if start < end:
-        left, right = bisect_left(bounds, start), bisect_right(bounds, end)
+        left = bisect_left(bounds, start)
+        right = bisect_right(bounds, end)
         bounds[left:right] = [start] * (left % 2 == 0) + [end] * (right % 2 == 0)
 
 

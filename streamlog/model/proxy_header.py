@@ -23,13 +23,14 @@ from typing import Final, NamedTuple
 
 HEADER_BYTES_MAX: Final = 4_096
 """The largest PROXY header that is accepted. Cloud load balancers send about a hundred bytes."""
-_TEXT: Final = b"PROXY "
-_TEXT_BYTES_MAX: Final = 107
-_TEXT_FAMILIES: Final = {"TCP4": IPv4Address, "TCP6": IPv6Address}
-_BINARY: Final = b"\r\n\r\n\0\r\nQUIT\n"
-_FIXED_BYTES: Final = 16
-_LOCAL, _PROXIED = 0x20, 0x21
-_BINARY_FAMILIES: Final = {0x11: (IPv4Address, 4), 0x21: (IPv6Address, 16)}
+_V1_SIGNATURE: Final = b"PROXY "
+_V1_LINE_BYTES_MAX: Final = 107
+_V1_ADDRESS_FAMILIES: Final = {"TCP4": IPv4Address, "TCP6": IPv6Address}
+_V2_SIGNATURE: Final = b"\r\n\r\n\0\r\nQUIT\n"
+_V2_FIXED_BYTES: Final = 16
+_LOCAL = 0x20
+_PROXIED = 0x21
+_V2_ADDRESS_FAMILIES: Final = {0x11: (IPv4Address, 4), 0x21: (IPv6Address, 16)}
 
 
 class ProxyHeader(NamedTuple):
@@ -40,9 +41,9 @@ class ProxyHeader(NamedTuple):
     """The client's host and port. It is None if the balancer names none, as in a health check."""
 
 
-def begins_header(data: bytes) -> bool:
+def has_proxy_signature(data: bytes) -> bool:
     """Return whether the data begins with a PROXY signature, which no client's first bytes do."""
-    return data.startswith((_TEXT, _BINARY))
+    return data.startswith((_V1_SIGNATURE, _V2_SIGNATURE))
 
 
 def parse_header(data: bytes) -> ProxyHeader | None:
@@ -50,21 +51,21 @@ def parse_header(data: bytes) -> ProxyHeader | None:
 
     Raises ValueError with the reason if the data cannot begin with a valid header.
     """
-    if data.startswith(_TEXT):
-        return _text_header(data)
-    if data.startswith(_BINARY):
-        return _binary_header(data)
-    if _TEXT.startswith(data) or _BINARY.startswith(data):
+    if data.startswith(_V1_SIGNATURE):
+        return _parse_text_header(data)
+    if data.startswith(_V2_SIGNATURE):
+        return _parse_binary_header(data)
+    if _V1_SIGNATURE.startswith(data) or _V2_SIGNATURE.startswith(data):
         return None
     raise ValueError("it sent no PROXY header")
 
 
-def _text_header(data: bytes) -> ProxyHeader | None:
-    line, end, _ = data[:_TEXT_BYTES_MAX].partition(b"\r\n")
+def _parse_text_header(data: bytes) -> ProxyHeader | None:
+    line, end, _ = data[:_V1_LINE_BYTES_MAX].partition(b"\r\n")
     if not end:
-        if len(data) < _TEXT_BYTES_MAX:
+        if len(data) < _V1_LINE_BYTES_MAX:
             return None
-        raise ValueError(f"its PROXY line is longer than {_TEXT_BYTES_MAX} bytes")
+        raise ValueError(f"its PROXY line is longer than {_V1_LINE_BYTES_MAX} bytes")
     size = len(line) + len(end)
     try:
         _, family, *fields = line.decode("ascii").split(" ")
@@ -73,26 +74,28 @@ def _text_header(data: bytes) -> ProxyHeader | None:
         host, _, port, _ = fields
         # Python accepts any text as the zone of an IPv6 address, and the host goes into logs.
         if "%" not in host and port.isdigit() and int(port) < 1 << 16:
-            return ProxyHeader(size, (str(_TEXT_FAMILIES[family](host)), int(port)))
+            return ProxyHeader(size, (str(_V1_ADDRESS_FAMILIES[family](host)), int(port)))
     except (KeyError, ValueError):
         pass
     raise ValueError("its PROXY line does not name a TCP4 or TCP6 client")
 
 
-def _binary_header(data: bytes) -> ProxyHeader | None:
-    if len(data) < _FIXED_BYTES:
+def _parse_binary_header(data: bytes) -> ProxyHeader | None:
+    if len(data) < _V2_FIXED_BYTES:
         return None
-    command, family, size = data[12], data[13], _FIXED_BYTES + int.from_bytes(data[14:16])
+    command = data[12]
+    family = data[13]
+    size = _V2_FIXED_BYTES + int.from_bytes(data[14:16])
     if command not in (_LOCAL, _PROXIED):
         raise ValueError("its PROXY header has an unknown version or command")
     if size > HEADER_BYTES_MAX:
         raise ValueError(f"its PROXY header is longer than {HEADER_BYTES_MAX} bytes")
     if len(data) < size:
         return None
-    if command == _LOCAL or family not in _BINARY_FAMILIES:
+    if command == _LOCAL or family not in _V2_ADDRESS_FAMILIES:
         return ProxyHeader(size, None)
-    address, width = _BINARY_FAMILIES[family]
-    fields = data[_FIXED_BYTES:size]
+    address, width = _V2_ADDRESS_FAMILIES[family]
+    fields = data[_V2_FIXED_BYTES:size]
     if len(fields) < 2 * width + 4:
         raise ValueError("its PROXY header is too short for its addresses")
     port = int.from_bytes(fields[2 * width : 2 * width + 2])

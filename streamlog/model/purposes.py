@@ -10,37 +10,49 @@ from collections.abc import Mapping
 from typing import Final
 
 from streamlog.model.messaging.names import STORED_PREFIX
-from streamlog.model.settings.topic import GENERAL, PURPOSE, QUEUE, STREAM, TopicConfig
+from streamlog.model.settings.topic import (
+    GENERAL_PURPOSE,
+    PURPOSE,
+    QUEUE_PURPOSE,
+    STREAM_PURPOSE,
+    TopicConfig,
+)
 
-_SEGMENT_BYTES: Final = {QUEUE: 15 << 20, STREAM: 31 << 20}
+_SEGMENT_BYTES_BY_PURPOSE: Final = {QUEUE_PURPOSE: 15 << 20, STREAM_PURPOSE: 31 << 20}
 
 
-def settings_for(purpose: str, *, is_known: bool) -> dict[str, str]:
+def settings_for_purpose(purpose: str, *, is_known: bool) -> dict[str, str]:
     """Return the settings of a new topic that stores a queue or a stream.
 
     `is_known` says whether all nodes know the setting `purpose`.
     """
     kept = {"retention.ms": "-1", "retention.bytes": "-1"}
-    kept["segment.bytes"] = str(_SEGMENT_BYTES[purpose])
+    kept["segment.bytes"] = str(_SEGMENT_BYTES_BY_PURPOSE[purpose])
     return kept | {PURPOSE: purpose} if is_known else kept
 
 
-def former_purpose(name: str, config: TopicConfig) -> str:
+def infer_purpose(name: str, config: TopicConfig) -> str:
     """Return a topic's purpose, inferred from its segment size if it is older than that setting."""
-    if config.purpose != GENERAL:
+    if config.purpose != GENERAL_PURPOSE:
         return config.purpose
-    if config.segment_bytes == _SEGMENT_BYTES[QUEUE] and name.startswith(STORED_PREFIX):
-        return QUEUE
-    return STREAM if config.segment_bytes == _SEGMENT_BYTES[STREAM] else GENERAL
+    if config.segment_bytes == _SEGMENT_BYTES_BY_PURPOSE[QUEUE_PURPOSE] and name.startswith(
+        STORED_PREFIX
+    ):
+        return QUEUE_PURPOSE
+    return (
+        STREAM_PURPOSE
+        if config.segment_bytes == _SEGMENT_BYTES_BY_PURPOSE[STREAM_PURPOSE]
+        else GENERAL_PURPOSE
+    )
 
 
-def with_purpose(name: str, settings: Mapping[str, str]) -> dict[str, str]:
+def with_inferred_purpose(name: str, settings: Mapping[str, str]) -> dict[str, str]:
     """Return a topic's settings with the setting `purpose` added, if one can be inferred."""
-    purpose = former_purpose(name, TopicConfig.from_stored(settings))
-    return {**settings} if purpose == GENERAL else {**settings, PURPOSE: purpose}
+    purpose = infer_purpose(name, TopicConfig.from_stored(settings))
+    return {**settings} if purpose == GENERAL_PURPOSE else {**settings, PURPOSE: purpose}
 
 
-def without_purpose(name: str, settings: Mapping[str, str]) -> dict[str, str]:
+def without_inferable_purpose(name: str, settings: Mapping[str, str]) -> dict[str, str]:
     """Remove the setting `purpose` if it can be inferred, so that older releases accept the rest."""
     rest = {key: text for key, text in settings.items() if key != PURPOSE}
-    return rest if with_purpose(name, rest) == settings else {**settings}
+    return rest if with_inferred_purpose(name, rest) == settings else {**settings}

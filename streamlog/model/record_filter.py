@@ -15,16 +15,16 @@ from streamlog.v1.queue_service_pb2 import HeaderCondition, NumberRange, RecordF
 from streamlog.v1.record_pb2 import Record
 
 CONDITIONS_MAX: Final = 32
-WORDS_MAX: Final = 32
+KEY_WORDS_MAX: Final = 32
 """The most words in a key pattern. A key is split into at most this many, and its last word takes
 the rest.
 """
 NUMBER_BYTES_MAX: Final = 64
 _DECIMAL: Final = re.compile(rb"[+-]?(\d+(\.\d*)?|\.\d+)([eE][+-]?\d+)?")
 
-Bounds = tuple[float, float]
+NumberBounds = tuple[float, float]
 """The least and the greatest number of a range, both inclusive."""
-Subject = str | int | None
+FilterSubject = str | int | None
 """The part of a record that a condition tests.
 
 A string selects the headers with that name. An integer selects a word of the key, and counts from
@@ -32,7 +32,7 @@ the end if it is negative. None selects all words of the key.
 """
 
 
-class Kind(IntEnum):
+class ComparisonKind(IntEnum):
     """How a condition compares the values of its subject with its operand."""
 
     EQUAL = 0
@@ -43,47 +43,57 @@ class Kind(IntEnum):
     OUTSIDE = 5
 
 
-class Condition(NamedTuple):
+class FilterCondition(NamedTuple):
     """One part of a filter, in a form that an index can look up."""
 
-    kind: Kind
-    subject: Subject
-    operand: bytes | Bounds
+    kind: ComparisonKind
+    subject: FilterSubject
+    operand: bytes | NumberBounds
 
 
-def check_filter(wanted: RecordFilter) -> None:
+def check_filter(record_filter: RecordFilter) -> None:
     """Raise StreamlogError(INVALID_REQUEST) if the filter is invalid or too large."""
-    conditions = [*wanted.all_of, *wanted.any_of, *wanted.none_of]
+    conditions = [*record_filter.all_of, *record_filter.any_of, *record_filter.none_of]
     if len(conditions) > CONDITIONS_MAX:
-        raise _invalid(f"{len(conditions)} conditions, at most {CONDITIONS_MAX} are allowed")
-    words = wanted.key_pattern.split(".")
-    if len(words) > WORDS_MAX or any("*" in word[:-1] for word in words):
-        raise _invalid(
-            f"the key pattern {wanted.key_pattern[:255]!r}; allowed are {WORDS_MAX} words between"
+        raise _invalid_filter_error(
+            f"{len(conditions)} conditions, at most {CONDITIONS_MAX} are allowed"
+        )
+    words = record_filter.key_pattern.split(".")
+    if len(words) > KEY_WORDS_MAX or any("*" in word[:-1] for word in words):
+        raise _invalid_filter_error(
+            f"the key pattern {record_filter.key_pattern[:255]!r}; allowed are {KEY_WORDS_MAX} words between"
             " dots, with * only at the end of a word"
         )
     for each in conditions:
-        least, most = _bounds(each.range)
+        least, most = _range_bounds(each.range)
         if not each.name:
-            raise _invalid("a condition without the name of a header")
+            raise _invalid_filter_error("a condition without the name of a header")
         if not least <= most:
-            raise _invalid(f"the range {least} to {most} for {each.name[:255]!r}, which is empty")
+            raise _invalid_filter_error(
+                f"the range {least} to {most} for {each.name[:255]!r}, which is empty"
+            )
 
 
-def passes(wanted: RecordFilter, record: Record) -> bool:
+def passes_filter(record_filter: RecordFilter, record: Record) -> bool:
     """Return whether the record passes the filter. A missing key counts as a key without words."""
     return (
-        (not wanted.key_pattern or _key_matches(wanted.key_pattern.encode(), record.key))
-        and all(_holds(each, record) for each in wanted.all_of)
-        and (not wanted.any_of or any(_holds(each, record) for each in wanted.any_of))
-        and not any(_holds(each, record) for each in wanted.none_of)
+        (
+            not record_filter.key_pattern
+            or _key_matches(record_filter.key_pattern.encode(), record.key)
+        )
+        and all(_header_condition_holds(each, record) for each in record_filter.all_of)
+        and (
+            not record_filter.any_of
+            or any(_header_condition_holds(each, record) for each in record_filter.any_of)
+        )
+        and not any(_header_condition_holds(each, record) for each in record_filter.none_of)
     )
 
 
-def values_by_subject(record: Record) -> dict[Subject, list[bytes]]:
+def values_by_subject(record: Record) -> dict[FilterSubject, list[bytes]]:
     """Return the record's testable values, by header name and by position of a word in its key."""
-    words = _words(record.key)
-    values: dict[Subject, list[bytes]] = {None: words}
+    words = _split_key(record.key)
+    values: dict[FilterSubject, list[bytes]] = {None: words}
     for index, word in enumerate(words):
         values[index] = values[index - len(words)] = [word]
     for header in record.headers:
@@ -91,62 +101,74 @@ def values_by_subject(record: Record) -> dict[Subject, list[bytes]]:
     return values
 
 
-def conditions_of(wanted: RecordFilter) -> tuple[list[Condition], list[Condition]]:
+def conditions_of(
+    record_filter: RecordFilter,
+) -> tuple[list[FilterCondition], list[FilterCondition]]:
     """Return a filter's required conditions and its alternatives.
 
     A record that passes the filter satisfies all of the former, and one of the latter if there are
     any. The reverse is not true, because the conditions do not capture all of a key pattern.
     """
-    parts = wanted.key_pattern.encode().split(b".") if wanted.key_pattern else []
+    parts = record_filter.key_pattern.encode().split(b".") if record_filter.key_pattern else []
     gaps = [index for index, part in enumerate(parts) if part == b"#"] or [len(parts)]
     required = []
     for index, part in enumerate(parts):
         subject = index if index < gaps[0] else index - len(parts) if index > gaps[-1] else None
         if part not in (b"#", b"*"):
-            kind = Kind.PREFIX if part.endswith(b"*") else Kind.EQUAL
-            required.append(Condition(kind, subject, part.removesuffix(b"*")))
-    required += map(_condition, wanted.all_of)
-    required += (_condition(each, is_negated=True) for each in wanted.none_of)
-    return required, list(map(_condition, wanted.any_of))
+            kind = ComparisonKind.PREFIX if part.endswith(b"*") else ComparisonKind.EQUAL
+            required.append(FilterCondition(kind, subject, part.removesuffix(b"*")))
+    required += map(_to_filter_condition, record_filter.all_of)
+    required += (_to_filter_condition(each, is_negated=True) for each in record_filter.none_of)
+    return required, list(map(_to_filter_condition, record_filter.any_of))
 
 
-def number_in(value: bytes) -> float | None:
+def parse_number(value: bytes) -> float | None:
     """Return the number that a header's value spells, or None if it is not a number."""
     return float(value) if len(value) <= NUMBER_BYTES_MAX and _DECIMAL.fullmatch(value) else None
 
 
-def _condition(of: HeaderCondition, *, is_negated: bool = False) -> Condition:
+def _to_filter_condition(of: HeaderCondition, *, is_negated: bool = False) -> FilterCondition:
     match of.WhichOneof("test"):
         case "equals":
-            return Condition(Kind.NOT_EQUAL if is_negated else Kind.EQUAL, of.name, of.equals)
+            return FilterCondition(
+                ComparisonKind.NOT_EQUAL if is_negated else ComparisonKind.EQUAL, of.name, of.equals
+            )
         case "range":
-            return Condition(
-                Kind.OUTSIDE if is_negated else Kind.WITHIN, of.name, _bounds(of.range)
+            return FilterCondition(
+                ComparisonKind.OUTSIDE if is_negated else ComparisonKind.WITHIN,
+                of.name,
+                _range_bounds(of.range),
             )
         case _:  # A header exists if its value has the empty prefix.
-            return Condition(Kind.NOT_PREFIX if is_negated else Kind.PREFIX, of.name, of.prefix)
+            return FilterCondition(
+                ComparisonKind.NOT_PREFIX if is_negated else ComparisonKind.PREFIX,
+                of.name,
+                of.prefix,
+            )
 
 
-def _words(key: bytes) -> list[bytes]:
-    return key.split(b".", WORDS_MAX - 1) if key else []
+def _split_key(key: bytes) -> list[bytes]:
+    return key.split(b".", KEY_WORDS_MAX - 1) if key else []
 
 
 def _key_matches(pattern: bytes, key: bytes) -> bool:
-    words = _words(key)
+    words = _split_key(key)
     reached = [0]  # The numbers of words that the pattern so far can match, ascending.
     for part in pattern.split(b"."):
         if part == b"#":
             reached = list(range(reached[0], len(words) + 1))
-        elif not (reached := [n + 1 for n in reached if n < len(words) and _is(part, words[n])]):
+        elif not (
+            reached := [n + 1 for n in reached if n < len(words) and _word_matches(part, words[n])]
+        ):
             return False
     return reached[-1] == len(words)
 
 
-def _is(part: bytes, word: bytes) -> bool:
+def _word_matches(part: bytes, word: bytes) -> bool:
     return word.startswith(part[:-1]) if part.endswith(b"*") else word == part
 
 
-def _holds(condition: HeaderCondition, record: Record) -> bool:
+def _header_condition_holds(condition: HeaderCondition, record: Record) -> bool:
     values = [header.value for header in record.headers if header.name == condition.name]
     match condition.WhichOneof("test"):
         case "equals":
@@ -154,18 +176,18 @@ def _holds(condition: HeaderCondition, record: Record) -> bool:
         case "prefix":
             return any(value.startswith(condition.prefix) for value in values)
         case "range":
-            return any(_is_within(value, *_bounds(condition.range)) for value in values)
+            return any(_is_within(value, *_range_bounds(condition.range)) for value in values)
         case _:
             return bool(values)
 
 
 def _is_within(value: bytes, least: float, most: float) -> bool:
-    return (number := number_in(value)) is not None and least <= number <= most
+    return (number := parse_number(value)) is not None and least <= number <= most
 
 
-def _bounds(of: NumberRange) -> Bounds:
+def _range_bounds(of: NumberRange) -> NumberBounds:
     return of.least if of.HasField("least") else -inf, of.most if of.HasField("most") else inf
 
 
-def _invalid(what: str) -> StreamlogError:
+def _invalid_filter_error(what: str) -> StreamlogError:
     return StreamlogError(Reason.INVALID_REQUEST, f"a filter has {what}")

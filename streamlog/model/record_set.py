@@ -47,15 +47,15 @@ KAFKA_HEADERS_MAX: Final = 65_536
 
 _MESSAGE_TAGS: Final = b"\x0a\x8a\x1a\x9a"
 """The bytes with which a serialized record or header can begin. A tag may be a padded varint."""
-_UNCOUNTED_MAX: Final = 1 << 19
+_UNCHECKED_MESSAGES_MAX: Final = 1 << 19
 """The most records and headers that are parsed without being counted first. They take about 50 MiB.
 """
-_SPARE_HEADERS: Final = _UNCOUNTED_MAX + KAFKA_HEADERS_MAX
+_EXTRA_HEADERS_MAX: Final = _UNCHECKED_MESSAGES_MAX + KAFKA_HEADERS_MAX
 """How many headers the records of a stored payload may have beyond HEADERS_MAX each, in total. A
 payload that was converted from Kafka's format holds at most 1 MiB of records, and one more record."""
-_WALKED_FROM_BYTES: Final = 256 * 1024
+_SCAN_RECORD_FROM_BYTES: Final = 256 * 1024
 """The record size from which headers are counted by scanning fields. Smaller records are parsed."""
-_FIXED_BYTES: Final = {1: 8, 5: 4}
+_BYTES_BY_WIRE_TYPE: Final = {1: 8, 5: 4}
 """The size of a fixed-width Protobuf value, by wire type."""
 ZSTD_MAGIC: Final = b"\x28\xb5\x2f\xfd"
 _FRAME_HEADER_BYTES_MAX: Final = 18
@@ -108,7 +108,7 @@ def encode_serialized(plain: bytes, compressor: zstandard.ZstdCompressor | None)
     return EncodedPayload(CODEC_NONE, plain, len(plain))
 
 
-def inflate(
+def decompress_payload(
     payload: bytes,
     codec: int,
     uncompressed_bytes: int,
@@ -126,7 +126,7 @@ def inflate(
     if codec == CODEC_NONE:
         plain = payload
     elif codec == CODEC_ZSTD:
-        plain = _inflate_zstd(payload, uncompressed_bytes, decompressor)
+        plain = _decompress_zstd(payload, uncompressed_bytes, decompressor)
     else:
         raise MalformedPayload(f"codec is {codec}, allowed are {CODEC_NONE} and {CODEC_ZSTD}")
     if len(plain) != uncompressed_bytes:
@@ -136,7 +136,7 @@ def inflate(
     return plain
 
 
-def _inflate_zstd(
+def _decompress_zstd(
     payload: bytes, uncompressed_bytes: int, decompressor: zstandard.ZstdDecompressor
 ) -> bytes:
     if payload[:4] != ZSTD_MAGIC:
@@ -169,41 +169,44 @@ def decode_payload(
     uncompressed_bytes: int,
     decompressor: zstandard.ZstdDecompressor,
     *,
-    spare_headers: int = _SPARE_HEADERS,
+    spare_headers: int = _EXTRA_HEADERS_MAX,
 ) -> record_pb2.RecordSet:
     """Return the records of a payload. Raises MalformedPayload.
 
     Pass `spare_headers=0` for a payload that a native producer has just sent.
     """
-    plain = inflate(payload, codec, uncompressed_bytes, decompressor)
+    plain = decompress_payload(payload, codec, uncompressed_bytes, decompressor)
     try:
-        _check_counts(plain, spare_headers)
+        _check_record_and_header_counts(plain, spare_headers)
         return record_pb2.RecordSet.FromString(plain)
     except DecodeError as error:
         raise MalformedPayload(f"the payload is not a RecordSet: {error}") from None
 
 
-def _check_counts(plain: bytes, spare_headers: int) -> None:
+def _check_record_and_header_counts(plain: bytes, spare_headers: int) -> None:
     """Raise MalformedPayload if parsing the payload's records and headers would take gigabytes.
 
     Ordinary payloads cost no work per record.
     """
-    if len(plain) <= 2 * _UNCOUNTED_MAX:
+    if len(plain) <= 2 * _UNCHECKED_MESSAGES_MAX:
         return
-    if len(plain) - len(plain.translate(None, _MESSAGE_TAGS)) <= _UNCOUNTED_MAX:
+    if len(plain) - len(plain.translate(None, _MESSAGE_TAGS)) <= _UNCHECKED_MESSAGES_MAX:
         return
-    for record in _values(plain, RECORDS_PER_BATCH_MAX, "records"):
-        if len(record) >= _WALKED_FROM_BYTES:
-            fields = _values(record, 2 * HEADERS_MAX + spare_headers, "fields in a record")
+    for record in _iterate_field_values(plain, RECORDS_PER_BATCH_MAX, "records"):
+        if len(record) >= _SCAN_RECORD_FROM_BYTES:
+            fields = _iterate_field_values(
+                record, 2 * HEADERS_MAX + spare_headers, "fields in a record"
+            )
             spare_headers -= max(0, sum(1 for _ in fields) - 2 * HEADERS_MAX)
             continue
-        count, most = len(record_pb2.Record.FromString(record).headers), HEADERS_MAX + spare_headers
+        count = len(record_pb2.Record.FromString(record).headers)
+        most = HEADERS_MAX + spare_headers
         if count > most:
             raise MalformedPayload(f"a record has {count} headers, at most {most}")
         spare_headers -= max(0, count - HEADERS_MAX)
 
 
-def _values(message: bytes, count_max: int, what: str) -> Iterator[bytes]:
+def _iterate_field_values(message: bytes, count_max: int, what: str) -> Iterator[bytes]:
     end = 0
     for _ in range(count_max):
         _, start, end = read_field(message, end)
@@ -218,16 +221,16 @@ def read_field(content: bytes, position: int) -> tuple[int, int, int]:
 
     If the field is truncated, the end lies beyond the content. Raises MalformedPayload.
     """
-    tag, start = _varint(content, position)
+    tag, start = _read_varint(content, position)
     if (wire_type := tag & 7) == 2:
-        length, start = _varint(content, start)
+        length, start = _read_varint(content, start)
         return tag, start, start + length
     if wire_type == 0:
-        return tag, start, _varint(content, start)[1]
-    return tag, start, start + _FIXED_BYTES.get(wire_type, 0)
+        return tag, start, _read_varint(content, start)[1]
+    return tag, start, start + _BYTES_BY_WIRE_TYPE.get(wire_type, 0)
 
 
-def _varint(content: bytes, position: int) -> tuple[int, int]:
+def _read_varint(content: bytes, position: int) -> tuple[int, int]:
     value = shift = 0
     while position < len(content):
         byte = content[position]

@@ -1,7 +1,7 @@
 """Removes passwords from the URLs and connection strings in a text.
 
 Call `redact_urls` on any text that a user supplied before it is logged, audited, put into an error
-message or shown to another user. To shorten such a text, use `redacted_start`, because a URL that was
+message or shown to another user. To shorten such a text, use `redact_and_truncate`, because a URL that was
 cut in the middle of its password can no longer be recognized.
 """
 
@@ -13,7 +13,7 @@ from typing import Final
 REDACTED: Final = "[redacted]"
 """The text that replaces a secret."""
 
-_AFTER_SCHEME: Final = re.compile(r'(://|:\\/\\/)((?:(?!://|:\\/\\/)(?:\\\S|[^\s"]))++)')
+_URL_AFTER_SCHEME: Final = re.compile(r'(://|:\\/\\/)((?:(?!://|:\\/\\/)(?:\\\S|[^\s"]))++)')
 """Matches a URL from "://" to its end or to the next URL. JSON may escape the slashes."""
 _AUTHORITY: Final = re.compile(r"[^/?#]*")
 _HOST_AND_PORT: Final = re.compile(r"(?:\[[^\]]*\]|[^:]*)(?::[0-9]{1,5})?\\?")
@@ -25,7 +25,7 @@ _LOGIN_WITH_SPACES: Final = re.compile(
     re.VERBOSE,
 )
 _PORT: Final = re.compile(r"[0-9]{1,5}\b")
-_GUESSED_SPACES_MAX: Final = 2
+_PASSWORD_SPACES_MAX: Final = 2
 """The most spaces in a password before a host that looks like an e-mail domain.
 
 With more spaces, the text counts as a sentence.
@@ -36,7 +36,7 @@ _ORACLE_LOGIN: Final = re.compile(
     re.IGNORECASE | re.VERBOSE,
 )
 _WORD: Final = re.compile(r'(?:\\\S|[^\s"])++')
-_GO_ADDRESS: Final = re.compile(r"@(?:(?:tcp[46]?|unix)?\(|/(?!/))")
+_GO_DSN_ADDRESS: Final = re.compile(r"@(?:(?:tcp[46]?|unix)?\(|/(?!/))")
 """Matches the end of the login in a DSN of Go's MySQL driver, such as `user:password@tcp(host)/db`."""
 _SECRET_NAME: Final = re.compile(
     r"""(?:password|passwd|passphrase|secret|token|credentials?|authorization
@@ -70,18 +70,18 @@ def redact_urls(text: str) -> str:
     linear time, and applying it twice gives the same result as applying it once.
     """
     if "@" in text:
-        text = _LOGIN_WITH_SPACES.sub(_without_spaced_login, text)
-        text = _AFTER_SCHEME.sub(_without_login, text)
+        text = _LOGIN_WITH_SPACES.sub(_redact_login_with_spaces, text)
+        text = _URL_AFTER_SCHEME.sub(_redact_url_login, text)
         text = _ORACLE_LOGIN.sub(rf"\1{REDACTED}", text)
-        if _GO_ADDRESS.search(text):
-            text = _WORD.sub(_without_go_password, text)
+        if _GO_DSN_ADDRESS.search(text):
+            text = _WORD.sub(_redact_go_dsn_password, text)
     if "=" in text:
         text = _SECRET_PARAMETER.sub(rf"\1{REDACTED}", text)
         text = _PASSWORD_KEYWORD.sub(rf"\1{REDACTED}", text)
     return text
 
 
-def redacted_start(text: str, characters_max: int) -> str:
+def redact_and_truncate(text: str, characters_max: int) -> str:
     """Return the first `characters_max` characters of the text, with secrets redacted.
 
     The rest of a long text is not parsed.
@@ -89,7 +89,7 @@ def redacted_start(text: str, characters_max: int) -> str:
     start = text[:characters_max]
     # A login is recognized by its end, so an end that was cut off is put back for the moment.
     end = "@" if text.find("@", characters_max) >= 0 else ""
-    addresses = _GO_ADDRESS.finditer(text, max(0, characters_max - len("@unix(")))
+    addresses = _GO_DSN_ADDRESS.finditer(text, max(0, characters_max - len("@unix(")))
     if any(address.end() > characters_max for address in addresses):
         end = "@tcp("
     return redact_urls(start + end).removesuffix(end)[:characters_max]
@@ -100,27 +100,27 @@ def is_secret_name(name: str) -> bool:
     return _SECRET_NAME.search(name) is not None
 
 
-def _without_spaced_login(login: re.Match[str]) -> str:
+def _redact_login_with_spaces(login: re.Match[str]) -> str:
     """Redact a password that has spaces, unless the match is a URL followed by an e-mail address."""
     password = login["password"]
     if _PORT.match(password):
         is_login = bool(login["path"]) and "/" not in password
     else:
         may_be_mail = "." in login["host"] and not (login["port"] or login["path"])
-        is_login = not may_be_mail or password.count(" ") <= _GUESSED_SPACES_MAX
+        is_login = not may_be_mail or password.count(" ") <= _PASSWORD_SPACES_MAX
     return f"://{REDACTED}" if is_login else login[0]
 
 
-def _without_go_password(word: re.Match[str]) -> str:
+def _redact_go_dsn_password(word: re.Match[str]) -> str:
     user, _, rest = word[0].partition(":")
-    end = max((address.start() for address in _GO_ADDRESS.finditer(rest)), default=0)
+    end = max((address.start() for address in _GO_DSN_ADDRESS.finditer(rest)), default=0)
     is_url = rest.startswith(("//", "\\/\\/")) or user.endswith("jdbc")
     if not end or is_url or rest.endswith(REDACTED, 0, end):
         return word[0]
     return f"{user}:{REDACTED}{rest[end:]}"
 
 
-def _without_login(url: re.Match[str]) -> str:
+def _redact_url_login(url: re.Match[str]) -> str:
     separator, rest = url.groups()
     authority = _AUTHORITY.findall(rest[: rest.rfind("@") + 1])[0]
     if not authority or ("@" not in authority and _HOST_AND_PORT.fullmatch(authority)):

@@ -29,7 +29,7 @@ class SortedItems(Generic[Item]):
     def of(cls, key: Callable[[Item], Any], items: Iterable[Item]) -> SortedItems[Item]:
         """Build a collection from items in any order."""
         ordered = sorted(items, key=key)
-        return cls(key, _chunked(ordered), len(ordered))
+        return cls(key, _split_into_chunks(ordered), len(ordered))
 
     def __len__(self) -> int:
         return self._count
@@ -39,39 +39,42 @@ class SortedItems(Generic[Item]):
 
     def starting_at(self, key: object) -> Iterator[Item]:
         """Iterate over the items with this key or a greater one."""
-        number, start, _ = self._find(key)
+        number, start, _ = self._locate(key)
         return chain(self._chunks[number][start:], *self._chunks[number + 1 :])
 
     def get(self, key: object) -> Item | None:
-        number, start, end = self._find(key)
+        number, start, end = self._locate(key)
         return self._chunks[number][start] if start < end else None
 
     def with_item(self, item: Item) -> SortedItems[Item]:
         """Return a copy with the item, which replaces any item with the same key."""
-        return self._replaced(self._key(item), [item])
+        return self._with_key_replaced(self._key(item), [item])
 
     def without(self, item: Item) -> SortedItems[Item]:
         """Return a copy without the item that has this item's key."""
-        return self._replaced(self._key(item), [])
+        return self._with_key_replaced(self._key(item), [])
 
-    def _find(self, key: Any) -> tuple[int, int, int]:
+    def _locate(self, key: Any) -> tuple[int, int, int]:
         """Return the index of the key's chunk, and the slice of that chunk that has the key, if any."""
         number = bisect_right(self._chunks, key, lo=1, key=lambda chunk: self._key(chunk[0])) - 1
         chunk = self._chunks[number]
         start = bisect_left(chunk, key, key=self._key)
         return number, start, start + (start < len(chunk) and self._key(chunk[start]) == key)
 
-    def _replaced(self, key: object, items: list[Item]) -> SortedItems[Item]:
-        number, start, end = self._find(key)
-        chunks, chunk = self._chunks.copy(), self._chunks[number].copy()
+    def _with_key_replaced(self, key: object, items: list[Item]) -> SortedItems[Item]:
+        number, start, end = self._locate(key)
+        chunks = self._chunks.copy()
+        chunk = self._chunks[number].copy()
         chunk[start:end] = items
         if len(chunk) < CHUNK_ITEMS and number + 1 < len(chunks):
             chunk += chunks.pop(number + 1)
-        chunks[number : number + 1] = _chunked(chunk) if chunk or not number else []
+        chunks[number : number + 1] = _split_into_chunks(chunk) if chunk or not number else []
         return SortedItems(self._key, chunks, self._count + len(items) - (end - start))
 
 
-def _chunked(items: list[Item]) -> list[list[Item]]:
+def _split_into_chunks(items: list[Item]) -> list[list[Item]]:
     if len(items) < 2 * CHUNK_ITEMS:
         return [items]
-    return _chunked(items[: len(items) // 2]) + _chunked(items[len(items) // 2 :])
+    return _split_into_chunks(items[: len(items) // 2]) + _split_into_chunks(
+        items[len(items) // 2 :]
+    )

@@ -51,7 +51,7 @@ def offset_deltas(header: ProducerFields, records: Iterable[NumberedRecord]) -> 
     return deltas
 
 
-def consecutive_end(deltas: Sequence[int], start: int) -> int:
+def end_of_consecutive_run(deltas: Sequence[int], start: int) -> int:
     """Return the index after the consecutive offset deltas that begin at the index `start`."""
     holes = deltas[start] - start
     return bisect_right(range(len(deltas)), holes, start, key=lambda index: deltas[index] - index)

@@ -32,7 +32,7 @@ BYTES_MAX: Final = 4_200
 """The size limit of an encoded status. Clients accept 8 KiB of trailers, base64 adds a third, and
 the trailers also hold the message.
 """
-CUT: Final = "…"
+TRUNCATION_MARK: Final = "…"
 """The mark at the end of a truncated text."""
 
 
@@ -58,20 +58,20 @@ def encode(
     If the result would exceed BYTES_MAX, the longest texts are truncated.
     """
     values = dict(metadata or {})
-    encoded = _encode(reason, message, values, retry_after_ms)
+    encoded = _encode_untruncated(reason, message, values, retry_after_ms)
     characters = max(map(len, (message, *values.values())))
     while len(encoded) > BYTES_MAX and characters:
         characters //= 2
-        cut = {key: _cut(value, characters) for key, value in values.items()}
-        encoded = _encode(reason, _cut(message, characters), cut, retry_after_ms)
+        cut = {key: _truncate(value, characters) for key, value in values.items()}
+        encoded = _encode_untruncated(reason, _truncate(message, characters), cut, retry_after_ms)
     return encoded
 
 
-def _cut(text: str, characters: int) -> str:
-    return text if len(text) <= characters else text[:characters] + CUT
+def _truncate(text: str, characters: int) -> str:
+    return text if len(text) <= characters else text[:characters] + TRUNCATION_MARK
 
 
-def _encode(
+def _encode_untruncated(
     reason: Reason, message: str, metadata: Mapping[str, str], retry_after_ms: int
 ) -> bytes:
     status = _STATUS()
@@ -97,12 +97,15 @@ def decode(details: bytes) -> StatusDetails | None:
         return None
     try:
         status = _STATUS.FromString(details)
-        reason, metadata, retry_after_ms = "", {}, 0
+        reason = ""
+        metadata = {}
+        retry_after_ms = 0
         for detail in status.details:
             if detail.type_url == ERROR_INFO_URL:
                 info = _ERROR_INFO.FromString(detail.value)
                 if info.domain == DOMAIN:
-                    reason, metadata = info.reason, dict(info.metadata)
+                    reason = info.reason
+                    metadata = dict(info.metadata)
             elif detail.type_url == RETRY_INFO_URL:
                 delay = _RETRY_INFO.FromString(detail.value).retry_delay
                 retry_after_ms = max(0, delay.seconds * 1000 + delay.nanos // 1_000_000)
@@ -111,7 +114,7 @@ def decode(details: bytes) -> StatusDetails | None:
     return StatusDetails(status.code, status.message, reason, metadata, retry_after_ms)
 
 
-def _declare() -> tuple[Any, Any, Any]:
+def _build_message_classes() -> tuple[Any, Any, Any]:
     """Build the message classes: Status, ErrorInfo, RetryInfo."""
     field = descriptor_pb2.FieldDescriptorProto
     file = descriptor_pb2.FileDescriptorProto(
@@ -176,4 +179,4 @@ def _declare() -> tuple[Any, Any, Any]:
     return status_class, info_class, retry_class
 
 
-_STATUS, _ERROR_INFO, _RETRY_INFO = _declare()
+_STATUS, _ERROR_INFO, _RETRY_INFO = _build_message_classes()

@@ -10,7 +10,7 @@ ALL_SUBJECTS: Final = "*"
 """The name under which the default settings of all subjects are kept."""
 SUBJECT_CHARACTERS_MAX: Final = 255
 """The longest name of a subject. It fits the longest name of a topic, followed by "-value"."""
-NUMBER_MAX: Final = 2**31 - 1
+ID_AND_VERSION_MAX: Final = 2**31 - 1
 """The highest schema id and version number. Serializers read an id as a signed 32-bit number."""
 SCHEMA_BYTES_MAX: Final = 1 << 20
 VERSIONS_MAX: Final = 1_000
@@ -22,11 +22,11 @@ REFERENCED_BYTES_MAX: Final = 4 << 20
 """The largest total size of the schemas that one schema refers to."""
 REGISTRY_BYTES_MAX: Final = 48 << 20
 """The size limit of the registry, which its users share. With its reserve, it fits into one snapshot."""
-ENTRY_BYTES: Final = 1 << 10
+ENTRY_OVERHEAD_BYTES: Final = 1 << 10
 """The bytes that each version, reference and subject's settings count toward `REGISTRY_BYTES_MAX`."""
 
 
-def check_subject(name: str) -> None:
+def check_subject_name(name: str) -> None:
     """Raise StreamlogError(INVALID_SUBJECT_NAME) unless a subject may have this name."""
     if not (0 < len(name) <= SUBJECT_CHARACTERS_MAX and name.isprintable()):
         why = f"a name has 1 to {SUBJECT_CHARACTERS_MAX} printable characters"

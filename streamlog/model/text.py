@@ -13,9 +13,9 @@ from difflib import get_close_matches
 from typing import Final
 
 SUGGESTIONS_MAX: Final = 3
-REFUSED_SHOWN_MAX: Final = 5
+LISTED_NAMES_MAX: Final = 5
 """The most partitions that an error message lists."""
-_HIDDEN: Final = (
+_HIDDEN_CHARACTERS: Final = (
     r"\x00-\x1f\x7f-\x9f\u2028\u2029"  # Control characters and line breaks.
     r"\u061c\u200e\u200f\u202a-\u202e\u2066-\u206f"  # Marks that change the direction of text.
     r"\xad\u034f\u115f\u1160\u17b4\u17b5\u180b-\u180f\u200b\u2060-\u2065\u3164\ufeff\uffa0"
@@ -23,11 +23,11 @@ _HIDDEN: Final = (
     r"\ud800-\udfff"  # Halves of surrogate pairs, which UTF-8 cannot encode.
 )
 _JOINERS: Final = r"\u200c\u200d"
-_SELECTORS: Final = r"\ufe00-\ufe0f"
-_ESCAPED: Final = re.compile(f"[{_HIDDEN}{_JOINERS}{_SELECTORS}]")
-_NEEDED: Final = re.compile(
-    f"(?<=[^ -~{_HIDDEN}{_JOINERS}])[{_JOINERS}](?=[^ -~{_HIDDEN}{_JOINERS}])"
-    f"|(?<=[^ -~{_HIDDEN}{_JOINERS}{_SELECTORS}])[{_SELECTORS}]"
+_VARIATION_SELECTORS: Final = r"\ufe00-\ufe0f"
+_CHARACTER_TO_ESCAPE: Final = re.compile(f"[{_HIDDEN_CHARACTERS}{_JOINERS}{_VARIATION_SELECTORS}]")
+_MEANINGFUL_INVISIBLE: Final = re.compile(
+    f"(?<=[^ -~{_HIDDEN_CHARACTERS}{_JOINERS}])[{_JOINERS}](?=[^ -~{_HIDDEN_CHARACTERS}{_JOINERS}])"
+    f"|(?<=[^ -~{_HIDDEN_CHARACTERS}{_JOINERS}{_VARIATION_SELECTORS}])[{_VARIATION_SELECTORS}]"
 )
 """Matches a joiner or a variation selector that emoji, Persian or Indic text needs, and that stays."""
 
@@ -47,11 +47,11 @@ def printable(text: str | bytes, kept: str = "", *, exact: bool = False) -> str:
     """
 
     def escape(found: re.Match[str]) -> str:
-        is_kept = found[0] in kept or _NEEDED.match(found.string, found.start())
+        is_kept = found[0] in kept or _MEANINGFUL_INVISIBLE.match(found.string, found.start())
         return found[0] if is_kept else _escape_of(found[0])
 
     decoded = text if isinstance(text, str) else text.decode(errors="backslashreplace")
-    shown = _ESCAPED.sub(escape, decoded)
+    shown = _CHARACTER_TO_ESCAPE.sub(escape, decoded)
     if exact and not shown.isprintable():
         return "".join(c if c.isprintable() or c in kept else _escape_of(c) for c in shown)
     return shown
@@ -61,12 +61,12 @@ def _escape_of(character: str) -> str:
     return ascii(character)[1:-1] if character < " " else json.dumps(character)[1:-1]
 
 
-def counted(number: int, noun: str, *, grouped: bool = False) -> str:
+def format_count(number: int, noun: str, *, grouped: bool = False) -> str:
     """Return a number with a regular noun: "1 record", "3000 records", or `grouped` "3,000 records"."""
     return f"{number:{',' if grouped else ''}} {noun}{'' if number == 1 else 's'}"
 
 
-def size_text(size_bytes: float) -> str:
+def format_size(size_bytes: float) -> str:
     """Format a size with three significant digits, such as "1.50 MiB"."""
     size = float(size_bytes)
     for unit in ("B", "KiB", "MiB", "GiB", "TiB"):
@@ -77,7 +77,7 @@ def size_text(size_bytes: float) -> str:
     return f"{size:.{digits}f} {unit}"
 
 
-def duration_text(duration_ms: float) -> str:
+def format_duration(duration_ms: float) -> str:
     """Format a duration, such as "0", "850 ms", "12.3 s", "4.0 min", "2.5 h" or "3.1 d"."""
     if duration_ms == 0:
         return "0"
@@ -93,7 +93,7 @@ def duration_text(duration_ms: float) -> str:
     return f"{duration_ms / 86_400_000:.1f} d"
 
 
-def nearest(name: str, known: Sequence[str]) -> list[str]:
+def similar_names(name: str, known: Sequence[str]) -> list[str]:
     """Return up to three known names that resemble `name`, ignoring case, with the closest first."""
     by_lower: dict[str, list[str]] = {}
     for each in known:
@@ -102,13 +102,13 @@ def nearest(name: str, known: Sequence[str]) -> list[str]:
     return [each for lower in close for each in by_lower[lower]][:SUGGESTIONS_MAX]
 
 
-def first_of(refused: Sequence[str]) -> str:
+def join_first_few(names: Sequence[str]) -> str:
     """Join the first few names for an error message, and say how many more there are."""
-    more = len(refused) - REFUSED_SHOWN_MAX
-    return ", ".join(refused[:REFUSED_SHOWN_MAX]) + (f" and {more} more" if more > 0 else "")
+    more = len(names) - LISTED_NAMES_MAX
+    return ", ".join(names[:LISTED_NAMES_MAX]) + (f" and {more} more" if more > 0 else "")
 
 
-def text_of(field: str, value: bytes | None) -> dict[str, str | None]:
+def bytes_as_json_field(field: str, value: bytes | None) -> dict[str, str | None]:
     """Return the bytes as a JSON field with text.
 
     Bytes that are not UTF-8 are given in base64, and a second field `FIELD_encoding` says so.
@@ -121,6 +121,6 @@ def text_of(field: str, value: bytes | None) -> dict[str, str | None]:
         return {field: base64.b64encode(value).decode(), f"{field}_encoding": "base64"}
 
 
-def records_text(count: int, is_upper_bound: bool) -> str:
+def format_record_count(count: int, is_upper_bound: bool) -> str:
     """Return a number of records, such as "3 records" or "up to 3 records"."""
-    return f"{'up to ' if is_upper_bound else ''}{counted(count, 'record')}"
+    return f"{'up to ' if is_upper_bound else ''}{format_count(count, 'record')}"

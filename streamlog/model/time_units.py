@@ -4,21 +4,21 @@ from __future__ import annotations
 
 from typing import Final
 
-_PRESENT_S: Final = range(1_500_000_000, 2_500_000_000)
+_PRESENT_DAY_RANGE_S: Final = range(1_500_000_000, 2_500_000_000)
 """The years 2017 to 2049 in Unix seconds. They are narrow enough to spare numbers such as 0 and
 2**63 - 1, which programs use for "always" and "never"."""
-_PER_SECOND: Final = {"seconds": 1, "microseconds": 10**6, "nanoseconds": 10**9}
+_UNITS_PER_SECOND: Final = {"seconds": 1, "microseconds": 10**6, "nanoseconds": 10**9}
 
-USUAL_FROM_MS: Final = _PRESENT_S.stop
-USUAL_UNTIL_MS: Final = 10**15
-"""The end of the range of timestamps that need no `check_timestamp`. `USUAL_FROM_MS` is its start."""
+PLAUSIBLE_FROM_MS: Final = _PRESENT_DAY_RANGE_S.stop
+PLAUSIBLE_UNTIL_MS: Final = 10**15
+"""The end of the range of timestamps that need no `check_timestamp`. `PLAUSIBLE_FROM_MS` is its start."""
 _DAY_S: Final = 86_400
 
 
-def check_unit(name: str, time_ms: int) -> None:
+def check_is_milliseconds(name: str, time_ms: int) -> None:
     """Raise ValueError if the number is a present-day time in seconds, micro- or nanoseconds."""
-    for unit, per_second in _PER_SECOND.items():
-        if time_ms // per_second in _PRESENT_S:
+    for unit, per_second in _UNITS_PER_SECOND.items():
+        if time_ms // per_second in _PRESENT_DAY_RANGE_S:
             raise ValueError(
                 f"{name} is {time_ms}, which looks like Unix {unit}; give Unix milliseconds"
                 f" ({time_ms * 1_000 // per_second}), or a date and time"
@@ -31,10 +31,13 @@ def check_timestamp(timestamp_ms: int, now_ms: int) -> None:
     Seconds look like January 1970, which is a date that an archive may hold. So they are refused
     only if they are within a day of now, which leaves out just three minutes of 1970.
     """
-    if timestamp_ms >= USUAL_UNTIL_MS or abs(timestamp_ms - now_ms // 1_000) < _DAY_S:
-        check_unit("timestamp_ms", timestamp_ms)
+    if timestamp_ms >= PLAUSIBLE_UNTIL_MS or abs(timestamp_ms - now_ms // 1_000) < _DAY_S:
+        check_is_milliseconds("timestamp_ms", timestamp_ms)
 
 
-def may_be_refused(timestamp_ms: int) -> bool:
+def looks_like_other_unit(timestamp_ms: int) -> bool:
     """Return whether the timestamp looks like a present-day time in seconds, micro- or nanoseconds."""
-    return any(timestamp_ms // per_second in _PRESENT_S for per_second in _PER_SECOND.values())
+    return any(
+        timestamp_ms // per_second in _PRESENT_DAY_RANGE_S
+        for per_second in _UNITS_PER_SECOND.values()
+    )

@@ -18,16 +18,16 @@ from functools import partial
 from typing import Final
 
 from replication.ports import (
-    Call,
     Clock,
+    IncomingCall,
     ServerStream,
     Service,
     StreamHandler,
     UnaryHandler,
 )
-from streamlog.cluster.calls import reason_of, to_call_failed
+from streamlog.cluster.calls import failure_reason_of, to_call_failed
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.node.request_fields import UNCOUNTED_BYTES_MAX, check_fields
+from streamlog.node.request_fields import UNCOUNTED_BYTES_MAX, check_field_count
 from streamlog.serving.call_counters import CountedCall, MethodCounters
 
 MESSAGE_SLACK_BYTES: Final = 64 << 10
@@ -41,7 +41,7 @@ class CallCounters:
         """Create empty counters. `refused` gets the method and the error reason of every failed call."""
         self.unary: dict[str, MethodCounters] = {}
         self.streams: dict[str, MethodCounters] = {}
-        self.refused = refused
+        self.count_error = refused
 
 
 class CallGate:
@@ -49,78 +49,94 @@ class CallGate:
 
     def __init__(self, clock: Clock, counters: CallCounters, message_bytes_max: int) -> None:
         """`message_bytes_max` is the size limit for a client's message."""
-        self._clock, self._counters = clock, counters
+        self._clock = clock
+        self._counters = counters
         self._message_bytes_max = message_bytes_max
 
-    def guarded(self, service: Service) -> Service:
+    def wrap_service(self, service: Service) -> Service:
         """Return the service with counting and size limits applied."""
         limit = None if service.nodes_only else self._message_bytes_max
-        unary, streams = self._counters.unary, self._counters.streams
+        unary = self._counters.unary
+        streams = self._counters.streams
         return replace(
             service,
             unary={
-                name: partial(self._call, handler, self._counted(unary, service, name), limit)
+                name: partial(
+                    self._handle_unary_call,
+                    handler,
+                    self._register_method(unary, service, name),
+                    limit,
+                )
                 for name, handler in service.unary.items()
             },
             streams={
-                name: partial(self._serve, handler, self._counted(streams, service, name), limit)
+                name: partial(
+                    self._handle_stream,
+                    handler,
+                    self._register_method(streams, service, name),
+                    limit,
+                )
                 for name, handler in service.streams.items()
             },
-            admit=None if service.admit is None else partial(self._admit, service.admit),
+            admit=None
+            if service.admit is None
+            else partial(self._admit_counting_errors, service.admit),
         )
 
-    def counting(self, name: str, *, stream: bool = False) -> CountedCall:
+    def begin_counted_call(self, name: str, *, stream: bool = False) -> CountedCall:
         """Start counting a Kafka request. Its connection applies the limits and dispatches it."""
         methods = self._counters.streams if stream else self._counters.unary
         counters = methods.get(name) or methods.setdefault(name, MethodCounters())
-        return CountedCall(name, counters, self._clock, self._counters.refused)
+        return CountedCall(name, counters, self._clock, self._counters.count_error)
 
-    async def _admit(self, admit: Callable[[Call], Awaitable[str]], call: Call) -> str:
+    async def _admit_counting_errors(
+        self, admit: Callable[[IncomingCall], Awaitable[str]], call: IncomingCall
+    ) -> str:
         try:
             return await admit(call)
         except Exception as error:
-            self._counters.refused(call.method.rpartition(".")[2], reason_of(error))
+            self._counters.count_error(call.method.rpartition(".")[2], failure_reason_of(error))
             raise
 
-    def _counted(
+    def _register_method(
         self, methods: dict[str, MethodCounters], service: Service, method: str
     ) -> tuple[str, MethodCounters]:
         name = f"{service.name.rpartition('.')[2]}/{method}"
         return name, methods.setdefault(name, MethodCounters())
 
-    async def _call(
+    async def _handle_unary_call(
         self,
         handler: UnaryHandler,
         counted: tuple[str, MethodCounters],
         limit: int | None,
-        call: Call,
+        call: IncomingCall,
         request: bytes,
     ) -> bytes:
-        counting = CountedCall(*counted, self._clock, self._counters.refused)
+        counting = CountedCall(*counted, self._clock, self._counters.count_error)
         try:
             if limit is not None:
-                _check(request, limit)
+                _check_message_size(request, limit)
                 if len(request) > UNCOUNTED_BYTES_MAX:
-                    await check_fields(call, request)
+                    await check_field_count(call, request)
             return await handler(call, request)
         except Exception as error:
-            self._counters.refused(counted[0], reason_of(error))
+            self._counters.count_error(counted[0], failure_reason_of(error))
             raise
         finally:
             counting.end()
 
-    async def _serve(
+    async def _handle_stream(
         self,
         handler: StreamHandler,
         counted: tuple[str, MethodCounters],
         limit: int | None,
         stream: ServerStream,
     ) -> None:
-        counting = CountedCall(*counted, self._clock, self._counters.refused)
+        counting = CountedCall(*counted, self._clock, self._counters.count_error)
         try:
             await handler(stream if limit is None else _LimitedStream(stream, limit))
         except Exception as error:
-            self._counters.refused(counted[0], reason_of(error))
+            self._counters.count_error(counted[0], failure_reason_of(error))
             raise
         finally:
             counting.end()
@@ -130,19 +146,21 @@ class _LimitedStream:
     """A `ServerStream` that refuses messages that are too large or have too many fields."""
 
     def __init__(self, stream: ServerStream, message_bytes_max: int) -> None:
-        self._stream, self._message_bytes_max = stream, message_bytes_max
-        self.call, self.send = stream.call, stream.send
+        self._stream = stream
+        self._message_bytes_max = message_bytes_max
+        self.call = stream.call
+        self.send = stream.send
 
     async def receive(self) -> bytes | None:
         message = await self._stream.receive()
         if message is not None:
-            _check(message, self._message_bytes_max)
+            _check_message_size(message, self._message_bytes_max)
             if len(message) > UNCOUNTED_BYTES_MAX:
-                await check_fields(self.call, message)
+                await check_field_count(self.call, message)
         return message
 
 
-def _check(message: bytes, message_bytes_max: int) -> None:
+def _check_message_size(message: bytes, message_bytes_max: int) -> None:
     if len(message) > message_bytes_max + MESSAGE_SLACK_BYTES:
         raise to_call_failed(
             StreamlogError(

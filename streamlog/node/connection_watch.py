@@ -19,27 +19,28 @@ from typing import Final
 from streamlog.cluster.problems import NodeProblems, Problem
 from streamlog.node.metrics.counters import NodeCounters
 
-CALM: Final = 0.7
+WARNING_RESET_SHARE: Final = 0.7
 """The share of the connection limit below which `connections_high` may be logged again."""
-HIGH: Final = 0.8
+WARNING_SHARE: Final = 0.8
 """The share of the connection limit at which `connections_high` is logged."""
-ROOM: Final = 0.95
+NO_LONGER_FULL_SHARE: Final = 0.95
 """The share of the connection limit below which the problem `connections_full` ends."""
 
 _LOG = logging.getLogger(__name__)
 
 
-class ConnectionWatch:
+class ConnectionMonitor:
     """Turns a node's connection counts into metrics, log events and problems."""
 
     def __init__(self, limit: int, counters: NodeCounters, problems: NodeProblems) -> None:
         """`limit` is the most connections that the node may have."""
-        self._counters, self._problems = counters, problems
-        self._is_high = False
+        self._counters = counters
+        self._problems = problems
+        self._has_warned = False
         self._descriptor_waits = 0
         counters.connections_max = limit
 
-    def look(
+    def update(
         self,
         connections: int,
         descriptor_waits: int,
@@ -59,32 +60,32 @@ class ConnectionWatch:
         listener_connections, listener_limit = busiest
         if listener_connections * limit > connections * listener_limit:
             connections, limit = busiest
-        if connections < CALM * limit:
-            self._is_high = False
-        elif connections >= HIGH * limit and not self._is_high:
-            self._is_high = True
+        if connections < WARNING_RESET_SHARE * limit:
+            self._has_warned = False
+        elif connections >= WARNING_SHARE * limit and not self._has_warned:
+            self._has_warned = True
             _LOG.warning("connections_high", extra={"connections": connections, "limit": limit})
         if connections >= limit:
-            self._problems.found(
+            self._problems.report(
                 Problem.CONNECTIONS_FULL,
                 f"the node refused connections at its limit of {limit}; find the clients that open"
                 " the most, or raise open.connections and the limit on open files (ulimit -n)",
             )
-        elif connections < ROOM * limit:
-            self._problems.over(Problem.CONNECTIONS_FULL)
+        elif connections < NO_LONGER_FULL_SHARE * limit:
+            self._problems.clear(Problem.CONNECTIONS_FULL)
         if descriptor_waits > self._descriptor_waits:
-            self._problems.found(
+            self._problems.report(
                 Problem.DESCRIPTORS_EXHAUSTED,
                 "the node is out of file descriptors: raise the limit on open files (ulimit -n, or"
                 " fs.file-max of the machine)",
             )
         else:
-            self._problems.over(Problem.DESCRIPTORS_EXHAUSTED)
+            self._problems.clear(Problem.DESCRIPTORS_EXHAUSTED)
         self._descriptor_waits = descriptor_waits
         if unreachable_port is None:
-            self._problems.over(Problem.PEER_PORT_UNREACHABLE)
+            self._problems.clear(Problem.PEER_PORT_UNREACHABLE)
         else:
-            self._problems.found(
+            self._problems.report(
                 Problem.PEER_PORT_UNREACHABLE,
                 f"other nodes cannot reach port {unreachable_port} of this node: set peer.port, and"
                 " let nodes connect to it (firewall, container ports)",

@@ -11,58 +11,59 @@ from collections.abc import Sequence
 from google.protobuf.message import DecodeError
 from grpc_health.v1 import health_pb2
 
-from replication.ports import Call, CallFailed, ServerStream, Service, StatusCode
+from replication.ports import CallFailed, IncomingCall, ServerStream, Service, StatusCode
 
 SERVICE_NAME = "grpc.health.v1.Health"
 _Response = health_pb2.HealthCheckResponse
 
 
-class Health:
+class HealthService:
     """Reports the node's health, which is NOT_SERVING until `set_serving` changes it."""
 
     def __init__(self, services: Sequence[str]) -> None:
         """`services` are the full names of the services that callers may ask about."""
-        self._known = frozenset(("", *services))
-        self._serving = False
-        self._changed = asyncio.Event()
+        self._service_names = frozenset(("", *services))
+        self._is_serving = False
+        self._status_changed = asyncio.Event()
 
     def set_serving(self, serving: bool) -> None:
         """Change the status and notify the Watch streams."""
-        if serving != self._serving:
-            self._serving = serving
-            changed, self._changed = self._changed, asyncio.Event()
+        if serving != self._is_serving:
+            self._is_serving = serving
+            changed = self._status_changed
+            self._status_changed = asyncio.Event()
             changed.set()
 
     def service(self) -> Service:
         """Return the health service for the listeners."""
-        return Service(SERVICE_NAME, {"Check": self._check}, {"Watch": self._watch})
+        return Service(SERVICE_NAME, {"Check": self._handle_check}, {"Watch": self._handle_watch})
 
-    async def _check(self, _: Call, request: bytes) -> bytes:
-        name = _parse(request)
-        if name not in self._known:
+    async def _handle_check(self, _: IncomingCall, request: bytes) -> bytes:
+        name = _parse_service_name(request)
+        if name not in self._service_names:
             raise CallFailed(StatusCode.NOT_FOUND, f"no service is named {name[:100]!r}")
-        return self._answer(name)
+        return self._encode_status(name)
 
-    async def _watch(self, stream: ServerStream) -> None:
+    async def _handle_watch(self, stream: ServerStream) -> None:
         """Send each change of status. As the protocol requires, an unknown service is no error."""
         request = await stream.receive()
         if request is None:
             raise CallFailed(StatusCode.INVALID_ARGUMENT, "Watch takes one request")
-        name = _parse(request)
+        name = _parse_service_name(request)
         while True:
-            changed = self._changed
-            await stream.send(self._answer(name))
+            changed = self._status_changed
+            await stream.send(self._encode_status(name))
             await changed.wait()
 
-    def _answer(self, name: str) -> bytes:
-        if name not in self._known:
+    def _encode_status(self, name: str) -> bytes:
+        if name not in self._service_names:
             status = _Response.SERVICE_UNKNOWN
         else:
-            status = _Response.SERVING if self._serving else _Response.NOT_SERVING
+            status = _Response.SERVING if self._is_serving else _Response.NOT_SERVING
         return bytes(_Response(status=status).SerializeToString())
 
 
-def _parse(request: bytes) -> str:
+def _parse_service_name(request: bytes) -> str:
     try:
         return str(health_pb2.HealthCheckRequest.FromString(request).service)
     except DecodeError as error:

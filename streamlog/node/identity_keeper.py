@@ -17,9 +17,9 @@ from collections.abc import Callable
 from replication.errors import StorageFailed
 from replication.ports import Disk
 from streamlog.storage.identity import (
+    DataDirectoryIdentity,
     IdentityRefused,
-    NodeIdentity,
-    identity_damage,
+    find_identity_damage,
     write_identity,
 )
 
@@ -30,15 +30,17 @@ class IdentityKeeper:
     """Compares `node.identity` with the running node's identity, and repairs the file."""
 
     def __init__(
-        self, disk: Disk, identity: NodeIdentity, on_failure: Callable[[Exception], None]
+        self, disk: Disk, identity: DataDirectoryIdentity, on_failure: Callable[[Exception], None]
     ) -> None:
         """`identity` must include the id of the node's cluster."""
-        self._disk, self._identity, self._on_failure = disk, identity, on_failure
+        self._disk = disk
+        self._identity = identity
+        self._on_failure = on_failure
 
-    async def round(self) -> None:
+    async def check_and_repair(self) -> None:
         """Read the file once, and rewrite it if necessary."""
         try:
-            damage = await identity_damage(self._disk, self._identity)
+            damage = await find_identity_damage(self._disk, self._identity)
         except OSError as error:  # An error such as too many open files is not damage.
             _LOG.info("identity_check_postponed", extra={"reason": str(error)})
             return

@@ -19,7 +19,7 @@ parts do any I/O except through those ports.
 The listeners start before the node joins, because nodes find each other through them.
 
 Invariant: after a failure, such as one of the disk or the metadata, the node is unhealthy and
-`failed` returns the reason. Nothing is retried here. The owner of the process must end it.
+`wait_for_failure` returns the reason. Nothing is retried here. The owner of the process must end it.
 """
 
 from __future__ import annotations
@@ -34,19 +34,19 @@ from typing import Final
 
 from replication.errors import invariant
 from replication.group import ReplicatedGroup
-from replication.intervals import run_rounds
-from replication.ports import Listener, Ports, Service
+from replication.intervals import run_periodically
+from replication.ports import NetworkListener, Ports, Service
 from replication.tasks import TaskOwner
 from replication.types import METADATA_GROUP, GroupId, NodeId
 from streamlog.access.ports import AccessPorts
 from streamlog.cluster.problems import NodeProblems, Problem
-from streamlog.cluster.scrub import FIRST_WITHIN_MS
-from streamlog.messaging.session import STOPPING
+from streamlog.cluster.scrub import FIRST_ROUND_WITHIN_MS
+from streamlog.messaging.session import STOPPING_MESSAGE
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.object_store import ObjectStore
 from streamlog.model.settings.address import (
     AMQP,
-    CLIENTS,
+    CLIENTS_LISTENER,
     GRPC,
     KAFKA,
     MQTT,
@@ -60,19 +60,19 @@ from streamlog.model.settings.live import LiveSettings
 from streamlog.model.settings.node import NodeConfig
 from streamlog.node.calls import CallGate
 from streamlog.node.health import SERVICE_NAME as HEALTH_SERVICE
-from streamlog.node.health import Health
+from streamlog.node.health import HealthService
 from streamlog.node.identity_keeper import IdentityKeeper
 from streamlog.node.metrics.counters import NodeCounters
 from streamlog.node.metrics.measured_disk import MeasuredDisk
 from streamlog.node.parts import NodeParts
-from streamlog.node.readiness import Phase
-from streamlog.node.reflection import Reflection
+from streamlog.node.readiness import NodePhase
+from streamlog.node.reflection import ReflectionService
 from streamlog.node.settings import replication_settings, store_settings
 from streamlog.storage.disk_space import DiskSpace, SpaceRetryingDisk
 from streamlog.storage.identity import PATH as IDENTITY_PATH
 from streamlog.storage.identity import (
+    DataDirectoryIdentity,
     IdentityRefused,
-    NodeIdentity,
     adopt_cluster,
     format_directory,
     load_identity,
@@ -92,20 +92,20 @@ PUBLIC_SERVICES: Final = (
     "streamlog.v1.MessagingService",
     "streamlog.v1.MqttService",
 )
-BLANK: Final = 0
+BLANK_CLUSTER_ID: Final = 0
 """The cluster id of a data directory that belongs to no cluster yet."""
 JOURNAL_FILES_MIN: Final = 3
 """The fewest files that the journal needs: the current, the next, and one awaiting a checkpoint."""
 LISTENER_GRACE_MS: Final = 500.0
 """How long running calls may take to finish when the node stops."""
 
-CLOCK_TIMEOUTS: Final = 2
+CLOCK_WAIT_ELECTION_TIMEOUTS: Final = 2
 """How many election timeouts a starting node waits for the other nodes' clocks."""
 
 _LOG = logging.getLogger(__name__)
 
 
-class _Joined(Exception):
+class _ClusterJoined(Exception):
     """Raised when a blank node learns its cluster's id, so that it restarts its parts."""
 
     def __init__(self, cluster_id: int) -> None:
@@ -113,7 +113,7 @@ class _Joined(Exception):
         super().__init__(f"{cluster_id:032x}")
 
 
-class Node:
+class StreamlogNode:
     """One node of a cluster. An instance can be started only once."""
 
     def __init__(
@@ -130,13 +130,13 @@ class Node:
         """The counters for the node's metrics."""
         self.problems = NodeProblems()
         """The problems that the node currently reports to operators."""
-        self._space = DiskSpace(
+        self._disk_space = DiskSpace(
             ports.disk,
             config.disk_reserve_bytes,
-            on_full=partial(self.problems.found, Problem.DISK_FULL),
-            on_room=partial(self.problems.over, Problem.DISK_FULL),
+            on_full=partial(self.problems.report, Problem.DISK_FULL),
+            on_room=partial(self.problems.clear, Problem.DISK_FULL),
         )
-        self._disk = SpaceRetryingDisk(ports.disk, self._space)
+        self._disk = SpaceRetryingDisk(ports.disk, self._disk_space)
         disk = MeasuredDisk(self._disk, ports.clock, self.counters.disk)
         self._ports = ports = replace(ports, disk=disk)
         self._replication_settings = replication_settings(config)
@@ -144,15 +144,15 @@ class Node:
         self._access_ports = access or AccessPorts()
         self._object_store = object_store
         self._boot_id = ports.random.getrandbits(64) or 1
-        self._health = Health(PUBLIC_SERVICES)
+        self._health = HealthService(PUBLIC_SERVICES)
         self._parts: NodeParts | None = None
-        self._listeners: dict[str, Listener] = {}
+        self._listeners: dict[str, NetworkListener] = {}
         """The listeners by name. The first is the one for the setting `bind`."""
-        self._undo = AsyncExitStack()
+        self._shutdown_stack = AsyncExitStack()
         """The callbacks that stop the started parts, in reverse order."""
         self._failure: Exception | None = None
-        self._failure_known = asyncio.Event()
-        self._phase = Phase.STARTING
+        self._failure_event = asyncio.Event()
+        self._phase = NodePhase.STARTING
 
     async def start(self) -> None:
         """Start the node, and return once it serves. A blank node first joins a cluster.
@@ -169,43 +169,44 @@ class Node:
         """
         await self._ports.disk.make_directory("")
         await self._ports.disk.lock()
-        identity = await self._identity()
+        identity = await self._load_or_create_identity()
         while True:
             try:
-                await self._take_part(identity)
+                await self._start_parts(identity)
                 break
-            except _Joined as joined:
+            except _ClusterJoined as joined:
                 # The cluster's id is part of every file and every handshake; so it is written
                 # down, and the node restarts its parts as a member before it stores anything.
-                await self._leave()
+                await self._stop_parts()
                 identity = await adopt_cluster(self._ports.disk, identity, joined.cluster_id)
                 _LOG.info("cluster_joined", extra={"cluster_id": f"{joined.cluster_id:032x}"})
-        self._phase = Phase.SERVING
+        self._phase = NodePhase.SERVING
         self._health.set_serving(self._failure is None)
 
     async def stop(self) -> None:
         """Stop serving, transfer leaderships, and close the data directory cleanly."""
         self._health.set_serving(False)
         self._disk.stop_waiting()
-        served, self._phase = self._phase is Phase.SERVING, Phase.STOPPING
+        served = self._phase is NodePhase.SERVING
+        self._phase = NodePhase.STOPPING
         if self._parts is not None and served and self._failure is None:
-            handover_ms = self.settings.now.shutdown_handover_ms
+            handover_ms = self.settings.current.shutdown_handover_ms
             await asyncio.gather(
                 self._parts.messaging.warn_of_stop(handover_ms),
-                self._parts.cluster.leadership.leave(handover_ms),
+                self._parts.cluster.leadership.hand_over_all(handover_ms),
             )
-        await self._leave()
+        await self._stop_parts()
 
-    async def failed(self) -> Exception:
+    async def wait_for_failure(self) -> Exception:
         """Wait until the node fails, and return the reason."""
-        await self._failure_known.wait()
+        await self._failure_event.wait()
         assert self._failure is not None
         return self._failure
 
     @property
     def address(self) -> str:
         """The host:port of the main listener, or "" while the node is not listening."""
-        return self.addresses.get(CLIENTS, "")
+        return self.addresses.get(CLIENTS_LISTENER, "")
 
     @property
     def addresses(self) -> Mapping[str, str]:
@@ -218,9 +219,9 @@ class Node:
         return self._failure
 
     @property
-    def phase(self) -> Phase:
+    def phase(self) -> NodePhase:
         """The node's current phase in its life cycle."""
-        return self._phase if self._failure is None else Phase.FAILED
+        return self._phase if self._failure is None else NodePhase.FAILED
 
     @property
     def parts(self) -> NodeParts | None:
@@ -232,16 +233,21 @@ class Node:
         """The Raft groups with a replica on this node. It is empty while the node has no parts."""
         return self._parts.raft.groups if self._parts is not None else {}
 
-    async def _identity(self) -> NodeIdentity:
+    async def _load_or_create_identity(self) -> DataDirectoryIdentity:
         """Load the data directory's identity, formatting the directory first if it is blank."""
-        node_id = NodeId(self.settings.now.node_id)
-        disk, clock = self._ports.disk, self._ports.clock
+        node_id = NodeId(self.settings.current.node_id)
+        disk = self._ports.disk
+        clock = self._ports.clock
         identity = await load_identity(disk)
         if identity is None:
-            await self._check_room()
-            await self._check_address()
+            await self._check_disk_space()
+            await self._check_listener_addresses()
             identity = await format_directory(
-                disk, self._ports.random, cluster_id=BLANK, node_id=node_id, wall_ms=clock.wall_ms()
+                disk,
+                self._ports.random,
+                cluster_id=BLANK_CLUSTER_ID,
+                node_id=node_id,
+                wall_ms=clock.wall_ms(),
             )
             _LOG.info("directory_formatted", extra={"node_id": node_id})
         if identity.node_id != node_id:
@@ -252,9 +258,9 @@ class Node:
             )
         return identity
 
-    async def _check_room(self) -> None:
+    async def _check_disk_space(self) -> None:
         """Raise StreamlogError if the disk is too small for a new data directory."""
-        config = self.settings.now
+        config = self.settings.current
         needed = config.disk_reserve_bytes + JOURNAL_FILES_MIN * config.journal_file_bytes
         free = await self._ports.disk.free_bytes()
         if free < needed:
@@ -266,14 +272,14 @@ class Node:
                 f" ({config.disk_reserve_bytes >> 20} MiB); make room, or lower these settings",
             )
 
-    async def _check_address(self) -> None:
+    async def _check_listener_addresses(self) -> None:
         """Raise OSError if a listener's address cannot be bound. This runs before formatting."""
         async with AsyncExitStack() as undo:
-            for each in self.settings.now.client_listeners:
+            for each in self.settings.current.client_listeners:
                 listener = await self._ports.network.listen(each.bind, [], each.name)
                 undo.push_async_callback(listener.close, 0)
 
-    async def _take_part(self, identity: NodeIdentity) -> None:
+    async def _start_parts(self, identity: DataDirectoryIdentity) -> None:
         """Create and start the parts. A blank node starts only those that find its cluster.
 
         Raises _Joined when the node must restart its parts with the cluster's id.
@@ -281,9 +287,9 @@ class Node:
 
         def joined(cluster_id: int) -> None:
             if cluster_id != identity.cluster_id:
-                raise _Joined(cluster_id)
+                raise _ClusterJoined(cluster_id)
 
-        parts = self._parts = NodeParts.composed(
+        parts = self._parts = NodeParts.create(
             self.settings,
             self._ports,
             identity,
@@ -294,39 +300,39 @@ class Node:
             boot_id=self._boot_id,
             counters=self.counters.traffic,
             problems=self.problems,
-            space=self._space,
+            space=self._disk_space,
             on_joined=joined,
             on_failure=self.fail,
         )
-        undo = self._undo
+        undo = self._shutdown_stack
         services = parts.services()
-        if identity.cluster_id != BLANK:
-            parts.store.heard_lsn = await parts.cluster.refuse_duplicate()
+        if identity.cluster_id != BLANK_CLUSTER_ID:
+            parts.store.lsn_known_to_peers = await parts.cluster.refuse_duplicate_identity()
             await parts.raft.start()
             # Only a store that was recovered may be stopped: a stop writes a checkpoint of what
             # it holds. A store whose recovery failed is left untouched.
             undo.push_async_callback(parts.store.stop)
             undo.push_async_callback(parts.raft.stop)
             self._start_identity_check(identity)
-        if identity.cluster_id != BLANK or self.settings.now.bootstraps_alone:
+        if identity.cluster_id != BLANK_CLUSTER_ID or self.settings.current.bootstraps_alone:
             # A node that would form a cluster alone receives membership claims through these.
             services = [*parts.raft.services(), *services]
-        reflection = Reflection((*PUBLIC_SERVICES, HEALTH_SERVICE))
-        gate = CallGate(self._ports.clock, self.counters.calls, self.settings.now.message_bytes)
+        reflection = ReflectionService((*PUBLIC_SERVICES, HEALTH_SERVICE))
+        gate = CallGate(self._ports.clock, self.counters.calls, self.settings.current.message_bytes)
         guarded = [
-            gate.guarded(parts.access.control.guarded(service))
+            gate.wrap_service(parts.access.control.wrap_service(service))
             for service in (*services, self._health.service(), *reflection.services())
         ]
         undo.push_async_callback(self._stop_listening)
-        for each in self.settings.now.client_listeners:
+        for each in self.settings.current.client_listeners:
             if each.api == GRPC:
                 listener = await self._ports.network.listen(each.bind, guarded, each.name)
                 self._listeners[each.name] = listener
         undo.push_async_callback(parts.cluster.stop)
         await parts.cluster.start()
-        invariant(identity.cluster_id != BLANK, "a blank node took part")
-        await _metadata_known(parts)
-        await self._time_known(parts)
+        invariant(identity.cluster_id != BLANK_CLUSTER_ID, "a blank node took part")
+        await _wait_for_metadata(parts)
+        await self._wait_for_cluster_time(parts)
         undo.push_async_callback(parts.consumer_groups.stop)
         await parts.consumer_groups.start()
         undo.push_async_callback(parts.data.stop)
@@ -345,20 +351,20 @@ class Node:
         await parts.access.start()
         undo.push_async_callback(parts.messaging.stop)
         await parts.messaging.start()
-        if kafka := [each for each in self.settings.now.listeners if each.api == KAFKA]:
+        if kafka := [each for each in self.settings.current.listeners if each.api == KAFKA]:
             await self._serve_kafka(kafka, parts, gate)
-        if any(each.api not in (GRPC, KAFKA) for each in self.settings.now.listeners):
+        if any(each.api not in (GRPC, KAFKA) for each in self.settings.current.listeners):
             await self._serve_messaging(parts, gate)
 
     async def _serve_kafka(
         self, listeners: list[ListenerConfig], parts: NodeParts, gate: CallGate
     ) -> None:
         # Other nodes start without these modules.
-        from streamlog.protocols.kafka.api import Parts
+        from streamlog.protocols.kafka.api import KafkaNodeServices
         from streamlog.protocols.kafka.service import KafkaService
 
         ports = self._ports
-        kafka_parts = Parts(
+        kafka_parts = KafkaNodeServices(
             self.settings,
             parts.cluster,
             parts.raft,
@@ -373,101 +379,110 @@ class Node:
             ports.worker,
             self.counters.traffic,
         )
-        kafka = KafkaService(kafka_parts, parts.access, gate.counting)
-        self._start_task(kafka.watch(), "Kafka connections")
-        await self._listen(listeners, kafka.service())
+        kafka = KafkaService(kafka_parts, parts.access, gate.begin_counted_call)
+        self._start_task(kafka.run_sweeps(), "Kafka connections")
+        await self._open_listeners(listeners, kafka.service())
 
     async def _serve_messaging(self, parts: NodeParts, gate: CallGate) -> None:
         from streamlog.protocols.amqp import connection as amqp
-        from streamlog.protocols.connections import Connections
-        from streamlog.protocols.messaging.connection import SWEEP_MS
-        from streamlog.protocols.messaging.resources import Resources
+        from streamlog.protocols.connections import ConnectionTracker
+        from streamlog.protocols.messaging.connection import SWEEP_INTERVAL_MS
+        from streamlog.protocols.messaging.resources import MessagingResources
         from streamlog.protocols.mqtt import connection as mqtt
         from streamlog.protocols.nats import connection as nats
         from streamlog.protocols.redis import connection as redis
         from streamlog.protocols.servicebus import connection as servicebus
         from streamlog.protocols.stomp import connection as stomp
 
-        random, refused = self._ports.random, self.counters.traffic.refuse
-        resources = Resources(
-            self.settings, parts.access, parts.messaging, random, gate.counting, refused
+        random = self._ports.random
+        refused = self.counters.traffic.count_error
+        resources = MessagingResources(
+            self.settings, parts.access, parts.messaging, random, gate.begin_counted_call, refused
         )
-        served: list[Connections] = []
-        opened: list[Listener] = []
+        served: list[ConnectionTracker] = []
+        opened: list[NetworkListener] = []
 
-        async def say_goodbye() -> None:
+        async def close_gracefully() -> None:
             """Give the clients time to read why they are closed, because a reset may discard it."""
             for each in served:
-                each.close_all(StreamlogError(Reason.LEADER_NOT_AVAILABLE, STOPPING))
+                each.close_all(StreamlogError(Reason.LEADER_NOT_AVAILABLE, STOPPING_MESSAGE))
             await asyncio.gather(*(each.close(LISTENER_GRACE_MS) for each in opened))
 
         for api, service in (
-            (AMQP, amqp.service),
-            (MQTT, mqtt.service),
-            (STOMP, stomp.service),
-            (REDIS, redis.service),
-            (NATS, nats.service),
-            (SERVICEBUS, servicebus.service),
+            (AMQP, amqp.create_service),
+            (MQTT, mqtt.create_service),
+            (STOMP, stomp.create_service),
+            (REDIS, redis.create_service),
+            (NATS, nats.create_service),
+            (SERVICEBUS, servicebus.create_service),
         ):
-            if listeners := [each for each in self.settings.now.listeners if each.api == api]:
-                connections = Connections(self.settings, parts.clock, parts.access.logins.is_queued)
+            if listeners := [each for each in self.settings.current.listeners if each.api == api]:
+                connections = ConnectionTracker(
+                    self.settings, parts.clock, parts.access.logins.is_queued
+                )
                 parts.cluster.view.on_policy_changed(connections.close_revoked)
-                self._start_task(connections.watch(SWEEP_MS), f"{api.upper()} connections")
-                await self._listen(listeners, service(resources, connections))
+                self._start_task(
+                    connections.run_sweeps(SWEEP_INTERVAL_MS), f"{api.upper()} connections"
+                )
+                await self._open_listeners(listeners, service(resources, connections))
                 served.append(connections)
                 opened += [self._listeners[each.name] for each in listeners]
-        self._undo.push_async_callback(say_goodbye)
+        self._shutdown_stack.push_async_callback(close_gracefully)
 
-    async def _listen(self, listeners: list[ListenerConfig], service: Service) -> None:
+    async def _open_listeners(self, listeners: list[ListenerConfig], service: Service) -> None:
         for each in listeners:
             listener = await self._ports.network.listen(each.bind, [service], each.name)
             self._listeners[each.name] = listener
-            self._undo.push_async_callback(listener.close, 0)
+            self._shutdown_stack.push_async_callback(listener.close, 0)
 
     async def _stop_listening(self) -> None:
         listeners = self._listeners.values()
         await asyncio.gather(*(listener.close(LISTENER_GRACE_MS) for listener in listeners))
 
-    async def _time_known(self, parts: NodeParts) -> None:
+    async def _wait_for_cluster_time(self, parts: NodeParts) -> None:
         """Wait until most nodes' clocks confirm the time, because timestamps are permanent.
 
         If too few nodes answer or agree, log a warning after a timeout and continue.
         """
         clock = parts.clock
-        clock.compare(parts.cluster.view.other_nodes())  # Use the nodes that are known by now.
+        clock.compare_clocks(
+            parts.cluster.view.other_nodes()
+        )  # Use the nodes that are known by now.
         try:
             async with asyncio.timeout(
-                CLOCK_TIMEOUTS * self.settings.now.election_timeout_ms / 1_000
+                CLOCK_WAIT_ELECTION_TIMEOUTS * self.settings.current.election_timeout_ms / 1_000
             ):
                 await clock.confirmed.wait()
         except TimeoutError:
             _LOG.warning("time_unconfirmed", extra={"state": clock.state.value})
 
-    def _start_identity_check(self, identity: NodeIdentity) -> None:
+    def _start_identity_check(self, identity: DataDirectoryIdentity) -> None:
         """Check `node.identity` periodically, and rewrite it if it is damaged."""
         keeper = IdentityKeeper(self._ports.disk, identity, self.fail)
-        rounds = run_rounds(
-            keeper.round,
-            lambda: self.settings.now.scrub_interval_ms,
-            first_within_ms=FIRST_WITHIN_MS,
+        rounds = run_periodically(
+            keeper.check_and_repair,
+            lambda: self.settings.current.scrub_interval_ms,
+            first_within_ms=FIRST_ROUND_WITHIN_MS,
         )
         self._start_task(rounds, "keep the identity")
 
     def _start_task(self, work: Coroutine[object, object, None], name: str) -> None:
         """Run the work until the node leaves its cluster. If the work raises, the node fails."""
-        tasks = TaskOwner(self._task_failed, handles_defects=True)
+        tasks = TaskOwner(self._on_task_failed, handles_defects=True)
         tasks.start(work, name)
-        self._undo.push_async_callback(tasks.stop)
+        self._shutdown_stack.push_async_callback(tasks.stop)
 
-    def _task_failed(self, error: BaseException) -> None:
+    def _on_task_failed(self, error: BaseException) -> None:
         if isinstance(error, Exception):
             self.fail(error)
 
-    async def _leave(self) -> None:
-        """Stop, in reverse order, whatever `_take_part` has started."""
-        undo, self._undo = self._undo, AsyncExitStack()
+    async def _stop_parts(self) -> None:
+        """Stop, in reverse order, whatever `_start_parts` has started."""
+        undo = self._shutdown_stack
+        self._shutdown_stack = AsyncExitStack()
         await undo.aclose()
-        self._parts, self._listeners = None, {}
+        self._parts = None
+        self._listeners = {}
 
     def fail(self, error: Exception) -> None:
         """Mark the node as failed. Only the first reason is kept and logged."""
@@ -477,21 +492,22 @@ class Node:
             # A StreamlogError explains itself, so it needs no traceback.
             cause = None if isinstance(error, StreamlogError) else error
             _LOG.error("node_failed", extra={"reason": str(error)}, exc_info=cause)
-            self._failure_known.set()
+            self._failure_event.set()
 
 
-async def _metadata_known(parts: NodeParts) -> None:
+async def _wait_for_metadata(parts: NodeParts) -> None:
     """Wait until the node has applied at least the metadata that it had before its restart.
 
     Only the metadata leader can confirm how much of the local log is committed. Until then, the
     view is empty or as old as the latest snapshot, and existing topics would be reported as
     unknown.
     """
-    view, log = parts.cluster.view, parts.raft.groups[METADATA_GROUP].log
+    view = parts.cluster.view
+    log = parts.raft.groups[METADATA_GROUP].log
     known_before = log.end.end
     # A later leader may truncate the log. Then only the remaining part must be applied.
     while view.metadata_offset < max(1, min(known_before, log.end.end)):
-        await view.changed()
+        await view.wait_for_change()
 
 
 def build_node(
@@ -499,6 +515,6 @@ def build_node(
     ports: Ports,
     access: AccessPorts | None = None,
     object_store: ObjectStore | None = None,
-) -> Node:
+) -> StreamlogNode:
     """Create a node with these settings and ports. Nothing runs until `start` is called."""
-    return Node(config, ports, access, object_store)
+    return StreamlogNode(config, ports, access, object_store)

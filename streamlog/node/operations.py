@@ -25,25 +25,25 @@ from replication.tasks import TaskOwner
 from replication.types import NodeId
 from streamlog.cluster.problems import Problem
 from streamlog.model.histogram import Histogram
-from streamlog.node.metrics.samples import Samples
-from streamlog.node.metrics.sources import sample_certificates, sample_counters, sample_member
-from streamlog.node.metrics.survey import Survey, take_survey
-from streamlog.node.node import Node
-from streamlog.node.readiness import Phase, Readiness, judge
+from streamlog.node.metrics.samples import MetricSamples
+from streamlog.node.metrics.sources import sample_certificates, sample_counters, sample_node_parts
+from streamlog.node.metrics.survey import ReplicaSurvey, survey_replicas
+from streamlog.node.node import StreamlogNode
+from streamlog.node.readiness import NodePhase, Readiness, evaluate_readiness
 
 if TYPE_CHECKING:
     from prometheus_client.registry import Collector
 
-PROMETHEUS: Final = "text/plain; version=0.0.4; charset=utf-8"
-JSON: Final = "application/json; charset=utf-8"
+PROMETHEUS_CONTENT_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
+JSON_CONTENT_TYPE: Final = "application/json; charset=utf-8"
 
-LAG_INTERVAL_MS: Final = 100.0
+LOOP_LAG_INTERVAL_MS: Final = 100.0
 
 _LOG = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True, slots=True)
-class Answer:
+class OperationsResponse:
     """The response to one HTTP request."""
 
     status: int
@@ -53,113 +53,126 @@ class Answer:
     """A function that returns the body. It may be called once, on any thread."""
 
 
-class Operations:
+class OperationsHandler:
     """Handles /metrics, /healthz and /readyz for one node. Call it only on the node's event loop."""
 
     def __init__(
-        self, node: Node, clock: Clock, collectors: Callable[[], Sequence[Collector]] = tuple
+        self,
+        node: StreamlogNode,
+        clock: Clock,
+        collectors: Callable[[], Sequence[Collector]] = tuple,
     ) -> None:
         """`collectors` returns the process's own collectors. It is called on the HTTP thread."""
-        self._node, self._clock = node, clock
+        self._node = node
+        self._clock = clock
         self._collectors = collectors
-        self._tasks = TaskOwner(self._task_failed)
-        self._since_ms = clock.monotonic_ms()
+        self._tasks = TaskOwner(self._on_task_failed)
+        self._started_at_ms = clock.monotonic_ms()
 
     def start(self) -> None:
         """Start measuring the lag of the event loop."""
-        self._tasks.start(watch_loop(self._clock, self._node.counters.loop_lag_ms), "loop lag")
+        self._tasks.start(
+            measure_loop_lag(self._clock, self._node.counters.loop_lag_ms), "loop lag"
+        )
 
     async def stop(self) -> None:
         await self._tasks.stop()
 
-    async def answer(self, path: str) -> Answer | None:
+    async def handle_request(self, path: str) -> OperationsResponse | None:
         """Return the response for this path, or None if the path is unknown."""
         match path:
             case "/metrics":
-                return await self._metrics()
+                return await self._metrics_response()
             case "/healthz":
-                return self._healthz()
+                return self._health_response()
             case "/readyz":
-                readiness = _judge(self._node, await _survey_of(self._node))
-                return _json(
-                    200 if readiness.ready else 503,
-                    {"ready": readiness.ready, "reasons": readiness.reasons, **readiness.details},
+                readiness = _node_readiness(self._node, await _survey_node(self._node))
+                return _json_response(
+                    200 if readiness.is_ready else 503,
+                    {
+                        "ready": readiness.is_ready,
+                        "reasons": readiness.reasons,
+                        **readiness.details,
+                    },
                 )
             case _:
                 return None
 
-    async def _metrics(self) -> Answer:
-        samples = Samples()
-        survey = await _survey_of(self._node)
-        node, parts = self._node, self._node.parts
-        uptime_ms = self._clock.monotonic_ms() - self._since_ms
-        samples.number("streamlog_node_uptime_seconds", uptime_ms / 1_000)
-        samples.number("streamlog_node_healthy", node.failure is None)
-        samples.number("streamlog_node_ready", _judge(self._node, survey).ready)
+    async def _metrics_response(self) -> OperationsResponse:
+        samples = MetricSamples()
+        survey = await _survey_node(self._node)
+        node = self._node
+        parts = self._node.parts
+        uptime_ms = self._clock.monotonic_ms() - self._started_at_ms
+        samples.add_number("streamlog_node_uptime_seconds", uptime_ms / 1_000)
+        samples.add_number("streamlog_node_healthy", node.failure is None)
+        samples.add_number("streamlog_node_ready", _node_readiness(self._node, survey).is_ready)
         for problem in Problem:
-            samples.number("streamlog_node_problems", problem in node.problems.open, problem)
+            samples.add_number("streamlog_node_problems", problem in node.problems.current, problem)
         sample_counters(samples, node.counters)
-        if node.problems.security is not None:
-            sample_certificates(samples, node.problems.security())
+        if node.problems.get_security is not None:
+            sample_certificates(samples, node.problems.get_security())
         if parts is not None and survey is not None:
             now_ms = self._clock.monotonic_ms()
-            sample_member(samples, node.settings.now, parts, survey, node.counters, now_ms)
-        return Answer(200, PROMETHEUS, partial(self._render, samples))
+            sample_node_parts(samples, node.settings.current, parts, survey, node.counters, now_ms)
+        return OperationsResponse(
+            200, PROMETHEUS_CONTENT_TYPE, partial(self._render_metrics, samples)
+        )
 
-    def _render(self, samples: Samples) -> bytes:
+    def _render_metrics(self, samples: MetricSamples) -> bytes:
         """Format the samples. The import is deferred because it would slow down the node's start."""
-        from streamlog.node.metrics.exposition import render
+        from streamlog.node.metrics.exposition import render_scrape
 
-        return render(samples, self._collectors())
+        return render_scrape(samples, self._collectors())
 
-    def _healthz(self) -> Answer:
+    def _health_response(self) -> OperationsResponse:
         failure = self._node.failure
         phase = self._node.phase
-        details = {"healthy": failure is None, "node": _id_of(self._node), "phase": phase.value}
+        details = {"healthy": failure is None, "node": _node_id(self._node), "phase": phase.value}
         if failure is None:
-            return _json(200, details)
-        return _json(503, {**details, "reasons": [str(failure)]})
+            return _json_response(200, details)
+        return _json_response(503, {**details, "reasons": [str(failure)]})
 
-    def _task_failed(self, error: BaseException) -> None:
+    def _on_task_failed(self, error: BaseException) -> None:
         _LOG.error("operations_task_failed", exc_info=error)
 
 
-async def is_ready(node: Node) -> bool:
+async def is_ready(node: StreamlogNode) -> bool:
     """Return whether /readyz would report the node as ready."""
-    return _judge(node, await _survey_of(node)).ready
+    return _node_readiness(node, await _survey_node(node)).is_ready
 
 
-async def _survey_of(node: Node) -> Survey | None:
+async def _survey_node(node: StreamlogNode) -> ReplicaSurvey | None:
     """Survey the replicas, or return None while the node is starting or has no parts."""
     parts = node.parts
-    if parts is None or node.phase is Phase.STARTING:
+    if parts is None or node.phase is NodePhase.STARTING:
         return None
-    return await take_survey(
+    return await survey_replicas(
         parts.raft,
         parts.cluster,
-        _id_of(node),
-        parts.data.cleaning_of,
+        _node_id(node),
+        parts.data.cleaning_status_of,
         parts.data.tiering.status,
         parts.clock.wall_ms(),
     )
 
 
-def _judge(node: Node, survey: Survey | None) -> Readiness:
-    return judge(node.phase, _id_of(node), node.parts, survey, node.problems.open)
+def _node_readiness(node: StreamlogNode, survey: ReplicaSurvey | None) -> Readiness:
+    return evaluate_readiness(node.phase, _node_id(node), node.parts, survey, node.problems.current)
 
 
-def _id_of(node: Node) -> NodeId:
-    return NodeId(node.settings.now.node_id)
+def _node_id(node: StreamlogNode) -> NodeId:
+    return NodeId(node.settings.current.node_id)
 
 
-def _json(status: int, values: dict[str, Any]) -> Answer:
+def _json_response(status: int, values: dict[str, Any]) -> OperationsResponse:
     text = json.dumps(values, indent=2) + "\n"
-    return Answer(status, JSON, text.encode)
+    return OperationsResponse(status, JSON_CONTENT_TYPE, text.encode)
 
 
-async def watch_loop(clock: Clock, lag_ms: Histogram) -> None:
+async def measure_loop_lag(clock: Clock, lag_ms: Histogram) -> None:
     """Sample the event loop's lag, which delays every request, into the histogram."""
     while True:
         began_ms = clock.monotonic_ms()
-        await asyncio.sleep(LAG_INTERVAL_MS / 1_000)
-        lag_ms.add(max(0.0, clock.monotonic_ms() - began_ms - LAG_INTERVAL_MS))
+        await asyncio.sleep(LOOP_LAG_INTERVAL_MS / 1_000)
+        lag_ms.add(max(0.0, clock.monotonic_ms() - began_ms - LOOP_LAG_INTERVAL_MS))

@@ -21,13 +21,13 @@ from streamlog.access.access import Access
 from streamlog.access.ports import AccessPorts
 from streamlog.backup.erasures import ErasureList
 from streamlog.cluster.cluster import Cluster
-from streamlog.cluster.discovery import Claims
-from streamlog.cluster.metadata_replica import KIND as METADATA_KIND
-from streamlog.cluster.problems import NodeProblems, report_clock
+from streamlog.cluster.discovery import MembershipClaimQueue
+from streamlog.cluster.metadata_replica import METADATA_GROUP_KIND as METADATA_KIND
+from streamlog.cluster.problems import NodeProblems, report_clock_problems
 from streamlog.cluster.view import ClusterView
-from streamlog.groups.groups import Groups
-from streamlog.messaging.core import Core
-from streamlog.messaging.messaging import Messaging
+from streamlog.groups.groups import GroupCoordinators
+from streamlog.messaging.core import MessagingCore
+from streamlog.messaging.messaging import MessagingRuntime
 from streamlog.model.internal_topics import is_internal
 from streamlog.model.object_store import ObjectStore
 from streamlog.model.settings.live import LiveSettings
@@ -36,24 +36,24 @@ from streamlog.model.settings.topic import SECOND_MS, UNLIMITED, TopicConfig
 from streamlog.partitions.counters import TrafficCounters
 from streamlog.partitions.data_plane import DataPlane
 from streamlog.protocols.native.api import NativeApi
-from streamlog.queues.queues import Queues
+from streamlog.queues.queues import QueueSubsystem
 from streamlog.registry.coordinator import Registry
 from streamlog.storage.disk_space import DiskSpace
 from streamlog.storage.entry_codec import BatchEntryCodec
-from streamlog.storage.identity import NodeIdentity
+from streamlog.storage.identity import DataDirectoryIdentity
 from streamlog.storage.segments.segment_resources import SegmentResources, SegmentSettings
 from streamlog.storage.store import NodeStore
 from streamlog.storage.store_settings import StoreSettings
 from streamlog.storage.tier.cache import RemoteCache
 from streamlog.storage.tier.folder import TierStore
-from streamlog.transactions.transactions import Transactions
+from streamlog.transactions.transactions import TransactionCoordinators
 
 INTERNAL_TAIL_BYTES: Final = 4 << 20
 """How much of the end of an internal topic's log is cached in memory.
 
 It is small, because nobody reads such a log from far behind. That leaves the memory to other logs.
 """
-DISTINCT_SETTINGS_MAX: Final = 1_000
+SEGMENT_SETTINGS_CACHE_SIZE: Final = 1_000
 """How many distinct `SegmentSettings` are cached, so that an append need not build them."""
 
 
@@ -66,13 +66,13 @@ class NodeParts:
     store: NodeStore
     raft: MultiRaft
     cluster: Cluster
-    consumer_groups: Groups
+    consumer_groups: GroupCoordinators
     access: Access
     data: DataPlane
-    queues: Queues
-    messaging: Messaging
+    queues: QueueSubsystem
+    messaging: MessagingRuntime
     registry: Registry
-    transactions: Transactions
+    transactions: TransactionCoordinators
     erasures: ErasureList
     native: NativeApi
 
@@ -81,11 +81,11 @@ class NodeParts:
         return [*self.cluster.services(), *self.native.services, self.messaging.core.service()]
 
     @classmethod
-    def composed(
+    def create(
         cls,
         settings: LiveSettings,
         ports: Ports,
-        identity: NodeIdentity,
+        identity: DataDirectoryIdentity,
         *,
         access_ports: AccessPorts,
         object_store: ObjectStore | None,
@@ -115,9 +115,9 @@ class NodeParts:
             on_joined: Called with the cluster's id before the node stores any of its data.
             on_failure: Called with an error that stops the node. Only the first error counts.
         """
-        config = settings.now
+        config = settings.current
         clock = ClusterClock(
-            ports.clock, config.clock_offset_max_ms, partial(report_clock, problems)
+            ports.clock, config.clock_offset_max_ms, partial(report_clock_problems, problems)
         )
 
         def bound_clocks(now: NodeConfig) -> None:
@@ -131,7 +131,7 @@ class NodeParts:
         of_metadata = SegmentSettings(segment_bytes=config.snapshot_bytes)
         unknown_topic = TopicConfig()
 
-        @lru_cache(maxsize=DISTINCT_SETTINGS_MAX)
+        @lru_cache(maxsize=SEGMENT_SETTINGS_CACHE_SIZE)
         def segment_settings(
             segment_bytes: int, segment_ms: int, tail_bytes: int | None
         ) -> SegmentSettings:
@@ -144,7 +144,7 @@ class NodeParts:
             settings = unknown_topic if topic is None else topic.config
             age_ms = settings.segment_ms
             # Only a closed segment starts a compaction.
-            if settings.max_compaction_lag_ms != UNLIMITED and settings.compacts:
+            if settings.max_compaction_lag_ms != UNLIMITED and settings.is_compacted:
                 age_ms = min(age_ms, max(settings.max_compaction_lag_ms, SECOND_MS))
             tail_bytes = INTERNAL_TAIL_BYTES if topic and is_internal(topic.name) else None
             return segment_settings(settings.segment_bytes, age_ms, tail_bytes)
@@ -164,8 +164,8 @@ class NodeParts:
             segment_settings_of=segment_settings_of,
             space=space,
         )
-        settings.on_change(lambda now: space.hold(now.disk_reserve_bytes))
-        claims = Claims()
+        settings.on_change(lambda now: space.set_reserve_bytes(now.disk_reserve_bytes))
+        claims = MembershipClaimQueue()
         raft = MultiRaft(
             TransportIdentity(
                 node_id=identity.node_id,
@@ -180,12 +180,12 @@ class NodeParts:
             ports.random,
             view.addresses,
             replication_settings,
-            copy_bytes_per_second=lambda: settings.now.move_bytes_per_second,
-            may_report=view.allows_reports,
+            copy_bytes_per_second=lambda: settings.current.move_bytes_per_second,
+            may_report=view.allows_controller_reports,
             configured_controllers=[NodeId(node_id) for node_id, _ in config.controllers],
             deleted_groups=view.deleted_groups,
             on_failed=on_failure,
-            on_claimed=claims.heard,
+            on_claimed=claims.add,
         )
         cluster = Cluster(
             settings=settings,
@@ -205,15 +205,21 @@ class NodeParts:
             on_joined=on_joined,
             on_failure=on_failure,
         )
-        consumer_groups = Groups(settings, cluster, raft, codec, clock)
+        consumer_groups = GroupCoordinators(settings, cluster, raft, codec, clock)
         access = Access(
             settings, cluster, clock, ports.random, ports.worker, access_ports, on_failure
         )
-        data = DataPlane(settings, ports, clock, cluster, raft, counters, resources.ordered, remote)
-        queues = Queues(settings, ports, clock, cluster, raft, codec, data)
-        transactions = Transactions(settings, cluster, raft, codec, clock, data, consumer_groups)
+        data = DataPlane(
+            settings, ports, clock, cluster, raft, counters, resources.logs_to_clean, remote
+        )
+        queues = QueueSubsystem(settings, ports, clock, cluster, raft, codec, data)
+        transactions = TransactionCoordinators(
+            settings, cluster, raft, codec, clock, data, consumer_groups
+        )
         below = cluster, raft, codec, data, queues, transactions
-        messaging = Messaging(Core(settings, ports, clock, *below, access, store.space))
+        messaging = MessagingRuntime(
+            MessagingCore(settings, ports, clock, *below, access, store.space)
+        )
         registry = Registry(settings, cluster, raft, codec, clock, ports.worker)
         erasures = ErasureList(settings, cluster, raft, codec, clock)
         native = NativeApi(

@@ -18,15 +18,15 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import Any
 
-from replication.multiraft.group import Group
+from replication.multiraft.group import RaftGroup
 from replication.raft.effects import Role
 from replication.types import METADATA_GROUP, NodeId
-from streamlog.cluster.membership_steps import LAG_MAX
-from streamlog.node.metrics.survey import Survey, lag_of, worst
+from streamlog.cluster.membership_steps import LAG_OFFSETS_MAX
+from streamlog.node.metrics.survey import ReplicaSurvey, follower_lag, most_lagging
 from streamlog.node.parts import NodeParts
 
 
-class Phase(Enum):
+class NodePhase(Enum):
     """A stage in a node's life cycle."""
 
     STARTING = "starting"
@@ -45,43 +45,43 @@ class Readiness:
     """The facts behind the result, as values that are serializable as JSON."""
 
     @property
-    def ready(self) -> bool:
+    def is_ready(self) -> bool:
         return not self.reasons
 
 
-def judge(
-    phase: Phase,
+def evaluate_readiness(
+    phase: NodePhase,
     node_id: NodeId,
     parts: NodeParts | None,
-    survey: Survey | None,
+    survey: ReplicaSurvey | None,
     problems: Mapping[str, str],
 ) -> Readiness:
     """Decide whether the node is ready. `parts` and `survey` may be None while it starts."""
     details: dict[str, Any] = {"node": node_id, "phase": phase.value, "problems": dict(problems)}
     reasons = list(problems.values())
-    if phase is Phase.STARTING and parts is not None and parts.cluster.awaits_cluster:
+    if phase is NodePhase.STARTING and parts is not None and parts.cluster.is_waiting_for_cluster:
         reasons.append(
             "the node has no data and has found no cluster to join; to form a new one, all"
             " controllers must run with the same list, and the first must have new.cluster set"
         )
-    if phase is not Phase.SERVING or parts is None or survey is None:
+    if phase is not NodePhase.SERVING or parts is None or survey is None:
         return Readiness((f"the node is {phase.value}", *reasons), details)
     cluster = parts.cluster
     details["cluster"] = f"{cluster.view.cluster_id:032x}"
-    details["registered"] = cluster.registered
-    if not cluster.registered:
+    details["registered"] = cluster.is_registered
+    if not cluster.is_registered:
         reasons.append("the node has not registered since its start")
-    reasons += _judge_metadata(parts, details)
-    reasons += _judge_replicas(parts, survey, details)
+    reasons += _evaluate_metadata(parts, details)
+    reasons += _evaluate_replicas(parts, survey, details)
     return Readiness(tuple(reasons), details)
 
 
-def _judge_metadata(parts: NodeParts, details: dict[str, Any]) -> list[str]:
+def _evaluate_metadata(parts: NodeParts, details: dict[str, Any]) -> list[str]:
     group = parts.raft.groups.get(METADATA_GROUP)
     if group is None:
         return ["the metadata is not on this node"]
     applied = parts.cluster.view.metadata_offset
-    committed = max(group.commit_end, _heard(group))
+    committed = max(group.commit_end, _reported_commit_end(group))
     details["metadata"] = {
         "leader": group.leader or 0,
         "applied": applied,
@@ -92,18 +92,20 @@ def _judge_metadata(parts: NodeParts, details: dict[str, Any]) -> list[str]:
         reasons.append(f"the replica of the metadata stopped: {group.failed}")
     elif group.leader is None or group.leader not in parts.raft.live_nodes():
         reasons.append("no live leader of the metadata is known")
-    elif group.role is not Role.LEADER and lag_of(group) is None:
+    elif group.role is not Role.LEADER and follower_lag(group) is None:
         reasons.append("the leader of the metadata has not reported its commit offset")
     if applied < committed:
         reasons.append(f"the metadata is applied up to {applied} of {committed}")
     return reasons
 
 
-def _heard(group: Group) -> int:
-    return group.heard_commit[1] if group.heard_commit is not None else 0
+def _reported_commit_end(group: RaftGroup) -> int:
+    return group.last_leader_commit[1] if group.last_leader_commit is not None else 0
 
 
-def _judge_replicas(parts: NodeParts, survey: Survey, details: dict[str, Any]) -> list[str]:
+def _evaluate_replicas(
+    parts: NodeParts, survey: ReplicaSurvey, details: dict[str, Any]
+) -> list[str]:
     lost = len(parts.cluster.lost_replicas)
     view = parts.cluster.view
     details["partitions"] = {
@@ -118,12 +120,12 @@ def _judge_replicas(parts: NodeParts, survey: Survey, details: dict[str, Any]) -
         "lost": lost,
     }
     named: list[dict[str, Any]] = []
-    for (topic_id, number), lag in worst(survey.own_lag):
+    for (topic_id, number), lag in most_lagging(survey.own_lag):
         topic = view.topic_by_id(topic_id)
         name = topic.name if topic is not None else str(topic_id)
         named.append({"topic": name, "partition": number, "records": lag})
     details["lag"] = {
-        "allowed": LAG_MAX,
+        "allowed": LAG_OFFSETS_MAX,
         "records": sum(survey.own_lag.values()),
         "partitions": named,
     }
@@ -132,7 +134,7 @@ def _judge_replicas(parts: NodeParts, survey: Survey, details: dict[str, Any]) -
         for count, what in (
             (survey.without_leader, "have no live leader"),
             (survey.failed, "stopped"),
-            (survey.behind, f"are more than {LAG_MAX} records behind"),
+            (survey.behind, f"are more than {LAG_OFFSETS_MAX} records behind"),
             (survey.unheard, "have not received their leader's commit offset"),
             (survey.installing, "wait for a copy of their leader's log"),
             (survey.missing, "are not created yet"),

@@ -18,18 +18,21 @@ SERVICE_NAMES = (
 )
 
 
-class Reflection:
+class ReflectionService:
     """Answers reflection requests about the public services."""
 
     def __init__(self, services: Sequence[str]) -> None:
         """`services` are full names whose descriptors must be in protobuf's default pool."""
-        self._answers = reflection.ReflectionServicer(services)
+        self._servicer = reflection.ReflectionServicer(services)
 
     def services(self) -> Sequence[Service]:
         """Return the reflection services for the listeners."""
-        return [Service(name, {}, {"ServerReflectionInfo": self._info}) for name in SERVICE_NAMES]
+        return [
+            Service(name, {}, {"ServerReflectionInfo": self._handle_reflection_stream})
+            for name in SERVICE_NAMES
+        ]
 
-    async def _info(self, stream: ServerStream) -> None:
+    async def _handle_reflection_stream(self, stream: ServerStream) -> None:
         while (data := await stream.receive()) is not None:
             try:
                 request = reflection_pb2.ServerReflectionRequest.FromString(data)
@@ -37,5 +40,5 @@ class Reflection:
                 raise CallFailed(
                     StatusCode.INVALID_ARGUMENT, "not a ServerReflectionRequest"
                 ) from error
-            for answer in self._answers.ServerReflectionInfo(iter((request,)), None):
+            for answer in self._servicer.ServerReflectionInfo(iter((request,)), None):
                 await stream.send(answer.SerializeToString())

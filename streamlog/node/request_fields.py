@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from itertools import accumulate
 from typing import Any, Final
 
-from replication.ports import Call
+from replication.ports import IncomingCall
 from streamlog.access.authenticator import has_credentials
 from streamlog.access.control import request_class
 from streamlog.cluster.calls import to_call_failed
@@ -23,33 +23,35 @@ from streamlog.model.record_set import MalformedPayload, read_field
 FIELDS_MAX: Final = 1 << 20
 UNCOUNTED_BYTES_MAX: Final = 2 * FIELDS_MAX
 """The largest request whose fields need not be counted, because each field takes at least two bytes."""
-FIELDS_PER_TURN: Final = 2_000
+FIELDS_PER_YIELD: Final = 2_000
 
 
-async def check_fields(call: Call, request: bytes) -> None:
+async def check_field_count(call: IncomingCall, request: bytes) -> None:
     """Raise CallFailed if the request is malformed or has more than FIELDS_MAX fields."""
     if not has_credentials(call) or not call.method.startswith("/streamlog."):
         return  # Requests of logins, health and reflection repeat no field.
     kind = request_class(call.method).DESCRIPTOR
     try:
-        for step, count in enumerate(accumulate(_counts(kind, request, 0, len(request))), start=1):
+        for step, count in enumerate(
+            accumulate(_field_counts(kind, request, 0, len(request))), start=1
+        ):
             if count > FIELDS_MAX:
                 why = f"the request has more than {FIELDS_MAX} fields; send several smaller ones"
                 raise to_call_failed(StreamlogError(Reason.INVALID_REQUEST, why))
-            if step % FIELDS_PER_TURN == 0:
+            if step % FIELDS_PER_YIELD == 0:
                 await asyncio.sleep(0)
     except MalformedPayload:
         why = f"{len(request)} bytes are not a {kind.full_name}"
         raise to_call_failed(StreamlogError(Reason.MALFORMED_MESSAGE, why)) from None
 
 
-def _counts(kind: Any, content: bytes, position: int, end: int) -> Iterator[int]:
+def _field_counts(kind: Any, content: bytes, position: int, end: int) -> Iterator[int]:
     fields = kind.fields_by_number
     while position < end:
         tag, start, position = read_field(content, position)
         yield 1
         if tag & 7 == 2 and tag < 1 << 32 and (field := fields.get(tag >> 3)):
             if field.message_type:
-                yield from _counts(field.message_type, content, start, min(position, end))
+                yield from _field_counts(field.message_type, content, start, min(position, end))
             elif field.cpp_type != field.CPPTYPE_STRING:
                 yield position - start  # Packed numbers.

@@ -15,22 +15,27 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
-from replication.ports import Clock, Worker
+from replication.ports import Clock, ComputeWorker
 from streamlog.cluster.metadata.state import Topic
 from streamlog.cluster.view import ClusterView
 from streamlog.model import batch as format_
 from streamlog.model.batch import BatchDraft
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.model.internal_topics import MAILBOXES, check_not_internal
-from streamlog.model.record_set import encode_payload, inflate, new_compressor, new_decompressor
+from streamlog.model.internal_topics import MAILBOXES_TOPIC, check_not_internal
+from streamlog.model.record_set import (
+    decompress_payload,
+    encode_payload,
+    new_compressor,
+    new_decompressor,
+)
 from streamlog.model.settings.topic import TopicConfig
 from streamlog.partitions.compression import BatchRecoder
 from streamlog.partitions.counters import TopicCounters, TrafficCounters
 from streamlog.partitions.deduplication import Deduplicator
-from streamlog.partitions.kafka_validation import validated
-from streamlog.partitions.keys import check_index, first_without_key
-from streamlog.partitions.partition import Partition
-from streamlog.partitions.proposer import Append
+from streamlog.partitions.kafka_validation import validate_kafka_batch
+from streamlog.partitions.keys import first_without_key, refuse_keyless_record
+from streamlog.partitions.partition import LocalPartition
+from streamlog.partitions.proposer import PartitionAppendResult
 from streamlog.partitions.schema_rules import SchemaRules
 from streamlog.partitions.timestamps import check_timestamps
 from streamlog.v1.record_pb2 import RecordSet
@@ -48,14 +53,14 @@ class PendingAppend:
 
     __slots__ = ("_callback", "append", "error", "is_settled")
 
-    def __init__(self, append: Append) -> None:
+    def __init__(self, append: PartitionAppendResult) -> None:
         self.append = append
         self.error: BaseException | None = append.error
         """Why the batch was refused or lost. It is final only once the append is settled."""
         self.is_settled = append.ready is None
         self._callback: Callable[[], None] | None = None
 
-    def when_settled(self, callback: Callable[[], None]) -> None:
+    def call_when_settled(self, callback: Callable[[], None]) -> None:
         """Call `callback` once the append is settled, which may be now. Only one can be registered."""
         if self.is_settled:
             callback()
@@ -64,13 +69,15 @@ class PendingAppend:
 
     def settle(self, failure: BaseException | None) -> None:
         """Record the end of the wait for the commit. A failure overrides a refusal."""
-        self.error, self.is_settled = failure or self.error, True
-        callback, self._callback = self._callback, None
+        self.error = failure or self.error
+        self.is_settled = True
+        callback = self._callback
+        self._callback = None
         if callback is not None:
             callback()
 
 
-_Unsettled = tuple[PendingAppend, BatchDraft, float]
+_UnsettledAppend = tuple[PendingAppend, BatchDraft, float]
 """An append, its batch, and the monotonic time at which it was made."""
 
 
@@ -96,14 +103,18 @@ class Appender:
         self,
         view: ClusterView,
         clock: Clock,
-        worker: Worker,
+        worker: ComputeWorker,
         deduplicator: Deduplicator,
         counters: TrafficCounters,
     ) -> None:
-        self._view, self._clock, self._worker = view, clock, worker
-        self._deduplicator, self._counters = deduplicator, counters
-        self._recoder, self._decompressor = BatchRecoder(), new_decompressor()
-        self._unsettled: dict[asyncio.Future[None], list[_Unsettled]] = {}
+        self._view = view
+        self._clock = clock
+        self._worker = worker
+        self._deduplicator = deduplicator
+        self._counters = counters
+        self._recoder = BatchRecoder()
+        self._decompressor = new_decompressor()
+        self._unsettled: dict[asyncio.Future[None], list[_UnsettledAppend]] = {}
         """The appends that wait for each future, so that a proposal needs only one callback."""
 
     def config_of(self, topic_id: int) -> TopicConfig:
@@ -124,7 +135,7 @@ class Appender:
         topic = self._view.topic_by_id(topic_id)
         return topic is not None and topic.config.validates_schemas
 
-    async def check_schemas(self, partition: Partition, draft: BatchDraft) -> None:
+    async def check_schemas(self, partition: LocalPartition, draft: BatchDraft) -> None:
         """Raise StreamlogError unless a well-formed batch passes its topic's schema validation.
 
         The retry of a stored batch always passes, because a refusal would tell its producer that it
@@ -136,7 +147,7 @@ class Appender:
 
     def append(
         self,
-        partition: Partition,
+        partition: LocalPartition,
         draft: BatchDraft,
         config: TopicConfig,
         *,
@@ -160,43 +171,47 @@ class Appender:
             StreamlogError: The topic does not accept the batch. Nothing was appended.
             ReplicationError: The proposal was refused. Nothing was appended.
         """
-        if config.compacts and require_keys:
-            plain = inflate(
+        if config.is_compacted and require_keys:
+            plain = decompress_payload(
                 draft.payload, draft.codec, draft.uncompressed_bytes, self._decompressor
             )
-            check_index(self._topic(draft.topic_id).name, first_without_key(plain, is_kafka=False))
+            refuse_keyless_record(
+                self._topic(draft.topic_id).name, first_without_key(plain, is_kafka=False)
+            )
         draft = self._recoder.recode(draft, config)
         if not draft.format_and_flags & format_.DEDUPLICATE:
-            return self._store(partition, draft, config, expected_end_offset, limit_timestamps)
+            return self._stamp_and_append(
+                partition, draft, config, expected_end_offset, limit_timestamps
+            )
         append = self._deduplicator.append(
             partition,
             draft,
             config,
             expected_end_offset,
-            self._now_ms(partition, config),
+            self._append_time_ms(partition, config),
             id_holder,
         )
-        return self._pending(append, draft)
+        return self._track_until_settled(append, draft)
 
     async def append_kafka(
-        self, partition: Partition, draft: BatchDraft, config: TopicConfig
+        self, partition: LocalPartition, draft: BatchDraft, config: TopicConfig
     ) -> PendingAppend:
         """Check the records of a batch in Kafka's format, and then append it as `append` does.
 
         This waits for the worker if the batch is too large to check on the event loop, and for the
         topic's schema validation.
         """
-        compacted_topic = self._topic(draft.topic_id).name if config.compacts else ""
-        draft = await validated(draft, config, self._worker, compacted_topic)
+        compacted_topic = self._topic(draft.topic_id).name if config.is_compacted else ""
+        draft = await validate_kafka_batch(draft, config, self._worker, compacted_topic)
         if config.validates_schemas:
             await self.check_schemas(partition, draft)
         # Retention would treat records without a timestamp as very old.
         lacks_time = draft.max_timestamp_ms == KAFKA_NO_TIMESTAMP
-        return self._store(partition, draft, config, None, True, must_stamp=lacks_time)
+        return self._stamp_and_append(partition, draft, config, None, True, must_stamp=lacks_time)
 
-    def _store(
+    def _stamp_and_append(
         self,
-        partition: Partition,
+        partition: LocalPartition,
         draft: BatchDraft,
         config: TopicConfig,
         expected_end_offset: int | None,
@@ -204,7 +219,7 @@ class Appender:
         *,
         must_stamp: bool = False,
     ) -> PendingAppend:
-        now_ms = self._now_ms(partition, config)
+        now_ms = self._append_time_ms(partition, config)
         stamps = must_stamp or config.message_timestamp_type == "append"
         if limit_timestamps and not stamps:
             check_timestamps(draft, config, now_ms)
@@ -213,9 +228,9 @@ class Appender:
             expected_end_offset=expected_end_offset,
             append_time_ms=now_ms if stamps else None,
         )
-        return self._pending(append, draft)
+        return self._track_until_settled(append, draft)
 
-    def _now_ms(self, partition: Partition, config: TopicConfig) -> int:
+    def _append_time_ms(self, partition: LocalPartition, config: TopicConfig) -> int:
         now_ms = self._clock.wall_ms()
         if config.message_timestamp_type != "append":
             return now_ms
@@ -223,20 +238,22 @@ class Appender:
             partition.log.segment_log, partition.group.term, now_ms
         )
 
-    def _pending(self, append: Append, draft: BatchDraft) -> PendingAppend:
+    def _track_until_settled(
+        self, append: PartitionAppendResult, draft: BatchDraft
+    ) -> PendingAppend:
         pending = PendingAppend(append)
         if (ready := append.ready) is None:
-            _count(self._counters.topic(draft.topic_id), append, draft)
+            _count_append(self._counters.topic(draft.topic_id), append, draft)
             return pending
         if (unsettled := self._unsettled.get(ready)) is None:
             unsettled = self._unsettled[ready] = []
-            ready.add_done_callback(self._settle)
+            ready.add_done_callback(self._settle_appends)
         unsettled.append((pending, draft, self._clock.monotonic_ms()))
         return pending
 
     async def append_records(
         self,
-        partition: Partition,
+        partition: LocalPartition,
         records: RecordSet,
         producer_id: int,
         epoch: int,
@@ -251,8 +268,8 @@ class Appender:
         Raises as `append` does, and also the errors that a producer would get as its result.
         """
         topic = self._topic(partition.topic_id)
-        config = topic.config if topic.name == MAILBOXES else writable_config(topic)
-        encode = partial(_draft_of, partition, records, config, producer_id, epoch, sequence)
+        config = topic.config if topic.name == MAILBOXES_TOPIC else writable_config(topic)
+        encode = partial(_encode_records, partition, records, config, producer_id, epoch, sequence)
         draft = encode() if records.ByteSize() <= INLINE_BYTES else await self._worker.run(encode)
         pending = self.append(partition, draft, config, limit_timestamps=False, require_keys=False)
         if pending.append.ready is not None:
@@ -260,27 +277,31 @@ class Appender:
         if pending.append.error is not None:
             raise pending.append.error
 
-    def _settle(self, ready: asyncio.Future[None]) -> None:
-        unsettled, failure = self._unsettled.pop(ready), ready.exception()
+    def _settle_appends(self, ready: asyncio.Future[None]) -> None:
+        unsettled = self._unsettled.pop(ready)
+        failure = ready.exception()
         if failure is None:
-            now_ms, commit_ms = self._clock.monotonic_ms(), self._counters.commit_ms
+            now_ms = self._clock.monotonic_ms()
+            commit_ms = self._counters.commit_ms
             topic = self._counters.topic(unsettled[0][1].topic_id)
             for pending, draft, appended_ms in unsettled:
                 commit_ms.add(now_ms - appended_ms)
-                _count(topic, pending.append, draft)
+                _count_append(topic, pending.append, draft)
         for pending, _, _ in unsettled:
             pending.settle(failure)
 
 
-def _count(topic: TopicCounters, append: Append, draft: BatchDraft) -> None:
+def _count_append(topic: TopicCounters, append: PartitionAppendResult, draft: BatchDraft) -> None:
     if append.error is None:
-        topic.acknowledged(
-            draft.record_count - append.left_out, len(draft.payload), duplicate=append.duplicate
+        topic.count_acknowledged(
+            draft.record_count - append.removed_duplicates,
+            len(draft.payload),
+            duplicate=append.duplicate,
         )
 
 
-def _draft_of(
-    partition: Partition,
+def _encode_records(
+    partition: LocalPartition,
     record_set: RecordSet,
     config: TopicConfig,
     producer_id: int,
@@ -291,7 +312,8 @@ def _draft_of(
     records = record_set.records
     times_ms = [record.timestamp_delta_ms for record in records]
     for number, record in enumerate(records):
-        record.offset_delta, record.timestamp_delta_ms = number, times_ms[number] - times_ms[0]
+        record.offset_delta = number
+        record.timestamp_delta_ms = times_ms[number] - times_ms[0]
     is_plain = config.compression_type == "none"
     encoded = encode_payload(
         record_set, None if is_plain else new_compressor(config.compression_level)

@@ -26,12 +26,12 @@ from streamlog.model.errors import Reason
 from streamlog.model.record_set import MalformedPayload
 from streamlog.model.settings.live import LiveSettings
 from streamlog.model.settings.topic import UNLIMITED, TopicConfig
-from streamlog.storage.group.cleaning import CleaningSettings, drop_deleted, is_due
+from streamlog.storage.group.cleaning import CleaningSettings, drop_deleted_files, is_cleaning_due
 from streamlog.storage.group.group_log import GroupLog
 from streamlog.storage.history.history import HistoryClosed
-from streamlog.storage.segments.orders import Order, OrderedLogs, committed_order
+from streamlog.storage.segments.orders import CleaningOrder, LogsToClean, committed_order
 
-PAUSE_MS: Final = 250
+RECHECK_INTERVAL_MS: Final = 250
 """How often the cleaner looks at replicas that wait for a commit, a follower, a reader or a transaction."""
 FOLLOWER_WAIT_MS: Final = 300_000
 """The longest time for which a leader keeps cleaned entries for a follower."""
@@ -42,7 +42,7 @@ _LOG = logging.getLogger(__name__)
 
 
 @dataclass(slots=True)
-class Backlog:
+class CleaningBacklog:
     """The state of a replica that has unfinished work. Times are monotonic milliseconds."""
 
     due_since_ms: float | None = None
@@ -66,14 +66,18 @@ class Cleaner:
         settings: LiveSettings,
         view: ClusterView,
         host: GroupHost,
-        ordered: OrderedLogs,
+        logs_to_clean: LogsToClean,
         clock: Clock,
         random: Random,
     ) -> None:
-        self._settings, self._view, self._host, self._ordered = settings, view, host, ordered
-        self._clock, self._random = clock, random
+        self._settings = settings
+        self._view = view
+        self._host = host
+        self._logs_to_clean = logs_to_clean
+        self._clock = clock
+        self._random = random
         self._paced_until_ms = 0.0
-        self.backlog: dict[GroupId, Backlog] = {}
+        self.backlog: dict[GroupId, CleaningBacklog] = {}
         self.passes = 0
         """The number of passes that have finished since the node started."""
         self.read_bytes = 0
@@ -84,24 +88,24 @@ class Cleaner:
     async def run(self) -> None:
         """Clean until cancelled."""
         while True:
-            for group_id, since_ms in self._ordered.take().items():
-                backlog = self.backlog.setdefault(group_id, Backlog())
+            for group_id, since_ms in self._logs_to_clean.take_all().items():
+                backlog = self.backlog.setdefault(group_id, CleaningBacklog())
                 if backlog.due_since_ms is None:
                     backlog.due_since_ms = since_ms
             for group_id in sorted(self.backlog, key=self._urgency):
                 await asyncio.sleep(0)
-                if await self._attend(group_id, self.backlog[group_id]):
+                if await self._work_on_replica(group_id, self.backlog[group_id]):
                     del self.backlog[group_id]
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(PAUSE_MS / 1_000 if self.backlog else None):
-                    await self._ordered.wait()
+                async with asyncio.timeout(RECHECK_INTERVAL_MS / 1_000 if self.backlog else None):
+                    await self._logs_to_clean.wait()
 
     def due_since_ms(self, group_id: GroupId) -> float | None:
         """Return the monotonic time since which a replica has waited for a cleaning pass, or None."""
         backlog = self.backlog.get(group_id)
         if backlog is not None and backlog.due_since_ms is not None:
             return backlog.due_since_ms
-        return self._ordered.since_ms.get(group_id)
+        return self._logs_to_clean.since_ms.get(group_id)
 
     def _urgency(self, group_id: GroupId) -> int:
         """Return a sort key that puts first the replicas that refuse readers or have an erasure due."""
@@ -110,9 +114,9 @@ class Cleaner:
             return 1
         records = log.records
         erases = any(each.erasure and each.position > records.cleaned_end for each in log.orders)
-        return 0 if erases or not records.has_compacted_required else 1
+        return 0 if erases or not records.has_required_compaction else 1
 
-    async def _attend(self, group_id: GroupId, backlog: Backlog) -> bool:
+    async def _work_on_replica(self, group_id: GroupId, backlog: CleaningBacklog) -> bool:
         """Do the replica's next piece of work, and return whether nothing is left to do."""
         group = self._host.groups.get(group_id)
         if group is None or not cast("GroupLog", group.log).orders:
@@ -120,35 +124,39 @@ class Cleaner:
         if self._clock.monotonic_ms() < backlog.retry_at_ms:
             return False
         try:
-            is_done = await self._clean(group, backlog)
+            is_done = await self._clean_and_release(group, backlog)
         except (HistoryClosed, OffsetOutOfRange):
             return False  # The log was replaced, or the records were deleted meanwhile.
         except (ReplicationError, MalformedPayload, OSError) as error:
             if not backlog.failure:
-                _LOG.warning("cleaning_failed", extra={**self._names(group), "reason": str(error)})
+                _LOG.warning(
+                    "cleaning_failed", extra={**self._log_event_fields(group), "reason": str(error)}
+                )
             backlog.failure, backlog.failure_reason = str(error), _reason_of(error).name
-            backlog.retry_at_ms = self._clock.monotonic_ms() + self._settings.now.retention_check_ms
+            backlog.retry_at_ms = (
+                self._clock.monotonic_ms() + self._settings.current.retention_check_ms
+            )
             return False
         backlog.failure = backlog.failure_reason = ""
         return is_done
 
-    async def _clean(self, group: ReplicatedGroup, backlog: Backlog) -> bool:
+    async def _clean_and_release(self, group: ReplicatedGroup, backlog: CleaningBacklog) -> bool:
         log = cast("GroupLog", group.log)
         records = log.records
         order = committed_order(records.orders, group.commit_end)
-        await drop_deleted(records, order)
+        await drop_deleted_files(records, order)
         # An open transaction's records may yet be aborted, so the pass waits for its end.
         if (
-            is_due(records, order)
+            is_cleaning_due(records, order)
             and records.stable_end(order.rewrite_below) == order.rewrite_below
         ):
             await self._run_pass(group, order)
-            backlog.partial_passes += is_due(records, order)
-        if log.records is not records or is_due(records, order):
+            backlog.partial_passes += is_cleaning_due(records, order)
+        if log.records is not records or is_cleaning_due(records, order):
             return False
         backlog.partial_passes = 0
         # The next order may be waiting for its commit, and then for another replica's long pass.
-        is_next_due = is_due(records, records.last_order)
+        is_next_due = is_cleaning_due(records, records.last_order)
         backlog.due_since_ms = self._clock.monotonic_ms() if is_next_due else None
         if not self._may_release(group, backlog):
             return False
@@ -156,33 +164,35 @@ class Cleaner:
         log.release_cleaned()
         return order == records.last_order and not records.history.has_unlisted_files
 
-    async def _run_pass(self, group: ReplicatedGroup, order: Order) -> None:
-        log, began_ms = cast("GroupLog", group.log), self._clock.monotonic_ms()
-        cleaning = await log.begin_cleaning(order, self._settings_of(group), self._pace)
+    async def _run_pass(self, group: ReplicatedGroup, order: CleaningOrder) -> None:
+        log = cast("GroupLog", group.log)
+        began_ms = self._clock.monotonic_ms()
+        cleaning = await log.begin_cleaning(order, self._settings_of(group), self._throttle)
         try:
             await cleaning.run()
         finally:
-            self.removed_records += cleaning.removed
+            self.removed_records += cleaning.removed_count
         self.passes += 1
         _LOG.info(
             "log_cleaned",
             extra={
-                **self._names(group),
+                **self._log_event_fields(group),
                 "end": log.records.history.end_offset,
-                "removed": cleaning.removed,
+                "removed": cleaning.removed_count,
                 "size_bytes": log.records.history.size_bytes,
                 "duration_ms": round(self._clock.monotonic_ms() - began_ms),
             },
         )
 
-    def _may_release(self, group: ReplicatedGroup, backlog: Backlog) -> bool:
+    def _may_release(self, group: ReplicatedGroup, backlog: CleaningBacklog) -> bool:
         """Return whether the cleaned entries may leave the Raft log now."""
-        log, now_ms = cast("GroupLog", group.log), self._clock.monotonic_ms()
+        log = cast("GroupLog", group.log)
+        now_ms = self._clock.monotonic_ms()
         history = log.records.history
         end = history.manifest.end
         if end <= log.start.end:
             return True
-        if history.copies or end > group.commit_end:
+        if history.outgoing_copies or end > group.commit_end:
             backlog.held_since_ms = None  # The receiver of a copy gets its time afterwards.
             return False
         if min(group.replica_progress().values(), default=end) >= end:
@@ -192,13 +202,13 @@ class Cleaner:
         erases = any(each.erasure and log.start.end < each.position <= end for each in log.orders)
         return now_ms - backlog.held_since_ms >= (ERASURE_WAIT_MS if erases else FOLLOWER_WAIT_MS)
 
-    async def _pace(self, size_bytes: int, *, is_read: bool = True) -> None:
+    async def _throttle(self, size_bytes: int, *, is_read: bool = True) -> None:
         """Count a piece of work, and sleep long enough to keep to the rate."""
         if is_read:
             self.read_bytes += size_bytes
         now_ms = self._clock.monotonic_ms()
         pause_ms = max(0.0, self._paced_until_ms - now_ms)
-        due_ms = 1_000 * size_bytes / self._settings.now.cleaner_bytes_per_second
+        due_ms = 1_000 * size_bytes / self._settings.current.cleaner_bytes_per_second
         self._paced_until_ms = now_ms + pause_ms + due_ms
         await asyncio.sleep(pause_ms / 1_000)
 
@@ -210,12 +220,12 @@ class Cleaner:
             file_bytes=config.segment_bytes,
             file_age_ms=min(config.segment_ms, config.retention_ms) if expires else None,
             compression_level=0 if config.compression_type == "none" else config.compression_level,
-            map_bytes=self._settings.now.cleaner_memory_bytes,
+            map_bytes=self._settings.current.cleaner_memory_bytes,
             secret=self._random.getrandbits(128).to_bytes(16),
-            bytes_per_second=self._settings.now.cleaner_bytes_per_second,
+            bytes_per_second=self._settings.current.cleaner_bytes_per_second,
         )
 
-    def _names(self, group: ReplicatedGroup) -> dict[str, object]:
+    def _log_event_fields(self, group: ReplicatedGroup) -> dict[str, object]:
         topic = self._view.topic_by_id(group.creation.topic_id)
         return {"topic": topic.name if topic else "", "partition": group.creation.partition}
 

@@ -26,7 +26,7 @@ from typing import Final
 
 from replication.types import GroupCreation, Offset, Position
 from streamlog.model.settings.topic import HOUR_MS, UNLIMITED, TopicConfig
-from streamlog.storage.segments.orders import Mark, Order
+from streamlog.storage.segments.orders import CleaningOrder, CompactionMark
 from streamlog.storage.segments.retention import SegmentExtent
 from streamlog.storage.segments.segment_index import NO_TIMESTAMP
 
@@ -36,7 +36,7 @@ MARKS_MAX: Final = 32
 
 
 def cleanable_end(
-    last: Order,
+    last: CleaningOrder,
     extents: Sequence[SegmentExtent],
     creation: GroupCreation,
     config: TopicConfig,
@@ -53,11 +53,12 @@ def cleanable_end(
         now_ms: The time of the cluster clock.
         held: The first offset that a queue still needs, if any.
     """
-    done = last.compact_below if config.compacts else creation.offset_at(last.rewrite_below)
+    done = last.compact_below if config.is_compacted else creation.offset_at(last.rewrite_below)
     # A record must keep its id for as long as the partition has to recognize that id.
     lag_ms = max(config.min_compaction_lag_ms, config.deduplication_window_ms)
     clean_bytes = dirty_bytes = 0
-    end, oldest_ms = None, now_ms
+    end = None
+    oldest_ms = now_ms
     for extent, following in zip_longest(extents, extents[1:]):
         end_offset = creation.offset_at(Position(extent.end))
         if end_offset <= max(done, last.start):
@@ -74,7 +75,7 @@ def cleanable_end(
             oldest_ms = min(oldest_ms, extent.created_at_ms)
     max_lag_ms = config.max_compaction_lag_ms
     is_due = (
-        not config.compacts
+        not config.is_compacted
         or dirty_bytes >= config.min_cleanable_dirty_ratio * (clean_bytes + dirty_bytes)
         or (max_lag_ms != UNLIMITED and now_ms - oldest_ms >= max_lag_ms)
     )
@@ -82,33 +83,41 @@ def cleanable_end(
 
 
 def next_order(
-    last: Order,
+    last: CleaningOrder,
     end: Position | None,
     first_tombstone: Offset | None,
     data_end: int,
     creation: GroupCreation,
     config: TopicConfig,
     now_ms: int,
-) -> Order | None:
+) -> CleaningOrder | None:
     """Return the cleaning order to issue after `last`, or None if none is needed.
 
     `end` is the result of `cleanable_end`, and `first_tombstone` the first in the leader's history.
     `data_end` is the offset after the partition's last record.
     """
-    order = _aged(last, data_end, config.delete_retention_ms, now_ms) if config.compacts else last
+    order = (
+        _advance_marks(last, data_end, config.delete_retention_ms, now_ms)
+        if config.is_compacted
+        else last
+    )
     if end is None:
         has_tombstones = first_tombstone is not None and first_tombstone < order.required_below
         return order if has_tombstones and order != last else None
     order = replace(order, rewrite_below=max(order.rewrite_below, end))
-    if not config.compacts:
+    if not config.is_compacted:
         return order
     offset = creation.offset_at(end)
     return replace(
-        order, compact_below=offset, marks=_thinned((*order.marks, Mark(offset, now_ms)))
+        order,
+        compact_below=offset,
+        marks=_limit_marks((*order.marks, CompactionMark(offset, now_ms))),
     )
 
 
-def without_aborted(markers: Iterable[Position], last: Order) -> Order | None:
+def order_to_remove_aborted(
+    markers: Iterable[Position], last: CleaningOrder
+) -> CleaningOrder | None:
     """Return an order that rewrites the log past the older half of its aborted transactions.
 
     Replicas can then forget those transactions. Return None while this replica still remembers
@@ -120,14 +129,17 @@ def without_aborted(markers: Iterable[Position], last: Order) -> Order | None:
     return replace(last, rewrite_below=ordered[len(ordered) // 2])
 
 
-def _aged(order: Order, data_end: int, retention_ms: int, now_ms: int) -> Order:
+def _advance_marks(
+    order: CleaningOrder, data_end: int, retention_ms: int, now_ms: int
+) -> CleaningOrder:
     """Return the order with its compaction marks advanced to the next stage where that is due."""
-    required, grace_ms = order.required_below, min(retention_ms, GRACE_MS_MAX)
+    required = order.required_below
+    grace_ms = min(retention_ms, GRACE_MS_MAX)
     marks = [mark for mark in order.marks if mark.offset <= required]
     ordered = order.marks[len(marks) :]
     if ripe := [mark.offset for mark in ordered if now_ms - mark.since_ms >= grace_ms]:
         required = ripe[-1]
-        marks.append(Mark(required, now_ms))
+        marks.append(CompactionMark(required, now_ms))
     expired = [mark.offset for mark in marks if now_ms - mark.since_ms >= retention_ms]
     removed = max(order.tombstones_below, min(max(expired, default=0), data_end - 1))
     marks += [mark for mark in ordered if mark.offset > required]
@@ -135,7 +147,7 @@ def _aged(order: Order, data_end: int, retention_ms: int, now_ms: int) -> Order:
     return replace(order, required_below=required, tombstones_below=Offset(removed), marks=kept)
 
 
-def _thinned(marks: tuple[Mark, ...]) -> tuple[Mark, ...]:
+def _limit_marks(marks: tuple[CompactionMark, ...]) -> tuple[CompactionMark, ...]:
     """Drop a mark if there are too many. Its tombstones then wait for the next mark.
 
     The chosen mark is the one whose neighbours are closest in time, so that the marks spread evenly.

@@ -11,9 +11,9 @@ from typing import cast
 
 from replication.group import ReplicatedGroup
 from streamlog.model.settings.topic import TopicConfig
-from streamlog.partitions.cleaner import Backlog, Cleaner
-from streamlog.partitions.retention import Retention
-from streamlog.storage.group.cleaning import is_due
+from streamlog.partitions.cleaner import Cleaner, CleaningBacklog
+from streamlog.partitions.retention import RetentionEnforcer
+from streamlog.storage.group.cleaning import is_cleaning_due
 from streamlog.storage.group.group_log import GroupLog
 from streamlog.storage.segments.orders import committed_order
 
@@ -43,27 +43,30 @@ def cleaning_status(
     group: ReplicatedGroup,
     config: TopicConfig,
     cleaner: Cleaner,
-    retention: Retention,
+    retention: RetentionEnforcer,
     now_ms: float,
 ) -> CleaningStatus | None:
     """Describe a replica at a monotonic time.
 
     Return None if nothing cleans its topic, or if the replica waits for a copy of its log.
     """
-    log, group_id = cast("GroupLog", group.log), group.creation.group_id
-    is_cleaned = config.compacts or config.merge_batches
+    log = cast("GroupLog", group.log)
+    group_id = group.creation.group_id
+    is_cleaned = config.is_compacted or config.merge_batches
     if log.needs_install or not (is_cleaned or (log.orders and log.orders[-1].rewrite_below)):
         return None
-    records, backlog = log.records, cleaner.backlog.get(group_id) or Backlog()
+    records = log.records
+    backlog = cleaner.backlog.get(group_id) or CleaningBacklog()
     manifest = records.history.manifest
-    due_ms, holder = 0, ""
-    if is_due(records, order := committed_order(records.orders, group.commit_end)):
+    due_ms = 0
+    holder = ""
+    if is_cleaning_due(records, order := committed_order(records.orders, group.commit_end)):
         due_ms = _elapsed_ms(cleaner.due_since_ms(group_id), now_ms)
-        holder = records.holder_of(order.rewrite_below)
-    postponed = retention.postponed.get(group_id) if group.established else None
+        holder = records.oldest_open_transaction_id(order.rewrite_below)
+    postponed = retention.postponed.get(group_id) if group.is_established_leader else None
     return CleaningStatus(
-        compacts=config.compacts,
-        compacted_offset=manifest.compacted,
+        compacts=config.is_compacted,
+        compacted_offset=manifest.compacted_below,
         cleaned_bytes=records.history.size_bytes,
         uncleaned_bytes=sum(
             each.size for each in records.segments.segments if each.end > manifest.end
@@ -72,7 +75,7 @@ def cleaning_status(
         partial_passes=backlog.partial_passes,
         failure_reason=backlog.failure_reason,
         failure=backlog.failure,
-        refuses_readers=not records.has_compacted_required,
+        refuses_readers=not records.has_required_compaction,
         postponed_by=postponed.cause if postponed else "",
         postponed_ms=_elapsed_ms(postponed.since_ms, now_ms) if postponed else 0,
         waits_for_transaction=holder,

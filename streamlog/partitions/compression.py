@@ -25,7 +25,7 @@ from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.kafka_compression import decompress
 from streamlog.model.record_set import (
     COMPRESS_FROM_BYTES,
-    inflate,
+    decompress_payload,
     new_compressor,
     new_decompressor,
 )
@@ -48,12 +48,12 @@ class BatchRecoder:
         """
         codec = draft.codec
         if config.compression_type == "zstd" and codec == CODEC_NONE:
-            return self._compressed(draft, config.compression_level)
+            return self._compress(draft, config.compression_level)
         if config.compression_type == "none" and codec != CODEC_NONE:
-            return self._plain(draft, codec, config.max_batch_bytes)
+            return self._decompress(draft, codec, config.max_batch_bytes)
         return draft
 
-    def _compressed(self, draft: BatchDraft, level: int) -> BatchDraft:
+    def _compress(self, draft: BatchDraft, level: int) -> BatchDraft:
         if len(draft.payload) < COMPRESS_FROM_BYTES:
             return draft
         compressor = self._compressors.get(level)
@@ -64,7 +64,7 @@ class BatchRecoder:
             _with_payload(draft, CODEC_ZSTD, packed) if len(packed) < len(draft.payload) else draft
         )
 
-    def _plain(self, draft: BatchDraft, codec: int, max_batch_bytes: int) -> BatchDraft:
+    def _decompress(self, draft: BatchDraft, codec: int, max_batch_bytes: int) -> BatchDraft:
         if draft.uncompressed_bytes > max_batch_bytes:
             raise StreamlogError(
                 Reason.BATCH_TOO_LARGE,
@@ -75,7 +75,9 @@ class BatchRecoder:
         if draft.format_and_flags & VERSION_MASK == KAFKA_FORMAT_VERSION:
             plain = decompress(draft.payload, codec)
         else:
-            plain = inflate(draft.payload, codec, draft.uncompressed_bytes, self._decompressor)
+            plain = decompress_payload(
+                draft.payload, codec, draft.uncompressed_bytes, self._decompressor
+            )
         return _with_payload(draft, CODEC_NONE, plain)
 
 

@@ -16,7 +16,7 @@ from collections import OrderedDict
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from replication.ports import Worker
+from replication.ports import ComputeWorker
 from streamlog.client import compiled
 from streamlog.model.batch import (
     APPEND_TIME,
@@ -29,12 +29,17 @@ from streamlog.model.batch import (
     BatchHeader,
     iterate_frames,
     payload_crc32c,
-    read_place,
+    read_size_and_offsets,
 )
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.kafka_compression import decompress
 from streamlog.model.kafka_records import kafka_to_native, native_to_kafka, read_kafka_records
-from streamlog.model.record_set import MalformedPayload, inflate, new_compressor, new_decompressor
+from streamlog.model.record_set import (
+    MalformedPayload,
+    decompress_payload,
+    new_compressor,
+    new_decompressor,
+)
 from streamlog.model.sparse import is_sparse, offset_deltas
 from streamlog.v1.record_pb2 import RecordSet
 
@@ -47,18 +52,18 @@ NO_TIMESTAMP: Final = -1
 """The first timestamp of a Kafka batch without records."""
 
 
-class Conversions:
+class BatchConverter:
     """Runs a node's batch conversions, and caches the most recently used results."""
 
-    def __init__(self, worker: Worker) -> None:
+    def __init__(self, worker: ComputeWorker) -> None:
         self._worker = worker
-        self._turn = asyncio.Lock()
+        self._conversion_lock = asyncio.Lock()
         self._cache: OrderedDict[BatchHeader, list[bytes]] = OrderedDict()
         """The converted frames, least recently used first. A header has the log, offset and term.
         """
         self.cached_bytes = 0
 
-    async def frames_in(
+    async def frames_in_format(
         self, version: int, stored: bytes, offset: int, max_bytes: int
     ) -> list[bytes]:
         """Return the first frames of `stored` in the format `version`.
@@ -73,21 +78,21 @@ class Conversions:
             if header.version == version or header.control:
                 found[header] = [stored[position : position + header.frame_bytes]]
             else:
-                found[header] = self._cached(header)
+                found[header] = self._cached_frames(header)
                 if not found[header]:
                     missing[header] = header.payload(stored, position)
                 room -= header.uncompressed_bytes
             if room <= 0 or len(found) == BATCHES_MAX:
                 break
         if missing:
-            async with self._turn:
-                found |= await self._convert(missing)
+            async with self._conversion_lock:
+                found |= await self._convert_and_cache(missing)
         frames: list[bytes] = []
         for pieces in found.values():
             for frame in pieces:
                 if frames and len(frame) > max_bytes:
                     return frames
-                if frames or read_place(frame, 0)[2] > offset:
+                if frames or read_size_and_offsets(frame, 0)[2] > offset:
                     frames.append(frame)
                     max_bytes -= len(frame)
         return frames
@@ -97,39 +102,42 @@ class Conversions:
         rewritten batch has another header, but they should not stay in memory either.
         """
         for header in [each for each in self._cache if each.topic_id == topic_id]:
-            self.cached_bytes -= _cost(self._cache.pop(header))
+            self.cached_bytes -= _cache_size_bytes(self._cache.pop(header))
 
-    async def _convert(self, payloads: dict[BatchHeader, bytes]) -> dict[BatchHeader, list[bytes]]:
-        found = {header: self._cached(header) for header in payloads}
+    async def _convert_and_cache(
+        self, payloads: dict[BatchHeader, bytes]
+    ) -> dict[BatchHeader, list[bytes]]:
+        found = {header: self._cached_frames(header) for header in payloads}
         if missing := [header for header, frames in found.items() if not frames]:
             found |= await self._worker.run(
                 lambda: {header: convert(header, payloads[header]) for header in missing}
             )
         for header in missing:
             self._cache[header] = found[header]
-            self.cached_bytes += _cost(found[header])
+            self.cached_bytes += _cache_size_bytes(found[header])
         while self.cached_bytes > CACHE_BYTES and len(self._cache) > 1:
-            self.cached_bytes -= _cost(self._cache.popitem(last=False)[1])
+            self.cached_bytes -= _cache_size_bytes(self._cache.popitem(last=False)[1])
         return found
 
-    def _cached(self, header: BatchHeader) -> list[bytes]:
+    def _cached_frames(self, header: BatchHeader) -> list[bytes]:
         if header not in self._cache:
             return []
         self._cache.move_to_end(header)
         return self._cache[header]
 
 
-def _cost(frames: list[bytes]) -> int:
+def _cache_size_bytes(frames: list[bytes]) -> int:
     return ENTRY_OVERHEAD_BYTES + sum(map(len, frames))
 
 
 def convert(header: BatchHeader, payload: bytes) -> list[bytes]:
     """Return the frames of a data batch in the other format. Raises CORRUPT_LOG."""
-    frames, base = [], header.base_offset
+    frames = []
+    base = header.base_offset
     other = _to_native if header.version == KAFKA_FORMAT_VERSION else _to_kafka
     try:
         for draft in other(header, payload):
-            if header.append_time:
+            if header.has_append_time:
                 draft.format_and_flags |= APPEND_TIME
                 draft.max_timestamp_ms = header.max_timestamp_ms
             draft.payload_checksum = payload_crc32c(draft, draft.payload)
@@ -141,10 +149,11 @@ def convert(header: BatchHeader, payload: bytes) -> list[bytes]:
 
 
 def _to_native(header: BatchHeader, payload: bytes) -> Iterator[BatchDraft]:
-    plain, at = decompress(payload, header.codec), 0
+    plain = decompress(payload, header.codec)
+    at = 0
     deltas = offset_deltas(header, (record for record, _ in read_kafka_records(plain)))
     if not deltas:
-        yield _draft(header, FORMAT_VERSION, b"", 0, header.span)
+        yield _draft_from_header(header, FORMAT_VERSION, b"", 0, header.span)
     done = start = 0  # The records and the offsets that the earlier pieces cover.
     while at < len(plain):
         piece = compiled.codec.kafka_to_native(plain, at) if compiled.codec else None
@@ -152,10 +161,11 @@ def _to_native(header: BatchHeader, payload: bytes) -> Iterator[BatchDraft]:
         span = count
         if is_sparse(header):
             own = [each - start for each in deltas[done : done + count]]
-            records = _renumbered(records, own)
+            records = _renumber_records(records, own)
             span = own[-1] + 1 if at < len(plain) else header.span - start
-        done, start = done + count, start + span
-        draft = _draft(header, FORMAT_VERSION, records, count, span)
+        done = done + count
+        start = start + span
+        draft = _draft_from_header(header, FORMAT_VERSION, records, count, span)
         draft.max_timestamp_ms = header.first_timestamp_ms + greatest_delta_ms
         if header.codec != CODEC_NONE:
             draft.format_and_flags = FORMAT_VERSION | CODEC_ZSTD << CODEC_SHIFT
@@ -163,7 +173,7 @@ def _to_native(header: BatchHeader, payload: bytes) -> Iterator[BatchDraft]:
         yield draft
 
 
-def _renumbered(serialized: bytes, deltas: Sequence[int]) -> bytes:
+def _renumber_records(serialized: bytes, deltas: Sequence[int]) -> bytes:
     record_set = RecordSet.FromString(serialized)
     for record, offset_delta in zip(record_set.records, deltas, strict=True):
         record.offset_delta = offset_delta
@@ -172,17 +182,23 @@ def _renumbered(serialized: bytes, deltas: Sequence[int]) -> bytes:
 
 def _to_kafka(header: BatchHeader, payload: bytes) -> Iterator[BatchDraft]:
     if header.codec != CODEC_NONE:
-        payload = inflate(payload, header.codec, header.uncompressed_bytes, new_decompressor())
+        payload = decompress_payload(
+            payload, header.codec, header.uncompressed_bytes, new_decompressor()
+        )
     codec = compiled.codec
     records = codec.native_to_kafka(payload, header.record_count, header.span) if codec else None
     records = records or native_to_kafka(payload, header)
-    draft = _draft(header, KAFKA_FORMAT_VERSION, records, header.record_count, header.span)
+    draft = _draft_from_header(
+        header, KAFKA_FORMAT_VERSION, records, header.record_count, header.span
+    )
     if not records:
         draft.first_timestamp_ms = NO_TIMESTAMP
     yield draft
 
 
-def _draft(header: BatchHeader, version: int, records: bytes, count: int, span: int) -> BatchDraft:
+def _draft_from_header(
+    header: BatchHeader, version: int, records: bytes, count: int, span: int
+) -> BatchDraft:
     return BatchDraft(
         topic_id=header.topic_id,
         partition=header.partition,

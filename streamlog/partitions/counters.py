@@ -31,10 +31,10 @@ class TopicCounters:
     """The records that were sent to readers, without control entries."""
     fetched_bytes: int = 0
     follower_fetched_bytes: int = 0
-    step: list[int] = field(default_factory=lambda: [0] * 4, compare=False)
+    history_row: list[int] = field(default_factory=lambda: [0] * 4, compare=False)
     """Records in, bytes in, records out and bytes out, in the metric history's current step."""
 
-    def acknowledged(self, records: int, size_bytes: int, *, duplicate: bool) -> None:
+    def count_acknowledged(self, records: int, size_bytes: int, *, duplicate: bool) -> None:
         """Count a produced batch that was acknowledged."""
         if duplicate:
             self.duplicate_batches += 1
@@ -42,16 +42,16 @@ class TopicCounters:
             self.produced_batches += 1
             self.produced_records += records
             self.produced_bytes += size_bytes
-            self.step[0] += records
-            self.step[1] += size_bytes
+            self.history_row[0] += records
+            self.history_row[1] += size_bytes
 
-    def fetched(self, records: int, size_bytes: int, *, as_follower: bool) -> None:
+    def count_fetched(self, records: int, size_bytes: int, *, as_follower: bool) -> None:
         """Count a fetch response that was sent to a reader."""
         self.fetch_responses += 1
         self.fetched_records += records
         self.fetched_bytes += size_bytes
-        self.step[2] += records
-        self.step[3] += size_bytes
+        self.history_row[2] += records
+        self.history_row[3] += size_bytes
         if as_follower:
             self.follower_fetched_bytes += size_bytes
 
@@ -65,13 +65,13 @@ class TrafficCounters:
         """The time from receiving a batch to its result, including waits for memory."""
         self.commit_ms = Histogram()
         """The time from accepting a batch to its commit."""
-        self.refused: dict[tuple[str, str], int] = {}
+        self.error_counts: dict[tuple[str, str], int] = {}
         """The number of errors returned within streams or for whole calls, by method and reason."""
         self.stream_budget_waits = 0
         """How often reading from a Produce stream paused at the stream's own limit."""
         self.disk_fetches = 0
         """How many reads for a Fetch had to wait for the disk."""
-        self.step_of: Callable[[int], list[int]] | None = None
+        self.history_row_of: Callable[[int], list[int]] | None = None
         """Returns the metric history's current row for a topic id."""
 
     def topic(self, topic_id: int) -> TopicCounters:
@@ -79,14 +79,14 @@ class TrafficCounters:
         counters = self._topics.get(topic_id)
         if counters is None:
             counters = self._topics[topic_id] = TopicCounters()
-        if self.step_of is not None:
-            counters.step = self.step_of(topic_id)
+        if self.history_row_of is not None:
+            counters.history_row = self.history_row_of(topic_id)
         return counters
 
-    def refuse(self, method: str, reason: str) -> None:
+    def count_error(self, method: str, reason: str) -> None:
         """Count an error that was returned to a client."""
         key = (method, reason)
-        self.refused[key] = self.refused.get(key, 0) + 1
+        self.error_counts[key] = self.error_counts.get(key, 0) + 1
 
     def topics(self) -> list[tuple[int, TopicCounters]]:
         """Return the counters of all topics, sorted by topic id."""

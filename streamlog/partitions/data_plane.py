@@ -7,7 +7,7 @@ from functools import partial
 
 from replication.cluster_clock import ClusterClock
 from replication.group import GroupHost, ReplicatedGroup
-from replication.intervals import run_rounds
+from replication.intervals import run_periodically
 from replication.ports import Ports, Service
 from replication.tasks import TaskOwner
 from streamlog.cluster.cluster import Cluster
@@ -17,19 +17,19 @@ from streamlog.partitions import watermarks
 from streamlog.partitions.append import Appender
 from streamlog.partitions.cleaner import Cleaner
 from streamlog.partitions.cleaning_status import CleaningStatus, cleaning_status
-from streamlog.partitions.conversion import Conversions
+from streamlog.partitions.conversion import BatchConverter
 from streamlog.partitions.counters import TrafficCounters
 from streamlog.partitions.deduplication import Deduplicator
-from streamlog.partitions.leader_calls import LeaderCalls
-from streamlog.partitions.partitions import Partitions
-from streamlog.partitions.racks import Racks
-from streamlog.partitions.record_ids import RecordIds
-from streamlog.partitions.retention import Retention
-from streamlog.partitions.tiering.replica import Shared
-from streamlog.partitions.tiering.service import Tiering
+from streamlog.partitions.leader_calls import PartitionLeaderCalls
+from streamlog.partitions.partitions import LocalPartitions
+from streamlog.partitions.racks import RackRouter
+from streamlog.partitions.record_ids import RecordIdIndexes
+from streamlog.partitions.retention import RetentionEnforcer
+from streamlog.partitions.tiering.replica import TieringResources
+from streamlog.partitions.tiering.service import TieringScheduler
 from streamlog.serving.budget import ByteBudget
-from streamlog.serving.handlers import Handlers
-from streamlog.storage.segments.orders import OrderedLogs
+from streamlog.serving.handlers import HandlerFactory
+from streamlog.storage.segments.orders import LogsToClean
 from streamlog.storage.tier.cache import RemoteCache
 
 _LOG = logging.getLogger(__name__)
@@ -49,33 +49,36 @@ class DataPlane:
         cluster: Cluster,
         raft: GroupHost,
         counters: TrafficCounters,
-        ordered: OrderedLogs,
+        logs_to_clean: LogsToClean,
         remote: RemoteCache,
     ) -> None:
-        config, view = settings.now, cluster.view
-        self._settings, self._cluster, self._clock = settings, cluster, clock
+        config = settings.current
+        view = cluster.view
+        self._settings = settings
+        self._cluster = cluster
+        self._clock = clock
         self._tasks = TaskOwner(log_task_failure)
         self.counters = counters
-        self.partitions = Partitions(config.node_id, view, raft)
-        deduplicator = Deduplicator(RecordIds(view, clock, ports.worker, self._tasks))
+        self.partitions = LocalPartitions(config.node_id, view, raft)
+        deduplicator = Deduplicator(RecordIdIndexes(view, clock, ports.worker, self._tasks))
         self.appender = Appender(view, clock, ports.worker, deduplicator, counters)
         self.produce_budget = ByteBudget(config.node_inflight_bytes)
         """Bounds the bytes of batches that were received and are not answered yet."""
         self.fetch_budget = ByteBudget(config.fetch_buffer_bytes)
         """Bounds the bytes that are being read from disk for clients."""
-        self.conversions = Conversions(ports.worker)
-        self.leader_calls = LeaderCalls(
+        self.conversions = BatchConverter(ports.worker)
+        self.leader_calls = PartitionLeaderCalls(
             config.node_id, view, raft, self.partitions, ports.network, log_task_failure
         )
-        self.racks = Racks(config.node_id, view, raft, self.leader_calls, self._tasks)
-        self.remote = remote
-        shared = Shared(remote.store, settings, clock, ports.random)
-        self.tiering = Tiering(shared, view, raft, self.partitions, self._tasks)
-        self.retention = Retention(cluster, raft, self.partitions, clock, self.tiering)
-        self.cleaner = Cleaner(settings, view, raft, ordered, clock, ports.random)
+        self.racks = RackRouter(config.node_id, view, raft, self.leader_calls, self._tasks)
+        self.remote_cache = remote
+        shared = TieringResources(remote.store, settings, clock, ports.random)
+        self.tiering = TieringScheduler(shared, view, raft, self.partitions, self._tasks)
+        self.retention = RetentionEnforcer(cluster, raft, self.partitions, clock, self.tiering)
+        self.cleaner = Cleaner(settings, view, raft, logs_to_clean, clock, ports.random)
         settings.on_change(self._resize_budgets)
 
-    def services(self, handlers: Handlers) -> list[Service]:
+    def services(self, handlers: HandlerFactory) -> list[Service]:
         """Return the services that other nodes call."""
         serve = handlers.stream(partial(watermarks.serve_watermarks, self.partitions))
         return [
@@ -83,7 +86,7 @@ class DataPlane:
             self.leader_calls.service(),
         ]
 
-    def cleaning_of(self, group: ReplicatedGroup) -> CleaningStatus | None:
+    def cleaning_status_of(self, group: ReplicatedGroup) -> CleaningStatus | None:
         """Describe the cleaning of a replica, or return None if nothing cleans it."""
         if (topic := self._cluster.view.topic_by_id(group.creation.topic_id)) is None:
             return None
@@ -94,7 +97,10 @@ class DataPlane:
         """Start retention, the cleaner and tiering. The node must know its metadata."""
         self._cluster.on_replica_removed(self.partitions.drop_removed)
         self._tasks.start(
-            run_rounds(self.retention.round, lambda: self._settings.now.retention_check_ms),
+            run_periodically(
+                self.retention.apply_to_all_replicas,
+                lambda: self._settings.current.retention_check_ms,
+            ),
             "retention",
         )
         self._tasks.start(self.cleaner.run(), "cleaner")
@@ -103,7 +109,7 @@ class DataPlane:
     async def stop(self) -> None:
         """Stop the background work, and fail the open calls to other nodes."""
         await self._tasks.stop()
-        await self.remote.stop()
+        await self.remote_cache.stop()
         await self.leader_calls.stop()
 
     def _resize_budgets(self, now: NodeConfig) -> None:

@@ -18,31 +18,32 @@ from streamlog.model.record_set import (
     new_decompressor,
 )
 from streamlog.model.settings.topic import TopicConfig
-from streamlog.partitions.partition import Partition
-from streamlog.partitions.proposer import Append
-from streamlog.partitions.record_ids import RecordIds, StoredIds, ids_of
-from streamlog.storage.segments.log_state import Fresh
-from streamlog.storage.validation import check_size, invalid
+from streamlog.partitions.partition import LocalPartition
+from streamlog.partitions.proposer import PartitionAppendResult
+from streamlog.partitions.record_ids import RecordIdIndexes, StoredIds, ids_of
+from streamlog.storage.segments.log_state import FreshBatch
+from streamlog.storage.validation import check_size, invalid_field_error
 from streamlog.v1.record_pb2 import Record, RecordSet
 
 
 class Deduplicator:
     """Removes duplicate records from the batches of one node, and reuses its zstd contexts."""
 
-    def __init__(self, ids: RecordIds) -> None:
+    def __init__(self, ids: RecordIdIndexes) -> None:
         self._ids = ids
-        self._compressor, self._decompressor = new_compressor(), new_decompressor()
+        self._compressor = new_compressor()
+        self._decompressor = new_decompressor()
 
     def append(
         self,
-        partition: Partition,
+        partition: LocalPartition,
         draft: BatchDraft,
         config: TopicConfig,
         expected_end_offset: int | None,
         now_ms: int,
         holder: str,
-    ) -> Append:
-        """Append a valid batch that has the flag DEDUPLICATE, as `Partition.append` does.
+    ) -> PartitionAppendResult:
+        """Append a valid batch that has the flag DEDUPLICATE, as `LocalPartition.append` does.
 
         The new ids count against the share of `holder`. Raises StreamlogError.
         """
@@ -53,8 +54,8 @@ class Deduplicator:
                 " or send no id",
             )
         if draft.base_sequence:
-            raise invalid("base_sequence of a batch with ids", draft.base_sequence, "0")
-        partition.proposer.flush_producer(draft.producer_id)  # For `_is_fresh`.
+            raise invalid_field_error("base_sequence of a batch with ids", draft.base_sequence, "0")
+        partition.proposer.flush_producer(draft.producer_id)  # For `_is_new_batch`.
         since_ms = now_ms - config.deduplication_window_ms
         index = self._ids.index(partition, since_ms)
         sent = decode_payload(
@@ -75,10 +76,10 @@ class Deduplicator:
                 new.setdefault(record_id, record)
         if not new:
             committed = partition.when_committed(max(offsets.values()) + 1)
-            append = Append(committed, offsets[ids[0]], duplicate=True)
+            append = PartitionAppendResult(committed, offsets[ids[0]], duplicate=True)
         else:
             # A retry that arrives after the window stays whole, so its sequence identifies it.
-            if _is_fresh(partition, draft):
+            if _is_new_batch(partition, draft):
                 if full := self._ids.capacity_error(index, len(new), holder):
                     raise full
                 if len(new) < len(ids):
@@ -96,7 +97,7 @@ class Deduplicator:
                 return append
             self._ids.add(index, StoredIds(tuple(new), append.base_offset, now_ms, holder))
             offsets.update((each, offset) for offset, each in enumerate(new, append.base_offset))
-            append.left_out = len(ids) - len(new)
+            append.removed_duplicates = len(ids) - len(new)
         if len(new) < len(ids):
             append.offsets = [offsets[each] for each in ids]
         return append
@@ -117,11 +118,11 @@ class Deduplicator:
         )
 
 
-def _is_fresh(partition: Partition, draft: BatchDraft) -> bool:
+def _is_new_batch(partition: LocalPartition, draft: BatchDraft) -> bool:
     if not draft.has_producer:
         return True
     try:
         seen = partition.log.check_sequence(draft.producer_id, draft.producer_epoch, 0, draft.span)
     except StreamlogError:
         return False
-    return isinstance(seen, Fresh)
+    return isinstance(seen, FreshBatch)

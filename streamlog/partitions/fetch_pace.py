@@ -22,7 +22,7 @@ QUIET_AFTER_S: Final = 0.25
 """Pacing ends after this long without an append."""
 
 
-class FetchPace:
+class FetchPacer:
     """Paces the responses of one Fetch stream."""
 
     def __init__(self, appended_bytes: Callable[[], int]) -> None:
@@ -33,12 +33,12 @@ class FetchPace:
         self._quiet_at_s = float("-inf")
         self._burst_bytes = self._left_bytes = BURST_BYTES
 
-    def limit(self, max_bytes: int) -> int:
+    def response_bytes_max(self, max_bytes: int) -> int:
         """Return the maximum size of the next response, in bytes."""
         is_quiet = self._loop.time() >= self._quiet_at_s
         return max_bytes if is_quiet else min(max_bytes, self._burst_bytes)
 
-    async def sent(self, size_bytes: int) -> None:
+    async def count_and_pause(self, size_bytes: int) -> None:
         """Count a response, and pause if it ends the burst."""
         self._left_bytes -= size_bytes
         if self._left_bytes > 0:

@@ -2,14 +2,14 @@
 
 Small batches are checked on the event loop by the compiled codec, and all others on the worker.
 
-Invariant: readers of both protocols can read every batch that `validated` accepts.
+Invariant: readers of both protocols can read every batch that `validate_kafka_batch` accepts.
 """
 
 from __future__ import annotations
 
 from typing import Final
 
-from replication.ports import Worker
+from replication.ports import ComputeWorker
 from streamlog.client import compiled
 from streamlog.model.batch import CODEC_NONE, BatchDraft, payload_crc32c
 from streamlog.model.errors import Reason, StreamlogError
@@ -18,8 +18,8 @@ from streamlog.model.kafka_records import check_kafka_records
 from streamlog.model.record_set import MalformedPayload
 from streamlog.model.settings.topic import TopicConfig
 from streamlog.partitions.compression import BatchRecoder
-from streamlog.partitions.keys import check_index, first_without_key
-from streamlog.storage.validation import TIMESTAMP_MS_MAX, check_size, invalid
+from streamlog.partitions.keys import first_without_key, refuse_keyless_record
+from streamlog.storage.validation import TIMESTAMP_MS_MAX, check_size, invalid_field_error
 
 ON_LOOP_BYTES_MAX: Final = 1024 * 1024
 """The largest uncompressed batch to check on the event loop, in one call of the compiled codec."""
@@ -28,8 +28,8 @@ ON_LOOP_INFLATED_BYTES_MAX: Final = 64 * 1024
 """Decompressing up to this size costs less than handing the work to a thread."""
 
 
-async def validated(
-    draft: BatchDraft, config: TopicConfig, worker: Worker, compacted_topic: str = ""
+async def validate_kafka_batch(
+    draft: BatchDraft, config: TopicConfig, worker: ComputeWorker, compacted_topic: str = ""
 ) -> BatchDraft:
     """Check every record, and return the batch in the form that its topic stores.
 
@@ -37,7 +37,8 @@ async def validated(
 
     Raises BATCH_TOO_LARGE or INVALID_BATCH.
     """
-    payload, codec = draft.payload, draft.codec
+    payload = draft.payload
+    codec = draft.codec
     check_size(payload, config.max_batch_bytes)
     if codec == CODEC_NONE:
         is_quick = config.compression_type != "zstd" and len(payload) <= ON_LOOP_BYTES_MAX
@@ -49,35 +50,37 @@ async def validated(
         except MalformedPayload:
             pass  # The worker decides whether it is large or invalid.
         else:
-            if deltas := _fast_check(draft, plain):
-                return _completed(draft, plain, compacted_topic, *deltas)
-    return await worker.run(lambda: _validated(draft, config, compacted_topic))
+            if deltas := _check_with_compiled_codec(draft, plain):
+                return _complete_draft(draft, plain, compacted_topic, *deltas)
+    return await worker.run(lambda: _validate_on_worker(draft, config, compacted_topic))
 
 
-def _validated(draft: BatchDraft, config: TopicConfig, compacted_topic: str) -> BatchDraft:
+def _validate_on_worker(draft: BatchDraft, config: TopicConfig, compacted_topic: str) -> BatchDraft:
     try:
         plain = decompress(draft.payload, draft.codec)
-        deltas = _fast_check(draft, plain) or check_kafka_records(plain, draft.record_count)
+        deltas = _check_with_compiled_codec(draft, plain) or check_kafka_records(
+            plain, draft.record_count
+        )
     except MalformedPayload as error:
         raise StreamlogError(Reason.INVALID_BATCH, str(error)) from None
-    draft = _completed(draft, plain, compacted_topic, *deltas)
+    draft = _complete_draft(draft, plain, compacted_topic, *deltas)
     # Use a new recoder, because threads cannot share one.
     return draft if config.compression_type == "producer" else BatchRecoder().recode(draft, config)
 
 
-def _fast_check(draft: BatchDraft, plain: bytes) -> tuple[int, int] | None:
+def _check_with_compiled_codec(draft: BatchDraft, plain: bytes) -> tuple[int, int] | None:
     return compiled.codec.check_kafka_records(plain, draft.record_count) if compiled.codec else None
 
 
-def _completed(
+def _complete_draft(
     draft: BatchDraft, plain: bytes, compacted_topic: str, least_ms: int, greatest_ms: int
 ) -> BatchDraft:
     """Fill in the draft. The largest timestamp comes from the records, as some producers omit it."""
     if compacted_topic:
-        check_index(compacted_topic, first_without_key(plain, is_kafka=True))
+        refuse_keyless_record(compacted_topic, first_without_key(plain, is_kafka=True))
     for delta_ms in (0, least_ms, greatest_ms):
         if abs(timestamp_ms := draft.first_timestamp_ms + delta_ms) > TIMESTAMP_MS_MAX:
-            raise invalid("a timestamp", timestamp_ms, "-2^62 + 1 to 2^62 - 1")
+            raise invalid_field_error("a timestamp", timestamp_ms, "-2^62 + 1 to 2^62 - 1")
     draft.max_timestamp_ms = draft.first_timestamp_ms + greatest_ms
     draft.uncompressed_bytes = len(plain)
     draft.payload_checksum = payload_crc32c(draft, draft.payload)

@@ -15,11 +15,13 @@ from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.kafka_records import read_kafka_records
 from streamlog.v1.record_pb2 import RecordSet
 
-NONE: Final = -1
+ALL_HAVE_KEYS: Final = -1
 """The index that means that every record has a key."""
 
 
-def missing_key(topic: str, which: str = "the record", index: int | None = None) -> StreamlogError:
+def missing_key_error(
+    topic: str, which: str = "the record", index: int | None = None
+) -> StreamlogError:
     """Return the error for a record without a key. `index` is its place in its batch, from 0."""
     return StreamlogError(
         Reason.INVALID_BATCH,
@@ -29,10 +31,10 @@ def missing_key(topic: str, which: str = "the record", index: int | None = None)
     )
 
 
-def check_index(topic: str, index: int) -> None:
+def refuse_keyless_record(topic: str, index: int) -> None:
     """Raise INVALID_BATCH for the batch's record with this index, unless the index is NONE."""
-    if index != NONE:
-        raise missing_key(topic, f"the record at index {index} of the batch", index)
+    if index != ALL_HAVE_KEYS:
+        raise missing_key_error(topic, f"the record at index {index} of the batch", index)
 
 
 def first_without_key(plain: bytes, is_kafka: bool) -> int:
@@ -51,4 +53,4 @@ def reference_first_without_key(plain: bytes, is_kafka: bool) -> int:
         has_key = [record.key is not None for record, _ in read_kafka_records(plain)]
     else:
         has_key = list(map(methodcaller("HasField", "key"), RecordSet.FromString(plain).records))
-    return NONE if all(has_key) else has_key.index(False)
+    return ALL_HAVE_KEYS if all(has_key) else has_key.index(False)

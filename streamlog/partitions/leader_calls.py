@@ -18,8 +18,15 @@ from typing import Any, Final, TypeVar
 from google.protobuf.message import Message
 
 from replication.group import GroupHost
-from replication.ports import CallFailed, Channel, ClientStream, Network, ServerStream, Service
-from replication.streams import Outbox, receive_each
+from replication.ports import (
+    CallFailed,
+    ClientStream,
+    Network,
+    NetworkChannel,
+    ServerStream,
+    Service,
+)
+from replication.streams import StreamOutbox, receive_each
 from replication.tasks import TaskOwner
 from replication.types import NodeId
 from streamlog.cluster.calls import PeerChannels
@@ -28,8 +35,8 @@ from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.partitioning import PartitionId
 from streamlog.partitions.leaders import known_leader
 from streamlog.partitions.offsets import list_offsets
-from streamlog.partitions.partition import Partition
-from streamlog.partitions.partitions import Partitions
+from streamlog.partitions.partition import LocalPartition
+from streamlog.partitions.partitions import LocalPartitions
 from streamlog.queues.v1.leader_service_pb2 import CallRequest, CallResponse
 from streamlog.queues.v1.owner_pb2 import Owner
 from streamlog.serving.duplex import run_duplex
@@ -47,12 +54,12 @@ RequestT = TypeVar("RequestT", bound=Message)
 ResponseT = TypeVar("ResponseT", bound=Message)
 
 
-def unavailable(why: str) -> StreamlogError:
+def leader_unavailable_error(why: str) -> StreamlogError:
     """Return a retriable error for a call that had no effect."""
     return StreamlogError(Reason.LEADER_NOT_AVAILABLE, why, retry_after_ms=50)
 
 
-class LeaderCalls:
+class PartitionLeaderCalls:
     """Sends calls to the leaders of partitions, and serves such calls from other nodes."""
 
     def __init__(
@@ -60,14 +67,18 @@ class LeaderCalls:
         node_id: int,
         view: ClusterView,
         host: GroupHost,
-        partitions: Partitions,
+        partitions: LocalPartitions,
         network: Network,
         on_defect: Callable[[BaseException], None],
     ) -> None:
-        self._node_id, self._view, self._host = node_id, view, host
-        self._partitions, self._network, self._on_defect = partitions, network, on_defect
+        self._node_id = node_id
+        self._view = view
+        self._host = host
+        self._partitions = partitions
+        self._network = network
+        self._on_defect = on_defect
         self._handlers: dict[str, tuple[type[Message], Callable[..., Any]]] = {}
-        self._links: dict[NodeId, _Link] = {}
+        self._links: dict[NodeId, _CallLink] = {}
         self._log_service = PeerChannels(network, "streamlog.v1.LogService")
         self._tasks = TaskOwner(on_defect)
 
@@ -75,7 +86,7 @@ class LeaderCalls:
         self,
         method: str,
         kind: type[RequestT],
-        handler: Callable[[Partition, RequestT], Awaitable[Message]],
+        handler: Callable[[LocalPartition, RequestT], Awaitable[Message]],
     ) -> None:
         """Register the handler of a method. It is cancelled when its caller is cancelled."""
         self.register_with_owner(method, kind, lambda at, request, _: handler(at, request))
@@ -84,14 +95,14 @@ class LeaderCalls:
         self,
         method: str,
         kind: type[RequestT],
-        handler: Callable[[Partition, RequestT, Owner | None], Awaitable[Message]],
+        handler: Callable[[LocalPartition, RequestT, Owner | None], Awaitable[Message]],
     ) -> None:
         """Register a handler that also receives the `owner` that was passed to `call`."""
         self._handlers[method] = kind, handler
 
     def service(self) -> Service:
         """Return the service that other nodes call."""
-        return Service(SERVICE, {}, {"Call": self._serve}, nodes_only=True)
+        return Service(SERVICE, {}, {"Call": self._serve_call_stream}, nodes_only=True)
 
     async def stop(self) -> None:
         """Stop, and fail the pending calls to other nodes."""
@@ -104,7 +115,7 @@ class LeaderCalls:
         leader = known_leader(self._host, self._node_id, placed.group_id) if placed else None
         return None if leader is None else leader.node_id
 
-    def connect(self, node_id: NodeId) -> Channel | None:
+    def connect(self, node_id: NodeId) -> NetworkChannel | None:
         """Open a channel to a node, or return None if its address is not known."""
         address = self._view.address_of(node_id)
         return None if address is None else self._network.connect(address, node_id)
@@ -116,7 +127,7 @@ class LeaderCalls:
         if leader == self._node_id:
             return await list_offsets(self._partitions, request)
         if (address := self._view.address_of(leader)) is None:
-            raise unavailable(f"the address of node {leader} is not known")
+            raise leader_unavailable_error(f"the address of node {leader} is not known")
         data = await self._log_service.call(
             address, "ListOffsets", request.SerializeToString(), LIST_OFFSETS_TIMEOUT_MS
         )
@@ -137,32 +148,34 @@ class LeaderCalls:
         """
         leader = self.leader_of(to)
         if leader == self._node_id:
-            response: ResponseT = await self._handle(to, method, request, owner)
+            response: ResponseT = await self._handle_locally(to, method, request, owner)
             return response
         if leader is None or (link := self._link_to(leader)) is None:
-            raise unavailable(f"no leader of {self._name_of(to)} is known")
+            raise leader_unavailable_error(f"no leader of {self._name_of(to)} is known")
         data = request.SerializeToString(deterministic=True)
         sent = CallRequest(
             method=method, topic_id=to[0], partition=to[1], request=data, owner=owner
         )
         return parse(answer, await link.call(sent))
 
-    def _link_to(self, node_id: NodeId) -> _Link | None:
+    def _link_to(self, node_id: NodeId) -> _CallLink | None:
         link = self._links.get(node_id)
         if link is None or link.has_ended:
             if (channel := self.connect(node_id)) is None:
                 return None
-            link = _Link(node_id, channel)
+            link = _CallLink(node_id, channel)
             if self._tasks.start(link.run(), "calls to leaders") is None:
-                raise unavailable("the node is stopping")
+                raise leader_unavailable_error("the node is stopping")
             self._links[node_id] = link
         return link
 
-    async def _handle(
+    async def _handle_locally(
         self, to: PartitionId, method: str, request: Message, owner: Owner | None
     ) -> Any:
         if self._view.partition(*to) is None:
-            raise unavailable(f"node {self._node_id} does not know {self._name_of(to)}")
+            raise leader_unavailable_error(
+                f"node {self._node_id} does not know {self._name_of(to)}"
+            )
         try:
             return await self._handlers[method][1](
                 self._partitions.find_leader(*to), request, owner
@@ -170,17 +183,18 @@ class LeaderCalls:
         except Exception as failure:
             error = to_streamlog_error(failure)
         if error.reason is Reason.OFFSET_NOT_AVAILABLE:
-            raise unavailable(f"{self._name_of(to)}: {error.message}")
+            raise leader_unavailable_error(f"{self._name_of(to)}: {error.message}")
         if error.reason is Reason.NOT_LEADER:
-            raise unavailable(f"the leader of {self._name_of(to)} is changing")
+            raise leader_unavailable_error(f"the leader of {self._name_of(to)} is changing")
         raise error
 
     def _name_of(self, partition: PartitionId) -> str:
         topic = self._view.topic_by_id(partition[0])
         return f"{topic.name if topic else partition[0]}/{partition[1]}"
 
-    async def _serve(self, stream: ServerStream) -> None:
-        tasks, answers = TaskOwner(self._on_defect), Messages()
+    async def _serve_call_stream(self, stream: ServerStream) -> None:
+        tasks = TaskOwner(self._on_defect)
+        answers = ProtobufOutbox()
         running: dict[int, asyncio.Task[None] | None] = {}
 
         async def answer(call: CallRequest) -> None:
@@ -188,7 +202,7 @@ class LeaderCalls:
                 request = parse(self._handlers[call.method][0], call.request)
                 owner = call.owner if call.HasField("owner") else None
                 to = call.topic_id, call.partition
-                result = await self._handle(to, call.method, request, owner)
+                result = await self._handle_locally(to, call.method, request, owner)
                 data = result.SerializeToString(deterministic=True)
                 response = CallResponse(id=call.id, response=data)
             except Exception as error:
@@ -211,7 +225,7 @@ class LeaderCalls:
             await tasks.stop()
 
 
-class Messages(Outbox):
+class ProtobufOutbox(StreamOutbox):
     """The requests or responses that wait for their stream."""
 
     def __init__(self) -> None:
@@ -220,30 +234,31 @@ class Messages(Outbox):
 
     def put(self, message: Message) -> None:
         self.unsent.append(message)
-        self._queued(at_once=True)
+        self._schedule_send(at_once=True)
 
-    def take(self) -> bytes | None:
+    def take_next_message(self) -> bytes | None:
         return self.unsent.popleft().SerializeToString(deterministic=True) if self.unsent else None
 
 
-class _Link:
+class _CallLink:
     """Multiplexes all calls to one node on one stream, until that stream breaks."""
 
-    def __init__(self, node_id: NodeId, channel: Channel) -> None:
-        self._node_id, self._channel = node_id, channel
+    def __init__(self, node_id: NodeId, channel: NetworkChannel) -> None:
+        self._node_id = node_id
+        self._channel = channel
         self._loop = asyncio.get_running_loop()
-        self._requests = Messages()
-        self._open: dict[int, asyncio.Future[CallResponse | None]] = {}
+        self._requests = ProtobufOutbox()
+        self._open_calls: dict[int, asyncio.Future[CallResponse | None]] = {}
         self._last_id = 0
         self._next_ping: asyncio.TimerHandle | None = None
         self.has_ended = False
 
     async def call(self, request: CallRequest) -> bytes:
-        if max(len(self._open), len(self._requests.unsent)) >= CALLS_MAX:
+        if max(len(self._open_calls), len(self._requests.unsent)) >= CALLS_MAX:
             why = f"{CALLS_MAX} calls to node {self._node_id} are open"
             raise StreamlogError(Reason.OVERLOADED, why, retry_after_ms=100)
         request.id = self._last_id = self._last_id + 1
-        answer = self._open[request.id] = self._loop.create_future()
+        answer = self._open_calls[request.id] = self._loop.create_future()
         self._requests.put(request)
         try:
             response: CallResponse | None = await answer
@@ -251,7 +266,7 @@ class _Link:
             self._requests.put(CallRequest(id=request.id))
             raise
         finally:
-            del self._open[request.id]
+            del self._open_calls[request.id]
         if response is None:
             raise StreamlogError(Reason.LEADERSHIP_LOST, f"node {self._node_id} does not answer")
         if response.error.reason:
@@ -263,20 +278,20 @@ class _Link:
             with suppress(CallFailed):
                 stream = self._channel.stream(f"/{SERVICE}/Call")
                 self._ping()
-                reader = receive_until_silent(stream, self._take)
+                reader = receive_until_silent(stream, self._handle_response)
                 await run_duplex(reader, self._requests.drain(stream), drain=False)
         finally:
             self.has_ended = True
             if self._next_ping is not None:
                 self._next_ping.cancel()
-            for answer in self._open.values():
+            for answer in self._open_calls.values():
                 if not answer.done():
                     answer.set_result(None)
             await self._channel.close()
 
-    def _take(self, data: bytes) -> None:
+    def _handle_response(self, data: bytes) -> None:
         response = parse(CallResponse, data)
-        if (answer := self._open.get(response.id)) is not None and not answer.done():
+        if (answer := self._open_calls.get(response.id)) is not None and not answer.done():
             answer.set_result(response)
 
     def _ping(self) -> None:
@@ -289,12 +304,12 @@ async def receive_until_silent(
 ) -> None:
     """Pass each message to `take`, until the stream ends or is silent for about SILENCE_S."""
     loop = asyncio.get_running_loop()
-    heard_s = loop.time()
+    last_contact_s = loop.time()
 
     def hear(data: bytes) -> None:
-        nonlocal heard_s
-        if (now_s := loop.time()) > heard_s + PING_S / 2 and not silence.expired():
-            heard_s = now_s
+        nonlocal last_contact_s
+        if (now_s := loop.time()) > last_contact_s + PING_S / 2 and not silence.expired():
+            last_contact_s = now_s
             silence.reschedule(now_s + SILENCE_S)
         take(data)
 

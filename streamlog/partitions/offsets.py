@@ -9,9 +9,9 @@ from replication.types import Offset
 from streamlog.model.batch import iterate_frames
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.partitions.orders import finished_erasure, has_holes
-from streamlog.partitions.partition import Partition
-from streamlog.partitions.partitions import Partitions
-from streamlog.partitions.per_partition import answered_by_leader, each_in_order
+from streamlog.partitions.partition import LocalPartition
+from streamlog.partitions.partitions import LocalPartitions
+from streamlog.partitions.per_partition import answer_each_in_order, answer_from_local_leader
 from streamlog.v1 import log_service_pb2
 
 ABORTED_BYTES_MAX: Final = 1 << 20
@@ -23,33 +23,33 @@ Answer = log_service_pb2.OffsetAnswer
 
 
 async def list_offsets(
-    partitions: Partitions, request: log_service_pb2.ListOffsetsRequest
+    partitions: LocalPartitions, request: log_service_pb2.ListOffsetsRequest
 ) -> log_service_pb2.ListOffsetsResponse:
     """Answer each query independently. Raises INVALID_REQUEST for none or too many."""
 
     async def answer(query: Query) -> Answer:
         blank = Answer(topic_id=query.topic_id, partition=query.partition)
-        return await answered_by_leader(partitions, blank, partial(_fill, query))
+        return await answer_from_local_leader(partitions, blank, partial(_fill_answer, query))
 
-    answers = await each_in_order("queries", request.queries, answer)
+    answers = await answer_each_in_order("queries", request.queries, answer)
     return log_service_pb2.ListOffsetsResponse(answers=answers)
 
 
-async def _fill(query: Query, partition: Partition, answer: Answer) -> None:
-    offset, timestamp_ms = await _look_up(query, partition, answer)
+async def _fill_answer(query: Query, partition: LocalPartition, answer: Answer) -> None:
+    offset, timestamp_ms = await _look_up_offset(query, partition, answer)
     answer.offset = offset
     answer.leader_term = partition.group.term
     if timestamp_ms is not None:
         answer.timestamp_ms = timestamp_ms
 
 
-async def _past_aborted(partition: Partition, offset: Offset) -> Offset:
+async def _skip_aborted_batches(partition: LocalPartition, offset: Offset) -> Offset:
     """Skip the aborted batches at an offset, which would otherwise look like lag that never ends."""
     table = partition.log.records.transactions
     end = partition.creation.offset_at(table.aborted_end) if table is not None else 0
     for _ in range(ABORTED_BYTES_MAX // READ_BYTES):
         at = max(offset, partition.start)
-        if at >= min(end, partition.readable_end) or not partition.has_more(at):
+        if at >= min(end, partition.readable_end) or not partition.has_data_at(at):
             break
         for _, header in iterate_frames(await partition.read(at, READ_BYTES)):
             if header.record_count and not header.control:
@@ -58,7 +58,9 @@ async def _past_aborted(partition: Partition, offset: Offset) -> Offset:
     return offset
 
 
-async def _look_up(query: Query, partition: Partition, answer: Answer) -> tuple[int, int | None]:
+async def _look_up_offset(
+    query: Query, partition: LocalPartition, answer: Answer
+) -> tuple[int, int | None]:
     match query.spec:
         case log_service_pb2.OFFSET_SPEC_EARLIEST:
             return partition.first_offset(), None
@@ -71,8 +73,10 @@ async def _look_up(query: Query, partition: Partition, answer: Answer) -> tuple[
         case log_service_pb2.OFFSET_SPEC_RECORD:
             answer.log_start_offset = partition.first_offset()
             answer.high_watermark = end = partition.readable_end
-            found = await partition.record_at(await _past_aborted(partition, Offset(query.offset)))
-            if (held_at := partition.held_at) is not None:
+            found = await partition.record_at(
+                await _skip_aborted_batches(partition, Offset(query.offset))
+            )
+            if (held_at := partition.open_transaction_offset) is not None:
                 answer.held_at = held_at
                 answer.held_by_transaction = bool(found and found[0] >= held_at)
             answer.has_holes = has_holes(partition.group)

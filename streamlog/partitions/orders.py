@@ -19,9 +19,14 @@ from replication.errors import LogCorrupt, NotLeader, OffsetOutOfRange
 from replication.group import ReplicatedGroup
 from replication.types import Offset, Position
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.storage.entry_codec import order_draft
+from streamlog.storage.entry_codec import cleaning_order_draft
 from streamlog.storage.group.group_log import GroupLog
-from streamlog.storage.segments.orders import Erasure, Order, committed_order, unerased_in_tier
+from streamlog.storage.segments.orders import (
+    CleaningOrder,
+    Erasure,
+    committed_order,
+    pending_tier_erasures,
+)
 
 UNERASED_KEYS_MAX: Final = 10_000
 """The most keys of one partition that may wait to be erased in the object store. Their digests are
@@ -53,7 +58,7 @@ def start_offset(group: ReplicatedGroup) -> Offset:
     return log.records.start(group.start, group.commit_end)[0]
 
 
-class Orders:
+class CleaningOrderIssuer:
     """Appends one partition's cleaning orders and moves its start, one change at a time.
 
     Each method returns when its change is committed. It raises NotLeader unless this replica is an
@@ -73,38 +78,43 @@ class Orders:
         The batch that contains the offset stays whole, unless `is_exact` is set or the partition
         has a history. Both need cluster version 9.
         """
-        group, log = self._group, self._log
+        group = self._group
+        log = self._log
         offset = group.creation.offset_at(position)
         async with self._lock:
-            if log.records.last_order.owns_start:
-                await self._order_start(position)
+            if log.records.last_order.defines_start:
+                await self._issue_start_order(position)
             try:
                 await group.move_log_start(position)
             except OffsetOutOfRange:
                 if position >= log.start.end:  # Otherwise the cleaner has moved it further.
                     raise
             if is_exact and offset > start_offset(group):
-                await self._order_start(position)
+                await self._issue_start_order(position)
 
-    async def give(self, plan: Callable[[Order], Order | None]) -> Order | None:
+    async def issue_order(
+        self, plan: Callable[[CleaningOrder], CleaningOrder | None]
+    ) -> CleaningOrder | None:
         """Append the cleaning order that `plan` derives from the last one, and return it.
 
         The order that `plan` gets already has the position of the new entry. If `plan` returns None,
         nothing is appended.
         """
         async with self._lock:
-            return await self._give(plan)
+            return await self._issue_order_locked(plan)
 
-    async def erase(self, keys: Sequence[bytes], salt: bytes, *, is_noted: bool = True) -> Position:
+    async def erase_keys(
+        self, keys: Sequence[bytes], salt: bytes, *, is_noted: bool = True
+    ) -> Position:
         """Order every replica to remove all present records of 1 to `erasure.KEYS_MAX` keys.
 
         `salt` is random. Return the order's position, which `StoredRecords.has_erased` takes.
         `is_noted` lets tables learn of the erasure, and needs cluster version 17.
         """
-        erasure = Erasure.of(keys, salt)
+        erasure = Erasure.from_keys(keys, salt)
 
-        def plan(last: Order) -> Order:
-            waiting = (each.erasure for each in unerased_in_tier(self._log.orders))
+        def plan(last: CleaningOrder) -> CleaningOrder:
+            waiting = (each.erasure for each in pending_tier_erasures(self._log.orders))
             count = sum(len(each.digests) for each in waiting if each)
             if count + len(keys) > UNERASED_KEYS_MAX:
                 why = (
@@ -115,14 +125,14 @@ class Orders:
             noted = last.position if is_noted else last.last_erasure
             return replace(last, rewrite_below=last.position, erasure=erasure, last_erasure=noted)
 
-        order = await self.give(plan)
+        order = await self.issue_order(plan)
         assert order is not None
         return order.position
 
-    async def _order_start(self, position: Position) -> None:
+    async def _issue_start_order(self, position: Position) -> None:
         start = self._group.creation.offset_at(position)
         data_start = await self._data_end_before(position)
-        await self._give(
+        await self._issue_order_locked(
             lambda last: (
                 replace(last, start=start, data_start=data_start)
                 if start > start_offset(self._group) and start >= last.start
@@ -130,19 +140,23 @@ class Orders:
             )
         )
 
-    async def _give(self, plan: Callable[[Order], Order | None]) -> Order | None:
-        group, log = self._group, self._log
-        term, last = group.term, log.records.last_order
-        if not last.owns_start:
+    async def _issue_order_locked(
+        self, plan: Callable[[CleaningOrder], CleaningOrder | None]
+    ) -> CleaningOrder | None:
+        group = self._group
+        log = self._log
+        term = group.term
+        last = log.records.last_order
+        if not last.defines_start:
             # So far the Raft log has determined the start. A caller may have left a move behind.
             start = max([group.start, *(start for _, start in log.log_starts)])
             if (offset := group.creation.offset_at(start)) > last.start:
                 last = replace(last, start=offset, data_start=await self._data_end_before(start))
-        if not group.established or group.term != term:
+        if not group.is_established_leader or group.term != term:
             raise NotLeader(group.creation.group_id, group.term, group.leader)
         if (order := plan(replace(last, position=log.end.end, erasure=None))) is not None:
             clock = log.segment_log.directory.resources.clock
-            draft = order_draft(group.creation, order, clock.wall_ms())
+            draft = cleaning_order_draft(group.creation, order, clock.wall_ms())
             await asyncio.shield(group.propose_control(draft).committed)
         return order
 

@@ -3,8 +3,8 @@
 | purpose | methods |
 |---|---|
 | append | `append` checks a batch and has it proposed. Its result is due after the commit. |
-| read | `read_nowait` and `read` return stored batches up to `readable_end`, and for committed readers up to `held_at`. |
-| wait for more | `watch`, `waits_for_store` |
+| read | `read_nowait` and `read` return stored batches up to `readable_end`, and for committed readers up to `open_transaction_offset`. |
+| wait for more | `watch`, `must_wait_for_tier` |
 | look up | `first_offset`, `last_offset`, `offset_for_timestamp`, `newest_record`, `record_at` |
 | bounds without control entries | `data_start`, `data_end` |
 | remove records | `trim`, `orders` |
@@ -18,7 +18,7 @@ committed in the leader's term. So every result, even a refusal, comes with a fu
 This is where the positions of the Raft log become offsets. Batches are returned as they are stored,
 in the log, in its history of cleaned records, or in the object store.
 A control batch is included only if it takes an offset, and readers skip it. Counts of records include
-only users' records (`Run.records`).
+only users' records (`StoredBatchRun.records`).
 
 Invariants:
 - Before a check reads the log, the waiting batches that could change its outcome are proposed.
@@ -47,20 +47,20 @@ from replication.types import Membership, NodeId, Offset, Position, Term
 from streamlog.model.batch import (
     FORMAT_VERSION,
     TRANSACTIONAL,
-    VERSION_AT,
+    VERSION_POSITION,
     BatchDraft,
-    read_place,
-    users_records,
+    count_user_records,
+    read_size_and_offsets,
 )
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.partitions.orders import Orders, start_offset
-from streamlog.partitions.proposer import Append, Proposer
+from streamlog.partitions.orders import CleaningOrderIssuer, start_offset
+from streamlog.partitions.proposer import PartitionAppendResult, Proposer
 from streamlog.partitions.timestamps import AppendClock
 from streamlog.partitions.transactions import PartitionTransactions
 from streamlog.storage.group.group_log import GroupLog
 from streamlog.storage.group.records import StoredRecords
-from streamlog.storage.segments.log_state import Duplicate
-from streamlog.storage.segments.transactions import Transactions
+from streamlog.storage.segments.log_state import DuplicateBatch
+from streamlog.storage.segments.transactions import LogTransactions
 from streamlog.storage.validation import TIMESTAMP_MS_MAX
 
 UNCOMMITTED_BATCHES_PER_PRODUCER = 5
@@ -70,7 +70,7 @@ LAG_TIMEOUT_S = 1.0
 """The longest time for which `record_at` waits for the object store."""
 
 
-class Run(NamedTuple):
+class StoredBatchRun(NamedTuple):
     """Consecutive stored batches of a log, with their end offset and their number of records."""
 
     frames: bytes
@@ -83,23 +83,23 @@ class Run(NamedTuple):
     """Whether all the batches are in the native format, and none in Kafka's."""
 
     @classmethod
-    def of(cls, frames: bytes) -> Run:
+    def from_frames(cls, frames: bytes) -> StoredBatchRun:
         """Describe `frames`, which must be one or more whole batches."""
         position = end = records = 0
         is_native = True
         while position < len(frames):
-            length, _, end = read_place(frames, position)
-            records += users_records(frames, position)
-            is_native &= frames[position + VERSION_AT] == FORMAT_VERSION
+            length, _, end = read_size_and_offsets(frames, position)
+            records += count_user_records(frames, position)
+            is_native &= frames[position + VERSION_POSITION] == FORMAT_VERSION
             position += length
         return cls(frames, Offset(end), records, is_native)
 
 
-Watcher = Callable[["Partition"], None]
+Watcher = Callable[["LocalPartition"], None]
 """A synchronous callback for when the commit advances, or readers may have to go elsewhere."""
 
 
-class Partition:
+class LocalPartition:
     """Appends to and reads from one local replica, and observes its Raft group."""
 
     def __init__(self, group: ReplicatedGroup) -> None:
@@ -111,7 +111,7 @@ class Partition:
         self.removed = False
         self.proposer = Proposer(group)
         self.append_clock = AppendClock()
-        self.orders = Orders(group)
+        self.orders = CleaningOrderIssuer(group)
         self.transactions = PartitionTransactions(self)
         self._watchers: dict[Watcher, None] = {}
         self._waiters: list[tuple[int, int, Future[None]]] = []
@@ -129,13 +129,15 @@ class Partition:
         expected_end_offset: int | None,
         append_time_ms: int | None,
         may_wait: bool = True,
-    ) -> Append:
+    ) -> PartitionAppendResult:
         """Check the batch, and have it proposed if it must be stored. This never waits.
 
         Unless `may_wait` is set, the result has its offset on return. Raises what `Proposer.add`
         raises, in which case nothing was appended.
         """
-        group, proposer, has_producer = self.group, self.proposer, draft.has_producer
+        group = self.group
+        proposer = self.proposer
+        has_producer = draft.has_producer
         if group.role is not Role.LEADER:
             raise NotLeader(group.creation.group_id, group.term, group.leader)
         if expected_end_offset is not None:
@@ -144,12 +146,12 @@ class Partition:
             if has_producer:
                 proposer.flush_producer(draft.producer_id)
                 if draft.format_and_flags & TRANSACTIONAL or self.log.records.transactions:
-                    self.transactions.check(draft)
+                    self.transactions.check_batch(draft)
                 seen = self.log.check_sequence(
                     draft.producer_id, draft.producer_epoch, draft.base_sequence, draft.span
                 )
-                if isinstance(seen, Duplicate):
-                    return Append(
+                if isinstance(seen, DuplicateBatch):
+                    return PartitionAppendResult(
                         self.when_committed(seen.last_offset + 1),
                         base_offset=seen.base_offset,
                         duplicate=True,
@@ -162,18 +164,18 @@ class Partition:
                     {"end_offset": str(self.log.data_end)},
                 )
         except StreamlogError as refusal:
-            return Append(self._when_certain(refusal), error=refusal)
+            return PartitionAppendResult(self._when_refusal_is_certain(refusal), error=refusal)
         if has_producer:
-            self._check_window(draft.producer_id)
+            self._check_inflight_limit(draft.producer_id)
         if append_time_ms is None:
             return proposer.add(draft, may_wait=may_wait)
-        append = proposer.add(draft.stamped(append_time_ms), may_wait=may_wait)
+        append = proposer.add(draft.with_append_time(append_time_ms), may_wait=may_wait)
         append.append_time_ms = append_time_ms
         return append
 
-    def _when_certain(self, refusal: StreamlogError) -> Future[Any] | None:
+    def _when_refusal_is_certain(self, refusal: StreamlogError) -> Future[Any] | None:
         """Return a future for when a refusal may be sent, or None if that is now."""
-        reached = self.when_reached(self.log.end.end)
+        reached = self.when_position_committed(self.log.end.end)
         if refusal.reason not in (Reason.CONDITION_FAILED, Reason.OUT_OF_ORDER_SEQUENCE):
             return reached
         # A newer leader may have stored the records that this one misses.
@@ -192,9 +194,9 @@ class Partition:
             )
         except StreamlogError as refusal:
             return refusal.reason is Reason.DUPLICATE_SEQUENCE
-        return isinstance(seen, Duplicate)
+        return isinstance(seen, DuplicateBatch)
 
-    def _check_window(self, producer_id: int) -> None:
+    def _check_inflight_limit(self, producer_id: int) -> None:
         uncommitted = self.proposer.uncommitted_batches(producer_id)
         if uncommitted >= UNCOMMITTED_BATCHES_PER_PRODUCER:
             raise StreamlogError(
@@ -205,15 +207,15 @@ class Partition:
             )
 
     def when_committed(self, end: int) -> Future[None] | None:
-        """Return a future for when the offsets below `end` are committed. See `when_reached`."""
-        return self.when_reached(self.creation.first_position(Offset(end)))
+        """Return a future for when the offsets below `end` are committed. See `when_position_committed`."""
+        return self.when_position_committed(self.creation.first_position(Offset(end)))
 
-    def when_reached(self, end: Position) -> Future[None] | None:
+    def when_position_committed(self, end: Position) -> Future[None] | None:
         """Return a future for when [0, end) is committed and the leader's term is established.
 
         Returns None if that is already true.
         """
-        if self.group.established and end <= self.group.commit_end:
+        if self.group.is_established_leader and end <= self.group.commit_end:
             return None
         waiter: Future[None] = asyncio.get_running_loop().create_future()
         self._waiter_count += 1
@@ -221,7 +223,7 @@ class Partition:
         return waiter
 
     def _release_waiters(self) -> None:
-        while self._waiters and self.group.established:
+        while self._waiters and self.group.is_established_leader:
             end, _, waiter = self._waiters[0]
             if end > self.group.commit_end:
                 return
@@ -238,7 +240,7 @@ class Partition:
     # Reading.
 
     @property
-    def leads(self) -> bool:
+    def is_leader(self) -> bool:
         """Whether this replica leads, and therefore serves readers and writers."""
         return not self.removed and self.group.role is Role.LEADER
 
@@ -253,38 +255,41 @@ class Partition:
         return self.creation.offset_at(self.group.commit_end)
 
     @property
-    def held_at(self) -> Offset | None:
+    def open_transaction_offset(self) -> Offset | None:
         """The offset of the first open transaction, where read-committed readers stop, or None."""
         if (stable := self.log.records.stable_end(end := self.group.commit_end)) == end:
             return None
         return max(self.start, self.creation.offset_at(stable))
 
-    def has_more(self, offset: Offset, *, uncommitted: bool = False) -> bool:
+    def has_data_at(self, offset: Offset, *, uncommitted: bool = False) -> bool:
         """Return whether there is something to read at the offset. Raises OffsetOutOfRange.
 
         An offset beyond the readable end is not always an error, because a new leader may not know
         yet how far the log is committed.
         """
         end = self.readable_end
-        beyond = self.group.established and offset > self.creation.offset_at(self.log.end.end)
+        beyond = self.group.is_established_leader and offset > self.creation.offset_at(
+            self.log.end.end
+        )
         if offset < self.start or beyond:
             raise OffsetOutOfRange(offset, self.start, end)
-        if offset >= end or (not self.group.established and self._may_miss_removals()):
+        if offset >= end or (not self.group.is_established_leader and self._may_miss_removals()):
             return False
-        if uncommitted or (held_at := self.held_at) is None or offset < held_at:
+        if uncommitted or (held_at := self.open_transaction_offset) is None or offset < held_at:
             return True
         # Nothing wakes a reader when the log's state is rebuilt, so its read must tell it to retry.
         return not self.log.segment_log.state.exact
 
     def _may_miss_removals(self) -> bool:
         """Return whether this new leader's log has a trim or order that is not known to be committed."""
-        log, group = self.log, self.group
+        log = self.log
+        group = self.group
         return group.role is Role.LEADER and (
             any(start > group.start for _, start in log.log_starts)
             or (bool(log.orders) and log.orders[-1].position >= group.commit_end)
         )
 
-    def waits_for_store(self, offset: Offset) -> bool:
+    def must_wait_for_tier(self, offset: Offset) -> bool:
         """Return whether the batch at a readable offset has yet to come from the object store.
 
         If so, it is requested, and the watchers are called when they should ask again. A reader asks
@@ -293,7 +298,9 @@ class Partition:
         if not self.log.orders:
             return False
         records = self.log.records
-        return offset < records.remote_end and not records.remote.is_loaded(offset, self.notify)
+        return offset < records.remote_end and not records.tier_reader.is_loaded(
+            offset, self.notify_watchers
+        )
 
     def read_nowait(
         self, offset: Offset, max_bytes: int, *, uncommitted: bool = False
@@ -301,31 +308,32 @@ class Partition:
         """Return readable batches from memory, beginning with the one that contains the offset.
 
         Returns at least one whole batch, or None if the caller must use `read`. Unless `uncommitted`
-        is set, the batches end at `held_at`, and aborted ones have no records.
+        is set, the batches end at `open_transaction_offset`, and aborted ones have no records.
         """
         try:
-            records, end, hiding = self._view_at(offset, uncommitted)
-            return records.read_nowait(offset, end, max_bytes, hiding)
+            records, end, transactions = self._reader_view_at(offset, uncommitted)
+            return records.read_nowait(offset, end, max_bytes, transactions)
         except OffsetOutOfRange:
             raise OffsetOutOfRange(offset, self.start, self.readable_end) from None
 
     async def read(self, offset: Offset, max_bytes: int, *, uncommitted: bool = False) -> bytes:
         """Read like `read_nowait`, from disk if necessary. Raises LogCorrupt, OffsetOutOfRange."""
         try:
-            records, end, hiding = self._view_at(offset, uncommitted)
-            return await records.read(offset, end, max_bytes, hiding)
+            records, end, transactions = self._reader_view_at(offset, uncommitted)
+            return await records.read(offset, end, max_bytes, transactions)
         except OffsetOutOfRange:
             raise OffsetOutOfRange(offset, self.start, self.readable_end) from None
 
-    def _view_at(
+    def _reader_view_at(
         self, offset: Offset, uncommitted: bool
-    ) -> tuple[StoredRecords, Position, Transactions | None]:
+    ) -> tuple[StoredRecords, Position, LogTransactions | None]:
         """Return a reader's records, its end position, and the transactions that hide aborted batches.
 
         Raises OFFSET_NOT_AVAILABLE or LogCorrupt.
         """
-        records, end = self.log.records, self.group.commit_end
-        if records.orders and not records.serves(offset, self.group.commit_end):
+        records = self.log.records
+        end = self.group.commit_end
+        if records.orders and not records.may_serve(offset, self.group.commit_end):
             raise StreamlogError(
                 Reason.OFFSET_NOT_AVAILABLE,
                 f"this replica of partition {self.number} must catch up with its compaction first",
@@ -335,7 +343,7 @@ class Partition:
             return records, end, None
         stable = records.stable_end(end)
         if stable < end and offset >= self.creation.offset_at(stable):
-            raise StreamlogError(  # A truncation has removed a marker since `has_more`.
+            raise StreamlogError(  # A truncation has removed a marker since `has_data_at`.
                 Reason.OFFSET_NOT_AVAILABLE,
                 f"a transaction is open in partition {self.number}",
                 retry_after_ms=50,
@@ -349,7 +357,7 @@ class Partition:
         return self.readable_end if end is None else Offset(end)
 
     @property
-    def required_below(self) -> Offset:
+    def compaction_required_below(self) -> Offset:
         """The offset below which this replica knows that it must be compacted to serve readers."""
         return self.log.orders[-1].required_below if self.log.orders else Offset(0)
 
@@ -359,7 +367,7 @@ class Partition:
         A reader at this offset has missed only control entries.
         """
         while True:
-            if self.leads:
+            if self.is_leader:
                 self._check_established()
             if self.log.orders:
                 _, ordered = self.log.records.start(self.group.start, self.group.commit_end)
@@ -395,7 +403,7 @@ class Partition:
         Returns the end and None if all records are older. Raises as `last_offset` does.
         """
         end = await self.last_offset()
-        found = await self._find(self.start, timestamp_ms)
+        found = await self._find_first_record(self.start, timestamp_ms)
         return (end, None) if found is None or found[0] >= end else found
 
     async def newest_record(self) -> tuple[Offset, int] | None:
@@ -405,14 +413,17 @@ class Partition:
         or uncommitted records. Raises as `last_offset` does.
         """
         end = await self.last_offset()
-        newest, low_ms, high_ms = None, 0, TIMESTAMP_MS_MAX
+        newest = None
+        low_ms = 0
+        high_ms = TIMESTAMP_MS_MAX
         while low_ms <= high_ms:
             middle_ms = (low_ms + high_ms) // 2
-            found = await self._find(self.start, middle_ms)
+            found = await self._find_first_record(self.start, middle_ms)
             if found is None or found[0] >= end:
                 high_ms = middle_ms - 1
             else:
-                newest, low_ms = found, found[1] + 1
+                newest = found
+                low_ms = found[1] + 1
             await asyncio.sleep(0)
         return newest
 
@@ -425,24 +436,25 @@ class Partition:
         Raises OFFSET_NOT_AVAILABLE.
         """
         self._check_established()
-        at, end = max(offset, self.start), self.readable_end
+        at = max(offset, self.start)
+        end = self.readable_end
         tier = self.log.orders[-1].tier if self.log.orders else None
         if tier is not None and at < self.log.records.remote_end:
             with suppress(TimeoutError, StreamlogError):
                 async with asyncio.timeout(LAG_TIMEOUT_S):
-                    return await self._find(at)
+                    return await self._find_first_record(at)
             return at, max(tier.max_timestamp_ms, 0)
-        return await self._find(at) if at < end else None
+        return await self._find_first_record(at) if at < end else None
 
-    async def _find(
+    async def _find_first_record(
         self, offset: Offset, timestamp_ms: int | None = None
     ) -> tuple[Offset, int] | None:
         if (records := self.log.records).orders:
-            records.check_whole()
-        return await records.find(offset, self.group.commit_end, timestamp_ms)
+            records.check_no_gap()
+        return await records.find_first_record(offset, self.group.commit_end, timestamp_ms)
 
     def _check_established(self) -> None:
-        if not self.group.established:
+        if not self.group.is_established_leader:
             raise StreamlogError(
                 Reason.OFFSET_NOT_AVAILABLE,
                 "a new leader does not know yet how far the log is committed",
@@ -454,7 +466,7 @@ class Partition:
     async def trim(self, before: Offset, *, is_exact: bool) -> Offset:
         """Delete the records below an offset on all replicas, and return the new start offset.
 
-        See `Orders.move_start` for `is_exact`. Raises OffsetOutOfRange if the offset is above the
+        See `CleaningOrderIssuer.move_start` for `is_exact`. Raises OffsetOutOfRange if the offset is above the
         readable end.
         """
         await self.last_offset()  # Bring the upper bound for `before` up to date.
@@ -479,44 +491,44 @@ class Partition:
         """Mark the replica as removed from this node, and wake everything that waits for it."""
         self.removed = True
         self._fail_waiters(self.group.term)
-        self.notify()
+        self.notify_watchers()
 
     @property
     def is_watched(self) -> bool:
         """Whether any reader is watching the partition."""
         return bool(self._watchers)
 
-    def notify(self) -> None:
+    def notify_watchers(self) -> None:
         """Call the watchers."""
         for watcher in tuple(self._watchers):
             watcher(self)
 
     # GroupObserver.
 
-    def role_changed(self, role: Role, term: Term, leader: NodeId | None) -> None:
+    def on_role_changed(self, role: Role, term: Term, leader: NodeId | None) -> None:
         """Notify the watchers, and fail the waiting appends if this node no longer leads."""
         del leader
         if role is not Role.LEADER:
             self._fail_waiters(term)
-        self.notify()
+        self.notify_watchers()
 
-    def leadership_established(self, term: Term) -> None:
+    def on_leadership_established(self, term: Term) -> None:
         """Release the results that depended on entries of earlier terms."""
         del term
         self._release_waiters()
-        self.notify()
+        self.notify_watchers()
 
-    def committed(self, end: Position) -> None:
+    def on_commit_advanced(self, end: Position) -> None:
         """Release the results that are now committed, and notify the watchers."""
         del end
         if self._waiters:
             self._release_waiters()
         if self._watchers:
-            self.notify()
+            self.notify_watchers()
 
-    def log_replaced(self) -> None:
+    def on_log_replaced(self) -> None:
         """Forget the cached `data_start`, which a forced recovery can change for the same start."""
         self._data_start = (Position(0), Offset(0))
 
-    def membership_changed(self, membership: Membership, committed: bool) -> None:
+    def on_membership_changed(self, membership: Membership, committed: bool) -> None:
         """Do nothing, because membership does not concern readers and writers."""

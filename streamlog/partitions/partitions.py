@@ -10,21 +10,21 @@ from streamlog.cluster.metadata.state import Topic
 from streamlog.cluster.view import ClusterView
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.partitions.leaders import known_leader
-from streamlog.partitions.partition import Partition
-from streamlog.serving.by_listener import ByListener
+from streamlog.partitions.partition import LocalPartition
+from streamlog.serving.caller_bound import CallerBoundService
 from streamlog.serving.error_mapping import to_streamlog_error
 
 
-class Partitions(ByListener):
+class LocalPartitions(CallerBoundService):
     """The partitions that have a replica on this node. Each is created on first use."""
 
     def __init__(self, node_id: int, view: ClusterView, host: GroupHost) -> None:
         self._node_id = node_id
         self._view = view
         self._host = host
-        self._partitions: dict[int, Partition] = {}
+        self._partitions: dict[int, LocalPartition] = {}
 
-    def find(self, topic_id: int, number: int) -> Partition:
+    def find(self, topic_id: int, number: int) -> LocalPartition:
         """Return the local replica.
 
         Raises UNKNOWN_TOPIC, PERMISSION_DENIED or UNKNOWN_PARTITION. If this node has no replica,
@@ -34,9 +34,9 @@ class Partitions(ByListener):
         if topic is None:
             raise StreamlogError(Reason.UNKNOWN_TOPIC, f"no topic has the id {topic_id}")
         self.permit.require(topic_id)
-        return self._find_in(topic, number)
+        return self._find_in_topic(topic, number)
 
-    def _find_in(self, topic: Topic, number: int) -> Partition:
+    def _find_in_topic(self, topic: Topic, number: int) -> LocalPartition:
         if not 0 <= number < len(topic.partitions):
             raise StreamlogError(
                 Reason.UNKNOWN_PARTITION,
@@ -53,31 +53,31 @@ class Partitions(ByListener):
             del self._partitions[group_id]
         if group is None:
             raise self._not_leader_error(group_id)
-        partition = Partition(group)
+        partition = LocalPartition(group)
         self._partitions[group_id] = partition
         return partition
 
-    def find_leader(self, topic_id: int, number: int) -> Partition:
+    def find_leader(self, topic_id: int, number: int) -> LocalPartition:
         """Return the local replica, which must lead. Raises the same errors as `find`."""
         partition = self.find(topic_id, number)
         if partition.group.role is not Role.LEADER:
             raise self._not_leader_error(partition.group.creation.group_id)
         return partition
 
-    def leader_in(self, topic: Topic, number: int) -> Partition:
+    def find_leader_in_topic(self, topic: Topic, number: int) -> LocalPartition:
         """Return the local replica, which must lead, of a topic that the caller has authorized."""
-        partition = self._find_in(topic, number)
+        partition = self._find_in_topic(topic, number)
         if partition.group.role is not Role.LEADER:
             raise self._not_leader_error(partition.group.creation.group_id)
         return partition
 
-    def explain(self, partition: Partition, error: BaseException) -> StreamlogError:
+    def to_client_error(self, partition: LocalPartition, error: BaseException) -> StreamlogError:
         """Translate an exception for a client, adding the leader's address to NOT_LEADER."""
         if isinstance(error, NotLeader):
             return self._not_leader_error(partition.group.creation.group_id)
         return to_streamlog_error(error)
 
-    def not_leading(self, partition: Partition) -> StreamlogError:
+    def cannot_serve_error(self, partition: LocalPartition) -> StreamlogError:
         """Return the error for a reader that this node can no longer serve."""
         if partition.removed or partition.group is not self._host.groups.get(
             partition.group.creation.group_id

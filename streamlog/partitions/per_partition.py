@@ -11,13 +11,13 @@ from typing import Final, Protocol, TypeVar
 
 from replication.errors import ReplicationError
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.partitions.partition import Partition
-from streamlog.partitions.partitions import Partitions
+from streamlog.partitions.partition import LocalPartition
+from streamlog.partitions.partitions import LocalPartitions
 from streamlog.serving.error_mapping import to_proto
 from streamlog.v1.error_pb2 import Error
 
-QUESTIONS_MAX: Final = 10_000
-WIDTH_MAX: Final = 64
+ITEMS_PER_REQUEST_MAX: Final = 10_000
+CONCURRENT_PARTITIONS_MAX: Final = 64
 """The number of partitions that are handled concurrently."""
 
 
@@ -36,34 +36,36 @@ AnswerT = TypeVar("AnswerT")
 PartitionAnswerT = TypeVar("PartitionAnswerT", bound=PartitionAnswer)
 
 
-async def each_in_order(
+async def answer_each_in_order(
     what: str, questions: Sequence[QuestionT], answer: Callable[[QuestionT], Awaitable[AnswerT]]
 ) -> list[AnswerT]:
     """Answer each question, and return the answers in the same order.
 
     Args:
         what: The name of the questions in the request, for the error message.
-        questions: From 1 to QUESTIONS_MAX items.
+        questions: From 1 to ITEMS_PER_REQUEST_MAX items.
         answer: Answers one question. It must put that question's error into the answer.
 
     Raises:
         StreamlogError: There are no questions, or too many (INVALID_REQUEST).
     """
-    if not 1 <= len(questions) <= QUESTIONS_MAX:
+    if not 1 <= len(questions) <= ITEMS_PER_REQUEST_MAX:
         raise StreamlogError(
             Reason.INVALID_REQUEST,
-            f"{len(questions)} {what} in one call, 1 to {QUESTIONS_MAX} are allowed",
+            f"{len(questions)} {what} in one call, 1 to {ITEMS_PER_REQUEST_MAX} are allowed",
         )
     answers: list[AnswerT] = []
-    for first in range(0, len(questions), WIDTH_MAX):
-        answers += await asyncio.gather(*map(answer, questions[first : first + WIDTH_MAX]))
+    for first in range(0, len(questions), CONCURRENT_PARTITIONS_MAX):
+        answers += await asyncio.gather(
+            *map(answer, questions[first : first + CONCURRENT_PARTITIONS_MAX])
+        )
     return answers
 
 
-async def answered_by_leader(
-    partitions: Partitions,
+async def answer_from_local_leader(
+    partitions: LocalPartitions,
     answer: PartitionAnswerT,
-    fill: Callable[[Partition, PartitionAnswerT], Awaitable[None]],
+    fill: Callable[[LocalPartition, PartitionAnswerT], Awaitable[None]],
 ) -> PartitionAnswerT:
     """Fill in the answer from the local leader, or set its error, and return it."""
     try:
@@ -74,5 +76,5 @@ async def answered_by_leader(
     try:
         await fill(partition, answer)
     except (StreamlogError, ReplicationError, TimeoutError) as error:
-        answer.error.CopyFrom(to_proto(partitions.explain(partition, error)))
+        answer.error.CopyFrom(to_proto(partitions.to_client_error(partition, error)))
     return answer

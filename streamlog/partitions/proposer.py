@@ -40,7 +40,7 @@ WAITING_BYTES_MAX: Final = 64 << 10
 
 
 @dataclass(slots=True)
-class Append:
+class PartitionAppendResult:
     """The result of one append, which may be sent to the producer when `ready` is done.
 
     If `ready` is None, the result may be sent at once. If `ready` fails, its error is sent instead.
@@ -55,17 +55,17 @@ class Append:
     error: StreamlogError | None = None
     offsets: Sequence[int] = ()
     """The offset of each record. It is set only if some record ids were duplicates."""
-    left_out: int = 0
+    removed_duplicates: int = 0
     """The number of duplicate records that were removed from a stored batch."""
 
 
 @dataclass(slots=True)
-class _Waiting:
+class _NextProposal:
     """The batches of the next proposal."""
 
     ready: Future[None]
     drafts: list[BatchDraft] = field(default_factory=list)
-    appends: list[Append] = field(default_factory=list)
+    appends: list[PartitionAppendResult] = field(default_factory=list)
     producers: dict[int, None] = field(default_factory=dict)
     size_bytes: int = 0
 
@@ -73,29 +73,29 @@ class _Waiting:
 class Proposer:
     """Proposes one partition's checked batches to Raft, and combines small ones into one proposal."""
 
-    __slots__ = ("_batches", "_group", "_uncommitted", "_waiting")
+    __slots__ = ("_group", "_next_proposal", "_uncommitted_by_producer", "_uncommitted_count")
 
     def __init__(self, group: ReplicatedGroup) -> None:
         self._group = group
-        self._waiting: _Waiting | None = None
-        self._batches = 0
-        """The number of uncommitted batches. `_uncommitted` has it for each idempotent producer."""
-        self._uncommitted: dict[int, int] = {}
+        self._next_proposal: _NextProposal | None = None
+        self._uncommitted_count = 0
+        """The number of uncommitted batches. `_uncommitted_by_producer` has it for each idempotent producer."""
+        self._uncommitted_by_producer: dict[int, int] = {}
 
     def uncommitted_batches(self, producer_id: int) -> int:
         """Return how many batches of this producer are in the log and not committed."""
-        return self._uncommitted.get(producer_id, 0)
+        return self._uncommitted_by_producer.get(producer_id, 0)
 
-    def add(self, draft: BatchDraft, *, may_wait: bool) -> Append:
+    def add(self, draft: BatchDraft, *, may_wait: bool) -> PartitionAppendResult:
         """Propose a batch now or soon. Call `flush_producer` first if it has a producer.
 
         Raises what `ReplicatedGroup.propose` raises, in which case nothing was appended. For a
-        batch that waits, `Append.ready` fails with that error instead.
+        batch that waits, `PartitionAppendResult.ready` fails with that error instead.
         """
         size_bytes = draft.size_bytes
         has_producer = draft.format_and_flags & HAS_PRODUCER
-        waiting = self._waiting
-        is_pipelined = has_producer and draft.producer_id in self._uncommitted
+        waiting = self._next_proposal
+        is_pipelined = has_producer and draft.producer_id in self._uncommitted_by_producer
         is_alone = not may_wait or is_pipelined or size_bytes > WAITING_BYTES_MAX
         if waiting is not None and (
             is_alone or waiting.size_bytes + size_bytes > WAITING_BYTES_MAX
@@ -103,14 +103,16 @@ class Proposer:
             self.flush()
             waiting = None
         if waiting is None:
-            if is_alone or not self._batches:
+            if is_alone or not self._uncommitted_count:
                 proposal = self._propose((draft,), (draft.producer_id,) if has_producer else ())
-                return Append(proposal.committed, self._group.creation.offset_at(proposal.base))
+                return PartitionAppendResult(
+                    proposal.committed, self._group.creation.offset_at(proposal.base)
+                )
             loop = asyncio.get_running_loop()
-            waiting = self._waiting = _Waiting(loop.create_future())
-            if self._batches < BUSY_BATCHES:
+            waiting = self._next_proposal = _NextProposal(loop.create_future())
+            if self._uncommitted_count < BUSY_BATCHES:
                 loop.call_soon(self._flush_if_due)
-        append = Append(waiting.ready)
+        append = PartitionAppendResult(waiting.ready)
         waiting.drafts.append(draft)
         waiting.appends.append(append)
         waiting.size_bytes += size_bytes
@@ -120,12 +122,13 @@ class Proposer:
 
     def flush_producer(self, producer_id: int) -> None:
         """Propose this producer's waiting batch, so that the check of its next batch sees it."""
-        if self._waiting is not None and producer_id in self._waiting.producers:
+        if self._next_proposal is not None and producer_id in self._next_proposal.producers:
             self.flush()
 
     def flush(self) -> None:
         """Propose the waiting batches now. If that is refused, all of them fail."""
-        waiting, self._waiting = self._waiting, None
+        waiting = self._next_proposal
+        self._next_proposal = None
         if waiting is None:
             return
         try:
@@ -139,7 +142,7 @@ class Proposer:
             offset += draft.last_offset_delta + 1
 
     def _flush_if_due(self) -> None:
-        if self._batches < BUSY_BATCHES:
+        if self._uncommitted_count < BUSY_BATCHES:
             self.flush()
 
     def _propose(
@@ -148,25 +151,28 @@ class Proposer:
         producers: Sequence[int],
         ready: Future[None] | None = None,
     ) -> Proposal:
-        group, uncommitted = self._group, self._uncommitted
+        group = self._group
+        uncommitted = self._uncommitted_by_producer
         if group.role is not Role.LEADER:
             raise NotLeader(group.creation.group_id, group.term, group.leader)
         proposal = group.propose(*drafts)
-        self._batches += len(drafts)
+        self._uncommitted_count += len(drafts)
         for producer_id in producers:
             uncommitted[producer_id] = uncommitted.get(producer_id, 0) + 1
-        proposal.committed.add_done_callback(partial(self._ended, len(drafts), producers, ready))
+        proposal.committed.add_done_callback(
+            partial(self._on_proposal_ended, len(drafts), producers, ready)
+        )
         return proposal
 
-    def _ended(
+    def _on_proposal_ended(
         self,
         batches: int,
         producers: Sequence[int],
         ready: Future[None] | None,
         committed: Future[None],
     ) -> None:
-        self._batches -= batches
-        uncommitted = self._uncommitted
+        self._uncommitted_count -= batches
+        uncommitted = self._uncommitted_by_producer
         for producer_id in producers:
             if left := uncommitted.pop(producer_id) - 1:
                 uncommitted[producer_id] = left
@@ -176,5 +182,5 @@ class Proposer:
                 ready.set_result(None)
             else:
                 ready.set_exception(failure)
-        if self._waiting is not None:
+        if self._next_proposal is not None:
             self._flush_if_due()

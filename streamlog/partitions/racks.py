@@ -18,28 +18,28 @@ from replication.tasks import TaskOwner
 from replication.types import NodeId, Position, Replica
 from streamlog.cluster.metadata.state import Node, NodeCondition
 from streamlog.cluster.view import ClusterView
-from streamlog.model.cluster_version import KAFKA
-from streamlog.model.settings.address import CLIENTS
-from streamlog.partitions.leader_calls import LeaderCalls
-from streamlog.partitions.partition import Partition
-from streamlog.partitions.watermarks import LAG_S_MAX, Follower, WatermarkStream
+from streamlog.model.cluster_version import VERSION_WITH_KAFKA
+from streamlog.model.settings.address import CLIENTS_LISTENER
+from streamlog.partitions.leader_calls import PartitionLeaderCalls
+from streamlog.partitions.partition import LocalPartition
+from streamlog.partitions.watermarks import LAG_S_MAX, ServingFollower, WatermarkStream
 
-BACK_SOON_S: Final = 120.0
+QUICK_RETURN_S: Final = 120.0
 """A reader that returns within this time is kept at the leader for a while.
 
 It is longer than clients wait for a silent node, and shorter than Kafka's clients stay at a
 follower.
 """
-KEEP_S_FIRST: Final = 1.0
-KEEP_S: Final = 30.0
+FIRST_KEEP_AT_LEADER_S: Final = 1.0
+KEEP_AT_LEADER_S: Final = 30.0
 
 
 @dataclass(slots=True)
-class _Route:
+class _ReaderRoute:
     """The redirect state of one reader for one partition."""
 
     redirected_s: float | None = None
-    keep_s: float = KEEP_S_FIRST
+    keep_s: float = FIRST_KEEP_AT_LEADER_S
     kept_until_s: float = -inf
     in_sync_end: int = 0
     """A recent commit offset that a follower must have. Under load, it may never have the newest."""
@@ -47,56 +47,75 @@ class _Route:
 
 
 @dataclass(slots=True)
-class Redirects:
+class ReaderRedirects:
     """The redirect state of one stream or connection."""
 
-    routes: WeakKeyDictionary[Partition, _Route] = field(default_factory=WeakKeyDictionary)
+    routes: WeakKeyDictionary[LocalPartition, _ReaderRoute] = field(
+        default_factory=WeakKeyDictionary
+    )
     refusals: int = 0
     """The number of responses that had an error for a Kafka client that names a rack."""
 
 
-class Racks:
+class RackRouter:
     """Decides where a leader redirects readers, and whether a local follower may serve them."""
 
     def __init__(
-        self, node_id: int, view: ClusterView, host: GroupHost, calls: LeaderCalls, tasks: TaskOwner
+        self,
+        node_id: int,
+        view: ClusterView,
+        host: GroupHost,
+        calls: PartitionLeaderCalls,
+        tasks: TaskOwner,
     ) -> None:
-        self._node_id, self._view, self._host = node_id, view, host
-        self._calls, self._tasks = calls, tasks
+        self._node_id = node_id
+        self._view = view
+        self._host = host
+        self._calls = calls
+        self._tasks = tasks
         self._streams: dict[NodeId, WatermarkStream] = {}
 
     def redirect(
-        self, partition: Partition, offset: int, rack: str, listener: str, reader: Redirects
+        self,
+        partition: LocalPartition,
+        offset: int,
+        rack: str,
+        listener: str,
+        reader: ReaderRedirects,
     ) -> Node | None:
         """Return the node that the leader redirects the reader to, or None to serve it here."""
         now_s = asyncio.get_running_loop().time()
         route = reader.routes.get(partition)
-        if route is None or now_s - (route.redirected_s or now_s) >= BACK_SOON_S:
-            route = reader.routes[partition] = _Route()
+        if route is None or now_s - (route.redirected_s or now_s) >= QUICK_RETURN_S:
+            route = reader.routes[partition] = _ReaderRoute()
         elif route.redirected_s is not None:
-            route = reader.routes[partition] = _Route(None, KEEP_S, now_s + route.keep_s)
-        if now_s < route.kept_until_s or not partition.group.established:
+            route = reader.routes[partition] = _ReaderRoute(
+                None, KEEP_AT_LEADER_S, now_s + route.keep_s
+            )
+        if now_s < route.kept_until_s or not partition.group.is_established_leader:
             return None
-        near = self._replicas_in(rack, partition)
-        if not near or self._is_among(near) or offset > partition.readable_end:
+        near = self._replicas_in_rack(rack, partition)
+        if not near or self._includes_this_node(near) or offset > partition.readable_end:
             return None
-        progress, live = partition.group.replica_progress(), self._host.live_nodes()
+        progress = partition.group.replica_progress()
+        live = self._host.live_nodes()
         for replica, node in near:
             if (
                 node.node_id in live
-                and (listener == CLIENTS or listener in dict(node.listeners))
+                and (listener == CLIENTS_LISTENER or listener in dict(node.listeners))
                 and partition.creation.offset_at(progress.get(replica.replica_id, Position(0)))
                 >= (route.in_sync_end or partition.readable_end)
             ):
                 route.redirected_s = now_s
                 return node
         if now_s - route.in_sync_s >= LAG_S_MAX:
-            route.in_sync_end, route.in_sync_s = partition.readable_end, now_s
+            route.in_sync_end = partition.readable_end
+            route.in_sync_s = now_s
         return None
 
-    def follow(
-        self, partition: Partition, rack: str
-    ) -> tuple[Follower, asyncio.Future[None]] | None:
+    def watch_leader_position(
+        self, partition: LocalPartition, rack: str
+    ) -> tuple[ServingFollower, asyncio.Future[None]] | None:
         """Track the leader's position for a local follower. See `WatermarkStream.follow`.
 
         Return None if this node has no follower that can serve readers in that rack.
@@ -106,7 +125,7 @@ class Racks:
             leader is None
             or leader == self._node_id
             or leader not in self._host.live_nodes()
-            or not self._is_among(self._replicas_in(rack, partition))
+            or not self._includes_this_node(self._replicas_in_rack(rack, partition))
         ):
             return None
         stream = self._streams.get(leader)
@@ -118,19 +137,20 @@ class Racks:
             self._streams[leader] = stream
         return stream.follow(partition)
 
-    def serves(self, follower: Follower, offset: int, rack: str) -> bool:
+    def may_serve(self, follower: ServingFollower, offset: int, rack: str) -> bool:
         """Return whether the follower may serve the reader. Check this before each read."""
-        return follower.serves(offset) and self._is_among(
-            self._replicas_in(rack, follower.partition)
+        return follower.may_serve(offset) and self._includes_this_node(
+            self._replicas_in_rack(rack, follower.partition)
         )
 
-    def _is_among(self, replicas: list[tuple[Replica, Node]]) -> bool:
+    def _includes_this_node(self, replicas: list[tuple[Replica, Node]]) -> bool:
         return any(node.node_id == self._node_id for _, node in replicas)
 
-    def _replicas_in(self, rack: str, partition: Partition) -> list[tuple[Replica, Node]]:
+    def _replicas_in_rack(self, rack: str, partition: LocalPartition) -> list[tuple[Replica, Node]]:
         """Return the rack's replicas, except those that are leaving or on inactive nodes."""
-        state, placed = self._view.state, self._view.partition(partition.topic_id, partition.number)
-        if state is None or placed is None or state.cluster_version < KAFKA:
+        state = self._view.state
+        placed = self._view.partition(partition.topic_id, partition.number)
+        if state is None or placed is None or state.cluster_version < VERSION_WITH_KAFKA:
             return []
         return [
             (replica, node)

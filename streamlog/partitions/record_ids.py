@@ -22,16 +22,16 @@ from typing import Final, NamedTuple
 
 from replication.cluster_clock import ClusterClock
 from replication.errors import LogCorrupt, ReplicationError
-from replication.ports import Worker
+from replication.ports import ComputeWorker
 from replication.tasks import TaskOwner
 from replication.types import Offset, Term
 from streamlog.cluster.view import ClusterView
 from streamlog.model.batch import FORMAT_VERSION, ID_BYTES_MAX, IDS_PER_BATCH_MAX, iterate_frames
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.record_set import decode_payload, new_decompressor
-from streamlog.model.shares import Shares, ceiling
-from streamlog.model.sparse import consecutive_end, offset_deltas
-from streamlog.partitions.partition import Partition
+from streamlog.model.shares import SharedLimit, limit_with_reserve
+from streamlog.model.sparse import end_of_consecutive_run, offset_deltas
+from streamlog.partitions.partition import LocalPartition
 from streamlog.serving.error_mapping import to_streamlog_error
 from streamlog.v1.record_pb2 import RecordSet
 
@@ -39,7 +39,7 @@ PARTITION_IDS_MAX: Final = 500_000
 NODE_IDS_MAX: Final = 1_000_000
 READ_BYTES: Final = 256 << 10
 READS_AT_ONCE: Final = 2
-ROUND_MS: Final = 1_000
+EXPIRY_INTERVAL_MS: Final = 1_000
 """The interval between expiry rounds. Ids are kept this much longer, in case a clock steps back."""
 
 
@@ -54,7 +54,7 @@ class StoredIds(NamedTuple):
 
 
 @dataclass(slots=True)
-class IdIndex:
+class RecordIdIndex:
     """The record ids of one partition during one term."""
 
     term: Term
@@ -64,7 +64,7 @@ class IdIndex:
     positions: dict[bytes, tuple[int, int]] = field(default_factory=dict)
     """The offset and append time of each record id."""
     batches: deque[StoredIds] = field(default_factory=deque)
-    shares: Shares = field(default_factory=lambda: Shares(PARTITION_IDS_MAX))
+    shares: SharedLimit = field(default_factory=lambda: SharedLimit(PARTITION_IDS_MAX))
     """Counts the ids in `batches`."""
 
 
@@ -76,18 +76,21 @@ def topic_holder(topic_id: int) -> str:
     return f"the topic with the id {topic_id}"
 
 
-class RecordIds:
+class RecordIdIndexes:
     """Loads, limits and expires the record id indexes of one node."""
 
     def __init__(
-        self, view: ClusterView, clock: ClusterClock, worker: Worker, tasks: TaskOwner
+        self, view: ClusterView, clock: ClusterClock, worker: ComputeWorker, tasks: TaskOwner
     ) -> None:
-        self._view, self._clock, self._worker, self._tasks = view, clock, worker, tasks
-        self._indexes: dict[Partition, IdIndex] = {}
+        self._view = view
+        self._clock = clock
+        self._worker = worker
+        self._tasks = tasks
+        self._indexes: dict[LocalPartition, RecordIdIndex] = {}
         self._reads = asyncio.Semaphore(READS_AT_ONCE)
-        self._shares = Shares(NODE_IDS_MAX)
+        self._shares = SharedLimit(NODE_IDS_MAX)
 
-    def index(self, partition: Partition, since_ms: int) -> IdIndex:
+    def index(self, partition: LocalPartition, since_ms: int) -> RecordIdIndex:
         """Return the index of a partition that this node leads.
 
         Raises OVERLOADED while the index is loading, or CORRUPT_LOG.
@@ -95,33 +98,38 @@ class RecordIds:
         if not self._clock.was_confirmed:
             message = "record ids wait until most nodes agree on the time"
             raise StreamlogError(Reason.OVERLOADED, message, retry_after_ms=100)
-        index, term = self._indexes.get(partition), partition.group.term
+        index = self._indexes.get(partition)
+        term = partition.group.term
         if index is None or index.term != term or index.since_ms > since_ms:
             message = f"the leader of partition {partition.number} is reading its record ids"
             reading = StreamlogError(Reason.OVERLOADED, message, retry_after_ms=20)
-            index = self._indexes[partition] = IdIndex(term, since_ms - ROUND_MS, reading)
-            self._tasks.start(self._keep(partition, index), "record ids")
+            index = self._indexes[partition] = RecordIdIndex(
+                term, since_ms - EXPIRY_INTERVAL_MS, reading
+            )
+            self._tasks.start(self._maintain_index(partition, index), "record ids")
         if index.refusal is not None:
             raise index.refusal.with_traceback(None)
         return index
 
-    def capacity_error(self, index: IdIndex, count: int, holder: str) -> StreamlogError | None:
+    def capacity_error(
+        self, index: RecordIdIndex, count: int, holder: str
+    ) -> StreamlogError | None:
         """Return why the holder cannot add this many ids now, or None if it can."""
         for shares in (index.shares, self._shares):
-            if not shares.fits(holder, count):
-                return self._no_room(index, count, shares.explain(holder))
+            if not shares.may_take(holder, count):
+                return self._no_room_error(index, count, shares.explain_refusal(holder))
         return None
 
-    def _no_room(self, index: IdIndex, count: int, share: str = "") -> StreamlogError:
+    def _no_room_error(self, index: RecordIdIndex, count: int, share: str = "") -> StreamlogError:
         return StreamlogError(
             Reason.OVERLOADED,
             f"no room for {count} more record ids: the partition has {index.shares.used} of"
             f" {PARTITION_IDS_MAX}, its leader {self._shares.used} of {NODE_IDS_MAX}{share};"
             " wait, or shorten deduplication.window.ms",
-            retry_after_ms=ROUND_MS,
+            retry_after_ms=EXPIRY_INTERVAL_MS,
         )
 
-    def add(self, index: IdIndex, batch: StoredIds) -> None:
+    def add(self, index: RecordIdIndex, batch: StoredIds) -> None:
         """Add the ids of a batch. Batches must be added in log order."""
         for offset, record_id in enumerate(batch.ids, batch.base_offset):
             index.positions[record_id] = offset, batch.append_time_ms
@@ -129,11 +137,11 @@ class RecordIds:
         index.shares.take(batch.holder, len(batch.ids))
         self._shares.take(batch.holder, len(batch.ids))
 
-    async def _keep(self, partition: Partition, index: IdIndex) -> None:
+    async def _maintain_index(self, partition: LocalPartition, index: RecordIdIndex) -> None:
         try:
-            await self._load(partition, index)
+            await self._load_index(partition, index)
             while self._is_current(partition, index):
-                await self._round(partition, index)
+                await self._wait_and_expire_ids(partition, index)
         except (
             ReplicationError,
             StreamlogError,
@@ -141,61 +149,63 @@ class RecordIds:
         ) as error:  # The next id reloads the index.
             if isinstance(error, LogCorrupt | OSError):
                 index.refusal = to_streamlog_error(error)
-            await asyncio.sleep(ROUND_MS / 1_000)
+            await asyncio.sleep(EXPIRY_INTERVAL_MS / 1_000)
         finally:
             for holder, count in index.shares.holdings().items():
-                self._shares.give(holder, count)
+                self._shares.release(holder, count)
             if self._indexes.get(partition) is index:
                 del self._indexes[partition]
 
-    def _is_current(self, partition: Partition, index: IdIndex) -> bool:
-        leads = partition.leads and partition.group.term == index.term
+    def _is_current(self, partition: LocalPartition, index: RecordIdIndex) -> bool:
+        leads = partition.is_leader and partition.group.term == index.term
         return leads and self._indexes.get(partition) is index
 
-    async def _load(self, partition: Partition, index: IdIndex) -> None:
-        end, holder = partition.log.end.end, topic_holder(partition.topic_id)
-        records, end_offset = partition.log.records, partition.creation.offset_at(end)
-        records.check_whole()
+    async def _load_index(self, partition: LocalPartition, index: RecordIdIndex) -> None:
+        end = partition.log.end.end
+        holder = topic_holder(partition.topic_id)
+        records = partition.log.records
+        end_offset = partition.creation.offset_at(end)
+        records.check_no_gap()
         async with self._reads:
             # Records stay out of the object store for as long as their ids count.
             start = max(partition.start, records.last_order.tier_end)
-            first = await records.find(start, end, index.since_ms)
+            first = await records.find_first_record(start, end, index.since_ms)
         at = first[0] if first else end_offset
         while at < end_offset:
             async with self._reads:
                 frames = await records.read_local(max(at, partition.start), end, READ_BYTES)
                 batches, at = await self._worker.run(
-                    partial(_stored_ids, frames, end_offset, holder)
+                    partial(_read_stored_ids, frames, end_offset, holder)
                 )
             batches = [each for each in batches if each.append_time_ms > index.since_ms]
             count = sum(len(each.ids) for each in batches)
             while self._is_current(partition, index) and not self._can_load(index, count, holder):
-                index.refusal = self._no_room(index, count)
-                await self._round(partition, index)
+                index.refusal = self._no_room_error(index, count)
+                await self._wait_and_expire_ids(partition, index)
             if not self._is_current(partition, index):
                 return
             for batch in batches:
                 self.add(index, batch)
         index.refusal = None
 
-    def _can_load(self, index: IdIndex, count: int, holder: str) -> bool:
+    def _can_load(self, index: RecordIdIndex, count: int, holder: str) -> bool:
         # The former leader may have given the partition's reserve to several users.
-        within_partition = index.shares.used + count <= ceiling(PARTITION_IDS_MAX)
-        return within_partition and self._shares.fits(holder, count)
+        within_partition = index.shares.used + count <= limit_with_reserve(PARTITION_IDS_MAX)
+        return within_partition and self._shares.may_take(holder, count)
 
-    async def _round(self, partition: Partition, index: IdIndex) -> None:
-        await asyncio.sleep(ROUND_MS / 1_000)
+    async def _wait_and_expire_ids(self, partition: LocalPartition, index: RecordIdIndex) -> None:
+        await asyncio.sleep(EXPIRY_INTERVAL_MS / 1_000)
         topic = self._view.topic_by_id(partition.topic_id)
         window_ms = topic.config.deduplication_window_ms if topic else 0
-        index.since_ms = max(index.since_ms, self._clock.wall_ms() - window_ms - ROUND_MS)
+        index.since_ms = max(index.since_ms, self._clock.wall_ms() - window_ms - EXPIRY_INTERVAL_MS)
         forgotten = 0
         while index.batches and index.batches[0].append_time_ms <= index.since_ms:
             ids, base_offset, _, holder = index.batches.popleft()
             for offset, record_id in enumerate(ids, base_offset):
                 if index.positions[record_id][0] == offset:  # Else it was stored again since.
                     del index.positions[record_id]
-            index.shares.give(holder, len(ids))
-            self._shares.give(holder, len(ids))
+            index.shares.release(holder, len(ids))
+            self._shares.release(holder, len(ids))
             if (forgotten := forgotten + len(ids)) >= IDS_PER_BATCH_MAX:
                 forgotten = 0
                 await asyncio.sleep(0)
@@ -210,21 +220,27 @@ def ids_of(record_set: RecordSet) -> tuple[bytes, ...]:
     return ids if all(1 <= len(each) <= ID_BYTES_MAX for each in ids) else ()
 
 
-def _stored_ids(frames: bytes, end: Offset, holder: str) -> tuple[list[StoredIds], Offset]:
+def _read_stored_ids(frames: bytes, end: Offset, holder: str) -> tuple[list[StoredIds], Offset]:
     """Read the record ids from frames. Return them, and the next offset to read.
 
     The result has no more ids than the event loop may index at once. The offset is `end` if there are
     no frames.
     """
-    batches, count, decompressor = [], 0, new_decompressor()
+    batches = []
+    count = 0
+    decompressor = new_decompressor()
     for position, header in iterate_frames(frames):
         end = Offset(header.end_offset)
-        if header.append_time and header.version == FORMAT_VERSION:
-            payload, size_bytes = header.payload(frames, position), header.uncompressed_bytes
+        if header.has_append_time and header.version == FORMAT_VERSION:
+            payload = header.payload(frames, position)
+            size_bytes = header.uncompressed_bytes
             record_set = decode_payload(payload, header.codec, size_bytes, decompressor)
-            ids, deltas, start = ids_of(record_set), offset_deltas(header, record_set.records), 0
+            ids = ids_of(record_set)
+            deltas = offset_deltas(header, record_set.records)
+            start = 0
             while start < len(ids):
-                stop, base = consecutive_end(deltas, start), header.base_offset + deltas[start]
+                stop = end_of_consecutive_run(deltas, start)
+                base = header.base_offset + deltas[start]
                 batches.append(StoredIds(ids[start:stop], base, header.max_timestamp_ms, holder))
                 start = stop
             if (count := count + len(ids)) >= IDS_PER_BATCH_MAX:

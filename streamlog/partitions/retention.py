@@ -28,18 +28,18 @@ from streamlog.cluster.cluster import Cluster
 from streamlog.cluster.metadata.state import Topic
 from streamlog.model.errors import StreamlogError
 from streamlog.partitions import transactions
-from streamlog.partitions.cleaning_plan import cleanable_end, next_order, without_aborted
+from streamlog.partitions.cleaning_plan import cleanable_end, next_order, order_to_remove_aborted
 from streamlog.partitions.orders import start_offset
-from streamlog.partitions.partitions import Partitions
-from streamlog.partitions.tiering.service import Tiering
-from streamlog.storage.group.cleaning import is_due
+from streamlog.partitions.partitions import LocalPartitions
+from streamlog.partitions.tiering.service import TieringScheduler
+from streamlog.storage.group.cleaning import is_cleaning_due
 from streamlog.storage.group.group_log import GroupLog
-from streamlog.storage.segments.orders import Order
+from streamlog.storage.segments.orders import CleaningOrder
 from streamlog.storage.segments.retention import (
     UNLIMITED,
     RetentionPolicy,
     SegmentExtent,
-    retained_from,
+    first_retained_offset,
 )
 
 GROUPS_AT_ONCE: Final = 100
@@ -48,14 +48,14 @@ GROUPS_AT_ONCE: Final = 100
 Holds = Mapping[tuple[int, int], int]
 """The lowest offset to keep, by topic id and partition."""
 
-_AskHolds = Callable[[Topic], Awaitable[Holds | None]]
+_GetHolds = Callable[[Topic], Awaitable[Holds | None]]
 """Returns the holds, or None if nothing may be removed under these settings of the topic now."""
 _KEEP_ALL: Final = RetentionPolicy(UNLIMITED, UNLIMITED)
 
 _LOG = logging.getLogger(__name__)
 
 
-class Obstacle(StrEnum):
+class CleaningObstacle(StrEnum):
     """The reason why a leader orders no cleaning."""
 
     QUEUE = "queue"
@@ -70,36 +70,39 @@ class Obstacle(StrEnum):
     """Records are in the object store. Their keys would come back if a tombstone were removed."""
 
 
-class Postponement(NamedTuple):
+class CleaningPostponement(NamedTuple):
     """Why a leader is postponing a partition's cleaning, and since when (monotonic milliseconds)."""
 
-    cause: Obstacle
+    cause: CleaningObstacle
     since_ms: float
 
 
-class Retention:
+class RetentionEnforcer:
     """Applies retention to the partitions that have a replica on this node."""
 
     def __init__(
         self,
         cluster: Cluster,
         host: GroupHost,
-        partitions: Partitions,
+        partitions: LocalPartitions,
         clock: ClusterClock,
-        tiering: Tiering,
+        tiering: TieringScheduler,
     ) -> None:
         self._tiering = tiering
-        self._cluster, self._view = cluster, cluster.view
-        self._host, self._partitions, self._clock = host, partitions, clock
+        self._cluster = cluster
+        self._view = cluster.view
+        self._host = host
+        self._partitions = partitions
+        self._clock = clock
         self.removed_offsets = 0
         """The total by which this node has advanced log start offsets as a leader."""
         self.gather_holds: Callable[[], Awaitable[Holds | None]] = _no_holds
         """Returns the holds of all queues, or None if they are not known."""
-        self.postponed: dict[GroupId, Postponement] = {}
+        self.postponed: dict[GroupId, CleaningPostponement] = {}
         """The partitions led here whose cleaning the last round could not order."""
-        self._postponing: dict[GroupId, Postponement] = {}
+        self._postponed_this_round: dict[GroupId, CleaningPostponement] = {}
 
-    async def round(self) -> None:
+    async def apply_to_all_replicas(self) -> None:
         """Apply retention to each replica once, in sequence."""
         # The queues are asked once in a round, and only if there is something to delete.
         answers: list[Holds | None] = []
@@ -120,57 +123,60 @@ class Retention:
             if group.creation.freed_by_snapshots:
                 continue
             try:
-                await self._apply_to(group, holds)
+                await self._apply_to_replica(group, holds)
             except (ReplicationError, StreamlogError) as error:
                 # The replica stepped down, was removed or is damaged. Other code reports that.
                 _LOG.debug(
                     "retention_postponed",
                     extra={"group": group.creation.group_id, "reason": str(error)},
                 )
-        self.postponed, self._postponing = self._postponing, {}
+        self.postponed = self._postponed_this_round
+        self._postponed_this_round = {}
 
-    async def _apply_to(self, group: ReplicatedGroup, holds: _AskHolds) -> None:
-        topic, log = self._view.topic_by_id(group.creation.topic_id), cast("GroupLog", group.log)
+    async def _apply_to_replica(self, group: ReplicatedGroup, holds: _GetHolds) -> None:
+        topic = self._view.topic_by_id(group.creation.topic_id)
+        log = cast("GroupLog", group.log)
         if topic is None or log.needs_install:
             return  # The topic was deleted just now, or a copy will replace the log.
-        config, certain_ms = topic.config, self._clock.deletion_time_ms()
+        config = topic.config
+        certain_ms = self._clock.deletion_time_ms()
         now_ms = self._clock.wall_ms() if certain_ms is None else certain_ms
         age_ms = UNLIMITED if certain_ms is None else config.effective_retention_ms
         if age_ms != UNLIMITED:  # The next leader reads the ids from the log.
             age_ms = max(age_ms, config.deduplication_window_ms)
         policy = RetentionPolicy(age_ms, config.effective_retention_bytes)
         extents = await log.records.extents(policy, now_ms)
-        if not extents or not group.established or config.restore_in_progress:
+        if not extents or not group.is_established_leader or config.restore_in_progress:
             return
         extents = [*self._tiering.extents(group, now_ms), *extents]
-        start = min(Position(retained_from(extents, 0, policy, now_ms)), group.commit_end)
+        start = min(Position(first_retained_offset(extents, 0, policy, now_ms)), group.commit_end)
         if start > max(group.start, log.start.end) or (
             group.creation.offset_at(start) > start_offset(group)
         ):
             await self._delete_below(start, group, topic, holds)
-        if certain_ms is not None and (config.compacts or config.merge_batches):
+        if certain_ms is not None and (config.is_compacted or config.merge_batches):
             await self._order_cleaning(group, topic, holds, now_ms)
-        elif config.compacts or config.merge_batches:
-            self._postpone(group, Obstacle.CLOCK)
+        elif config.is_compacted or config.merge_batches:
+            self._postpone_cleaning(group, CleaningObstacle.CLOCK)
         table = log.records.transactions
         if table is not None and table.aborted_count >= transactions.ABORTED_TO_CLEAN:
-            orders = self._partitions.leader_in(topic, group.creation.partition).orders
-            await orders.give(partial(without_aborted, table.aborted_ends()))
+            orders = self._partitions.find_leader_in_topic(topic, group.creation.partition).orders
+            await orders.issue_order(partial(order_to_remove_aborted, table.aborted_ends()))
 
-    def _postpone(self, group: ReplicatedGroup, cause: Obstacle) -> None:
+    def _postpone_cleaning(self, group: ReplicatedGroup, cause: CleaningObstacle) -> None:
         before = self.postponed.get(group_id := group.creation.group_id)
         since_ms = before.since_ms if before else self._clock.monotonic_ms()
-        self._postponing[group_id] = Postponement(cause, since_ms)
+        self._postponed_this_round[group_id] = CleaningPostponement(cause, since_ms)
 
     async def _delete_below(
-        self, start: Position, group: ReplicatedGroup, topic: Topic, holds: _AskHolds
+        self, start: Position, group: ReplicatedGroup, topic: Topic, holds: _GetHolds
     ) -> None:
         if (kept := await holds(topic)) is None:
             return
         creation = group.creation
-        if (held := kept.get((topic.topic_id, creation.partition))) is not None:
-            start = min(start, creation.last_position(Offset(held)))
-        partition = self._partitions.leader_in(topic, creation.partition)
+        if (first_held_offset := kept.get((topic.topic_id, creation.partition))) is not None:
+            start = min(start, creation.last_position(Offset(first_held_offset)))
+        partition = self._partitions.find_leader_in_topic(topic, creation.partition)
         before = partition.start
         await partition.orders.move_start(start)
         if partition.start <= before:
@@ -187,38 +193,47 @@ class Retention:
         )
 
     async def _order_cleaning(
-        self, group: ReplicatedGroup, topic: Topic, holds: _AskHolds, now_ms: int
+        self, group: ReplicatedGroup, topic: Topic, holds: _GetHolds, now_ms: int
     ) -> None:
         """Issue the next cleaning order, once this replica has carried out the last one."""
-        creation, config, term = group.creation, topic.config, group.term
+        creation = group.creation
+        config = topic.config
+        term = group.term
         records = cast("GroupLog", group.log).records
-        if is_due(records, last := records.last_order):
+        if is_cleaning_due(records, last := records.last_order):
             return
-        if config.compacts and last.tier_end > last.start:
-            self._postpone(group, Obstacle.TIER)
+        if config.is_compacted and last.tier_end > last.start:
+            self._postpone_cleaning(group, CleaningObstacle.TIER)
             return
 
-        def plan(extents: list[SegmentExtent], held: int | None, base: Order) -> Order | None:
+        def plan(
+            extents: list[SegmentExtent], first_held_offset: int | None, base: CleaningOrder
+        ) -> CleaningOrder | None:
             if group.term != term or records.last_order is not last:
                 return None
-            end = cleanable_end(base, extents, creation, config, now_ms, held)
-            tombstone, data_end = records.history.first_tombstone, records.segments.state.data_end
+            end = cleanable_end(base, extents, creation, config, now_ms, first_held_offset)
+            tombstone = records.history.first_tombstone
+            data_end = records.segments.state.data_end
             return next_order(base, end, tombstone, data_end, creation, config, now_ms)
 
         if plan(await records.extents(_KEEP_ALL, now_ms), None, last) is None:
             return
         if (kept := await holds(topic)) is None:
             is_current = self._cluster.has_current_metadata
-            self._postpone(group, Obstacle.COORDINATOR if is_current else Obstacle.METADATA)
+            self._postpone_cleaning(
+                group, CleaningObstacle.COORDINATOR if is_current else CleaningObstacle.METADATA
+            )
             return
-        held = kept.get((topic.topic_id, creation.partition)) if config.compacts else None
+        first_held_offset = (
+            kept.get((topic.topic_id, creation.partition)) if config.is_compacted else None
+        )
         # Look again, because an order frees the most if it follows the last entry that it covers.
         extents = await records.extents(_KEEP_ALL, now_ms)
         due_end = partial(cleanable_end, last, extents, creation, config, now_ms)
-        if held is not None and due_end() and not due_end(held):
-            self._postpone(group, Obstacle.QUEUE)
-        orders = self._partitions.leader_in(topic, creation.partition).orders
-        await orders.give(partial(plan, extents, held))
+        if first_held_offset is not None and due_end() and not due_end(first_held_offset):
+            self._postpone_cleaning(group, CleaningObstacle.QUEUE)
+        orders = self._partitions.find_leader_in_topic(topic, creation.partition).orders
+        await orders.issue_order(partial(plan, extents, first_held_offset))
 
 
 async def _no_holds() -> Holds:

@@ -36,7 +36,7 @@ class SchemaRules(Protocol):
     async def check_batch(self, topic: Topic, draft: BatchDraft) -> None:
         """Raise StreamlogError unless all records of a well-formed batch may be stored."""
 
-    async def refusals(
+    async def find_invalid_records(
         self, topic: Topic, records: Sequence[KeyAndValue], which: str = "the record"
     ) -> dict[int, StreamlogError]:
         """Return an error for each record that may not be stored, by the record's index.

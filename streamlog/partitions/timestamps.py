@@ -22,7 +22,8 @@ class AppendClock:
     __slots__ = ("_last_ms", "_term")
 
     def __init__(self) -> None:
-        self._term, self._last_ms = -1, 0
+        self._term = -1
+        self._last_ms = 0
 
     def time_ms(self, log: SegmentLog, term: int, now_ms: int) -> int:
         """Return the time for the next batch of the leader of this term."""

@@ -20,12 +20,12 @@ from typing import Final
 
 from google.protobuf.message import DecodeError
 
-from replication.ports import CallFailed, Channel, ClientStream, ServerStream
-from streamlog.cluster.calls import decoded
+from replication.ports import CallFailed, ClientStream, NetworkChannel, ServerStream
+from streamlog.cluster.calls import decode_request
 from streamlog.cluster.v1 import cluster_service_pb2 as pb
 from streamlog.model.errors import StreamlogError
-from streamlog.partitions.partition import Partition
-from streamlog.partitions.partitions import Partitions
+from streamlog.partitions.partition import LocalPartition
+from streamlog.partitions.partitions import LocalPartitions
 
 SERVICE: Final = "streamlog.cluster.v1.WatermarkService"
 INTERVAL_S: Final = 0.5
@@ -36,18 +36,18 @@ LINGER_S: Final = 300.0
 """How long a stream outlives its readers. Kafka's readers come and go with each request."""
 
 
-async def serve_watermarks(partitions: Partitions, stream: ServerStream) -> None:
+async def serve_watermarks(partitions: LocalPartitions, stream: ServerStream) -> None:
     """Serve the leader's end of a watermark stream."""
-    watched: dict[Partition, None] = {}
-    changed: dict[Partition, None] = {}
+    watched: dict[LocalPartition, None] = {}
+    changed: dict[LocalPartition, None] = {}
 
-    def note(partition: Partition) -> None:
+    def note(partition: LocalPartition) -> None:
         changed[partition] = None
 
     try:
         while (data := await stream.receive()) is not None:
             answer = pb.WatermarksResponse()
-            for wanted in decoded(pb.WatermarksRequest, data).partitions:
+            for wanted in decode_request(pb.WatermarksRequest, data).partitions:
                 try:
                     partition = partitions.find(wanted.topic_id, wanted.partition)
                 except StreamlogError:
@@ -59,10 +59,10 @@ async def serve_watermarks(partitions: Partitions, stream: ServerStream) -> None
                 mark = answer.watermarks.add(
                     topic_id=partition.topic_id, partition=partition.number
                 )
-                if partition.leads and partition.group.established:
+                if partition.is_leader and partition.group.is_established_leader:
                     mark.term, mark.start = partition.group.term, partition.start
                     mark.end, mark.data_end = partition.readable_end, partition.data_end
-                    mark.required_below = partition.required_below
+                    mark.required_below = partition.compaction_required_below
                 else:
                     del watched[partition]
                     partition.unwatch(note)
@@ -73,42 +73,48 @@ async def serve_watermarks(partitions: Partitions, stream: ServerStream) -> None
             partition.unwatch(note)
 
 
-class Follower:
+class ServingFollower:
     """A local follower during one term, with the bounds that its leader last reported."""
 
-    def __init__(self, partition: Partition) -> None:
+    def __init__(self, partition: LocalPartition) -> None:
         self.partition = partition
         self.term = partition.group.term
         self.start = self.end = self.data_end = self.required_below = 0
         self._is_closed = False
-        self._due_end, self._due_s = 0, 0.0
+        self._due_end = 0
+        self._due_s = 0.0
 
-    def serves(self, offset: int) -> bool:
+    def may_serve(self, offset: int) -> bool:
         """Return whether a reader at this offset may be served here.
 
         Otherwise it must go to the leader, which alone decides what is out of range.
         """
-        partition, group = self.partition, self.partition.group
+        partition = self.partition
+        group = self.partition.group
         return (
             not (self._is_closed or partition.removed or group.leader is None)
-            and not (group.installing or partition.log.needs_install)
+            and not (group.is_installing or partition.log.needs_install)
             and self.term == group.term == partition.log.end.term
             and self.start <= offset <= max(self.end, partition.readable_end)
-            and (offset >= self.required_below or partition.required_below >= self.required_below)
-            and not self.lags()
+            and (
+                offset >= self.required_below
+                or partition.compaction_required_below >= self.required_below
+            )
+            and not self.is_lagging()
         )
 
-    def lags(self) -> bool:
+    def is_lagging(self) -> bool:
         """Return whether the follower still lacks records that the leader reported LAG_S_MAX ago."""
         now_s = asyncio.get_running_loop().time()
         if self.partition.readable_end >= self._due_end:
-            self._due_end, self._due_s = self.end, now_s + LAG_S_MAX
+            self._due_end = self.end
+            self._due_s = now_s + LAG_S_MAX
         return now_s >= self._due_s
 
     def close(self) -> None:
         """Stop serving, and send the readers back to the leader."""
         self._is_closed = True
-        self.partition.notify()
+        self.partition.notify_watchers()
 
 
 class WatermarkStream:
@@ -116,16 +122,16 @@ class WatermarkStream:
 
     def __init__(self) -> None:
         self._loop = asyncio.get_running_loop()
-        self._followers: dict[tuple[int, int], Follower] = {}
-        self._behind: dict[Follower, None] = {}
+        self._followers: dict[tuple[int, int], ServingFollower] = {}
+        self._followers_behind: dict[ServingFollower, None] = {}
         self._request = pb.WatermarksRequest()
-        self._answered: asyncio.Future[None] = self._loop.create_future()
+        self._next_response: asyncio.Future[None] = self._loop.create_future()
         """Completes when the next request, which is not sent yet, has been answered."""
-        self._wanted = asyncio.Event()
-        self._used_s = self._loop.time()
+        self._poll_requested = asyncio.Event()
+        self._last_used_s = self._loop.time()
         self.is_closed = False
 
-    def follow(self, partition: Partition) -> tuple[Follower, asyncio.Future[None]]:
+    def follow(self, partition: LocalPartition) -> tuple[ServingFollower, asyncio.Future[None]]:
         """Return the partition's follower, and a future that is shared with other callers.
 
         When the future is done, the follower is closed or has bounds that the leader had after this
@@ -134,61 +140,65 @@ class WatermarkStream:
         key = partition.topic_id, partition.number
         follower = self._followers.get(key)
         if not follower or (follower.partition, follower.term) != (partition, partition.group.term):
-            follower = self._followers[key] = Follower(partition)
+            follower = self._followers[key] = ServingFollower(partition)
             self._request.partitions.add(topic_id=key[0], partition=key[1])
-        self._used_s = self._loop.time()
-        self._wanted.set()
-        return follower, self._answered
+        self._last_used_s = self._loop.time()
+        self._poll_requested.set()
+        return follower, self._next_response
 
-    async def run(self, channel: Channel) -> None:
+    async def run(self, channel: NetworkChannel) -> None:
         """Poll until the node stops answering or the stream has no more readers."""
         try:
             with suppress(CallFailed, DecodeError, TimeoutError):
                 stream = channel.stream(f"/{SERVICE}/Watermarks")
-                while self._is_used() and await self._ask(stream):
+                while self._is_used() and await self._poll_leader(stream):
                     with suppress(TimeoutError):
                         async with asyncio.timeout(INTERVAL_S):
-                            await self._wanted.wait()
+                            await self._poll_requested.wait()
         finally:
             self.is_closed = True
             while self._followers:
                 self._followers.popitem()[1].close()
-            self._answered.set_result(None)
+            self._next_response.set_result(None)
             await channel.close()
 
     def _is_used(self) -> bool:
-        if self._loop.time() < self._used_s + LINGER_S:
+        if self._loop.time() < self._last_used_s + LINGER_S:
             return True
-        self._used_s = self._loop.time()
+        self._last_used_s = self._loop.time()
         return any(each.partition.is_watched for each in self._followers.values())
 
-    async def _ask(self, stream: ClientStream) -> bool:
-        request, self._request = self._request, pb.WatermarksRequest()
-        answered, self._answered = self._answered, self._loop.create_future()
-        self._wanted.clear()
+    async def _poll_leader(self, stream: ClientStream) -> bool:
+        request = self._request
+        self._request = pb.WatermarksRequest()
+        answered = self._next_response
+        self._next_response = self._loop.create_future()
+        self._poll_requested.clear()
         try:
             async with asyncio.timeout(LAG_S_MAX):
                 await stream.send(request.SerializeToString())
                 data = await stream.receive()
             if data is not None:
-                self._take(pb.WatermarksResponse.FromString(data))
+                self._apply_response(pb.WatermarksResponse.FromString(data))
             return data is not None
         finally:
             answered.set_result(None)
 
-    def _take(self, answer: pb.WatermarksResponse) -> None:
+    def _apply_response(self, answer: pb.WatermarksResponse) -> None:
         for mark in answer.watermarks:
             if (follower := self._followers.get(key := (mark.topic_id, mark.partition))) is None:
                 continue
             if mark.term == follower.term:
                 follower.start, follower.end = mark.start, mark.end
-                follower.data_end, follower.required_below = mark.data_end, mark.required_below
-                self._behind[follower] = None
+                follower.data_end = mark.data_end
+                follower.required_below = mark.required_below
+                self._followers_behind[follower] = None
             else:
                 self._followers.pop(key).close()
-        behind, self._behind = self._behind, {}
+        behind = self._followers_behind
+        self._followers_behind = {}
         for follower in behind:
-            if follower.lags():
-                follower.partition.notify()
+            if follower.is_lagging():
+                follower.partition.notify_watchers()
             elif follower.partition.readable_end < follower.end:
-                self._behind[follower] = None
+                self._followers_behind[follower] = None

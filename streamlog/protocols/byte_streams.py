@@ -12,21 +12,21 @@ from contextlib import suppress
 from typing import Final
 
 from replication.ports import ByteStream, CallFailed, ServerStream
-from replication.tasks import end
+from replication.tasks import cancel_and_wait
 from replication.wakeup import Wakeup
 
 PIECE_BYTES_MAX: Final = 64 << 10
 LINGER_S: Final = 5.0
 
 
-async def serve_bytes(
+async def serve_byte_stream(
     handler: Callable[[ByteStream], Awaitable[None]], stream: ServerStream
 ) -> None:
     """Run a handler of byte streams as the handler of a service's stream."""
     if isinstance(stream, ByteStream):
         await handler(stream)
         return
-    pieces = _Pieces(stream)
+    pieces = _MessageByteStream(stream)
     sending = asyncio.ensure_future(pieces.send_all())
     receiving = asyncio.ensure_future(pieces.receive_all())
     try:
@@ -35,19 +35,24 @@ async def serve_bytes(
         await asyncio.wait([sending], timeout=LINGER_S)
     finally:
         receiving.cancel()
-        await end(sending)
-        await end(receiving)
+        await cancel_and_wait(sending)
+        await cancel_and_wait(receiving)
 
 
-class _Pieces:
+class _MessageByteStream:
     """Implements `ByteStream` on a stream of messages."""
 
     def __init__(self, stream: ServerStream) -> None:
-        self._stream, self.call = stream, stream.call
-        self.buffer, self.received_bytes = bytearray(), 0
+        self._stream = stream
+        self.call = stream.call
+        self.buffer = bytearray()
+        self.received_bytes = 0
         self.on_writable: Callable[[], None] | None = None
-        self._unsent, self._written = bytearray(), Wakeup()
-        self._wanted, self._asked, self._arrived = 0, Wakeup(), Wakeup()
+        self._unsent = bytearray()
+        self._data_written = Wakeup()
+        self._wanted_bytes = 0
+        self._data_requested = Wakeup()
+        self._data_arrived = Wakeup()
         self._is_finished = self.is_closed = self.is_paused = False
 
     @property
@@ -59,10 +64,10 @@ class _Pieces:
         return True
 
     async def fill(self, size: int) -> bool:
-        self._wanted = size
+        self._wanted_bytes = size
         while len(self.buffer) < size and not self.is_closed:
-            self._asked.notify()
-            await self._arrived.wait()
+            self._data_requested.notify()
+            await self._data_arrived.wait()
         return len(self.buffer) >= size
 
     async def receive_all(self) -> None:
@@ -71,28 +76,28 @@ class _Pieces:
             while (piece := await self._stream.receive()) is not None:
                 self.buffer += piece
                 self.received_bytes += len(piece)
-                self._arrived.notify()
-                while len(self.buffer) >= self._wanted + PIECE_BYTES_MAX:
+                self._data_arrived.notify()
+                while len(self.buffer) >= self._wanted_bytes + PIECE_BYTES_MAX:
                     self.is_paused = True
-                    await self._asked.wait()
+                    await self._data_requested.wait()
                 self.is_paused = False
         self.is_closed = True
-        self._arrived.notify()
+        self._data_arrived.notify()
 
     def write(self, data: bytes) -> bool:
         self._unsent += data
-        self._written.notify()
+        self._data_written.notify()
         return len(self._unsent) <= PIECE_BYTES_MAX
 
     def finish(self) -> None:
         self._is_finished = True
-        self._written.notify()
+        self._data_written.notify()
 
     async def send_all(self) -> None:
         with suppress(CallFailed):
             while self._unsent or not self._is_finished:
                 if not (piece := bytes(self._unsent[:PIECE_BYTES_MAX])):
-                    await self._written.wait()
+                    await self._data_written.wait()
                     continue
                 await self._stream.send(piece)
                 del self._unsent[: len(piece)]

@@ -11,20 +11,20 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Final, Protocol
 
-from replication.intervals import run_rounds
-from replication.ports import Call, Clock
-from streamlog.access.audit import address_of
+from replication.intervals import run_periodically
+from replication.ports import Clock, IncomingCall
+from streamlog.access.audit import caller_host
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.model.log_limit import LogLimit
+from streamlog.model.log_limit import LogRateLimiter
 from streamlog.model.settings.live import LiveSettings
 from streamlog.serving.turns import oldest_of_busiest
 
-BEFORE_LOGIN_MAX: Final = 1_000
+CONNECTIONS_BEFORE_LOGIN_MAX: Final = 1_000
 """The limit on connections that have not logged in.
 
 At the limit, a new connection replaces the oldest one of the address that has the most.
 """
-QUEUED_MAX: Final = 16_384
+QUEUED_LOGINS_MAX: Final = 16_384
 """The most connections, beyond BEFORE_LOGIN_MAX, that may wait for the node to check their credentials.
 
 Their wait does not count toward handshake.timeout.ms.
@@ -33,21 +33,21 @@ CHECKS_PER_TURN: Final = 500
 """The most connections that a sweep checks before it lets other tasks run."""
 
 
-class Tracked(Protocol):
-    """The interface that a connection implements so that `Connections` can track it."""
+class TrackedConnection(Protocol):
+    """The interface that a connection implements so that `ConnectionTracker` can track it."""
 
-    call: Call
+    call: IncomingCall
 
     @property
     def must_log_in(self) -> bool:
         """Whether the client has yet to complete a login that it needs."""
         ...
 
-    def verify(self) -> None:
+    def verify_login(self) -> None:
         """Raise StreamlogError if the login has expired or been revoked."""
         ...
 
-    def check_time(self, now_ms: float) -> None:
+    def check_timeouts(self, now_ms: float) -> None:
         """Enforce the protocol's own time limits, and send its heartbeats."""
         ...
 
@@ -56,96 +56,98 @@ class Tracked(Protocol):
         ...
 
 
-class Connections:
+class ConnectionTracker:
     """The open connections of one protocol on one node."""
 
     def __init__(
-        self, settings: LiveSettings, clock: Clock, is_queued: Callable[[Call], bool]
+        self, settings: LiveSettings, clock: Clock, is_queued: Callable[[IncomingCall], bool]
     ) -> None:
         """Create the tracker. `is_queued` says whether a connection's login is waiting for the node."""
-        self._settings, self._clock, self._is_queued = settings, clock, is_queued
-        self._since_ms: dict[Tracked, float] = {}
+        self._settings = settings
+        self._clock = clock
+        self._is_login_queued = is_queued
+        self._login_wait_since_ms: dict[TrackedConnection, float] = {}
         """All connections, with the time at which each was opened or was last seen queued."""
-        self._queued: dict[Tracked, None] = {}
-        self._before_login: dict[Tracked, str] = {}
+        self._queued_logins: dict[TrackedConnection, None] = {}
+        self._before_login: dict[TrackedConnection, str] = {}
         """Connections and their addresses, oldest first. Some may have logged in since."""
-        self._log_limit = LogLimit(lambda: clock.monotonic_ms() / 1_000)
+        self._log_limit = LogRateLimiter(lambda: clock.monotonic_ms() / 1_000)
         self._is_stopping = False
 
     @contextmanager
-    def tracking(self, connection: Tracked) -> Iterator[None]:
+    def tracking(self, connection: TrackedConnection) -> Iterator[None]:
         """Apply the limits to a connection until the block ends."""
-        self._since_ms[connection] = self._clock.monotonic_ms()
+        self._login_wait_since_ms[connection] = self._clock.monotonic_ms()
         if connection.must_log_in:
-            self._make_room()
-            self._before_login[connection] = address_of(connection.call)
+            self._evict_if_at_limit()
+            self._before_login[connection] = caller_host(connection.call)
         try:
             yield
         finally:
-            del self._since_ms[connection]
-            self._queued.pop(connection, None)
+            del self._login_wait_since_ms[connection]
+            self._queued_logins.pop(connection, None)
             self._before_login.pop(connection, None)
 
-    async def watch(self, interval_ms: int) -> None:
+    async def run_sweeps(self, interval_ms: int) -> None:
         """Check the time limits of all connections at this interval, until cancelled."""
-        await run_rounds(self._sweep, lambda: interval_ms)
+        await run_periodically(self._check_all_timeouts, lambda: interval_ms)
 
     def close_revoked(self) -> None:
         """Close the connections whose login is no longer valid. Call this when users change."""
-        for connection in self._since_ms:
+        for connection in self._login_wait_since_ms:
             try:
-                connection.verify()
+                connection.verify_login()
             except StreamlogError as error:
                 connection.close(error)
 
     def close_all(self, why: StreamlogError) -> None:
         """Begin to close all connections, because the node is stopping."""
         self._is_stopping = True
-        for connection in self._since_ms:
+        for connection in self._login_wait_since_ms:
             connection.close(why)
 
-    def may_log(self, call: Call, reason: str) -> bool:
+    def may_log(self, call: IncomingCall, reason: str) -> bool:
         """Return whether to log a client's error. A rate limit keeps retries from flooding the log."""
-        return not self._is_stopping and self._log_limit.allows(address_of(call), reason)
+        return not self._is_stopping and self._log_limit.allows(caller_host(call), reason)
 
-    def _sort(self, connection: Tracked) -> None:
+    def _update_login_stage(self, connection: TrackedConnection) -> None:
         """Stop counting a connection toward BEFORE_LOGIN_MAX if it has logged in or is queued."""
         if not connection.must_log_in:
             self._before_login.pop(connection, None)
-            self._queued.pop(connection, None)
-        elif self._is_queued(connection.call) and (
-            connection in self._queued or len(self._queued) < QUEUED_MAX
+            self._queued_logins.pop(connection, None)
+        elif self._is_login_queued(connection.call) and (
+            connection in self._queued_logins or len(self._queued_logins) < QUEUED_LOGINS_MAX
         ):
             self._before_login.pop(connection, None)
-            self._queued[connection] = None
-            self._since_ms[connection] = self._clock.monotonic_ms()
+            self._queued_logins[connection] = None
+            self._login_wait_since_ms[connection] = self._clock.monotonic_ms()
 
-    def _make_room(self) -> None:
+    def _evict_if_at_limit(self) -> None:
         """Close a connection that has not logged in, if their number has reached BEFORE_LOGIN_MAX."""
-        if len(self._before_login) >= BEFORE_LOGIN_MAX:
+        if len(self._before_login) >= CONNECTIONS_BEFORE_LOGIN_MAX:
             for connection in list(self._before_login):
-                self._sort(connection)
-        if len(self._before_login) >= BEFORE_LOGIN_MAX:
+                self._update_login_stage(connection)
+        if len(self._before_login) >= CONNECTIONS_BEFORE_LOGIN_MAX:
             oldest = oldest_of_busiest(self._before_login)
             del self._before_login[oldest]
-            why = f"{BEFORE_LOGIN_MAX} connections have not logged in"
+            why = f"{CONNECTIONS_BEFORE_LOGIN_MAX} connections have not logged in"
             oldest.close(StreamlogError(Reason.OVERLOADED, why))
 
-    async def _sweep(self) -> None:
-        connections = list(self._since_ms)
+    async def _check_all_timeouts(self) -> None:
+        connections = list(self._login_wait_since_ms)
         for start in range(0, len(connections), CHECKS_PER_TURN):
             if start:
                 await asyncio.sleep(0)
             now_ms = self._clock.monotonic_ms()
             for connection in connections[start : start + CHECKS_PER_TURN]:
-                if connection in self._before_login or connection in self._queued:
-                    self._check_login(connection, now_ms)
-                if connection in self._since_ms:
-                    connection.check_time(now_ms)
+                if connection in self._before_login or connection in self._queued_logins:
+                    self._check_login_timeout(connection, now_ms)
+                if connection in self._login_wait_since_ms:
+                    connection.check_timeouts(now_ms)
 
-    def _check_login(self, connection: Tracked, now_ms: float) -> None:
-        self._sort(connection)
-        login_ms = self._settings.now.handshake_timeout_ms
-        if connection.must_log_in and now_ms - self._since_ms[connection] > login_ms:
+    def _check_login_timeout(self, connection: TrackedConnection, now_ms: float) -> None:
+        self._update_login_stage(connection)
+        login_ms = self._settings.current.handshake_timeout_ms
+        if connection.must_log_in and now_ms - self._login_wait_since_ms[connection] > login_ms:
             why = f"no login within {login_ms} ms (handshake.timeout.ms)"
             connection.close(StreamlogError(Reason.AUTHENTICATION_REQUIRED, why))

@@ -15,7 +15,7 @@ covers (ADR 54).
 - `local_worker` lets the messaging core work on a queue at its coordinator.
 - `recipients` lists the nodes to which that worker passes messages.
 - `deliveries` adds the records to leases, and `receipts` encodes the tokens that identify leases.
-- `inheritance` accounts for the leases that the former coordinator did not commit.
+- `inherited_leases` accounts for the leases that the former coordinator did not commit.
 - `core` holds the replicated state and the dispatcher, without I/O.
 - `intake` reads records from the topics and `rows` turns them into messages or runs.
 - `tails` waits for new records on behalf of all queues.

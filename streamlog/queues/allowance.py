@@ -12,15 +12,15 @@ from __future__ import annotations
 import logging
 from typing import Final
 
-from streamlog.access.owners import lacking
+from streamlog.access.owners import why_owner_denied
 from streamlog.cluster.view import ClusterView
 from streamlog.model.access.entries import Operation, ResourceType
-from streamlog.model.shares import Shares
-from streamlog.queues.core.dispatcher import Dispatcher
+from streamlog.model.shares import SharedLimit
+from streamlog.queues.core.dispatcher import QueueDispatcher
 
 OPEN_MESSAGES_MAX: Final = 2_000_000
 """The limit for the open messages of all queues on a node. Each takes a few hundred bytes."""
-OPEN_MESSAGES_ALWAYS: Final = 100
+OPEN_MESSAGES_GUARANTEED: Final = 100
 """A queue may have this many open messages even when its owner's share is used up."""
 READERS_MAX: Final = 100_000
 """The limit for the readers of all queues on a node. A queue has one per partition and priority level."""
@@ -28,63 +28,74 @@ READERS_MAX: Final = 100_000
 _LOG = logging.getLogger(__name__)
 
 
-class NodeLimits:
+class NodeQueueLimits:
     """The limits on open messages and readers that all queues on a node share, divided by owner."""
 
     def __init__(self) -> None:
-        self.open_messages = Shares(OPEN_MESSAGES_MAX)
-        self.readers = Shares(READERS_MAX)
+        self.open_messages = SharedLimit(OPEN_MESSAGES_MAX)
+        self.readers = SharedLimit(READERS_MAX)
 
 
-class Allowance:
+class QueueAllowance:
     """Applies the owner's permissions and share of the node to one queue.
 
     It sets the dispatcher's `held`, and its limit on open messages.
     """
 
-    def __init__(self, dispatcher: Dispatcher, view: ClusterView, limits: NodeLimits) -> None:
-        self._queue, self._view, self._limits = dispatcher, view, limits
+    def __init__(
+        self, dispatcher: QueueDispatcher, view: ClusterView, limits: NodeQueueLimits
+    ) -> None:
+        self._dispatcher = dispatcher
+        self._view = view
+        self._limits = limits
         self._user = dispatcher.owner.user
         self._open_messages = self._readers = 0
 
-    def review(self) -> None:
+    def reevaluate(self) -> None:
         """Decide whether to suspend the queue, after its definition or the metadata has changed."""
-        queue, readers = self._queue, self._limits.readers
+        queue = self._dispatcher
+        readers = self._limits.readers
         self.release()
         self._user = queue.owner.user
         topics = list(filter(None, map(self._view.topic, queue.topics)))
         wanted = queue.config.priority_levels * sum(len(each.partitions) for each in topics)
-        held = lacking_on_topics(self._view, queue, Operation.READ)
-        if not held and not readers.fits(self._user, wanted):
+        held = missing_topic_permission(self._view, queue, Operation.READ)
+        if not held and not readers.may_take(self._user, wanted):
             held = (
                 f"it needs {wanted:,} readers, one for each partition and priority level, and its"
-                f" node has room for {readers.room(self._user):,}{readers.explain(self._user)}"
+                f" node has room for {readers.available_to(self._user):,}{readers.explain_refusal(self._user)}"
             )
         if not held:
             readers.take(self._user, wanted)
             self._readers = wanted
-        elif not queue.held:
+        elif not queue.held_reason:
             _LOG.warning("queue_held", extra={"queue": queue.head.name, "reason": held})
-        queue.held = held
-        self.count_open_messages()
+        queue.held_reason = held
+        self.charge_open_messages()
 
-    def count_open_messages(self) -> None:
+    def charge_open_messages(self) -> None:
         """Charge the owner for the open messages, and limit them to what the owner may still take."""
-        shares, count = self._limits.open_messages, self._queue.open.count
+        shares = self._limits.open_messages
+        count = self._dispatcher.open_messages.count
         shares.take(self._user, count - self._open_messages)
         self._open_messages = count
-        self._queue.open.limit_to(max(OPEN_MESSAGES_ALWAYS, count + shares.room(self._user)))
+        self._dispatcher.open_messages.set_limit(
+            max(OPEN_MESSAGES_GUARANTEED, count + shares.available_to(self._user))
+        )
 
     def release(self) -> None:
         """Return the queue's readers and open messages to the node's limits."""
-        self._limits.open_messages.give(self._user, self._open_messages)
-        self._limits.readers.give(self._user, self._readers)
+        self._limits.open_messages.release(self._user, self._open_messages)
+        self._limits.readers.release(self._user, self._readers)
         self._open_messages = self._readers = 0
 
 
-def lacking_on_topics(view: ClusterView, queue: Dispatcher, operation: Operation) -> str:
+def missing_topic_permission(
+    view: ClusterView, queue: QueueDispatcher, operation: Operation
+) -> str:
     """Return why the queue's owner may not perform an operation on all its topics, or "" if it may."""
     reasons = (
-        lacking(view, queue.owner, operation, ResourceType.TOPIC, name) for name in queue.topics
+        why_owner_denied(view, queue.owner, operation, ResourceType.TOPIC, name)
+        for name in queue.topics
     )
     return next(filter(None, reasons), "")

@@ -14,38 +14,41 @@ from typing import Final
 from replication.ports import Clock
 from replication.wakeup import Wakeup
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.partitions.leader_calls import unavailable
-from streamlog.queues.core.dispatcher import Dispatcher
+from streamlog.partitions.leader_calls import leader_unavailable_error
+from streamlog.queues.core.dispatcher import QueueDispatcher
 from streamlog.queues.v1.queues_pb2 import QueueChange
 
-LAZY_MS: Final = 50
+LAZY_COMMIT_MS: Final = 50
 """The longest time for which a decision stays uncommitted if nobody waits for it."""
-CURSORS_MS: Final = 1_000
+CURSOR_COMMIT_MS: Final = 1_000
 """The interval between commits while only the cursors have moved."""
 
 
-class Commits:
+class QueueCommitter:
     """Schedules and performs one queue's commits, and holds the signal that starts its next round."""
 
     def __init__(
         self,
-        dispatcher: Dispatcher,
+        dispatcher: QueueDispatcher,
         execute: Callable[[QueueChange], Awaitable[object]],
         clock: Clock,
     ) -> None:
-        self._queue, self._execute, self._clock = dispatcher, execute, clock
-        self.committed, self._committed_at_ms = dispatcher.head.revision, -inf
+        self._dispatcher = dispatcher
+        self._execute = execute
+        self._clock = clock
+        self.committed_revision, self._committed_at_ms = dispatcher.head.revision, -inf
         """The last revision that is known to be committed."""
         self.has_ended = self._is_deleted = False
-        self.defect: BaseException | None = None
-        self._by_ms = inf
-        self._wakeup, self._is_woken = Wakeup(), False
-        self._waiting: dict[int, dict[Callable[[], None], None]] = {}
+        self.task_failure: BaseException | None = None
+        self._commit_by_ms = inf
+        self._wakeup = Wakeup()
+        self._is_woken = False
+        self._callbacks_by_revision: dict[int, dict[Callable[[], None], None]] = {}
 
     @property
     def next_revision(self) -> int:
         """The revision that will contain the decisions that are made now."""
-        return self._queue.head.revision + 1
+        return self._dispatcher.head.revision + 1
 
     def wake(self) -> None:
         """Have the queue run another round."""
@@ -54,47 +57,49 @@ class Commits:
 
     def fail(self, error: BaseException) -> None:
         """Make the next round raise an exception that has ended one of the queue's tasks."""
-        self.defect = error
+        self.task_failure = error
         self.wake()
 
-    def soon(self, *, at_once: bool = False) -> None:
+    def request_commit(self, *, at_once: bool = False) -> None:
         """Have the decisions so far committed, either at once or within LAZY_MS."""
-        if at_once or self._by_ms == inf:
-            self._by_ms = -inf if at_once else self._clock.monotonic_ms() + LAZY_MS
+        if at_once or self._commit_by_ms == inf:
+            self._commit_by_ms = -inf if at_once else self._clock.monotonic_ms() + LAZY_COMMIT_MS
         self.wake()
 
     def is_due_by(self, time_ms: float) -> bool:
         """Return whether a round will commit the decisions so far before this time."""
-        return self._by_ms < time_ms
+        return self._commit_by_ms < time_ms
 
-    def call_at(self, revision: int, function: Callable[[], None]) -> None:
+    def call_when_committed(self, revision: int, function: Callable[[], None]) -> None:
         """Call the function when this revision is committed, or when the queue ends."""
-        self._waiting.setdefault(revision, {})[function] = None
+        self._callbacks_by_revision.setdefault(revision, {})[function] = None
 
-    async def wait(self, revision: int = 0) -> None:
+    async def wait_for_commit(self, revision: int = 0) -> None:
         """Wait until a revision is committed, by default the one with all decisions so far."""
         if not revision:
             revision = self.next_revision
-            self.soon(at_once=True)
-        if self.committed < revision and not self.has_ended:
+            self.request_commit(at_once=True)
+        if self.committed_revision < revision and not self.has_ended:
             ended = asyncio.Event()
-            self.call_at(revision, ended.set)
+            self.call_when_committed(revision, ended.set)
             await ended.wait()
-        if self.committed < revision:
+        if self.committed_revision < revision:
             self._check_not_deleted()
-            why = f"the coordinator of queue {self._queue.head.name} could not commit"
+            why = f"the coordinator of queue {self._dispatcher.head.name} could not commit"
             raise StreamlogError(Reason.LEADERSHIP_LOST, why)
 
     def check_running(self) -> None:
         """Raise UNKNOWN_QUEUE if the queue was deleted, or a retriable error if it has ended."""
         if self.has_ended:
             self._check_not_deleted()
-            name = self._queue.head.name
-            raise unavailable(f"queue {name} is moving to another node, or is being restarted")
+            name = self._dispatcher.head.name
+            raise leader_unavailable_error(
+                f"queue {name} is moving to another node, or is being restarted"
+            )
 
     def _check_not_deleted(self) -> None:
         if self._is_deleted:
-            name = self._queue.head.name
+            name = self._dispatcher.head.name
             why = f"queue {name!r} was deleted"
             raise StreamlogError(Reason.UNKNOWN_QUEUE, why, {"queue": name})
 
@@ -106,28 +111,29 @@ class Commits:
 
     def is_due(self, now_ms: float) -> bool:
         """Return whether the decisions so far must be committed now."""
-        if self._queue.open.has_changes:
-            self._by_ms = min(self._by_ms, now_ms + LAZY_MS)
-        return self._due_ms() <= now_ms
+        if self._dispatcher.open_messages.has_changes:
+            self._commit_by_ms = min(self._commit_by_ms, now_ms + LAZY_COMMIT_MS)
+        return self._next_commit_ms() <= now_ms
 
     async def commit(self, change: QueueChange, now_ms: float) -> bool:
         """Commit the dispatcher's latest change, and return whether it was accepted."""
-        self._by_ms = inf
+        self._commit_by_ms = inf
         if not await self._execute(change):
             return False
         self._is_deleted = change.deleted
-        self._queue.reservation.confirm()
-        self.committed, self._committed_at_ms = change.head.revision, now_ms
-        for function in self._waiting.pop(self.committed, ()):
+        self._dispatcher.reservation.on_committed()
+        self.committed_revision = change.head.revision
+        self._committed_at_ms = now_ms
+        for function in self._callbacks_by_revision.pop(self.committed_revision, ()):
             function()
         return True
 
-    async def until_next_round(self, latest_ms: float) -> None:
+    async def wait_for_next_round(self, latest_ms: float) -> None:
         """Wait until the queue is woken or a commit is due, but at most until this time."""
         if self._is_woken:
             await asyncio.sleep(0)
             return
-        left_s = max(1, min(latest_ms, self._due_ms()) - self._clock.monotonic_ms()) / 1_000
+        left_s = max(1, min(latest_ms, self._next_commit_ms()) - self._clock.monotonic_ms()) / 1_000
         timer = None if left_s == inf else asyncio.get_running_loop().call_later(left_s, self.wake)
         try:
             await self._wakeup.wait()
@@ -138,10 +144,12 @@ class Commits:
     def end(self) -> None:
         """Mark the queue as ended, and wake everything that waits for a commit."""
         self.has_ended = True
-        for waiting in self._waiting.values():
+        for waiting in self._callbacks_by_revision.values():
             for function in waiting:
                 function()
 
-    def _due_ms(self) -> float:
-        cursors_ms = self._committed_at_ms + CURSORS_MS if self._queue.has_read else inf
-        return min(self._by_ms, cursors_ms, self._queue.reservation.lapses_at_ms)
+    def _next_commit_ms(self) -> float:
+        cursors_ms = (
+            self._committed_at_ms + CURSOR_COMMIT_MS if self._dispatcher.has_moved_cursors else inf
+        )
+        return min(self._commit_by_ms, cursors_ms, self._dispatcher.reservation.lapses_at_ms)

@@ -23,32 +23,32 @@ from replication.wakeup import Wakeup
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings import queue as limits
 from streamlog.queues.core.definition import check_range
-from streamlog.queues.core.dispatcher import Lease
+from streamlog.queues.core.dispatcher import RowLease
 from streamlog.queues.core.state import EARLY_LEASE
-from streamlog.queues.deliveries import UNREADABLE_MS
-from streamlog.queues.receivers import Receiver
-from streamlog.queues.workers import Workers
+from streamlog.queues.deliveries import UNREADABLE_DELAY_MS
+from streamlog.queues.receivers import QueueReceiver
+from streamlog.queues.workers import QueueWorkers
 from streamlog.serving.duplex import run_duplex
 from streamlog.serving.error_mapping import parse
 from streamlog.v1 import queue_service_pb2 as pb
 
-RESULTS_MAX: Final = 10_000
+UNSENT_RESULTS_MAX: Final = 10_000
 """The stream is not read while this many results wait to be sent."""
-DELIVERIES_MAX: Final = 2
+UNSENT_DELIVERIES_MAX: Final = 2
 """The worker is not served while this many deliveries wait to be sent."""
-ENDS_MAX: Final = 100
+UNSENT_CREDIT_ENDS_MAX: Final = 100
 """The stream is not read while this many responses that end its credit wait to be sent."""
 
 
 @dataclass(slots=True)
-class _Delivery:
+class _PendingDelivery:
     """The leases for one response. There are none if the response only ends the credit."""
 
     revision: int
     """The revision that must be committed first."""
-    leases: Sequence[Lease] = ()
+    leases: Sequence[RowLease] = ()
     lease_ms: int = 0
-    leased_in: int = 0
+    lease_revision: int = 0
     """The revision that contains the leases."""
     request_number: int = 0
     waited_ms: int = 0
@@ -57,7 +57,7 @@ class _Delivery:
 
 
 @dataclass(slots=True)
-class _Results:
+class _PendingResults:
     """The settlement results of one request that are not sent yet."""
 
     revision: int
@@ -65,33 +65,37 @@ class _Results:
     due_s: float
 
 
-class Consumer(Receiver):
+class ConsumeStreamServer(QueueReceiver):
     """Serves one worker's Consume stream at the queue's coordinator."""
 
     def __init__(
-        self, workers: Workers, stream: ServerStream, start: pb.ConsumeStart, consumer_id: int
+        self, workers: QueueWorkers, stream: ServerStream, start: pb.ConsumeStart, consumer_id: int
     ) -> None:
         if start.HasField("lease_ms"):
             check_range("lease_ms", start.lease_ms, limits.LEASE_MS_MIN, limits.DURATION_MS_MAX)
         self.consumer_id = consumer_id
         self.lease_ms = start.lease_ms if start.HasField("lease_ms") else None
-        self.several_per_key, self.has_session = start.several_per_key, start.session_leases
-        self._workers, self._commits = workers, workers.commits
-        self._stream, self._permit = stream, stream.call.permit
+        self.several_per_key = start.several_per_key
+        self.has_session_leases = start.session_leases
+        self._workers = workers
+        self._commits = workers.commits
+        self._stream = stream
+        self._permit = stream.call.permit
         self._loop = asyncio.get_running_loop()
-        self._deliveries: deque[_Delivery] = deque()
-        self._results: deque[_Results] = deque()
-        self._unsent_results = self._requests = self._awaited_revision = 0
+        self._deliveries: deque[_PendingDelivery] = deque()
+        self._results: deque[_PendingResults] = deque()
+        self._unsent_results = self._request_count = self._awaited_revision = 0
         self._results_timer: asyncio.TimerHandle | None = None
         self._results_due_s = 0.0
-        self._to_write, self._to_read = Wakeup(), Wakeup()
+        self._writer_wakeup = Wakeup()
+        self._reader_wakeup = Wakeup()
         self._credit_epoch = 0
         """How often the stream's credit has ended."""
-        self._credited = 0, 0.0
+        self._last_credit = 0, 0.0
         """The number of the latest request that gave credit, and the time of its arrival."""
         self._credit_timer: asyncio.TimerHandle | None = None
         """The timer of a request with `wait_ms`. While it exists, the next delivery ends the credit."""
-        self._throttled: asyncio.Task[None] | None = None
+        self._quota_wait_task: asyncio.Task[None] | None = None
         self._uncommitted: deque[tuple[int, int]] = deque()
         """The revision and the message count of each delivery that was sent before its commit."""
         self._is_closing = self._is_abandoned = False
@@ -100,12 +104,14 @@ class Consumer(Receiver):
         """Run the stream, whose first request has been read. Raises StreamlogError or CallFailed."""
         self._check_permissions()
         self._permit.watch(self._check_permissions)
-        with self._workers.attached(self, self._stream.call.principal.user, self._to_write.notify):
+        with self._workers.attached(
+            self, self._stream.call.principal.user, self._writer_wakeup.notify
+        ):
             try:
-                results = await self._workers.take_over(self, first.start)
+                results = await self._workers.start_stream(self, first.start)
                 confirmation = pb.ConsumeResponse(consumer_id=self.consumer_id, results=results)
                 await self._stream.send(confirmation.SerializeToString())
-                await run_duplex(self._read(first), self._write(), drain=True)
+                await run_duplex(self._read_requests(first), self._write_responses(), drain=True)
             finally:
                 self._stop_waiting()
                 if self._results_timer is not None:
@@ -113,12 +119,13 @@ class Consumer(Receiver):
                 for delivery in self._deliveries:
                     self._workers.deliveries.release(delivery.leases)
 
-    def take(self, leases: Sequence[Lease], lease_ms: int, now_ms: float) -> None:
-        revision, (number, credited_ms) = self._commits.next_revision, self._credited
+    def accept_leases(self, leases: Sequence[RowLease], lease_ms: int, now_ms: float) -> None:
+        revision, (number, credited_ms) = self._commits.next_revision, self._last_credit
         is_early = leases[0].delivery.lease == EARLY_LEASE
-        waited_ms, ends_credit = int(now_ms - credited_ms), self._credit_timer is not None
+        waited_ms = int(now_ms - credited_ms)
+        ends_credit = self._credit_timer is not None
         self._deliveries.append(
-            _Delivery(
+            _PendingDelivery(
                 0 if is_early else revision,
                 leases,
                 lease_ms,
@@ -129,25 +136,28 @@ class Consumer(Receiver):
                 self._credit_epoch,
             )
         )
-        self._to_write.notify()
+        self._writer_wakeup.notify()
         if ends_credit:
             self._stop_waiting()
         else:
             self.credit -= sum([each.message.length for each in leases])
-            self._wait_in_line()
+            self._wait_for_messages()
 
     def abandon(self) -> None:
         self._stop_waiting()
         self._is_abandoned = True
-        self._to_write.notify()
+        self._writer_wakeup.notify()
 
     # Reading.
 
-    async def _read(self, request: pb.ConsumeRequest) -> None:
+    async def _read_requests(self, request: pb.ConsumeRequest) -> None:
         while True:
-            await self._apply(request)
-            while len(self._deliveries) >= ENDS_MAX or self._unsent_results >= RESULTS_MAX:
-                await self._to_read.wait()
+            await self._apply_request(request)
+            while (
+                len(self._deliveries) >= UNSENT_CREDIT_ENDS_MAX
+                or self._unsent_results >= UNSENT_RESULTS_MAX
+            ):
+                await self._reader_wakeup.wait()
             if (data := await self._stream.receive()) is None:
                 break
             if (request := parse(pb.ConsumeRequest, data)).HasField("start"):
@@ -156,22 +166,22 @@ class Consumer(Receiver):
                 )
         self._stop_waiting()
         self._is_closing = True
-        self._hurry_results()
+        self._flush_results()
 
-    async def _apply(self, request: pb.ConsumeRequest) -> None:
+    async def _apply_request(self, request: pb.ConsumeRequest) -> None:
         """Apply a request. A refused request changes nothing."""
-        self._requests += 1
+        self._request_count += 1
         kept = 0 if request.withdraw_credit else self.credit
         check_range("the stream's credit", kept + request.credit, 0, limits.CREDIT_MAX)
         check_range("wait_ms", request.wait_ms, 0, limits.RECEIVE_WAIT_MS_MAX)
         check_range("results_wait_ms", request.results_wait_ms, 0, limits.RESULTS_WAIT_MS_MAX)
         self._check_permissions()
         if settlements := request.settlements:
-            results = await self._workers.decide_settlements(settlements)
+            results = await self._workers.apply_settlements(settlements)
             self._unsent_results += len(results)
-            self._results.append(_Results(self._commits.next_revision, results, inf))
+            self._results.append(_PendingResults(self._commits.next_revision, results, inf))
             if self._workers.needs_round():
-                self._commits.soon()
+                self._commits.request_commit()
         if self._results and (settlements or request.HasField("results_wait_ms")):
             self._send_results_within(request.results_wait_ms)
         if request.withdraw_credit and self.credit:
@@ -183,33 +193,33 @@ class Consumer(Receiver):
         """Make sure that all results so far are sent within this time."""
         newest = self._results[-1]
         newest.due_s = min(newest.due_s, self._loop.time() + wait_ms / 1_000)
-        if not wait_ms or self._unsent_results >= RESULTS_MAX:
-            self._hurry_results()
+        if not wait_ms or self._unsent_results >= UNSENT_RESULTS_MAX:
+            self._flush_results()
         elif self._results_timer is None or newest.due_s < self._results_due_s:
-            self._look_at_results_at(newest.due_s)
+            self._set_results_timer(newest.due_s)
 
-    def _look_at_results_at(self, due_s: float) -> None:
+    def _set_results_timer(self, due_s: float) -> None:
         if self._results_timer is not None:
             self._results_timer.cancel()
         self._results_due_s = due_s
-        self._results_timer = self._loop.call_at(due_s, self._look_at_results)
+        self._results_timer = self._loop.call_at(due_s, self._on_results_timer)
 
-    def _look_at_results(self) -> None:
+    def _on_results_timer(self) -> None:
         self._results_timer = None
         if not self._results:
             return
         if (due_s := min(each.due_s for each in self._results)) > self._results_due_s:
-            self._look_at_results_at(due_s)
+            self._set_results_timer(due_s)
         else:
-            self._hurry_results()
+            self._flush_results()
 
-    def _hurry_results(self) -> None:
+    def _flush_results(self) -> None:
         """Have all results sent as soon as they are committed."""
         if self._results:
             self._awaited_revision = self._results[-1].revision
             if self._awaited_revision == self._commits.next_revision:
-                self._commits.soon(at_once=True)
-        self._to_write.notify()
+                self._commits.request_commit(at_once=True)
+        self._writer_wakeup.notify()
 
     def _add_credit(self, credit: int, wait_ms: int) -> None:
         if self._credit_timer is not None:
@@ -218,33 +228,41 @@ class Consumer(Receiver):
             self._loop.call_later(wait_ms / 1_000, self._end_credit) if wait_ms else None
         )
         self.credit += credit
-        self._credited = self._requests, self._workers.moment().monotonic_ms
-        self._wait_in_line()
+        self._last_credit = self._request_count, self._workers.current_time().monotonic_ms
+        self._wait_for_messages()
 
-    def _wait_in_line(self) -> None:
+    def _wait_for_messages(self) -> None:
         """Join the waiting receivers, unless the stream is behind or the user is over its quota."""
-        if not self.credit or self._throttled or len(self._deliveries) >= DELIVERIES_MAX:
+        if (
+            not self.credit
+            or self._quota_wait_task
+            or len(self._deliveries) >= UNSENT_DELIVERIES_MAX
+        ):
             return
         if self._workers.is_waiting(self) or self._permit.take_turn_now():
             self._workers.join(self)
         else:
-            self._throttled = self._workers.start_task(self._join_in_turn(), "wait for a quota")
+            self._quota_wait_task = self._workers.start_task(
+                self._join_after_quota(), "wait for a quota"
+            )
 
-    async def _join_in_turn(self) -> None:
+    async def _join_after_quota(self) -> None:
         await self._permit.take_turn()
-        self._throttled = None
+        self._quota_wait_task = None
         self._workers.join(self)
 
     def _end_credit(self) -> None:
         self._stop_waiting()
-        self._deliveries.append(_Delivery(0, ends_credit=True))
-        self._to_write.notify()
+        self._deliveries.append(_PendingDelivery(0, ends_credit=True))
+        self._writer_wakeup.notify()
 
     def _stop_waiting(self) -> None:
-        for waiting in (self._credit_timer, self._throttled):
+        for waiting in (self._credit_timer, self._quota_wait_task):
             if waiting is not None:
                 waiting.cancel()
-        self.credit, self._credit_timer, self._throttled = 0, None, None
+        self.credit = 0
+        self._credit_timer = None
+        self._quota_wait_task = None
         self._credit_epoch += 1
         self._workers.leave(self)
 
@@ -254,49 +272,53 @@ class Consumer(Receiver):
 
     # Writing.
 
-    async def _write(self) -> None:
-        commits, deliveries, results = self._commits, self._deliveries, self._results
+    async def _write_responses(self) -> None:
+        commits = self._commits
+        deliveries = self._deliveries
+        results = self._results
         while (deliveries or results or not self._is_closing) and not self._is_abandoned:
             commits.check_running()
             revision = deliveries[0].revision if deliveries else inf
             if results and results[0].revision <= self._awaited_revision:
                 revision = min(revision, results[0].revision)
-            if revision <= commits.committed:
-                await self._stream.send((await self._response()).SerializeToString())
-                self._to_read.notify()
+            if revision <= commits.committed_revision:
+                await self._stream.send((await self._next_response()).SerializeToString())
+                self._reader_wakeup.notify()
                 continue
             if isinstance(revision, int):
-                commits.call_at(revision, self._to_write.notify)
-            await self._to_write.wait()
+                commits.call_when_committed(revision, self._writer_wakeup.notify)
+            await self._writer_wakeup.wait()
 
-    async def _response(self) -> pb.ConsumeResponse:
+    async def _next_response(self) -> pb.ConsumeResponse:
         """Build a response from the next delivery, if it may be sent, and all committed results."""
-        response, commits = pb.ConsumeResponse(), self._commits
-        if self._deliveries and self._deliveries[0].revision <= commits.committed:
-            await self._deliver(self._deliveries.popleft(), response)
-        while self._results and self._results[0].revision <= commits.committed:
+        response = pb.ConsumeResponse()
+        commits = self._commits
+        if self._deliveries and self._deliveries[0].revision <= commits.committed_revision:
+            await self._add_delivery(self._deliveries.popleft(), response)
+        while self._results and self._results[0].revision <= commits.committed_revision:
             response.results.extend(self._results.popleft().results)
         self._unsent_results -= len(response.results)
-        while self._uncommitted and self._uncommitted[0][0] <= commits.committed:
+        while self._uncommitted and self._uncommitted[0][0] <= commits.committed_revision:
             self._uncommitted.popleft()
         response.uncommitted = sum([count for _, count in self._uncommitted])
         return response
 
-    async def _deliver(self, delivery: _Delivery, response: pb.ConsumeResponse) -> None:
+    async def _add_delivery(self, delivery: _PendingDelivery, response: pb.ConsumeResponse) -> None:
         try:
-            delivered = await self._workers.deliveries.of(delivery.leases)
+            delivered = await self._workers.deliveries.load_messages(delivery.leases)
             self._check_permissions()
         except BaseException as error:
-            delay_ms = UNREADABLE_MS if isinstance(error, Exception) else 0
+            delay_ms = UNREADABLE_DELAY_MS if isinstance(error, Exception) else 0
             self._workers.deliveries.release(delivery.leases, delay_ms)
             raise
         for each in delivered:
             response.messages.add(**each._asdict())
         if count := sum([len(each.receipts) for each in delivered]):
-            self._uncommitted.append((delivery.leased_in, count))
-        response.lease_ms, response.waited_ms = delivery.lease_ms, delivery.waited_ms
+            self._uncommitted.append((delivery.lease_revision, count))
+        response.lease_ms = delivery.lease_ms
+        response.waited_ms = delivery.waited_ms
         response.request_number = delivery.request_number
         response.credit_ended = delivery.ends_credit
         if delivery.credit_epoch == self._credit_epoch:  # Deleted messages use no credit.
             self.credit += sum([each.message.length for each in delivery.leases]) - count
-        self._wait_in_line()
+        self._wait_for_messages()

@@ -14,23 +14,23 @@ from typing import Final, NamedTuple
 
 from streamlog.model.errors import StreamlogError
 from streamlog.model.partitioning import PartitionId
-from streamlog.queues.core.dispatcher import Dispatcher, Lease, Now
-from streamlog.queues.core.open_messages import Only
+from streamlog.queues.core.dispatcher import ClockReading, QueueDispatcher, RowLease
+from streamlog.queues.core.open_messages import PartitionFilter
 from streamlog.queues.core.state import READY
-from streamlog.queues.receipts import receipts_of
-from streamlog.queues.redrive import as_delivered
+from streamlog.queues.receipts import encode_receipts
+from streamlog.queues.redrive import original_of
 from streamlog.queues.rows import drop_missing
-from streamlog.queues.topic_access import Stored, TopicAccess
+from streamlog.queues.topic_access import ExistingRecords, TopicAccess
 from streamlog.v1 import queue_service_pb2 as pb
 from streamlog.v1.record_pb2 import Record
 
-UNREADABLE_MS: Final = 1_000
+UNREADABLE_DELAY_MS: Final = 1_000
 """The redelivery delay of messages whose records cannot be read at the moment."""
 CHECKED_ROWS_MAX: Final = 2_000
 """The most rows of waiting messages that are checked for removed records after an empty delivery."""
 
 
-class Delivered(NamedTuple):
+class DeliveredRun(NamedTuple):
     """Consecutive messages of one lease. The fields are those of `pb.DeliveredMessages`."""
 
     topic: str
@@ -45,149 +45,165 @@ class Delivered(NamedTuple):
     redelivered: bool
 
 
-class Deliveries:
+class DeliveryBuilder:
     """Adds the records to one queue's leases. It calls `on_change` when it drops or releases any."""
 
     def __init__(
         self,
-        dispatcher: Dispatcher,
+        dispatcher: QueueDispatcher,
         topic_access: TopicAccess,
-        now: Callable[[], Now],
+        now: Callable[[], ClockReading],
         on_change: Callable[[], None],
     ) -> None:
-        self._queue, self._topic_access = dispatcher, topic_access
-        self._now, self._on_change = now, on_change
-        self.dropped = 0
+        self._dispatcher = dispatcher
+        self._topic_access = topic_access
+        self._now = now
+        self._on_change = on_change
+        self.dropped_count = 0
         """The number of messages so far that were closed because they could not be delivered."""
 
-    async def of(self, leases: Sequence[Lease], only: Only = None) -> list[Delivered]:
+    async def load_messages(
+        self, leases: Sequence[RowLease], only: PartitionFilter = None
+    ) -> list[DeliveredRun]:
         """Read and return the messages of these leases. Raises StreamlogError if none can be read."""
-        dropped = self.dropped
-        found, delivered = await self._records(leases), list[Delivered]()
+        dropped = self.dropped_count
+        found = await self._read_records(leases)
+        delivered = list[DeliveredRun]()
         for lease in leases:
             if (parts := found.get(lease.id)) is None:
                 continue
-            message, next_id = lease.message, lease.id
+            message = lease.message
+            next_id = lease.id
             end_id = lease.id + message.length
             if (topic := self._topic_access.view.topic_by_id(message.topic_id)) is None:
-                self._drop(range(next_id, end_id), "deleted")
+                self._drop_and_count(range(next_id, end_id), "deleted")
                 continue
             for stored in parts:
                 if next_id < (first_id := lease.id + stored.skipped):
                     self._drop_missing(range(next_id, first_id))
                 next_id = first_id + len(stored.records)
-                if message.run or (message.topic_id, message.partition) not in self._queue.resolved:
+                if (
+                    message.run
+                    or (message.topic_id, message.partition) not in self._dispatcher.resolved
+                ):
                     place = topic.name, message.partition, message.offset + stored.skipped
                     ids = range(first_id, next_id)
-                    delivered.append(self._delivered(lease, ids, place, stored))
-                elif redriven := self._redriven(lease, topic.name, stored, only):
+                    delivered.append(self._build_run(lease, ids, place, stored))
+                elif redriven := self._deliver_redriven(lease, topic.name, stored, only):
                     delivered.append(redriven)
             if next_id < end_id:
                 self._drop_missing(range(next_id, end_id))
-        if not delivered and self.dropped > dropped:
+        if not delivered and self.dropped_count > dropped:
             with suppress(StreamlogError):  # A later delivery checks the rest.
                 await self.drop_removed({each.message.partition_id: None for each in leases})
         return delivered
 
     async def drop_removed(self, partitions: Container[PartitionId]) -> None:
         """Drop the waiting messages of these partitions whose records no longer exist."""
-        held = self._queue.open
+        held = self._dispatcher.open_messages
         ready = (
             id_ for id_ in held.by_phase[READY] if held.messages[id_].partition_id in partitions
         )
         for id_ in list(islice(ready, CHECKED_ROWS_MAX)):
             if (message := held.messages.get(id_)) is None:
                 continue
-            (parts,) = await self._topic_access.records([message])
+            (parts,) = await self._topic_access.read_records([message])
             if held.messages.get(id_) is not message or id_ not in held.by_phase[READY]:
                 continue  # It was leased or closed meanwhile.
             next_id = id_
-            for stored in (*parts, Stored(message.length, [], [])):
+            for stored in (*parts, ExistingRecords(message.length, [], [])):
                 if next_id < (first_id := id_ + stored.skipped):
                     self._drop_missing(range(next_id, first_id))
                 next_id = first_id + len(stored.records)
 
-    def release(self, leases: Iterable[Lease], delay_ms: int = 0) -> None:
+    def release(self, leases: Iterable[RowLease], delay_ms: int = 0) -> None:
         """Release leases whose messages were never sent to their worker."""
         how = pb.Settlement(disposition=pb.DISPOSITION_RELEASE, duration_ms=delay_ms)
         for id_, message, delivery, _ in leases:
-            self._queue.settle(range(id_, id_ + message.length), delivery.lease, how, self._now())
+            self._dispatcher.settle(
+                range(id_, id_ + message.length), delivery.lease, how, self._now()
+            )
             self._on_change()
 
-    async def _records(self, leases: Iterable[Lease]) -> dict[int, list[Stored]]:
+    async def _read_records(self, leases: Iterable[RowLease]) -> dict[int, list[ExistingRecords]]:
         """Return the records by the id of their row.
 
         Leases in an unreadable partition are released, so that they do not delay the others. So are
         those whose last message was closed meanwhile, because its offset may have been reused.
         """
-        by_partition: dict[PartitionId, list[Lease]] = {}
+        by_partition: dict[PartitionId, list[RowLease]] = {}
         for each in leases:
             partition = each.message.topic_id, each.message.partition
             by_partition.setdefault(partition, []).append(each)
-        found: dict[int, list[Stored]] = {}
+        found: dict[int, list[ExistingRecords]] = {}
         failure = None
         for part in by_partition.values():
-            held: list[Lease] = []
+            held: list[RowLease] = []
             for each in part:
-                if self._queue.open.row_of(each.id + each.message.length - 1) is None:
+                if self._dispatcher.open_messages.row_of(each.id + each.message.length - 1) is None:
                     self.release([each])
                 else:
                     held.append(each)
             try:
-                stored = await self._topic_access.records([each.message for each in held])
+                stored = await self._topic_access.read_records([each.message for each in held])
                 found.update(zip([each.id for each in held], stored, strict=True))
             except StreamlogError as error:
                 failure = error
-                self.release(part, UNREADABLE_MS)
+                self.release(part, UNREADABLE_DELAY_MS)
         if failure and not found:
             raise failure
         return found
 
-    def _redriven(self, lease: Lease, topic: str, stored: Stored, only: Only) -> Delivered | None:
+    def _deliver_redriven(
+        self, lease: RowLease, topic: str, stored: ExistingRecords, only: PartitionFilter
+    ) -> DeliveredRun | None:
         """Return a message that may be a redriven dead letter, unless this worker must not get it."""
         (record,) = stored.records
-        name, partition, offset, original = as_delivered(self._queue, topic, lease.message, record)
-        if original is not record and name not in self._queue.topics:
+        name, partition, offset, original = original_of(
+            self._dispatcher, topic, lease.message, record
+        )
+        if original is not record and name not in self._dispatcher.topics:
             # Its topic was unbound since the redrive.
-            self._drop(range(lease.id, lease.id + 1), "purged")
+            self._drop_and_count(range(lease.id, lease.id + 1), "purged")
             return None
         if original is not record and only is not None:
             source = self._topic_access.view.topic(name)
             origin = source.topic_id if source else 0, partition
             if origin not in only:
-                self._queue.open.note_origin(lease.id, origin)
+                self._dispatcher.open_messages.set_origin(lease.id, origin)
                 self.release([lease])
                 return None
-        place, ids = (name, partition, offset), range(lease.id, lease.id + 1)
-        return self._delivered(lease, ids, place, stored._replace(records=[original]))
+        place = (name, partition, offset)
+        ids = range(lease.id, lease.id + 1)
+        return self._build_run(lease, ids, place, stored._replace(records=[original]))
 
-    def _delivered(
-        self, lease: Lease, ids: range, place: tuple[str, int, int], stored: Stored
-    ) -> Delivered:
+    def _build_run(
+        self, lease: RowLease, ids: range, place: tuple[str, int, int], stored: ExistingRecords
+    ) -> DeliveredRun:
         delivery = lease.delivery
-        return Delivered(
+        return DeliveredRun(
             *place,
             stored.records,
             stored.timestamps_ms,
-            receipts_of(self._queue.head.queue_id, ids, delivery.lease),
+            encode_receipts(self._dispatcher.head.queue_id, ids, delivery.lease),
             delivery.attempts,
             delivery.first_at_ms,
-            self._queue.is_last(delivery),
+            self._dispatcher.is_last_attempt(delivery),
             lease.is_redelivery,
         )
 
     def _drop_missing(self, ids: range) -> None:
-        self.dropped += drop_missing(self._queue, self._topic_access, ids)
+        self.dropped_count += drop_missing(self._dispatcher, self._topic_access, ids)
         self._on_change()
 
-    def _drop(self, ids: range, counter: str) -> None:
-        count = self._queue.drop_messages(ids)
-        self._queue.counted[counter] += count
-        self.dropped += count
+    def _drop_and_count(self, ids: range, counter: str) -> None:
+        count = self._dispatcher.drop_messages(ids)
+        self._dispatcher.total_increments[counter] += count
+        self.dropped_count += count
         self._on_change()
 
 
-def one_by_one(delivered: Iterable[Delivered]) -> Iterator[pb.QueueMessage]:
+def to_queue_messages(delivered: Iterable[DeliveredRun]) -> Iterator[pb.QueueMessage]:
     """Yield the messages in the form that Receive returns."""
     for each in delivered:
         parts = zip(each.receipts, each.timestamps_ms, each.records, strict=True)

@@ -21,15 +21,15 @@ from itertools import filterfalse
 from typing import Any, Final, Generic, TypeVar
 
 from streamlog.model.record_filter import (
-    Condition,
-    Kind,
-    Subject,
+    ComparisonKind,
+    FilterCondition,
+    FilterSubject,
     conditions_of,
-    passes,
+    passes_filter,
     values_by_subject,
 )
 from streamlog.queues import value_tables
-from streamlog.queues.value_tables import Table, count_down
+from streamlog.queues.value_tables import ConditionTable, decrement_count
 from streamlog.v1.queue_service_pb2 import RecordFilter
 from streamlog.v1.record_pb2 import Record
 
@@ -41,23 +41,23 @@ HEADERS_PER_STEP: Final = 16
 EDGES_MAX: Final = 512
 """A member's paths are shortened to about this many edges in total, but to no fewer than two each."""
 
-_TABLES: Final[Mapping[Kind, type[Table[Any, Any]]]] = {
-    Kind.EQUAL: value_tables.Equal,
-    Kind.PREFIX: value_tables.Prefix,
-    Kind.WITHIN: value_tables.Within,
-    Kind.NOT_EQUAL: value_tables.NotEqual,
-    Kind.NOT_PREFIX: value_tables.NotPrefix,
-    Kind.OUTSIDE: value_tables.Outside,
+_TABLES: Final[Mapping[ComparisonKind, type[ConditionTable[Any, Any]]]] = {
+    ComparisonKind.EQUAL: value_tables.EqualTable,
+    ComparisonKind.PREFIX: value_tables.PrefixTable,
+    ComparisonKind.WITHIN: value_tables.WithinRangeTable,
+    ComparisonKind.NOT_EQUAL: value_tables.NotEqualTable,
+    ComparisonKind.NOT_PREFIX: value_tables.NotPrefixTable,
+    ComparisonKind.OUTSIDE: value_tables.OutsideRangeTable,
 }
 
 Member = TypeVar("Member", bound=Hashable)
-_Edges = dict[Subject, dict[Kind, Table[Any, "_Node"]]]
+_Edges = dict[FilterSubject, dict[ComparisonKind, ConditionTable[Any, "_Node"]]]
 
 
 @dataclass(slots=True, eq=False)
 class _Node:
     parent: _Node | None = None
-    condition: Condition | None = None
+    condition: FilterCondition | None = None
     """The edge that leads here. Only the root has none."""
     size: int = 0
     """The number of its children and leaves."""
@@ -67,7 +67,7 @@ class _Node:
     leaves: dict[bytes, _Leaf] = field(default_factory=dict)
     """The filters whose paths end here, by their serialized form."""
 
-    def child(self, condition: Condition) -> _Node:
+    def get_or_add_child(self, condition: FilterCondition) -> _Node:
         """Return the child at the end of this edge, which is added if necessary."""
         kind, subject, operand = condition
         tables = self._edges_of(kind).setdefault(subject, {})
@@ -77,7 +77,7 @@ class _Node:
             self.size += 1
         return table.targets[operand]
 
-    def remove_child(self, condition: Condition) -> None:
+    def remove_child(self, condition: FilterCondition) -> None:
         kind, subject, operand = condition
         tables = (edges := self._edges_of(kind))[subject]
         tables[kind].remove(operand)
@@ -87,7 +87,9 @@ class _Node:
         if not tables:
             del edges[subject]
 
-    def children_for(self, values: Mapping[Subject, Sequence[bytes]]) -> Iterator[Iterator[_Node]]:
+    def children_for(
+        self, values: Mapping[FilterSubject, Sequence[bytes]]
+    ) -> Iterator[Iterator[_Node]]:
         """Yield the children whose edges hold for a record, table by table."""
         for subject in min(self.edges, values, key=len):
             if subject in self.edges and subject in values:
@@ -97,15 +99,15 @@ class _Node:
             for table in tables.values():
                 yield map(table.targets.__getitem__, table.find(values.get(subject, ())))
 
-    def _edges_of(self, kind: Kind) -> _Edges:
-        return self.negated_edges if kind >= Kind.NOT_EQUAL else self.edges
+    def _edges_of(self, kind: ComparisonKind) -> _Edges:
+        return self.negated_edges if kind >= ComparisonKind.NOT_EQUAL else self.edges
 
 
 @dataclass(slots=True, eq=False)
 class _Leaf:
     parent: _Node
     serialized: bytes
-    wanted: RecordFilter
+    record_filter: RecordFilter
     members: dict[Any, None] = field(default_factory=dict)
 
 
@@ -118,9 +120,9 @@ class FilterIndex(Generic[Member]):
     def __init__(self) -> None:
         self._root = _Node()
         self._unfiltered: dict[Member, None] = {}
-        self._members: dict[Member, tuple[dict[_Leaf, None], list[Condition]]] = {}
-        """Each member's leaves, and the conditions that it has added to `_uses`."""
-        self._uses: Counter[Condition] = Counter()
+        self._members: dict[Member, tuple[dict[_Leaf, None], list[FilterCondition]]] = {}
+        """Each member's leaves, and the conditions that it has added to `_condition_uses`."""
+        self._condition_uses: Counter[FilterCondition] = Counter()
         """How many paths have each range and each negation."""
 
     def add(self, member: Member, filters: Sequence[RecordFilter]) -> None:
@@ -137,20 +139,20 @@ class FilterIndex(Generic[Member]):
             for path in paths:
                 node = self._root
                 for condition in sorted(path, key=self._precedence):
-                    node = node.child(condition)
+                    node = node.get_or_add_child(condition)
                 if (leaf := node.leaves.get(serialized)) is None:
                     leaf = node.leaves[serialized] = _Leaf(node, serialized, wanted)
                     node.size += 1
                 leaf.members[member] = leaves[leaf] = None
-                used += (each for each in path if each.kind >= Kind.WITHIN)
-        self._uses.update(used)
+                used += (each for each in path if each.kind >= ComparisonKind.WITHIN)
+        self._condition_uses.update(used)
 
     def remove(self, member: Member) -> None:
         """Remove a member that is in the index."""
         self._unfiltered.pop(member, None)
         leaves, used = self._members.pop(member)
         for condition in used:
-            count_down(self._uses, condition)
+            decrement_count(self._condition_uses, condition)
         for leaf in leaves:
             del leaf.members[member]
             if leaf.members:
@@ -161,7 +163,7 @@ class FilterIndex(Generic[Member]):
                 node.parent.remove_child(node.condition)
                 node = node.parent
 
-    def concerned(self, records: Sequence[Record]) -> list[Member]:
+    def matching_members(self, records: Sequence[Record]) -> list[Member]:
         """Return the members whose filters at least one of the records passes.
 
         If finding them takes too many steps, return all members. They then filter the records
@@ -176,8 +178,12 @@ class FilterIndex(Generic[Member]):
                 return list(self._members)
         return list(search.found)
 
-    def _precedence(self, condition: Condition) -> tuple[bool, int, Kind]:
-        return condition.kind >= Kind.WITHIN, -self._uses.get(condition, 0), condition.kind
+    def _precedence(self, condition: FilterCondition) -> tuple[bool, int, ComparisonKind]:
+        return (
+            condition.kind >= ComparisonKind.WITHIN,
+            -self._condition_uses.get(condition, 0),
+            condition.kind,
+        )
 
 
 @dataclass(slots=True)
@@ -189,25 +195,28 @@ class _Search:
     finished: set[_Node | _Leaf] = field(default_factory=set)
     finished_parts: dict[_Node, int] = field(default_factory=dict)
 
-    def visit(self, node: _Node, record: Record, values: Mapping[Subject, Sequence[bytes]]) -> None:
-        is_finished, steps = self.finished.__contains__, 1 + len(record.headers) // HEADERS_PER_STEP
+    def visit(
+        self, node: _Node, record: Record, values: Mapping[FilterSubject, Sequence[bytes]]
+    ) -> None:
+        is_finished = self.finished.__contains__
+        steps = 1 + len(record.headers) // HEADERS_PER_STEP
         self.steps_left -= steps + len(node.negated_edges)
         for leaf in filterfalse(is_finished, node.leaves.values()):
             self.steps_left -= steps
             if self.steps_left < 0:
                 return
-            if passes(leaf.wanted, record):
+            if passes_filter(leaf.record_filter, record):
                 self.found |= leaf.members
-                self._finish(leaf)
+                self._mark_finished(leaf)
         for children in node.children_for(values):
             for child in filterfalse(is_finished, children):
                 if self.steps_left < 0:
                     return
                 self.visit(child, record, values)
 
-    def _finish(self, part: _Node | _Leaf) -> None:
+    def _mark_finished(self, part: _Node | _Leaf) -> None:
         self.finished.add(part)
         if (parent := part.parent) is not None:
             self.finished_parts[parent] = self.finished_parts.get(parent, 0) + 1
             if self.finished_parts[parent] == parent.size:
-                self._finish(parent)
+                self._mark_finished(parent)

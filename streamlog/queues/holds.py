@@ -10,28 +10,30 @@ from __future__ import annotations
 
 import logging
 
-from streamlog.access.owners import lacking
+from streamlog.access.owners import why_owner_denied
 from streamlog.cluster.view import ClusterView
 from streamlog.model.access.entries import Operation, ResourceType
-from streamlog.model.cluster_version import RETENTION_HOLDS
+from streamlog.model.cluster_version import VERSION_WITH_RETENTION_HOLDS
 from streamlog.model.errors import StreamlogError
-from streamlog.model.internal_topics import QUEUES
+from streamlog.model.internal_topics import QUEUES_TOPIC
 from streamlog.model.partitioning import PartitionId
-from streamlog.partitions.leader_calls import LeaderCalls
+from streamlog.partitions.leader_calls import PartitionLeaderCalls
 from streamlog.queues.core.definition import HOLD_RETENTION, bound_topics
-from streamlog.queues.core.state import State
+from streamlog.queues.core.state import QueueStates
 from streamlog.queues.v1.leader_service_pb2 import Hold, HoldsRequest, HoldsResponse
 
 _LOG = logging.getLogger(__name__)
 
 
-def holds_in(state: State, view: ClusterView) -> HoldsResponse:
+def retention_holds_of(state: QueueStates, view: ClusterView) -> HoldsResponse:
     """Return the lowest offset of each partition that these queues still need."""
     lowest: dict[PartitionId, int] = {}
     for queue in (each for each in state.values() if HOLD_RETENTION in each.definition.settings):
         firsts = queue.first_unfinished()
         for topic in filter(None, map(view.topic, bound_topics(queue.definition))):
-            if lacking(view, queue.owner, Operation.ALTER_CONFIGS, ResourceType.TOPIC, topic.name):
+            if why_owner_denied(
+                view, queue.owner, Operation.ALTER_CONFIGS, ResourceType.TOPIC, topic.name
+            ):
                 continue
             for at in ((topic.topic_id, number) for number in range(len(topic.partitions))):
                 offset = firsts.get(at, 0)
@@ -41,18 +43,20 @@ def holds_in(state: State, view: ClusterView) -> HoldsResponse:
     )
 
 
-class Holds:
+class RetentionHolds:
     """Collects the retention holds of all queues in the cluster, for one node's retention."""
 
-    def __init__(self, view: ClusterView, calls: LeaderCalls) -> None:
-        self._view, self._calls = view, calls
+    def __init__(self, view: ClusterView, calls: PartitionLeaderCalls) -> None:
+        self._view = view
+        self._calls = calls
         self._answers: dict[int, HoldsResponse] = {}
         """The last answer of each coordinator, by its partition."""
 
     async def gather(self) -> dict[PartitionId, int] | None:
         """Return the lowest offset to keep in each partition, or None if that is not known."""
-        state, topic = self._view.state, self._view.topic(QUEUES)
-        if state is None or topic is None or state.cluster_version < RETENTION_HOLDS:
+        state = self._view.state
+        topic = self._view.topic(QUEUES_TOPIC)
+        if state is None or topic is None or state.cluster_version < VERSION_WITH_RETENTION_HOLDS:
             return {}
         lowest: dict[PartitionId, int] = {}
         for number in range(len(topic.partitions)):

@@ -18,29 +18,39 @@ from typing import Final
 
 from replication.tasks import TaskOwner
 from replication.wakeup import Wakeup
-from streamlog.model.cluster_version import POSTPONED_KEYS, QUEUE_RECIPIENTS, QUEUE_RUNS
+from streamlog.model.cluster_version import (
+    VERSION_WITH_POSTPONED_KEYS,
+    VERSION_WITH_QUEUE_RECIPIENTS,
+    VERSION_WITH_QUEUE_RUNS,
+)
 from streamlog.model.errors import StreamlogError
 from streamlog.model.partitioning import PartitionId
-from streamlog.model.record_filter import passes
-from streamlog.model.settings.queue import PRIORITIES
-from streamlog.partitions.leader_calls import unavailable
-from streamlog.queues.core.dispatcher import Dispatcher, Now
-from streamlog.queues.core.postponed import Key
-from streamlog.queues.core.state import Message, key_of
-from streamlog.queues.rows import add_row, message_of, messages_of_keys, priority_of, run_of
-from streamlog.queues.tails import Sleeper, Tails
-from streamlog.queues.topic_access import Batch, TopicAccess
+from streamlog.model.record_filter import passes_filter
+from streamlog.model.settings.queue import PRIORITY_LEVELS_MAX
+from streamlog.partitions.leader_calls import leader_unavailable_error
+from streamlog.queues.core.dispatcher import ClockReading, QueueDispatcher
+from streamlog.queues.core.postponed import PartitionKey
+from streamlog.queues.core.state import MessageRange, partition_map_key
+from streamlog.queues.rows import (
+    append_or_merge_row,
+    message_from_record,
+    messages_of_keys,
+    priority_of,
+    try_make_run,
+)
+from streamlog.queues.tails import PartitionTails, WaitingReader
+from streamlog.queues.topic_access import DecodedBatch, TopicAccess
 from streamlog.queues.v1.leader_service_pb2 import ReadResponse
 from streamlog.v1.queue_service_pb2 import RecordFilter
 
-TURN_RECORDS: Final = 500
+TURN_RECORDS_MAX: Final = 500
 CATCH_UP_S: Final = 2.0
 """The longest time for which a call waits until the queue has read what it needs."""
-ENDS_S: Final = 2.0
+END_POLL_S: Final = 2.0
 """How often a queue that is behind asks for the bounds of its partitions."""
-SKIPS_EVERY: Final = 15
+POLLS_PER_SKIP: Final = 15
 """The number of ENDS_S intervals after which the cursors move past records that the filters left out."""
-NO_START: Final = -1
+UNKNOWN_START: Final = -1
 """The placeholder for a log's start that is not known yet. It is below every real offset."""
 FIRST_RETRY_S: Final = 0.05
 RETRY_S_MAX: Final = 1.0
@@ -49,21 +59,25 @@ RETRY_S_MAX: Final = 1.0
 _LOG = logging.getLogger(__name__)
 
 
-class Intake:
+class TopicIntake:
     """Runs the readers of one queue and passes their records to its dispatcher."""
 
     def __init__(
         self,
-        dispatcher: Dispatcher,
+        dispatcher: QueueDispatcher,
         topic_access: TopicAccess,
-        tails: Tails,
+        tails: PartitionTails,
         tasks: TaskOwner,
-        now: Callable[[], Now],
+        now: Callable[[], ClockReading],
         on_read: Callable[[], None],
     ) -> None:
-        self._queue, self._topic_access, self._tasks = dispatcher, topic_access, tasks
-        self._tails, self._now, self._on_read = tails, now, on_read
-        self._sleepers: dict[Sleeper, None] = {}
+        self._dispatcher = dispatcher
+        self._topic_access = topic_access
+        self._tasks = tasks
+        self._tails = tails
+        self._now = now
+        self._on_read = on_read
+        self._waiting_readers: dict[WaitingReader, None] = {}
         self.runs_forbidden = 0
         """How many changes of the definition wait for all runs to be split.
 
@@ -73,10 +87,10 @@ class Intake:
         """The reader tasks, keyed by partition and by the priorities of a level."""
         self._filters: dict[int, list[RecordFilter]] = {}
         """The filters of each topic id. An empty list accepts all records."""
-        self._turns: defaultdict[int, asyncio.Lock] = defaultdict(asyncio.Lock)
-        self._room: defaultdict[int, Wakeup] = defaultdict(Wakeup)
+        self._level_locks: defaultdict[int, asyncio.Lock] = defaultdict(asyncio.Lock)
+        self._room_signals: defaultdict[int, Wakeup] = defaultdict(Wakeup)
         """For each level, the signal for the reader that holds the level's lock and waits for room."""
-        self._follows_ends = self._resumes = False
+        self._is_polling_ends = self._is_resuming = False
         self.ends: dict[PartitionId, int] = {}
         """The last known end offset of each partition."""
         self.problems: dict[PartitionId, str] = {}
@@ -84,93 +98,100 @@ class Intake:
         self._saw_control_entry = False
         """Whether a log's start may have moved. Older leaders report a trim only by a control entry."""
         self._has_holes: dict[PartitionId, bool] = {}
-        self._record_bytes: dict[PartitionId, float] = {}
+        self._average_record_bytes: dict[PartitionId, float] = {}
         """The average size of a stored record."""
         self._read_until_ms: dict[PartitionId, dict[int, int]] = {}
         """For each level, the timestamp of the record at which it stopped reading."""
 
-    def follow_topics(self) -> None:
+    def sync_readers(self) -> None:
         """Update cursors and readers after the definition or the cluster's metadata has changed."""
-        queue, view = self._queue, self._topic_access.view
-        self.wake()
-        if not self._follows_ends:
-            self._start_following_ends()
-        names, self._filters = queue.topics, {}
+        queue = self._dispatcher
+        view = self._topic_access.view
+        self.wake_readers()
+        if not self._is_polling_ends:
+            self._start_polling_ends()
+        names = queue.topics
+        self._filters = {}
         for topic in filter(None, map(view.topic, names)):
             filters = [
                 each.filter for each in queue.definition.bindings if each.topic == topic.name
             ]
             self._filters[topic.topic_id] = filters if all(f.ByteSize() for f in filters) else []
-            for number in () if queue.held else range(len(topic.partitions)):
+            for number in () if queue.held_reason else range(len(topic.partitions)):
                 if (partition := (topic.topic_id, number)) not in queue.cursors:
-                    queue.move(partition, (0,) * PRIORITIES)
-                    queue.head.unseen[key_of(partition)] = True
+                    queue.set_cursor(partition, (0,) * PRIORITY_LEVELS_MAX)
+                    queue.head.unseen[partition_map_key(partition)] = True
         for topic_id in dict.fromkeys(at[0] for at in queue.cursors if at[0] not in self._filters):
             if view.topic_by_id(topic_id) or self._topic_access.is_deleted(topic_id):
-                self._forget(topic_id)
+                self._forget_topic(topic_id)
         for partition in queue.cursors:
-            self.follow_recovery(partition)
-        levels = self._levels()
-        before, self._readers = self._readers, {}
-        read = () if queue.held else [at for at in queue.cursors if at[0] in self._filters]
+            self.on_forced_recovery(partition)
+        levels = self._priority_levels()
+        before = self._readers
+        self._readers = {}
+        read = () if queue.held_reason else [at for at in queue.cursors if at[0] in self._filters]
         for key in ((at, each) for at in read for each in levels):
             self._readers[key] = before.pop(key, None) or self._tasks.start(
-                self._read(*key), "read"
+                self._run_reader(*key), "read"
             )
         for task in filter(None, before.values()):
             task.cancel()
 
     @property
-    def stores_runs(self) -> bool:
+    def cluster_supports_runs(self) -> bool:
         """Whether all nodes understand runs and reservations."""
-        return self._topic_access.view.has_version(QUEUE_RUNS)
+        return self._topic_access.view.has_version(VERSION_WITH_QUEUE_RUNS)
 
     @property
-    def stores_recipients(self) -> bool:
+    def cluster_supports_recipients(self) -> bool:
         """Whether every coordinator keeps the list of a queue's recipients up to date."""
-        return self._topic_access.view.has_version(QUEUE_RECIPIENTS)
+        return self._topic_access.view.has_version(VERSION_WITH_QUEUE_RECIPIENTS)
 
-    def wake(self) -> None:
+    def wake_readers(self) -> None:
         """Wake the waiting readers, which first skip the records that the filters left out."""
-        for sleeper in list(self._sleepers):
+        for sleeper in list(self._waiting_readers):
             self._tails.wake(sleeper)
 
     def stop_readers(self) -> None:
-        """End the readers, which may be waiting at their old offsets. `follow_topics` restarts them."""
-        self.wake()
+        """End the readers, which may be waiting at their old offsets. `sync_readers` restarts them."""
+        self.wake_readers()
         for task in filter(None, self._readers.values()):
             task.cancel()
-        self._readers, self._read_until_ms = {}, {}
+        self._readers = {}
+        self._read_until_ms = {}
 
-    def follow_recovery(self, partition: PartitionId) -> None:
+    def on_forced_recovery(self, partition: PartitionId) -> None:
         """Move a cursor back to where a forced recovery has cut the log, if there was one."""
-        queue, recoveries = self._queue, self._topic_access.recoveries.get(partition, ())
-        epoch = queue.head.recovery_epochs.get(key_of(partition), 0)
+        queue = self._dispatcher
+        recoveries = self._topic_access.recoveries.get(partition, ())
+        epoch = queue.head.recovery_epochs.get(partition_map_key(partition), 0)
         if epoch > len(recoveries):
             self._topic_access.evict(partition)
         elif epoch < len(recoveries) and partition in queue.cursors:
-            queue.head.recovery_epochs[key_of(partition)] = len(recoveries)
-            self._count_deleted(queue.rewind(partition, recoveries[epoch]))
+            queue.head.recovery_epochs[partition_map_key(partition)] = len(recoveries)
+            self._count_deleted(queue.truncate_partition(partition, recoveries[epoch]))
             self.ends.pop(partition, None)
             self._on_read()
 
     @property
     def waits_for_room(self) -> bool:
-        """Whether a reader may be waiting for `look_for_room`."""
-        return any(map(asyncio.Lock.locked, self._turns.values())) or bool(self._queue.postponed)
+        """Whether a reader may be waiting for `wake_readers_with_room`."""
+        return any(map(asyncio.Lock.locked, self._level_locks.values())) or bool(
+            self._dispatcher.postponed
+        )
 
-    def look_for_room(self) -> None:
+    def wake_readers_with_room(self) -> None:
         """Wake the readers of each level that has room again."""
-        if not self._follows_ends:
-            self._start_following_ends()
-        if self._queue.postponed and not self._resumes and self._due_key():
-            self._resumes = True
+        if not self._is_polling_ends:
+            self._start_polling_ends()
+        if self._dispatcher.postponed and not self._is_resuming and self._next_postponed_key():
+            self._is_resuming = True
             self._tasks.start(self._resume_keys(), "postponed messages")
-        for level in range(self._queue.config.priority_levels):
-            if level in self._room and self._queue.open.room(level):
-                self._room[level].notify()
+        for level in range(self._dispatcher.config.priority_levels):
+            if level in self._room_signals and self._dispatcher.open_messages.room(level):
+                self._room_signals[level].notify()
 
-    async def read_for(self, partitions: frozenset[PartitionId]) -> bool:
+    async def read_from_partitions(self, partitions: frozenset[PartitionId]) -> bool:
         """Read from one of these partitions, ignoring the read-ahead limit.
 
         Messages of other partitions may fill that limit while their receivers are slow or gone.
@@ -180,14 +201,16 @@ class Intake:
             (at, level)
             for at, level in self._readers
             if at in partitions
-            and self._position(at, level) < self.ends.get(at, 0)
-            and self._queue.open.room(level[0], is_wanted=True)
+            and self._cursor_of_level(at, level) < self.ends.get(at, 0)
+            and self._dispatcher.open_messages.room(level[0], is_wanted=True)
         )
         if key := max(unread, key=lambda each: each[1][0], default=None):
             self._readers[key] = self._readers.pop(key)  # The others come first next time.
-            await self._load(*key)
+            await self._load_at_cursor(*key)
             if key in self._readers:
-                self._take_turn(*key, self._queue.open.room(key[1][0], is_wanted=True))
+                self._open_cached_records(
+                    *key, self._dispatcher.open_messages.room(key[1][0], is_wanted=True)
+                )
                 self._on_read()
         return key is not None
 
@@ -196,44 +219,54 @@ class Intake:
 
         Raises StreamlogError.
         """
-        reserved = self._queue.reservation.offsets
+        reserved = self._dispatcher.reservation.offsets
         for partition in list(reserved):
-            end = await self._topic_access.end(partition)
-            for level in self._levels():
+            end = await self._topic_access.end_offset(partition)
+            for level in self._priority_levels():
                 while partition in reserved and partition[0] in self._filters and is_needed():
                     last = reserved[partition][-1]
-                    left = min(end, last.offset + last.length) - self._position(partition, level)
+                    left = min(end, last.offset + last.length) - self._cursor_of_level(
+                        partition, level
+                    )
                     if left <= 0:
                         break
-                    if self._topic_access.cached(partition, self._position(partition, level)):
-                        self._take_turn(partition, level, left)
+                    if self._topic_access.cached_batch(
+                        partition, self._cursor_of_level(partition, level)
+                    ):
+                        self._open_cached_records(partition, level, left)
                         self._on_read()
                     else:
-                        await self._load(partition, level)
+                        await self._load_at_cursor(partition, level)
             if partition in reserved and partition[0] not in self._filters:
-                raise unavailable("this node does not know the queue's topics yet")
+                raise leader_unavailable_error("this node does not know the queue's topics yet")
 
     def has_reached(self, ends: Mapping[PartitionId, int]) -> bool:
         """Return whether every reader has reached these ends or has no room to continue."""
-        return not self._due_key() and all(
-            self._position(at, level) >= ends.get(at, 0) or not self._queue.open.room(level[0])
+        return not self._next_postponed_key() and all(
+            self._cursor_of_level(at, level) >= ends.get(at, 0)
+            or not self._dispatcher.open_messages.room(level[0])
             for at, level in self._readers
         )
 
-    def unread(self) -> int:
+    def unread_count(self) -> int:
         """Return how many offsets of the topics the queue has not processed yet."""
-        return sum(self._queue.unread(at, self.ends.get(at, 0)) for at in self._queue.cursors)
+        return sum(
+            self._dispatcher.unread_count(at, self.ends.get(at, 0))
+            for at in self._dispatcher.cursors
+        )
 
     def has_holes(self) -> bool:
-        """Return whether `unread` may include offsets of aborted or removed records."""
-        return any(self._has_holes.get(at) for at in self._queue.cursors)
+        """Return whether `unread_count` may include offsets of aborted or removed records."""
+        return any(self._has_holes.get(at) for at in self._dispatcher.cursors)
 
     def next_unread(self, partition: PartitionId) -> list[tuple[int, int]]:
         """Return the offset and, roughly, the timestamp of each level's and key's next unread record."""
-        cursor, end = self._queue.cursors[partition], self.ends.get(partition, 0)
+        cursor = self._dispatcher.cursors[partition]
+        end = self.ends.get(partition, 0)
         stopped = self._read_until_ms.get(partition, {}).items()
         postponed = [
-            (each.start, each.timestamp_ms) for each in self._queue.postponed.of(partition)
+            (each.start, each.timestamp_ms)
+            for each in self._dispatcher.postponed.ranges_of(partition)
         ]
         return postponed + [
             (cursor[level], at_ms) for level, at_ms in stopped if cursor[level] < end
@@ -241,71 +274,82 @@ class Intake:
 
     def bytes_from(self, partition: PartitionId, offset: int) -> int:
         """Estimate how many bytes the partition stores from this offset on."""
-        return int((self.ends.get(partition, 0) - offset) * self._record_bytes.get(partition, 0))
+        return int(
+            (self.ends.get(partition, 0) - offset) * self._average_record_bytes.get(partition, 0)
+        )
 
-    def follow_bounds(self, partition: PartitionId, bounds: ReadResponse) -> None:
+    def update_bounds(self, partition: PartitionId, bounds: ReadResponse) -> None:
         """Update the known start and end of a partition, and wake its readers if it has grown."""
         is_current = len(bounds.recoveries) == len(self._topic_access.recoveries.get(partition, ()))
-        if partition in self._queue.cursors and is_current:
+        if partition in self._dispatcher.cursors and is_current:
             self._has_holes[partition] = bounds.has_holes
-            self._record_bytes[partition] = bounds.size_bytes / max(1, bounds.end - bounds.start)
-            for sleeper in [each for each in self._sleepers if each.partition == partition]:
+            self._average_record_bytes[partition] = bounds.size_bytes / max(
+                1, bounds.end - bounds.start
+            )
+            for sleeper in [each for each in self._waiting_readers if each.partition == partition]:
                 if sleeper.offset < bounds.end:
                     self._tails.wake(sleeper)
-            self._follow_log(partition, bounds.start, bounds.end)
+            self._apply_log_bounds(partition, bounds.start, bounds.end)
 
     def end(self) -> None:
         """Drop the reference to the queue, which has ended."""
         self._on_read = lambda: None
         self._readers = dict.fromkeys(self._readers)
 
-    def _start_following_ends(self) -> None:
-        self._follows_ends = True
-        self._tasks.start(self._follow_ends(), "ends of topics")
+    def _start_polling_ends(self) -> None:
+        self._is_polling_ends = True
+        self._tasks.start(self._poll_ends(), "ends of topics")
 
-    async def _follow_ends(self) -> None:
+    async def _poll_ends(self) -> None:
         """Ask for the bounds of the logs while the queue is behind.
 
         Only the readers that wait at the end of a log learn of new records by themselves. For a queue
         without filters that is not behind, this ends. A read, a round or a change starts it again.
         """
-        for turn in count(self._queue.head.queue_id):  # The queues do not all skip at once.
-            await asyncio.sleep(ENDS_S)
-            for sleeper in () if turn % SKIPS_EVERY else list(self._sleepers):
+        for turn in count(self._dispatcher.head.queue_id):  # The queues do not all skip at once.
+            await asyncio.sleep(END_POLL_S)
+            for sleeper in () if turn % POLLS_PER_SKIP else list(self._waiting_readers):
                 if self._tails.has_skipped(sleeper):
                     self._tails.wake(sleeper)
             if self._saw_control_entry or self._is_behind():
                 self._saw_control_entry = False
-                for partition in list(self._queue.cursors):
+                for partition in list(self._dispatcher.cursors):
                     with suppress(StreamlogError):
-                        self.follow_bounds(partition, await self._topic_access.bounds(partition))
+                        self.update_bounds(partition, await self._topic_access.bounds(partition))
                 self._on_read()
             elif not any(self._filters.values()):
-                self._follows_ends = False
+                self._is_polling_ends = False
                 return
 
     def _is_behind(self) -> bool:
-        queue, topics = self._queue, map(self._topic_access.view.topic_by_id, self._filters)
-        has_room = all(map(queue.open.room, range(queue.config.priority_levels)))
+        queue = self._dispatcher
+        topics = map(self._topic_access.view.topic_by_id, self._filters)
+        has_room = all(map(queue.open_messages.room, range(queue.config.priority_levels)))
         is_sized = any(each.config.effective_retention_bytes > 0 for each in topics if each)
         return bool(
-            queue.held or self.unread() or not has_room or (is_sized and queue.open.messages)
+            queue.held_reason
+            or self.unread_count()
+            or not has_room
+            or (is_sized and queue.open_messages.messages)
         )
 
-    def _forget(self, topic_id: int) -> None:
+    def _forget_topic(self, topic_id: int) -> None:
         """Drop the messages of a topic that was unbound or deleted."""
-        queue, messages = self._queue, self._queue.open.messages
-        dropped = queue.drop(id_ for id_, each in messages.items() if each.topic_id == topic_id)
+        queue = self._dispatcher
+        messages = self._dispatcher.open_messages.messages
+        dropped = queue.drop_rows(
+            id_ for id_, each in messages.items() if each.topic_id == topic_id
+        )
         for partition in [each for each in queue.cursors if each[0] == topic_id]:
-            dropped += queue.unread(partition, self.ends.get(partition, 0))
-            queue.move(partition, ())
-            queue.head.recovery_epochs.pop(key_of(partition), None)
-            queue.head.unseen.pop(key_of(partition), None)
+            dropped += queue.unread_count(partition, self.ends.get(partition, 0))
+            queue.set_cursor(partition, ())
+            queue.head.recovery_epochs.pop(partition_map_key(partition), None)
+            queue.head.unseen.pop(partition_map_key(partition), None)
             for known in (
                 self.ends,
                 self._starts,
                 self.problems,
-                self._record_bytes,
+                self._average_record_bytes,
                 self._has_holes,
                 self._read_until_ms,
             ):
@@ -313,27 +357,33 @@ class Intake:
         if self._topic_access.is_deleted(topic_id):
             self._count_deleted(dropped)
         else:
-            queue.counted["purged"] += dropped
+            queue.total_increments["purged"] += dropped
 
-    async def _read(self, partition: PartitionId, level: range) -> None:
+    async def _run_reader(self, partition: PartitionId, level: range) -> None:
         """Keep reading one partition for one priority level, as far as there is room."""
         pause_s = FIRST_RETRY_S
         while True:
             try:
                 # Slow loads happen outside the lock, so they do not block other partitions.
-                is_at_end = self._position(partition, level) >= self.ends.get(partition, 0)
-                if is_at_end and partition in self.ends and not await self._sleep(partition, level):
+                is_at_end = self._cursor_of_level(partition, level) >= self.ends.get(partition, 0)
+                if (
+                    is_at_end
+                    and partition in self.ends
+                    and not await self._wait_for_record(partition, level)
+                ):
                     continue
                 if is_at_end or pause_s > FIRST_RETRY_S:
-                    await self._load(partition, level)
-                    if self._pass_control_entries(partition, level):
+                    await self._load_at_cursor(partition, level)
+                    if self._skip_control_entries(partition, level):
                         continue
-                async with self._turns[level[0]]:
-                    while not self._queue.open.room(level[0]):
-                        await self._room[level[0]].wait()
-                    if self._position(partition, level) < self.ends.get(partition, 0):
-                        await self._load(partition, level)
-                    self._take_turn(partition, level, self._queue.open.room(level[0]))
+                async with self._level_locks[level[0]]:
+                    while not self._dispatcher.open_messages.room(level[0]):
+                        await self._room_signals[level[0]].wait()
+                    if self._cursor_of_level(partition, level) < self.ends.get(partition, 0):
+                        await self._load_at_cursor(partition, level)
+                    self._open_cached_records(
+                        partition, level, self._dispatcher.open_messages.room(level[0])
+                    )
                     self._on_read()
                     await asyncio.sleep(0)
                 pause_s = FIRST_RETRY_S
@@ -343,66 +393,70 @@ class Intake:
                 await asyncio.sleep(pause_s)
                 pause_s = min(2 * pause_s, RETRY_S_MAX)
 
-    def _due_key(self) -> Key | None:
+    def _next_postponed_key(self) -> PartitionKey | None:
         """Return the next key whose postponed messages can be read now."""
-        due = () if self._queue.held else self._queue.postponed.due()
+        due = () if self._dispatcher.held_reason else self._dispatcher.postponed.keys_with_room()
         return next((key for key in due if key[0][0] in self._filters), None)
 
     async def _resume_keys(self) -> None:
         """Read postponed messages again, one key at a time, for as long as a key has room."""
-        postponed = self._queue.postponed
-        while key := self._due_key():
-            postponed.begin_turn(key)
+        postponed = self._dispatcher.postponed
+        while key := self._next_postponed_key():
+            postponed.move_to_back(key)
             try:
                 await self._load_from(key[0], postponed.start_of(key) or 0)
             except StreamlogError as error:
                 self.problems[key[0]] = error.message
                 await asyncio.sleep(RETRY_S_MAX)
                 continue
-            if (start := postponed.start_of(key)) is not None and not self._queue.held:
-                self._resume(key[0], start)
+            if (start := postponed.start_of(key)) is not None and not self._dispatcher.held_reason:
+                self._resume_from(key[0], start)
             self._on_read()
             await asyncio.sleep(0)
-        self._resumes = False
+        self._is_resuming = False
 
-    def _resume(self, partition: PartitionId, start: int) -> None:
+    def _resume_from(self, partition: PartitionId, start: int) -> None:
         """Reread up to TURN_RECORDS offsets, for all keys whose postponed messages begin among them."""
-        queue, filters = self._queue, self._filters[partition[0]]
-        offsets = range(start, start + TURN_RECORDS)
+        queue = self._dispatcher
+        filters = self._filters[partition[0]]
+        offsets = range(start, start + TURN_RECORDS_MAX)
         keys = dict.fromkeys(queue.postponed.hashes_within(partition, offsets))
         stop, found = messages_of_keys(self._topic_access, partition, offsets, keys, filters)
         admit = partial(queue.admit, now=self._now())
         missing = queue.postponed.resume(partition, range(start, stop), found, admit)
         if self._has_holes.get(partition):
-            queue.counted.update(deleted=missing, cleaned=missing)
+            queue.total_increments.update(deleted=missing, cleaned=missing)
         elif filters:  # The filters have changed.
-            queue.counted["filtered"] += missing
+            queue.total_increments["filtered"] += missing
         else:
             self._count_deleted(missing)
 
-    async def _sleep(self, partition: PartitionId, level: range) -> bool:
+    async def _wait_for_record(self, partition: PartitionId, level: range) -> bool:
         """Wait for a record that passes the queue's filters.
 
         Return False if the wait ended without one.
         """
-        offset, woken = self._position(partition, level), asyncio.get_running_loop().create_future()
-        skip, read = partial(self._skip, partition), partial(self._read_now, partition, level)
-        start, filters = self._starts.get(partition, NO_START), self._filters.get(partition[0], ())
-        sleeper = Sleeper(partition, offset, start, filters, skip, read, woken)
-        if self._topic_access.cached(partition, offset) or not self._tails.join(sleeper):
+        offset = self._cursor_of_level(partition, level)
+        woken = asyncio.get_running_loop().create_future()
+        skip = partial(self._skip_filtered, partition)
+        read = partial(self._read_now, partition, level)
+        start = self._starts.get(partition, UNKNOWN_START)
+        filters = self._filters.get(partition[0], ())
+        sleeper = WaitingReader(partition, offset, start, filters, skip, read, woken)
+        if self._topic_access.cached_batch(partition, offset) or not self._tails.join(sleeper):
             return True
         self.problems.pop(partition, None)
-        self._sleepers[sleeper] = None
+        self._waiting_readers[sleeper] = None
         try:
             news = await woken
         finally:
-            del self._sleepers[sleeper]
+            del self._waiting_readers[sleeper]
             self._tails.leave(sleeper)
         if isinstance(news, StreamlogError):
             raise news
-        if news is not None and partition in self._queue.cursors:
-            self._follow_log(partition, *news)
-        return self._position(partition, level) < self.ends.get(partition, 0)
+        if news is not None and partition in self._dispatcher.cursors:
+            self._apply_log_bounds(partition, *news)
+        return self._cursor_of_level(partition, level) < self.ends.get(partition, 0)
 
     def _read_now(
         self, partition: PartitionId, level: range, offset: int, bounds: tuple[int, int]
@@ -411,80 +465,94 @@ class Intake:
 
         Nothing is read if another partition's turn comes first, or if the cursor is elsewhere.
         """
-        if self._turns[level[0]].locked() or self._position(partition, level) != offset:
+        if (
+            self._level_locks[level[0]].locked()
+            or self._cursor_of_level(partition, level) != offset
+        ):
             return offset
-        self._follow_log(partition, *bounds)
-        self._take_turn(partition, level, self._queue.open.room(level[0]))
+        self._apply_log_bounds(partition, *bounds)
+        self._open_cached_records(partition, level, self._dispatcher.open_messages.room(level[0]))
         self._on_read()
-        return self._position(partition, level)
+        return self._cursor_of_level(partition, level)
 
-    def _skip(self, partition: PartitionId, start: int, end: int) -> None:
+    def _skip_filtered(self, partition: PartitionId, start: int, end: int) -> None:
         """Move past records that passed no filter, unless the levels are at different offsets."""
-        if partition in self._queue.cursors:
+        if partition in self._dispatcher.cursors:
             self.ends[partition] = max(end, self.ends.get(partition, 0))
-        if self._queue.cursors.get(partition) == (start,) * PRIORITIES:
-            self._queue.move(partition, (end,) * PRIORITIES)
-            self._queue.counted["filtered"] += end - start
+        if self._dispatcher.cursors.get(partition) == (start,) * PRIORITY_LEVELS_MAX:
+            self._dispatcher.set_cursor(partition, (end,) * PRIORITY_LEVELS_MAX)
+            self._dispatcher.total_increments["filtered"] += end - start
             self._on_read()
 
-    async def _load(self, partition: PartitionId, level: range) -> None:
-        await self._load_from(partition, self._position(partition, level))
+    async def _load_at_cursor(self, partition: PartitionId, level: range) -> None:
+        await self._load_from(partition, self._cursor_of_level(partition, level))
 
     async def _load_from(self, partition: PartitionId, offset: int) -> None:
         self.problems.pop(partition, None)
-        if self._topic_access.cached(partition, offset):
+        if self._topic_access.cached_batch(partition, offset):
             return
-        known_start = self._starts.get(partition, NO_START)
+        known_start = self._starts.get(partition, UNKNOWN_START)
         start, end = await self._topic_access.load(partition, offset, known_start)
-        if partition in self._queue.cursors:  # The topic may have been unbound meanwhile.
-            self._follow_log(partition, start, end)
+        if partition in self._dispatcher.cursors:  # The topic may have been unbound meanwhile.
+            self._apply_log_bounds(partition, start, end)
 
-    def _follow_log(self, partition: PartitionId, start: int, end: int) -> None:
+    def _apply_log_bounds(self, partition: PartitionId, start: int, end: int) -> None:
         """Store a log's new bounds, and drop the messages that retention has deleted."""
         self.ends[partition] = end
-        if not self._follows_ends:
-            self._start_following_ends()
+        if not self._is_polling_ends:
+            self._start_polling_ends()
         # What was deleted before the queue first looked at the log was never its message.
-        cursor, unseen = self._queue.cursors[partition], self._queue.head.unseen
+        cursor = self._dispatcher.cursors[partition]
+        unseen = self._dispatcher.head.unseen
         has_looked = True
-        if unseen and unseen.pop(key_of(partition), False):
+        if unseen and unseen.pop(partition_map_key(partition), False):
             has_looked = any(cursor)  # The queue may have read from the node's cache.
-            self._queue.move(partition, cursor)  # The next commit stores that it has looked.
-        deleted = self._queue.skip_to(partition, start)
+            self._dispatcher.set_cursor(
+                partition, cursor
+            )  # The next commit stores that it has looked.
+        deleted = self._dispatcher.skip_to(partition, start)
         self._count_deleted(deleted if has_looked else 0)
         if start > self._starts.get(partition, 0):
-            self._count_deleted(self._queue.drop_waiting(partition, start))
+            self._count_deleted(self._dispatcher.drop_waiting(partition, start))
         self._starts[partition] = start
 
-    def _pass_control_entries(self, partition: PartitionId, level: range) -> bool:
+    def _skip_control_entries(self, partition: PartitionId, level: range) -> bool:
         """Move a level's cursor past control entries and holes, and return whether it has moved."""
-        before = self._position(partition, level)
-        self._take_turn(partition, level, room=0)
-        if has_moved := self._position(partition, level) > before:
+        before = self._cursor_of_level(partition, level)
+        self._open_cached_records(partition, level, room=0)
+        if has_moved := self._cursor_of_level(partition, level) > before:
             self._on_read()
         return has_moved
 
     def _count_deleted(self, deleted: int) -> None:
         if deleted:
-            self._queue.counted["deleted"] += deleted
+            self._dispatcher.total_increments["deleted"] += deleted
             _LOG.warning(
-                "queue_records_deleted", extra={"queue": self._queue.head.name, "count": deleted}
+                "queue_records_deleted",
+                extra={"queue": self._dispatcher.head.name, "count": deleted},
             )
 
-    def _take_turn(self, partition: PartitionId, level: range, room: int) -> None:
+    def _open_cached_records(self, partition: PartitionId, level: range, room: int) -> None:
         """Open up to `room` messages from the cached batches, and move the level's cursor."""
-        queue, offset, now, seen = self._queue, self._position(partition, level), self._now(), 0
-        stop, cursor = offset + TURN_RECORDS, queue.cursors[partition]
-        if not self._follows_ends:
-            self._start_following_ends()
-        rows: list[Message] = []
+        queue = self._dispatcher
+        offset = self._cursor_of_level(partition, level)
+        now = self._now()
+        seen = 0
+        stop = offset + TURN_RECORDS_MAX
+        cursor = queue.cursors[partition]
+        if not self._is_polling_ends:
+            self._start_polling_ends()
+        rows: list[MessageRange] = []
         last = None
-        while batch := self._topic_access.cached(partition, offset):
+        while batch := self._topic_access.cached_batch(partition, offset):
             end = batch.header.end_offset
             if batch.records:
                 offsets = range(offset, min(stop, end))
-                offset, taken, room = self._gather(partition, level, batch, offsets, rows, room)
-                seen, last = seen + taken, batch
+                offset, taken, room = self._gather_rows(
+                    partition, level, batch, offsets, rows, room
+                )
+                seen = seen + taken
+                last = batch
             else:  # The lowest priority accounts for control entries and holes.
                 seen += max(0, end - max(offset, cursor[0])) if 0 in level else 0
                 self._saw_control_entry |= batch.header.control
@@ -493,7 +561,8 @@ class Intake:
             if offset < end or offset >= stop:
                 break
         if queue.postponed or (
-            queue.config.order == "key" and self._topic_access.view.has_version(POSTPONED_KEYS)
+            queue.config.order == "key"
+            and self._topic_access.view.has_version(VERSION_WITH_POSTPONED_KEYS)
         ):
             queue.admit_or_postpone(rows, now)
         else:
@@ -504,15 +573,15 @@ class Intake:
             self._read_until_ms.setdefault(partition, {})[level[0]] = last.timestamp_ms(record)
         moved = tuple([max(at, offset) if n in level else at for n, at in enumerate(cursor)])
         if moved != cursor:
-            self._count_deleted(queue.advance(partition, moved, seen))
+            self._count_deleted(queue.advance_cursor(partition, moved, seen))
 
-    def _gather(
+    def _gather_rows(
         self,
         partition: PartitionId,
         level: range,
-        batch: Batch,
+        batch: DecodedBatch,
         offsets: range,
-        rows: list[Message],
+        rows: list[MessageRange],
         room: int,
     ) -> tuple[int, int, int]:
         """Add records of a batch to `rows`.
@@ -520,14 +589,17 @@ class Intake:
         Return the next offset, the number of records that were added or filtered, and the room that
         is left.
         """
-        queue, filters, base = self._queue, self._filters[partition[0]], batch.header.base_offset
-        cursor, seen = queue.cursors[partition], 0
+        queue = self._dispatcher
+        filters = self._filters[partition[0]]
+        base = batch.header.base_offset
+        cursor = queue.cursors[partition]
+        seen = 0
         records = batch.records[offsets.start - base : offsets.stop - base]
-        is_plain = queue.takes_runs and max(cursor) <= offsets.start
-        makes_runs = is_plain and self.stores_runs and not self.runs_forbidden
+        is_plain = queue.may_use_runs and max(cursor) <= offsets.start
+        makes_runs = is_plain and self.cluster_supports_runs and not self.runs_forbidden
         takes_all = makes_runs and room > 0 and not filters
-        if takes_all and (run := run_of(partition, offsets.start, batch, records[:room])):
-            add_row(rows, run)
+        if takes_all and (run := try_make_run(partition, offsets.start, batch, records[:room])):
+            append_or_merge_row(rows, run)
             return offsets.start + run.run, run.run, room - run.run
         for offset, record in enumerate(records, start=offsets.start):
             if room <= 0:
@@ -536,19 +608,21 @@ class Intake:
             if priority not in level or offset < cursor[priority]:
                 continue
             seen += 1
-            if filters and not any(passes(each, record) for each in filters):
-                queue.counted["filtered"] += 1
+            if filters and not any(passes_filter(each, record) for each in filters):
+                queue.total_increments["filtered"] += 1
                 continue
-            run = run_of(partition, offset, batch, [record]) if makes_runs else None
+            run = try_make_run(partition, offset, batch, [record]) if makes_runs else None
             at_ms = batch.timestamp_ms(record)
-            add_row(rows, run or message_of(partition, offset, at_ms, record, priority))
+            append_or_merge_row(
+                rows, run or message_from_record(partition, offset, at_ms, record, priority)
+            )
             room -= 1
         return offsets.start + len(records), seen, room
 
-    def _levels(self) -> list[range]:
+    def _priority_levels(self) -> list[range]:
         """Return the priorities of each level."""
-        top = self._queue.config.priority_levels - 1
-        return [*(range(n, n + 1) for n in range(top)), range(top, PRIORITIES)]
+        top = self._dispatcher.config.priority_levels - 1
+        return [*(range(n, n + 1) for n in range(top)), range(top, PRIORITY_LEVELS_MAX)]
 
-    def _position(self, partition: PartitionId, level: range) -> int:
-        return min(self._queue.cursors[partition][level.start : level.stop])
+    def _cursor_of_level(self, partition: PartitionId, level: range) -> int:
+        return min(self._dispatcher.cursors[partition][level.start : level.stop])

@@ -15,49 +15,55 @@ from typing import Final
 
 from streamlog.model.partitioning import PartitionId
 from streamlog.model.settings.queue import DURATION_MS_MAX
-from streamlog.queues.core.dispatcher import RECEIVE_BYTES, Dispatcher, Lease
-from streamlog.queues.core.open_messages import NEW, Lessee
-from streamlog.queues.core.reservation import LOCAL_ID
+from streamlog.queues.core.dispatcher import RECEIVE_BYTES_MAX, QueueDispatcher, RowLease
+from streamlog.queues.core.open_messages import NEVER_DELIVERED, LeaseOptions
+from streamlog.queues.core.reservation import LOCAL_WORKER_ID
 from streamlog.queues.core.sessions import StoredSessions
-from streamlog.queues.core.state import DELAYED, LEASED, READY, Delivery, Message
-from streamlog.queues.deliveries import Delivered
-from streamlog.queues.intake import Intake
-from streamlog.queues.receipts import leases_in
-from streamlog.queues.receivers import Receiver
-from streamlog.queues.recipients import GRACE_MS, Recipients
+from streamlog.queues.core.state import DELAYED, LEASED, READY, DeliveryState, MessageRange
+from streamlog.queues.deliveries import DeliveredRun
+from streamlog.queues.intake import TopicIntake
+from streamlog.queues.receipts import decode_receipts
+from streamlog.queues.receivers import QueueReceiver
+from streamlog.queues.recipients import RECIPIENT_GRACE_MS, RecipientNodes
 from streamlog.queues.session_index import SessionIndex
-from streamlog.queues.topic_access import Stored, TopicAccess
-from streamlog.queues.workers import Workers
+from streamlog.queues.topic_access import ExistingRecords, TopicAccess
+from streamlog.queues.workers import QueueWorkers
 from streamlog.v1 import queue_service_pb2 as pb
 
-_LESSEE: Final = Lessee(DURATION_MS_MAX, session=LOCAL_ID, grace_ms=GRACE_MS)
+_LEASE_OPTIONS: Final = LeaseOptions(
+    DURATION_MS_MAX, stream_id=LOCAL_WORKER_ID, grace_ms=RECIPIENT_GRACE_MS
+)
 
 
-class LocalWorker(Receiver):
+class LocalWorker(QueueReceiver):
     """A worker at the queue's coordinator. It pulls messages, and never waits among the receivers."""
 
-    consumer_id, has_session = LOCAL_ID, True
+    consumer_id = LOCAL_WORKER_ID
+    has_session_leases = True
 
     def __init__(
         self,
-        queue: Dispatcher,
-        workers: Workers,
-        intake: Intake,
+        queue: QueueDispatcher,
+        workers: QueueWorkers,
+        intake: TopicIntake,
         topic_access: TopicAccess,
         wake: Callable[[], None],
     ) -> None:
         """Attach to the queue, which calls `wake` when it offers messages and when it ends."""
-        self._queue, self._workers, self._intake = queue, workers, intake
-        self._topic_access, self.commits = topic_access, workers.commits
+        self._dispatcher = queue
+        self._workers = workers
+        self._intake = intake
+        self._topic_access = topic_access
+        self.commits = workers.commits
         self._attached = ExitStack()
         self._attached.enter_context(workers.attached_locally(self, wake))
-        self.recipients = Recipients(queue, workers, intake)
+        self.recipients = RecipientNodes(queue, workers, intake)
         self._ends: dict[PartitionId, int] = {}
 
-    def lessee(self, queue: Dispatcher) -> Lessee:
-        return _LESSEE
+    def lease_options(self, queue: QueueDispatcher) -> LeaseOptions:
+        return _LEASE_OPTIONS
 
-    def take(self, leases: Sequence[Lease], lease_ms: int, now_ms: float) -> None:
+    def accept_leases(self, leases: Sequence[RowLease], lease_ms: int, now_ms: float) -> None:
         raise AssertionError("a local worker never joins the line")
 
     def close(self) -> None:
@@ -71,182 +77,206 @@ class LocalWorker(Receiver):
         return self._workers.may_have_inherited
 
     @property
-    def ready(self) -> int:
+    def ready_count(self) -> int:
         """The number of messages that wait for a worker, whether they have been read or not."""
-        queue, counts = self._queue, self._queue.open.counts
-        unread = sum([queue.unread(at, self._end(at)) for at in queue.cursors])
+        queue = self._dispatcher
+        counts = self._dispatcher.open_messages.counts
+        unread = sum([queue.unread_count(at, self._known_end(at)) for at in queue.cursors])
         return counts[READY] + counts[DELAYED] + unread
 
     @property
     def has_offers(self) -> bool:
         """Whether a message has been read and waits for a worker."""
-        return self._queue.open.has_offers()
+        return self._dispatcher.open_messages.has_offers()
 
-    def appended(self, partition: PartitionId, end: int) -> None:
+    def on_appended(self, partition: PartitionId, end: int) -> None:
         """Record a partition's new end, which the queue's readers might learn only later."""
         self._ends[partition] = max(end, self._ends.get(partition, 0))
 
-    def _end(self, partition: PartitionId) -> int:
+    def _known_end(self, partition: PartitionId) -> int:
         return max(self._ends.get(partition, 0), self._intake.ends.get(partition, 0))
 
-    async def lease(self, count: int) -> list[Delivered]:
+    async def lease(self, count: int) -> list[DeliveredRun]:
         """Lease up to `count` of the next messages, skipping any whose records were erased."""
         deliveries = self._workers.deliveries
         while True:
-            dropped = deliveries.dropped
-            if (found := await self._lease(count)) or deliveries.dropped == dropped:
+            dropped = deliveries.dropped_count
+            if (found := await self._lease_once(count)) or deliveries.dropped_count == dropped:
                 return found
 
-    async def _lease(self, count: int) -> list[Delivered]:
+    async def _lease_once(self, count: int) -> list[DeliveredRun]:
         self.commits.check_running()
-        queue, workers, now = self._queue, self._workers, self._workers.moment()
-        if not queue.open.has_offers() or queue.next_delivery_ms > now.monotonic_ms:
+        queue = self._dispatcher
+        workers = self._workers
+        now = self._workers.current_time()
+        if not queue.open_messages.has_offers() or queue.next_delivery_ms > now.monotonic_ms:
             return []
         may_be_early = self.recipients.are_committed
-        if may_be_early and (leases := queue.lease_early(count, _LESSEE, LOCAL_ID, now)):
-            self._changed()
+        if may_be_early and (
+            leases := queue.lease_early(count, _LEASE_OPTIONS, LOCAL_WORKER_ID, now)
+        ):
+            self._request_commit_if_needed()
         else:
-            queue.tick(now)
-            if leases := queue.lease(count, _LESSEE, now):
-                await self.commits.wait()
-        return await workers.deliveries.of(leases)
+            queue.process_timers(now)
+            if leases := queue.lease(count, _LEASE_OPTIONS, now):
+                await self.commits.wait_for_commit()
+        return await workers.deliveries.load_messages(leases)
 
-    async def peek(self, count: int) -> list[Stored]:
+    async def peek(self, count: int) -> list[ExistingRecords]:
         """Return the records of up to `count` messages that `lease` would take next."""
         while rows := self._next_rows(count):
             if found := [
-                each for parts in await self._topic_access.records(rows) for each in parts
+                each for parts in await self._topic_access.read_records(rows) for each in parts
             ]:
                 return found
-            dropped = self._workers.deliveries.dropped  # The records were erased or trimmed.
+            dropped = self._workers.deliveries.dropped_count  # The records were erased or trimmed.
             await self._workers.deliveries.drop_removed([each.partition_id for each in rows])
-            if self._workers.deliveries.dropped == dropped:
+            if self._workers.deliveries.dropped_count == dropped:
                 break
             await asyncio.sleep(0)
         return []
 
-    def _next_rows(self, count: int) -> list[Message]:
-        rows, room = [], RECEIVE_BYTES
-        for row in islice(self._queue.open.next_offers(), count):
+    def _next_rows(self, count: int) -> list[MessageRange]:
+        rows = []
+        room = RECEIVE_BYTES_MAX
+        for row in islice(self._dispatcher.open_messages.next_offers(), count):
             length = min(count, row.length, max(1, room // max(1, row.size_bytes)))
-            rows.append(row.part(0, length))
-            count, room = count - length, room - length * row.size_bytes
+            rows.append(row.subrange(0, length))
+            count = count - length
+            room = room - length * row.size_bytes
             if count <= 0 or room <= 0:
                 break
         return rows
 
-    def unfinished(
+    def list_unfinished(
         self, at: PartitionId, start: int, count: int
-    ) -> list[tuple[Message, Delivery, tuple[int, ...]]]:
+    ) -> list[tuple[MessageRange, DeliveryState, tuple[int, ...]]]:
         """Return the first `count` open or unread offsets from `start` on, in a queue of one partition.
 
         An unread offset comes with the offset that each priority has reached.
         """
-        held, cursor = self._queue.open, self._queue.cursors.get(at, (0,))
-        unread = range(max(start, min(cursor)), self._end(at))[:count]
-        found = {offset: (Message(*at, offset, 0, 0, 0, 0, 0, 1), NEW, cursor) for offset in unread}
+        held = self._dispatcher.open_messages
+        cursor = self._dispatcher.cursors.get(at, (0,))
+        unread = range(max(start, min(cursor)), self._known_end(at))[:count]
+        found = {
+            offset: (MessageRange(*at, offset, 0, 0, 0, 0, 0, 1), NEVER_DELIVERED, cursor)
+            for offset in unread
+        }
         rows = ((m.offset, id_) for id_, m in held.messages.items() if m.offset + m.length > start)
         left = count
         for offset, id_ in nsmallest(count, rows):
             row = held.messages[id_]
             for index in range(max(0, start - offset), row.length)[:left]:
-                found[offset + index] = row.part(index, 1), held.delivery(id_), ()
+                found[offset + index] = row.subrange(index, 1), held.delivery_of(id_), ()
                 left -= 1
         return [found[offset] for offset in sorted(found)[:count]]
 
-    def lease_of(self, receipt: bytes) -> Lease | None:
+    def lease_of(self, receipt: bytes) -> RowLease | None:
         """Return the lease of one message, unless it has ended."""
-        ((ids, number),), held = leases_in([receipt], self._queue.head.queue_id), self._queue.open
+        ((ids, number),), held = (
+            decode_receipts([receipt], self._dispatcher.head.queue_id),
+            self._dispatcher.open_messages,
+        )
         if (row := held.row_of(ids.start)) is None:
             return None
-        if (delivery := held.delivery(row)).phase != LEASED or delivery.lease != number:
+        if (delivery := held.delivery_of(row)).phase != LEASED or delivery.lease != number:
             return None
-        return Lease(ids.start, held.messages[row].part(ids.start - row, 1), delivery, True)
+        return RowLease(ids.start, held.messages[row].subrange(ids.start - row, 1), delivery, True)
 
-    async def leased(self, receipt: bytes) -> Delivered | None:
+    async def read_leased(self, receipt: bytes) -> DeliveredRun | None:
         """Read a leased message again. Return None if its lease has ended."""
         if (lease := self.lease_of(receipt)) is None:
             return None
-        await self._topic_access.records([lease.message])  # A failure here keeps the lease.
-        found = await self._workers.deliveries.of([lease])
+        await self._topic_access.read_records([lease.message])  # A failure here keeps the lease.
+        found = await self._workers.deliveries.load_messages([lease])
         return found[0] if found else None
 
-    def session_index(self, stored: StoredSessions, wake: Callable[[], None]) -> SessionIndex:
+    def start_session_index(self, stored: StoredSessions, wake: Callable[[], None]) -> SessionIndex:
         """Begin to index the messages by session. The index calls `wake` when one becomes ready."""
         self.commits.wake()  # The readers get more room.
-        return SessionIndex(self._queue, stored, self._topic_access, wake)
+        return SessionIndex(self._dispatcher, stored, self._topic_access, wake)
 
     @property
     def is_paused(self) -> bool:
         """Whether the queue is held, or has messages that wait for another attempt to read them."""
-        is_held = self._queue.next_delivery_ms > self._workers.moment().monotonic_ms
-        return is_held or bool(self._queue.open.counts[DELAYED])
+        is_held = self._dispatcher.next_delivery_ms > self._workers.current_time().monotonic_ms
+        return is_held or bool(self._dispatcher.open_messages.counts[DELAYED])
 
-    async def lease_these(self, ids: Sequence[int]) -> list[Delivered]:
+    async def lease_by_id(self, ids: Sequence[int]) -> list[DeliveredRun]:
         """Lease the ready messages among these ids, up to about 1 MiB."""
         self.commits.check_running()
         if self.is_paused:  # A delayed message must not be overtaken.
             return []
-        if leases := self._queue.lease(len(ids), _LESSEE._replace(ids=ids), self._workers.moment()):
-            await self.commits.wait()
-        return await self._workers.deliveries.of(leases)
+        if leases := self._dispatcher.lease(
+            len(ids), _LEASE_OPTIONS._replace(ids=ids), self._workers.current_time()
+        ):
+            await self.commits.wait_for_commit()
+        return await self._workers.deliveries.load_messages(leases)
 
-    async def claim(self, receipts: Sequence[bytes]) -> None:
+    async def claim_leases(self, receipts: Sequence[bytes]) -> None:
         """Take over leases that were granted before this worker was attached."""
-        leases = leases_in(receipts, self._queue.head.queue_id)
-        if self._workers.inheritance.is_open:
-            await self._workers.inheritance.read_for(leases)
+        leases = decode_receipts(receipts, self._dispatcher.head.queue_id)
+        if self._workers.inherited_leases.is_unresolved:
+            await self._workers.inherited_leases.read_reserved_for(leases)
         for ids, number in leases:
-            self._queue.take_over(ids, number, _LESSEE, self._workers.moment())
+            self._dispatcher.take_over_leases(
+                ids, number, _LEASE_OPTIONS, self._workers.current_time()
+            )
 
     def settle(
         self, receipts: Sequence[bytes], disposition: pb.Disposition, delay_ms: int = 0
     ) -> None:
         """Settle messages. An acknowledgement counts even after another delivery."""
-        queue, now = self._queue, self._workers.moment()
+        queue = self._dispatcher
+        now = self._workers.current_time()
         if disposition == pb.DISPOSITION_REJECT and not queue.config.dead_letter_topic:
             disposition = pb.DISPOSITION_ACK
         how = pb.Settlement(disposition=disposition, duration_ms=delay_ms)
-        for ids, number in leases_in(receipts, queue.head.queue_id):
+        for ids, number in decode_receipts(receipts, queue.head.queue_id):
             results = queue.settle(ids, number, how, now)
             if disposition == pb.DISPOSITION_ACK and pb.SETTLE_RESULT_LEASE_ENDED in results:
-                queue.counted["acknowledged"] += queue.drop_messages(ids)
+                queue.total_increments["acknowledged"] += queue.drop_messages(ids)
         if disposition != pb.DISPOSITION_ACK:
-            queue.tick(now)
+            queue.process_timers(now)
             self.commits.wake()
-        self._changed()
+        self._request_commit_if_needed()
 
-    def _changed(self) -> None:
+    def _request_commit_if_needed(self) -> None:
         if self._workers.needs_round():
-            self.commits.soon()
+            self.commits.request_commit()
 
     def purge(self) -> None:
         """Drop the messages that wait for a worker."""
-        queue, by_phase = self._queue, self._queue.open.by_phase
-        self._intake.wake()
+        queue = self._dispatcher
+        by_phase = self._dispatcher.open_messages.by_phase
+        self._intake.wake_readers()
         for at in list(queue.cursors):
-            queue.counted["purged"] += queue.skip_to(at, self._end(at))
-        queue.counted["purged"] += queue.drop([*by_phase[READY], *by_phase[DELAYED]])
+            queue.total_increments["purged"] += queue.skip_to(at, self._known_end(at))
+        queue.total_increments["purged"] += queue.drop_rows([*by_phase[READY], *by_phase[DELAYED]])
 
     def first_unfinished(self, partition: PartitionId) -> int:
         """Return the offset below which the queue has finished with every record."""
         offsets = [
             row.offset
-            for row in self._queue.open.messages.values()
+            for row in self._dispatcher.open_messages.messages.values()
             if (row.topic_id, row.partition) == partition
         ]
-        offsets += (each.start for each in self._queue.postponed.of(partition))
-        return min([*offsets, *self._queue.cursors.get(partition, (0,))])
+        offsets += (each.start for each in self._dispatcher.postponed.ranges_of(partition))
+        return min([*offsets, *self._dispatcher.cursors.get(partition, (0,))])
 
-    def waiting_rows(self) -> list[tuple[Message, tuple[int, ...]]]:
+    def waiting_rows(self) -> list[tuple[MessageRange, tuple[int, ...]]]:
         """Return the ready and delayed rows, and one row for each partition's unread offsets.
 
         A row of unread offsets comes with the offset that each priority has reached.
         """
-        queue, by_phase = self._queue, self._queue.open.by_phase
-        rows: list[tuple[Message, tuple[int, ...]]]
-        rows = [(queue.open.messages[id_], ()) for id_ in (*by_phase[READY], *by_phase[DELAYED])]
+        queue = self._dispatcher
+        by_phase = self._dispatcher.open_messages.by_phase
+        rows: list[tuple[MessageRange, tuple[int, ...]]]
+        rows = [
+            (queue.open_messages.messages[id_], ())
+            for id_ in (*by_phase[READY], *by_phase[DELAYED])
+        ]
         for at, cursor in queue.cursors.items():
-            if (length := self._end(at) - min(cursor)) > 0:
-                rows.append((Message(*at, min(cursor), 0, 0, 0, 0, 0, length), cursor))
+            if (length := self._known_end(at) - min(cursor)) > 0:
+                rows.append((MessageRange(*at, min(cursor), 0, 0, 0, 0, 0, length), cursor))
         return rows

@@ -14,48 +14,49 @@ from typing import Final
 from streamlog.queues.topic_access import TopicAccess
 
 
-class Watched(Enum):
+class WatchedSubject(Enum):
     """The subjects that can be watched besides topics: the ACLs, or any change at all."""
 
     POLICY = auto()
     EVERYTHING = auto()
 
 
-Subject = str | int | Watched
+Subject = str | int | WatchedSubject
 """Something to watch. A name stands for that topic's description, and an id for its deletion."""
-Follower = Callable[[], None]
+MetadataCallback = Callable[[], None]
 
 _STALE: Final = object()
 
 
 @dataclass(slots=True)
 class _Entry:
-    seen: object
+    last_value: object
     """The value that all followers have seen, or _STALE if they may have seen different ones."""
-    followers: dict[Follower, None] = field(default_factory=dict)
+    followers: dict[MetadataCallback, None] = field(default_factory=dict)
 
 
 class MetadataWatch:
     """Notifies the queues of one coordinator when metadata that they depend on has changed."""
 
     def __init__(self, topic_access: TopicAccess) -> None:
-        self._topic_access, self._view = topic_access, topic_access.view
+        self._topic_access = topic_access
+        self._view = topic_access.view
         self._entries: dict[Subject, _Entry] = {}
-        self._subjects: dict[Follower, dict[Subject, None]] = {}
-        self._mark = self._view.topic_changes.mark
+        self._subjects: dict[MetadataCallback, dict[Subject, None]] = {}
+        self._mark = self._view.topic_changes.change_count
 
-    def watch(self, follower: Follower, subjects: Iterable[Subject]) -> None:
+    def watch(self, follower: MetadataCallback, subjects: Iterable[Subject]) -> None:
         """Replace the subjects that a callback watches. Its owner has just read their current values."""
-        self.forget(follower)
+        self.unwatch(follower)
         self._subjects[follower] = dict.fromkeys(subjects)
         for subject in self._subjects[follower]:
             value = self._value_of(subject)
             entry = self._entries.setdefault(subject, _Entry(value))
             entry.followers[follower] = None
-            if entry.seen is not value:
-                entry.seen = _STALE
+            if entry.last_value is not value:
+                entry.last_value = _STALE
 
-    def forget(self, follower: Follower) -> None:
+    def unwatch(self, follower: MetadataCallback) -> None:
         """Stop calling a callback."""
         for subject in self._subjects.pop(follower, ()):
             del (followers := self._entries[subject].followers)[follower]
@@ -64,16 +65,23 @@ class MetadataWatch:
 
     def notify(self) -> None:
         """Call each callback that watches a subject that has changed."""
-        concerned: dict[Follower, None] = {}
+        concerned: dict[MetadataCallback, None] = {}
         changes = self._view.topic_changes
-        changed, self._mark = changes.since(self._mark), changes.mark
+        changed = changes.changed_since(self._mark)
+        self._mark = changes.change_count
         subjects: Iterable[Subject] = self._entries
         if changed is not None:
-            subjects = (*changed.values(), *changed, Watched.POLICY, Watched.EVERYTHING)
+            subjects = (
+                *changed.values(),
+                *changed,
+                WatchedSubject.POLICY,
+                WatchedSubject.EVERYTHING,
+            )
         for subject in filter(self._entries.__contains__, subjects):
             entry = self._entries[subject]
-            seen, entry.seen = entry.seen, self._value_of(subject)
-            if seen is not entry.seen and seen != entry.seen:
+            seen = entry.last_value
+            entry.last_value = self._value_of(subject)
+            if seen is not entry.last_value and seen != entry.last_value:
                 concerned |= entry.followers
         for follower in concerned:
             follower()
@@ -83,4 +91,4 @@ class MetadataWatch:
             return self._view.topic(subject)
         if isinstance(subject, int):
             return self._topic_access.is_deleted(subject)
-        return self._view.policy if subject is Watched.POLICY else object()
+        return self._view.policy if subject is WatchedSubject.POLICY else object()

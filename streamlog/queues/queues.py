@@ -10,16 +10,16 @@ from streamlog.cluster.cluster import Cluster
 from streamlog.model.settings.live import LiveSettings
 from streamlog.partitions.data_plane import DataPlane
 from streamlog.queues.coordinator import QueueCoordinators
-from streamlog.queues.holds import Holds
+from streamlog.queues.holds import RetentionHolds
 from streamlog.queues.schedule.coordinator import ScheduleCoordinators
 from streamlog.queues.schedule.service import ScheduleService
 from streamlog.queues.service import QueueService
-from streamlog.queues.stream_groups.calls import GroupCalls
+from streamlog.queues.stream_groups.calls import StreamGroupCalls
 from streamlog.queues.topic_access import TopicAccess
-from streamlog.serving.handlers import Handlers
+from streamlog.serving.handlers import HandlerFactory
 
 
-class Queues:
+class QueueSubsystem:
     """Owns a node's coordinators and gRPC services for queues and scheduled messages."""
 
     def __init__(
@@ -32,7 +32,9 @@ class Queues:
         codec: EntryCodec,
         data: DataPlane,
     ) -> None:
-        node_id, view, calls = settings.now.node_id, cluster.view, data.leader_calls
+        node_id = settings.current.node_id
+        view = cluster.view
+        calls = data.leader_calls
         self.topic_access = topic_access = TopicAccess(data, cluster)
         self.evict_topic = topic_access.evict_topic
         self.coordinators = QueueCoordinators(
@@ -41,12 +43,12 @@ class Queues:
         self.service = QueueService(
             node_id, view, calls, data.partitions, self.coordinators, ports.random
         )
-        self.stream_groups = GroupCalls(view, calls, self.coordinators)
-        data.retention.gather_holds = Holds(view, calls).gather
+        self.stream_groups = StreamGroupCalls(view, calls, self.coordinators)
+        data.retention.gather_holds = RetentionHolds(view, calls).gather
         self.schedules = ScheduleCoordinators(settings, cluster, host, codec, clock, topic_access)
         self.schedule_service = ScheduleService(view, calls, self.schedules, topic_access)
 
-    def services(self, handlers: Handlers) -> list[Service]:
+    def services(self, handlers: HandlerFactory) -> list[Service]:
         """Return QueueService and ScheduleService for the listeners."""
         return [self.service.service(handlers), self.schedule_service.service(handlers)]
 

@@ -13,57 +13,59 @@ from typing import Final
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.queue import DURATION_MS_MAX, SETTLE_RECEIPTS_MAX
 from streamlog.queues.core.definition import check_range
-from streamlog.queues.core.dispatcher import Dispatcher
+from streamlog.queues.core.dispatcher import QueueDispatcher
 from streamlog.v1 import queue_service_pb2 as pb
 
 _RECEIPT: Final = struct.Struct(">QQQ")
-NO_ID: Final = -1
+FOREIGN_MESSAGE_ID: Final = -1
 """The message id that is decoded from another queue's receipt. No message has this id."""
 
-Leased = tuple[range, int]
+LeasedRange = tuple[range, int]
 """The ids of consecutive messages, and the number of their lease."""
 
 
-def receipts_of(queue_id: int, ids: range, lease: int) -> list[bytes]:
+def encode_receipts(queue_id: int, ids: range, lease: int) -> list[bytes]:
     """Return the receipt of each message."""
     return list(map(_RECEIPT.pack, repeat(queue_id), ids, repeat(lease)))
 
 
-def message_of(receipt: bytes) -> bytes:
+def message_key_of(receipt: bytes) -> bytes:
     """Return the part of a receipt that is the same for all leases of its message."""
     return receipt[:-8]
 
 
-def leases_in(receipts: Sequence[bytes], own_queue_id: int) -> list[Leased]:
+def decode_receipts(receipts: Sequence[bytes], own_queue_id: int) -> list[LeasedRange]:
     """Decode receipts, and join those of consecutive messages. Raises INVALID_REQUEST."""
     if not {*map(len, receipts)} <= {_RECEIPT.size}:
         wrong = next(each for each in receipts if len(each) != _RECEIPT.size)
         why = f"the receipt {wrong[:32]!r} was not issued by Receive or Consume"
         raise StreamlogError(Reason.INVALID_REQUEST, why)
-    found: list[Leased] = []
-    first = end = last_lease = NO_ID
+    found: list[LeasedRange] = []
+    first = end = last_lease = FOREIGN_MESSAGE_ID
     for queue_id, id_, lease in _RECEIPT.iter_unpack(b"".join(receipts)):
         if id_ == end and lease == last_lease and queue_id == own_queue_id:
             end += 1
             continue
         if first < end:
             found.append((range(first, end), last_lease))
-        first, last_lease = (id_, lease) if queue_id == own_queue_id else (NO_ID, NO_ID)
+        first, last_lease = (
+            (id_, lease) if queue_id == own_queue_id else (FOREIGN_MESSAGE_ID, FOREIGN_MESSAGE_ID)
+        )
         end = first + 1
     return [*found, (range(first, end), last_lease)] if first < end else found
 
 
 def checked_settlements(
-    settlements: Sequence[pb.Settlement], queue: Dispatcher
-) -> list[tuple[Leased, pb.Settlement]]:
+    settlements: Sequence[pb.Settlement], queue: QueueDispatcher
+) -> list[tuple[LeasedRange, pb.Settlement]]:
     """Validate settlements, and pair each of their leases with its settlement. Raises INVALID_REQUEST."""
     count = sum([len(each.receipts) or 1 for each in settlements])
     check_range("the number of receipts", count, 1, SETTLE_RECEIPTS_MAX)
-    found: list[tuple[Leased, pb.Settlement]] = []
+    found: list[tuple[LeasedRange, pb.Settlement]] = []
     for each in settlements:
         check_range("disposition", each.disposition, pb.DISPOSITION_ACK, pb.DISPOSITION_EXTEND)
         check_range("duration_ms", each.duration_ms, 0, DURATION_MS_MAX)
-        found += zip(leases_in(each.receipts[:], queue.head.queue_id), repeat(each))
+        found += zip(decode_receipts(each.receipts[:], queue.head.queue_id), repeat(each))
         if each.disposition == pb.DISPOSITION_REJECT and not queue.config.dead_letter_topic:
             name = queue.head.name
             why = f"queue {name} has no dead.letter.topic: set one, or ack or nack the message"

@@ -12,34 +12,38 @@ from __future__ import annotations
 import asyncio
 from typing import Final
 
-from streamlog.queues.core.dispatcher import Dispatcher
-from streamlog.queues.core.reservation import LOCAL_ID
-from streamlog.queues.intake import Intake
-from streamlog.queues.workers import Workers
+from streamlog.queues.core.dispatcher import QueueDispatcher
+from streamlog.queues.core.reservation import LOCAL_WORKER_ID
+from streamlog.queues.intake import TopicIntake
+from streamlog.queues.workers import QueueWorkers
 
-GRACE_MS: Final = 3_000
+RECIPIENT_GRACE_MS: Final = 3_000
 """How long the next coordinator keeps the local worker's leases. It exceeds a reservation's window."""
-_UNKNOWN: Final = 0
+_UNKNOWN_RECIPIENT: Final = 0
 """A placeholder for the recipients of a coordinator that has not listed them. It never reports."""
 
 
-class Recipients:
+class RecipientNodes:
     """The nodes that may hold a queue's messages. Each is known by its *member*, a random process id."""
 
-    def __init__(self, queue: Dispatcher, workers: Workers, intake: Intake) -> None:
+    def __init__(self, queue: QueueDispatcher, workers: QueueWorkers, intake: TopicIntake) -> None:
         """Begin to wait for the former coordinator's recipients, if they may hold any messages."""
-        self._queue, self._workers, self._intake = queue, workers, intake
+        self._dispatcher = queue
+        self._workers = workers
+        self._intake = intake
         self._links: set[tuple[int, int]] = set()
-        self._listed_at = 0
+        self._listed_revision = 0
         """The revision that lists the newest link."""
         self._awaited: set[int] = set()
         self._timer: asyncio.TimerHandle | None = None
         if workers.may_have_inherited:
             is_listed = queue.head.HasField("recipients")
-            self._awaited = set(queue.head.recipients.members) if is_listed else {_UNKNOWN}
-            wait_s = GRACE_MS / 1_000 if self._awaited else 0
+            self._awaited = (
+                set(queue.head.recipients.members) if is_listed else {_UNKNOWN_RECIPIENT}
+            )
+            wait_s = RECIPIENT_GRACE_MS / 1_000 if self._awaited else 0
             self._timer = asyncio.get_running_loop().call_later(wait_s, self._stop_waiting)
-        self._list()
+        self._store_in_head()
 
     @property
     def are_awaited(self) -> bool:
@@ -49,23 +53,23 @@ class Recipients:
     @property
     def are_committed(self) -> bool:
         """Whether the next coordinator would wait for all present recipients."""
-        return self._workers.commits.committed >= self._listed_at
+        return self._workers.commits.committed_revision >= self._listed_revision
 
     def add(self, member: int, link: int) -> None:
         """Add a link that holds messages, or is about to get some."""
         if (member, link) not in self._links:
             self._links.add((member, link))
-            self._listed_at = self._workers.commits.next_revision
-            self._list()
+            self._listed_revision = self._workers.commits.next_revision
+            self._store_in_head()
 
     def remove(self, member: int, link: int) -> None:
         """Remove a link whose messages have been settled."""
         if (member, link) in self._links:
             self._links.remove((member, link))
-            self._list()
-            self._workers.commits.soon()
+            self._store_in_head()
+            self._workers.commits.request_commit()
 
-    def report(self, member: int) -> None:
+    def on_node_reported(self, member: int) -> None:
         """Record that a node has claimed all its messages, and now ignores the former coordinator."""
         if member in self._awaited:
             self._awaited.remove(member)
@@ -81,17 +85,17 @@ class Recipients:
     def _stop_waiting(self) -> None:
         self.close()
         if self._awaited:
-            self._workers.inheritance.give_up_on(LOCAL_ID)
+            self._workers.inherited_leases.give_up_on(LOCAL_WORKER_ID)
         else:
-            self._workers.inheritance.report(LOCAL_ID)
+            self._workers.inherited_leases.on_worker_reported(LOCAL_WORKER_ID)
         self._awaited.clear()
-        self._list()
-        self._queue.end_grace(GRACE_MS, self._workers.moment())
+        self._store_in_head()
+        self._dispatcher.end_grace_leases(RECIPIENT_GRACE_MS, self._workers.current_time())
         self._workers.commits.wake()
-        self._workers.offer()
+        self._workers.offer_messages()
 
-    def _list(self) -> None:
-        if self._intake.stores_recipients and _UNKNOWN not in self._awaited:
+    def _store_in_head(self) -> None:
+        if self._intake.cluster_supports_recipients and _UNKNOWN_RECIPIENT not in self._awaited:
             members = {member for member, _ in self._links} | self._awaited
-            self._queue.head.recipients.members[:] = sorted(members)
-            self._queue.head.recipients.SetInParent()
+            self._dispatcher.head.recipients.members[:] = sorted(members)
+            self._dispatcher.head.recipients.SetInParent()

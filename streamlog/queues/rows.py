@@ -8,51 +8,54 @@ from itertools import repeat
 from typing import Final
 
 from streamlog.model.partitioning import PartitionId
-from streamlog.model.record_filter import passes
-from streamlog.model.settings.queue import PRIORITIES, PRIORITY_HEADER
-from streamlog.queues.core.dispatcher import Dispatcher
-from streamlog.queues.core.state import Message
-from streamlog.queues.topic_access import Batch, Stored, TopicAccess
+from streamlog.model.record_filter import passes_filter
+from streamlog.model.settings.queue import PRIORITY_HEADER, PRIORITY_LEVELS_MAX
+from streamlog.queues.core.dispatcher import QueueDispatcher
+from streamlog.queues.core.state import MessageRange
+from streamlog.queues.topic_access import DecodedBatch, ExistingRecords, TopicAccess
 from streamlog.v1.queue_service_pb2 import RecordFilter
 from streamlog.v1.record_pb2 import Record
 
 RUN_SPAN_MS: Final = 1_000
 """How far the timestamps of a run may be from that of its first record."""
-RUN_SIZE_MARGIN: Final = 256
+RUN_SIZE_MARGIN_BYTES: Final = 256
 """A run takes no record that exceeds twice its batch's average size by more than these bytes."""
 STEP_MESSAGES: Final = 2_000
 
 
-def run_of(at: PartitionId, offset: int, batch: Batch, records: Sequence[Record]) -> Message | None:
+def try_make_run(
+    at: PartitionId, offset: int, batch: DecodedBatch, records: Sequence[Record]
+) -> MessageRange | None:
     """Return a run for these records, or None if one expires or differs too much in size or time."""
-    largest, times_ms = max(map(Record.ByteSize, records)), batch.timestamps_ms(records)
+    largest = max(map(Record.ByteSize, records))
+    times_ms = batch.timestamps_ms(records)
     if (
-        largest > 2 * batch.header.uncompressed_bytes // len(batch.records) + RUN_SIZE_MARGIN
+        largest > 2 * batch.header.uncompressed_bytes // len(batch.records) + RUN_SIZE_MARGIN_BYTES
         or max(times_ms) - min(times_ms) > RUN_SPAN_MS
         or any(map(Record.HasField, records, repeat("expires_at_ms")))
     ):
         return None
-    return Message(*at, offset, largest, 0, 0, times_ms[0], 0, len(records))
+    return MessageRange(*at, offset, largest, 0, 0, times_ms[0], 0, len(records))
 
 
-def add_row(rows: list[Message], row: Message) -> None:
+def append_or_merge_row(rows: list[MessageRange], row: MessageRange) -> None:
     """Append a row, or join it to the run that it continues."""
     if row.run and rows and (last := rows[-1]).run and last.offset + last.run == row.offset:
         smaller, larger = sorted((last.size_bytes, row.size_bytes))
         is_close = abs(row.timestamp_ms - last.timestamp_ms) <= RUN_SPAN_MS
-        if is_close and larger <= 2 * smaller + RUN_SIZE_MARGIN:
+        if is_close and larger <= 2 * smaller + RUN_SIZE_MARGIN_BYTES:
             rows[-1] = last._replace(size_bytes=larger, run=last.run + row.run)
             return
     rows.append(row)
 
 
-def message_of(
+def message_from_record(
     at: PartitionId, offset: int, timestamp_ms: int, record: Record, priority: int
-) -> Message:
+) -> MessageRange:
     """Build the message for a record. A collision of key hashes only makes two keys wait for each
     other.
     """
-    return Message(
+    return MessageRange(
         *at,
         offset,
         record.ByteSize(),
@@ -72,25 +75,25 @@ def priority_of(record: Record) -> int:
     """Return the priority in the record's header, or 0 if it has none."""
     for header in record.headers:
         if header.name == PRIORITY_HEADER and (digits := header.value[:9]).isdigit():
-            return min(int(digits), PRIORITIES - 1)
+            return min(int(digits), PRIORITY_LEVELS_MAX - 1)
     return 0
 
 
-def numbered(parts: Sequence[Stored]) -> Iterator[tuple[int, tuple[Record, int]]]:
+def enumerate_records(parts: Sequence[ExistingRecords]) -> Iterator[tuple[int, tuple[Record, int]]]:
     """Yield the index in its row of each stored record, with the record and its timestamp."""
     for skipped, records, timestamps_ms in parts:
         yield from enumerate(zip(records, timestamps_ms, strict=True), skipped)
 
 
-def drop_missing(queue: Dispatcher, topic_access: TopicAccess, ids: range) -> int:
+def drop_missing(queue: QueueDispatcher, topic_access: TopicAccess, ids: range) -> int:
     """Close messages of one row whose records were just found missing, and return their number."""
     is_cleaned = False
-    if (row := queue.open.row_of(ids.start)) is not None:
-        message = queue.open.messages[row]
-        batch = topic_access.cached(message.partition_id, message.offset + ids.start - row)
+    if (row := queue.open_messages.row_of(ids.start)) is not None:
+        message = queue.open_messages.messages[row]
+        batch = topic_access.cached_batch(message.partition_id, message.offset + ids.start - row)
         is_cleaned = batch is not None and not batch.records  # Retention leaves no holes.
     count = queue.drop_messages(ids)
-    queue.counted.update(deleted=count, cleaned=count if is_cleaned else 0)
+    queue.total_increments.update(deleted=count, cleaned=count if is_cleaned else 0)
     return count
 
 
@@ -100,43 +103,47 @@ def messages_of_keys(
     offsets: range,
     key_hashes: Container[int],
     filters: Sequence[RecordFilter],
-) -> tuple[int, list[Message]]:
+) -> tuple[int, list[MessageRange]]:
     """Scan cached records for these keys.
 
     Return the offset where the scan ended, and the messages found.
     """
-    offset, found = offsets.start, list[Message]()
-    while offset < offsets.stop and (batch := topic_access.cached(at, offset)):
+    offset = offsets.start
+    found = list[MessageRange]()
+    while offset < offsets.stop and (batch := topic_access.cached_batch(at, offset)):
         base = batch.header.base_offset
         for each, record in enumerate(batch.records[offset - base : offsets.stop - base], offset):
             if key_hash_of(record) in key_hashes and (
-                not filters or any(passes(one, record) for one in filters)
+                not filters or any(passes_filter(one, record) for one in filters)
             ):
                 at_ms = batch.timestamp_ms(record)
-                found.append(message_of(at, each, at_ms, record, priority_of(record)))
+                found.append(message_from_record(at, each, at_ms, record, priority_of(record)))
         offset = min(offsets.stop, batch.header.end_offset)
     return offset, found
 
 
-async def describe_some(queue: Dispatcher, topic_access: TopicAccess) -> None:
+async def split_some_runs(queue: QueueDispatcher, topic_access: TopicAccess) -> None:
     """Split some runs into single messages with keys and priorities. Raises StreamlogError."""
-    rows, left = {}, STEP_MESSAGES
-    for id_ in queue.open.runs:
-        rows[id_] = queue.open.messages[id_]
+    rows = {}
+    left = STEP_MESSAGES
+    for id_ in queue.open_messages.runs:
+        rows[id_] = queue.open_messages.messages[id_]
         if (left := left - rows[id_].length) <= 0:
             break
-    found = await topic_access.records(list(rows.values()))
+    found = await topic_access.read_records(list(rows.values()))
     for (first, run), parts in zip(rows.items(), found, strict=True):
-        stored = dict(numbered(parts))
+        stored = dict(enumerate_records(parts))
         for index in range(run.length):
             id_ = first + index
-            if (row := queue.open.row_of(id_)) is None or not queue.open.messages[row].run:
+            if (row := queue.open_messages.row_of(id_)) is None or not queue.open_messages.messages[
+                row
+            ].run:
                 continue
-            queue.open.isolate(row, id_, 1)
-            message = queue.open.messages[id_]._replace(run=0)
+            queue.open_messages.isolate(row, id_, 1)
+            message = queue.open_messages.messages[id_]._replace(run=0)
             if index in stored:
                 record, at_ms = stored[index]
-                message = message_of(
+                message = message_from_record(
                     run.partition_id, message.offset, at_ms, record, priority_of(record)
                 )
-            queue.open.describe(id_, message)
+            queue.open_messages.replace_with_message(id_, message)

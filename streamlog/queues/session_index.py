@@ -15,11 +15,11 @@ from typing import Final
 from sortedcontainers import SortedList
 
 from streamlog.model.messaging.envelope import group_id
-from streamlog.queues.core.dispatcher import RECEIVE_BYTES, Dispatcher
+from streamlog.queues.core.dispatcher import RECEIVE_BYTES_MAX, QueueDispatcher
 from streamlog.queues.core.sessions import StoredSessions
 from streamlog.queues.core.state import LEASED, READY
-from streamlog.queues.receipts import receipts_of
-from streamlog.queues.rows import drop_missing, numbered
+from streamlog.queues.receipts import encode_receipts
+from streamlog.queues.rows import drop_missing, enumerate_records
 from streamlog.queues.topic_access import TopicAccess
 
 NO_SESSION: Final = "$none"
@@ -28,11 +28,11 @@ STEP_MESSAGES: Final = 500
 
 
 @dataclass(slots=True)
-class _Line:
+class _SessionMessages:
     """The ids of one session's open messages."""
 
     session: str
-    open: int = 0
+    open_count: int = 0
     ready: SortedList[int] = field(default_factory=SortedList)
     leased: dict[int, None] = field(default_factory=dict)
 
@@ -42,89 +42,93 @@ class SessionIndex:
 
     def __init__(
         self,
-        queue: Dispatcher,
+        queue: QueueDispatcher,
         stored: StoredSessions,
         topic_access: TopicAccess,
         wake: Callable[[], None],
     ) -> None:
-        self._queue, self._topic_access, self._wake = queue, topic_access, wake
+        self._dispatcher = queue
+        self._topic_access = topic_access
+        self._wake = wake
         self.stored = stored
-        self._lines: dict[str, _Line] = {}
-        self._line_of: dict[int, _Line] = {}
-        rows = sorted(queue.open.messages.items())
-        self._unread = deque(range(id_, id_ + row.length) for id_, row in rows)
+        self._by_session: dict[str, _SessionMessages] = {}
+        self._session_of_id: dict[int, _SessionMessages] = {}
+        rows = sorted(queue.open_messages.messages.items())
+        self._unindexed = deque(range(id_, id_ + row.length) for id_, row in rows)
         self.available: dict[str, None] = {}
         """The sessions that have ready messages and no lock. The first has waited longest."""
-        queue.open.on_moved = self._moved
+        queue.open_messages.on_phase_change = self._on_phase_change
 
     def close(self) -> None:
         """Stop following the queue."""
-        if self._queue.open.on_moved == self._moved:
-            self._queue.open.on_moved = None
+        if self._dispatcher.open_messages.on_phase_change == self._on_phase_change:
+            self._dispatcher.open_messages.on_phase_change = None
         self._wake = lambda: None
 
-    def sessions(self) -> list[str]:
+    def session_ids(self) -> list[str]:
         """Return the sorted ids of the sessions that have open messages or a state."""
-        return sorted({*self._lines, *self.stored.states})
+        return sorted({*self._by_session, *self.stored.states})
 
-    def ready(self, session: str, count: int) -> list[int]:
+    def next_ready_ids(self, session: str, count: int) -> list[int]:
         """Return the ids of a session's next messages."""
-        return list(line.ready.islice(0, count)) if (line := self._lines.get(session)) else []
+        return list(line.ready.islice(0, count)) if (line := self._by_session.get(session)) else []
 
-    def receipts(self, session: str) -> list[bytes]:
+    def leased_receipts(self, session: str) -> list[bytes]:
         """Return the receipts of a session's leased messages."""
-        held, found = self._queue.open, list[bytes]()
-        for id_ in line.leased if (line := self._lines.get(session)) else ():
+        held = self._dispatcher.open_messages
+        found = list[bytes]()
+        for id_ in line.leased if (line := self._by_session.get(session)) else ():
             if (row := held.row_of(id_)) is not None:
-                lease = held.delivery(row).lease
-                found += receipts_of(self._queue.head.queue_id, range(id_, id_ + 1), lease)
+                lease = held.delivery_of(row).lease
+                found += encode_receipts(self._dispatcher.head.queue_id, range(id_, id_ + 1), lease)
         return found
 
     def set_lock(self, session: str, token: int) -> None:
         """Give a session to the holder with this token, or to nobody if it is 0."""
         self.stored.set_lock(session, token)
-        if line := self._lines.get(session):
-            self._review(line)
+        if line := self._by_session.get(session):
+            self._update_availability(line)
 
     async def catch_up(self) -> None:
         """Read the session ids of the messages that are open by now. Raises StreamlogError."""
-        for _ in range(len(self._unread)):
-            while ids := self._unread[0]:
-                self._unread[0] = ids[await self._read_some(ids) :]
-            self._unread.popleft()
+        for _ in range(len(self._unindexed)):
+            while ids := self._unindexed[0]:
+                self._unindexed[0] = ids[await self._index_some(ids) :]
+            self._unindexed.popleft()
 
-    async def _read_some(self, ids: range) -> int:
+    async def _index_some(self, ids: range) -> int:
         """Add some of the first of these messages to the index, and return how many."""
-        held = self._queue.open
+        held = self._dispatcher.open_messages
         if (row := held.row_of(ids.start)) is None:
             return 1
-        whole, skipped = held.messages[row], ids.start - row
-        fitting = max(1, RECEIVE_BYTES // max(1, whole.size_bytes))
+        whole = held.messages[row]
+        skipped = ids.start - row
+        fitting = max(1, RECEIVE_BYTES_MAX // max(1, whole.size_bytes))
         count = min(len(ids), whole.length - skipped, fitting, STEP_MESSAGES)
-        (parts,) = await self._topic_access.records([whole.part(skipped, count)])
-        groups = {ids[index]: group_id(record) for index, (record, _) in numbered(parts)}
+        (parts,) = await self._topic_access.read_records([whole.subrange(skipped, count)])
+        groups = {ids[index]: group_id(record) for index, (record, _) in enumerate_records(parts)}
         for id_ in ids[:count]:
             if id_ not in groups:  # The record was erased.
-                drop_missing(self._queue, self._topic_access, range(id_, id_ + 1))
-            elif id_ not in self._line_of and (row := held.row_of(id_)) is not None:
-                session = session_named(groups[id_])
-                line = self._lines.get(session) or _Line(session)
-                self._lines[session] = self._line_of[id_] = line
-                line.open += 1
-                self._place(id_, line, held.delivery(row).phase)
+                drop_missing(self._dispatcher, self._topic_access, range(id_, id_ + 1))
+            elif id_ not in self._session_of_id and (row := held.row_of(id_)) is not None:
+                session = session_of_group(groups[id_])
+                line = self._by_session.get(session) or _SessionMessages(session)
+                self._by_session[session] = self._session_of_id[id_] = line
+                line.open_count += 1
+                self._set_phase(id_, line, held.delivery_of(row).phase)
         await asyncio.sleep(0)
         return count
 
-    def _moved(self, ids: range, before: int | None, after: int | None) -> None:
+    def _on_phase_change(self, ids: range, before: int | None, after: int | None) -> None:
         if before is None:
-            self._unread.append(ids)
+            self._unindexed.append(ids)
         else:
-            for id_ in filter(self._line_of.__contains__, ids):
-                self._place(id_, self._line_of[id_], after)
+            for id_ in filter(self._session_of_id.__contains__, ids):
+                self._set_phase(id_, self._session_of_id[id_], after)
         if after == READY:
             self._wake()
 
-    def _place(self, id_: int, line: _Line, phase: int | None) -> None:
+    def _set_phase(self, id_: int, line: _SessionMessages, phase: int | None) -> None:
         line.ready.discard(id_)
         line.leased.pop(id_, None)
         if phase == READY:
@@ -132,19 +136,19 @@ class SessionIndex:
         elif phase == LEASED:
             line.leased[id_] = None
         elif phase is None:
-            del self._line_of[id_]
-            line.open -= 1
-            if not line.open:
-                del self._lines[line.session]
-        self._review(line)
+            del self._session_of_id[id_]
+            line.open_count -= 1
+            if not line.open_count:
+                del self._by_session[line.session]
+        self._update_availability(line)
 
-    def _review(self, line: _Line) -> None:
+    def _update_availability(self, line: _SessionMessages) -> None:
         if line.ready and line.session not in self.stored.locks:
             self.available[line.session] = None
         else:
             self.available.pop(line.session, None)
 
 
-def session_named(group: bytes | None) -> str:
+def session_of_group(group: bytes | None) -> str:
     """Return the session of a message that has this group id."""
     return group.decode(errors="replace") if group else NO_SESSION

@@ -8,11 +8,11 @@ from typing import Final
 from streamlog.cluster.view import ClusterView
 from streamlog.model.access.entries import Operation
 from streamlog.model.partitioning import PartitionId
-from streamlog.queues.allowance import lacking_on_topics
-from streamlog.queues.core.dispatcher import Dispatcher, Now
-from streamlog.queues.core.state import DELAYED, LEASED, READY, Message, oldest_by_partition
-from streamlog.queues.dead_letters import DeadLetters
-from streamlog.queues.intake import Intake
+from streamlog.queues.allowance import missing_topic_permission
+from streamlog.queues.core.dispatcher import ClockReading, QueueDispatcher
+from streamlog.queues.core.state import DELAYED, LEASED, READY, MessageRange, oldest_by_partition
+from streamlog.queues.dead_letters import DeadLetterSender
+from streamlog.queues.intake import TopicIntake
 from streamlog.v1 import queue_service_pb2 as pb
 
 PROBLEMS_MAX: Final = 5
@@ -24,36 +24,42 @@ Producers' timestamps can make it arbitrarily high.
 """
 
 
-class Status:
+class QueueStatusReporter:
     """Builds the description of one queue from its parts, without changing them."""
 
     def __init__(
-        self, dispatcher: Dispatcher, intake: Intake, dead_letters: DeadLetters, view: ClusterView
+        self,
+        dispatcher: QueueDispatcher,
+        intake: TopicIntake,
+        dead_letters: DeadLetterSender,
+        view: ClusterView,
     ) -> None:
-        self._queue, self._intake = dispatcher, intake
-        self._dead_letters, self._view = dead_letters, view
-        self._oldest: dict[PartitionId, Message] = {}
+        self._dispatcher = dispatcher
+        self._intake = intake
+        self._dead_letters = dead_letters
+        self._view = view
+        self._oldest: dict[PartitionId, MessageRange] = {}
         self._oldest_as_of = (0, 0, 0)
         """The revision, the next message id and the number of open messages when `_oldest` was computed."""
 
-    def description(self, now: Now, waiting_receivers: int) -> pb.QueueDescription:
+    def description(self, now: ClockReading, waiting_receivers: int) -> pb.QueueDescription:
         """Describe the queue as it is in memory."""
-        queue = self._queue
-        first = queue.open.messages.get(min(queue.open.messages, default=0))
+        queue = self._dispatcher
+        first = queue.open_messages.messages.get(min(queue.open_messages.messages, default=0))
         status = pb.QueueStatus(
-            ready=queue.open.counts[READY],
-            leased=queue.open.counts[LEASED],
-            delayed=queue.open.counts[DELAYED],
-            dead=self._dead_letters.waiting,
-            unread=self._intake.unread(),
+            ready=queue.open_messages.counts[READY],
+            leased=queue.open_messages.counts[LEASED],
+            delayed=queue.open_messages.counts[DELAYED],
+            dead=self._dead_letters.waiting_count,
+            unread=self._intake.unread_count(),
             oldest_age_ms=max(0, now.wall_ms - first.timestamp_ms) if first else 0,
             waiting_receivers=waiting_receivers,
             paused=queue.throttle.why_paused(now.monotonic_ms),
             totals=queue.totals(),
             retention_used_percent=min(self._retention_used_percent(now), PERCENT_MAX),
-            holds_retention=queue.config.hold_retention and not self._why_no_hold(),
+            holds_retention=queue.config.hold_retention and not self._why_no_retention_hold(),
         )
-        status.unread_is_upper_bound = status.unread > 0 and self._leaves_out_offsets()
+        status.unread_is_upper_bound = status.unread > 0 and self._may_skip_offsets()
         status.ready_is_upper_bound = status.ready + status.delayed > 0 and self._is_compacted()
         status.backlog = status.ready + status.leased + status.delayed + status.unread
         status.problems.extend(list(filter(None, self._problems(status)))[:PROBLEMS_MAX])
@@ -65,42 +71,47 @@ class Status:
             owner=queue.owner.user,
         )
 
-    def _leaves_out_offsets(self) -> bool:
-        filters = (each.filter.ByteSize() for each in self._queue.definition.bindings)
+    def _may_skip_offsets(self) -> bool:
+        filters = (each.filter.ByteSize() for each in self._dispatcher.definition.bindings)
         return any(filters) or self._is_compacted() or self._intake.has_holes()
 
     def _is_compacted(self) -> bool:
-        topics = filter(None, map(self._view.topic, self._queue.topics))
-        return any(topic.config.compacts for topic in topics)
+        topics = filter(None, map(self._view.topic, self._dispatcher.topics))
+        return any(topic.config.is_compacted for topic in topics)
 
     def _problems(self, status: pb.QueueStatus) -> Iterator[str]:
-        queue = self._queue
-        if queue.held:
-            yield f"nothing is delivered, because {queue.held}"
+        queue = self._dispatcher
+        if queue.held_reason:
+            yield f"nothing is delivered, because {queue.held_reason}"
         yield self._dead_letters.problem
         if queue.config.hold_retention and not status.holds_retention:
-            yield f"hold.retention has no effect, because {self._why_no_hold()}"
+            yield f"hold.retention has no effect, because {self._why_no_retention_hold()}"
         for name in queue.topics:
             if self._view.topic(name) is None:
                 yield f"topic {name} does not exist"
-        if status.unread and queue.open.is_blocked():
+        if status.unread and queue.open_messages.is_blocked():
             yield self._why_full(status)
-        elif status.unread and queue.open.on_moved and not queue.open.room(0):
+        elif (
+            status.unread
+            and queue.open_messages.on_phase_change
+            and not queue.open_messages.room(0)
+        ):
             yield (
-                f"receivers can find message sessions only among the oldest {queue.open.limit:,}"
+                f"receivers can find message sessions only among the oldest {queue.open_messages.limit:,}"
                 f" messages, so the later ones ({status.unread:,}) wait until some of those are settled"
             )
         if queue.postponed:
-            yield self._stuck_key()
+            yield self._describe_stuck_key()
         yield from self._intake.problems.values()
 
-    def _stuck_key(self) -> str:
+    def _describe_stuck_key(self) -> str:
         """Describe a message that keeps failing while later messages of its key are postponed, if any."""
-        held = self._queue.open
+        held = self._dispatcher.open_messages
         for id_ in (*held.by_phase[DELAYED], *held.by_phase[LEASED]):
-            message, attempts = held.messages[id_], held.delivery(id_).attempts
+            message = held.messages[id_]
+            attempts = held.delivery_of(id_).attempts
             key = message.partition_id, message.key_hash
-            is_crowded = self._queue.postponed.start_of(key) is not None
+            is_crowded = self._dispatcher.postponed.start_of(key) is not None
             topic = self._view.topic_by_id(message.topic_id)
             if attempts >= STUCK_ATTEMPTS and is_crowded and topic:
                 return (
@@ -111,13 +122,14 @@ class Status:
                 )
         return ""
 
-    def _why_no_hold(self) -> str:
-        return lacking_on_topics(self._view, self._queue, Operation.ALTER_CONFIGS)
+    def _why_no_retention_hold(self) -> str:
+        return missing_topic_permission(self._view, self._dispatcher, Operation.ALTER_CONFIGS)
 
     def _why_full(self, status: pb.QueueStatus) -> str:
-        queue, limit = self._queue, f"max.open ({self._queue.config.max_open:,})"
-        if queue.open.limit < queue.config.max_open:
-            limit = f"its share of the node's memory ({queue.open.limit:,} open messages)"
+        queue = self._dispatcher
+        limit = f"max.open ({self._dispatcher.config.max_open:,})"
+        if queue.open_messages.limit < queue.config.max_open:
+            limit = f"its share of the node's memory ({queue.open_messages.limit:,} open messages)"
         waiting = (
             "behind an earlier message of their key" if queue.config.order == "key" else "ready"
         )
@@ -128,18 +140,18 @@ class Status:
             f" {status.ready:,} are {waiting}, and {status.dead:,} are to become dead letters"
         )
 
-    def _retention_used_percent(self, now: Now) -> int:
+    def _retention_used_percent(self, now: ClockReading) -> int:
         """Return how close retention is to deleting an unfinished message, in the worst partition.
 
         The records of a partition are assumed to be of equal size.
         """
-        queue, intake, percent = self._queue, self._intake, 0
-        as_of = queue.head.revision, queue.head.next_message_id, queue.open.count
+        queue = self._dispatcher
+        intake = self._intake
+        percent = 0
+        as_of = queue.head.revision, queue.head.next_message_id, queue.open_messages.count
         if self._oldest_as_of != as_of:
-            self._oldest, self._oldest_as_of = (
-                oldest_by_partition(queue.open.messages.values()),
-                as_of,
-            )
+            self._oldest = oldest_by_partition(queue.open_messages.messages.values())
+            self._oldest_as_of = as_of
         for at in queue.cursors:
             waiting = intake.next_unread(at)
             if message := self._oldest.get(at):

@@ -22,25 +22,25 @@ from replication.background import start_background
 from streamlog.model.errors import StreamlogError
 from streamlog.model.partitioning import PartitionId
 from streamlog.queues.filter_index import FilterIndex
-from streamlog.queues.topic_access import Batch, TopicAccess
+from streamlog.queues.topic_access import DecodedBatch, TopicAccess
 from streamlog.v1.queue_service_pb2 import RecordFilter
 
-TURN_RECORDS: Final = 500
+TURN_RECORDS_MAX: Final = 500
 
 
 @dataclass(slots=True, eq=False)
-class Sleeper:
+class WaitingReader:
     """A reader that waits at the end of a partition."""
 
     partition: PartitionId
     offset: int
-    start: int
+    known_start: int
     """The start of the log as the reader knows it. A later start wakes the reader."""
     filters: Sequence[RecordFilter]
     """The filters of which a record must pass one. If there are none, every record wakes the reader."""
-    skip: Callable[[int, int], None]
+    on_skipped: Callable[[int, int], None]
     """A callback that gets the start and the end of a range of records that passed no filter."""
-    read: Callable[[int, tuple[int, int]], int]
+    read_cached: Callable[[int, tuple[int, int]], int]
     """A callback that gets an offset whose batch is cached, and the bounds of the log.
 
     It reads as far as it can without waiting, and returns the offset that it has reached.
@@ -55,106 +55,111 @@ class _Tail:
 
     offset: int
     start: int
-    sleepers: dict[Sleeper, None] = field(default_factory=dict)
-    index: FilterIndex[Sleeper] | None = None
+    readers: dict[WaitingReader, None] = field(default_factory=dict)
+    index: FilterIndex[WaitingReader] | None = None
     """The index of the readers' filters. It is None until a reader with filters joins."""
-    reading: asyncio.Task[None] | None = None
+    read_task: asyncio.Task[None] | None = None
 
 
-class Tails:
+class PartitionTails:
     """Waits at the end of each partition once, on behalf of all readers on this node."""
 
     def __init__(self, topic_access: TopicAccess) -> None:
         self._topic_access = topic_access
         self._tails: dict[PartitionId, _Tail] = {}
 
-    def join(self, sleeper: Sleeper) -> bool:
+    def join(self, reader: WaitingReader) -> bool:
         """Add a waiting reader, which the caller must later `wake` or `leave`.
 
         Return False if the tail has passed its offset or its start. It must then read by itself.
         """
-        if (tail := self._tails.get(partition := sleeper.partition)) is None:
-            tail = self._tails[partition] = _Tail(sleeper.offset, sleeper.start)
-            tail.reading = start_background(self._read(partition, tail), "tail of a partition")
-        elif tail.offset > sleeper.offset or tail.start > sleeper.start:
+        if (tail := self._tails.get(partition := reader.partition)) is None:
+            tail = self._tails[partition] = _Tail(reader.offset, reader.known_start)
+            tail.read_task = start_background(
+                self._read_tail(partition, tail), "tail of a partition"
+            )
+        elif tail.offset > reader.offset or tail.start > reader.known_start:
             return False
-        if tail.index is None and sleeper.filters:
+        if tail.index is None and reader.filters:
             tail.index = FilterIndex()
-            for each in tail.sleepers:
+            for each in tail.readers:
                 tail.index.add(each, ())
-        tail.sleepers[sleeper] = None
+        tail.readers[reader] = None
         if tail.index is not None:
-            tail.index.add(sleeper, sleeper.filters)
+            tail.index.add(reader, reader.filters)
         return True
 
-    def has_skipped(self, sleeper: Sleeper) -> bool:
+    def has_skipped(self, reader: WaitingReader) -> bool:
         """Return whether the tail has moved past records that the reader's filters left out."""
-        tail = self._tails.get(sleeper.partition)
-        return tail is not None and tail.offset > sleeper.offset
+        tail = self._tails.get(reader.partition)
+        return tail is not None and tail.offset > reader.offset
 
-    def wake(self, sleeper: Sleeper, news: tuple[int, int] | StreamlogError | None = None) -> None:
+    def wake(
+        self, reader: WaitingReader, result: tuple[int, int] | StreamlogError | None = None
+    ) -> None:
         """End a reader's wait, after letting it skip the records that its filters left out."""
-        if (tail := self.leave(sleeper)) is None or sleeper.woken.done():
+        if (tail := self.leave(reader)) is None or reader.woken.done():
             return
-        _skip(sleeper, tail.offset)
-        sleeper.woken.set_result(news)
+        _skip_to(reader, tail.offset)
+        reader.woken.set_result(result)
 
-    def leave(self, sleeper: Sleeper) -> _Tail | None:
+    def leave(self, reader: WaitingReader) -> _Tail | None:
         """Remove a reader, and return its tail, or None if it had left already."""
-        tail = self._tails.get(sleeper.partition)
-        if tail is None or sleeper not in tail.sleepers:
+        tail = self._tails.get(reader.partition)
+        if tail is None or reader not in tail.readers:
             return None
-        del tail.sleepers[sleeper]
+        del tail.readers[reader]
         if tail.index is not None:
-            tail.index.remove(sleeper)
-        if not tail.sleepers:
-            del self._tails[sleeper.partition]
-            if tail.reading and tail.reading is not asyncio.current_task():
-                tail.reading.cancel()
-            tail.reading = None  # The task refers to the tail, so they would form a cycle.
+            tail.index.remove(reader)
+        if not tail.readers:
+            del self._tails[reader.partition]
+            if tail.read_task and tail.read_task is not asyncio.current_task():
+                tail.read_task.cancel()
+            tail.read_task = None  # The task refers to the tail, so they would form a cycle.
         return tail
 
-    async def _read(self, partition: PartitionId, tail: _Tail) -> None:
-        while tail.sleepers:
+    async def _read_tail(self, partition: PartitionId, tail: _Tail) -> None:
+        while tail.readers:
             try:
                 bounds = await self._topic_access.load(partition, tail.offset, tail.start)
             except StreamlogError as error:
                 # The traceback refers to the readers, which would form a cycle.
                 error.__traceback__ = None
-                for sleeper in list(tail.sleepers):
-                    self.wake(sleeper, error)
+                for reader in list(tail.readers):
+                    self.wake(reader, error)
                 return
-            batch = self._topic_access.cached(partition, tail.offset)
+            batch = self._topic_access.cached_batch(partition, tail.offset)
             if batch is None:  # The log starts later, or no longer has this offset.
-                for sleeper in list(tail.sleepers):
-                    self.wake(sleeper, bounds)
-            while batch is not None and tail.sleepers:
+                for reader in list(tail.readers):
+                    self.wake(reader, bounds)
+            while batch is not None and tail.readers:
                 end = batch.header.end_offset
                 if batch.records:
-                    end = min(end, tail.offset + TURN_RECORDS)
-                for sleeper in _concerned(tail, batch, end):
-                    if sleeper.offset < end and not sleeper.woken.done():
-                        _skip(sleeper, tail.offset)
-                        sleeper.offset = sleeper.read(sleeper.offset, bounds)
-                        if sleeper.offset < end:
-                            self.wake(sleeper, bounds)
+                    end = min(end, tail.offset + TURN_RECORDS_MAX)
+                for reader in _readers_to_wake(tail, batch, end):
+                    if reader.offset < end and not reader.woken.done():
+                        _skip_to(reader, tail.offset)
+                        reader.offset = reader.read_cached(reader.offset, bounds)
+                        if reader.offset < end:
+                            self.wake(reader, bounds)
                 tail.offset = end
                 await asyncio.sleep(0)  # The deliveries leave before the next read begins.
-                batch = self._topic_access.cached(partition, end)
+                batch = self._topic_access.cached_batch(partition, end)
 
 
-def _skip(sleeper: Sleeper, end: int) -> None:
-    if sleeper.offset < end:
-        start, sleeper.offset = sleeper.offset, end
-        sleeper.skip(start, end)
+def _skip_to(reader: WaitingReader, end: int) -> None:
+    if reader.offset < end:
+        start = reader.offset
+        reader.offset = end
+        reader.on_skipped(start, end)
 
 
-def _concerned(tail: _Tail, batch: Batch, end: int) -> list[Sleeper]:
+def _readers_to_wake(tail: _Tail, batch: DecodedBatch, end: int) -> list[WaitingReader]:
     """Return the readers that must read the batch up to `end`.
 
     Control entries and holes concern all of them, so that none counts those as filtered records.
     """
     if not batch.records or tail.index is None:
-        return list(tail.sleepers)
+        return list(tail.readers)
     base = batch.header.base_offset
-    return tail.index.concerned(batch.records[tail.offset - base : end - base])
+    return tail.index.matching_members(batch.records[tail.offset - base : end - base])

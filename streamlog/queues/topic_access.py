@@ -33,18 +33,18 @@ from streamlog.cluster.cluster import Cluster
 from streamlog.cluster.metadata.state import Topic
 from streamlog.model import batch as format_
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.model.internal_topics import OWN_TRANSACTIONS
+from streamlog.model.internal_topics import NODE_TRANSACTIONAL_ID_PREFIX
 from streamlog.model.partitioning import PartitionId
 from streamlog.model.record_set import (
     decode_payload,
     new_decompressor,
 )
-from streamlog.model.sparse import consecutive_end, is_sparse, offset_deltas
+from streamlog.model.sparse import end_of_consecutive_run, is_sparse, offset_deltas
 from streamlog.partitions.data_plane import DataPlane
-from streamlog.partitions.leader_calls import unavailable
+from streamlog.partitions.leader_calls import leader_unavailable_error
 from streamlog.partitions.orders import has_holes
-from streamlog.partitions.partition import Partition
-from streamlog.queues.core.state import Message
+from streamlog.partitions.partition import LocalPartition
+from streamlog.queues.core.state import MessageRange
 from streamlog.queues.trim_holds import TrimHolds
 from streamlog.queues.v1.leader_service_pb2 import (
     AppendRequest,
@@ -58,22 +58,22 @@ from streamlog.storage.validation import SEQUENCE_MAX, TIMESTAMP_MS_MAX
 from streamlog.v1.record_pb2 import Record
 
 CACHE_BYTES: Final = 64 << 20
-CACHE_S: Final = 60.0
+CACHE_LIFETIME_S: Final = 60.0
 """How often the cache is emptied, so that erased records leave it even without an explicit eviction."""
 READ_BYTES: Final = 128 << 10
-DECODED_BYTES: Final = 1 << 20
+DECODED_BYTES_MAX: Final = 1 << 20
 """The most bytes that one read decodes. Its first batch may exceed this."""
 BATCH_OVERHEAD_BYTES: Final = 1_500
 RECORD_OVERHEAD_BYTES: Final = 100
-PIECE_RECORDS: Final = 250
+PIECE_RECORDS_MAX: Final = 250
 """The most records in one piece of a sparse batch."""
 FENCED_PRODUCERS_MAX: Final = 10_000
-OWN_TRANSACTION_S: Final = 1.0
+OWN_TRANSACTION_WAIT_S: Final = 1.0
 """How long a read of a log's bounds waits for a transaction that a node runs itself."""
-_STORED_BEFORE: Final = (Reason.DUPLICATE_SEQUENCE, Reason.PRODUCER_FENCED)
+_ALREADY_STORED_REASONS: Final = (Reason.DUPLICATE_SEQUENCE, Reason.PRODUCER_FENCED)
 
 
-class Batch(NamedTuple):
+class DecodedBatch(NamedTuple):
     """A decoded batch. It has no records if it is a control batch or consists of holes."""
 
     header: format_.BatchHeader
@@ -81,13 +81,15 @@ class Batch(NamedTuple):
     deltas: Sequence[int] = ()
     """The records' offset deltas if there are holes between or around them."""
 
-    def piece_at(self, offset: int) -> Batch:
+    def piece_at(self, offset: int) -> DecodedBatch:
         """Return the consecutive records, or else the holes, from this offset of a sparse batch."""
-        header, deltas, delta = self.header, self.deltas, offset - self.header.base_offset
+        header = self.header
+        deltas = self.deltas
+        delta = offset - self.header.base_offset
         start = stop = bisect_left(deltas, delta)
         span = (deltas[start] if start < len(deltas) else header.span) - delta
         if not span:
-            stop = min(consecutive_end(deltas, start), start + PIECE_RECORDS)
+            stop = min(end_of_consecutive_run(deltas, start), start + PIECE_RECORDS_MAX)
             span = stop - start
         header = header._replace(
             base_offset=offset,
@@ -95,22 +97,22 @@ class Batch(NamedTuple):
             record_count=stop - start,
             uncompressed_bytes=header.uncompressed_bytes * (stop - start) // len(deltas),
         )
-        return Batch(header, self.records[start:stop])
+        return DecodedBatch(header, self.records[start:stop])
 
     def timestamp_ms(self, record: Record) -> int:
         """Return the timestamp of one of this batch's records."""
-        if self.header.append_time:
+        if self.header.has_append_time:
             return self.header.max_timestamp_ms
-        told_ms = self.header.first_timestamp_ms + record.timestamp_delta_ms
-        return max(-TIMESTAMP_MS_MAX, min(told_ms, TIMESTAMP_MS_MAX))
+        stated_ms = self.header.first_timestamp_ms + record.timestamp_delta_ms
+        return max(-TIMESTAMP_MS_MAX, min(stated_ms, TIMESTAMP_MS_MAX))
 
     def timestamps_ms(self, records: Sequence[Record]) -> list[int]:
         """Return the timestamps of several of this batch's records."""
         first_ms = self.header.first_timestamp_ms
-        told_ms = [first_ms + each.timestamp_delta_ms for each in records]
-        if self.header.append_time or max(map(abs, told_ms)) > TIMESTAMP_MS_MAX:
+        stated_ms = [first_ms + each.timestamp_delta_ms for each in records]
+        if self.header.has_append_time or max(map(abs, stated_ms)) > TIMESTAMP_MS_MAX:
             return list(map(self.timestamp_ms, records))
-        return told_ms
+        return stated_ms
 
     @property
     def size_bytes(self) -> int:
@@ -119,7 +121,7 @@ class Batch(NamedTuple):
         return self.header.uncompressed_bytes + overhead
 
 
-class Stored(NamedTuple):
+class ExistingRecords(NamedTuple):
     """Consecutive records of a queue's row that still exist in their topic."""
 
     skipped: int
@@ -134,26 +136,27 @@ class TopicAccess:
     Its methods do not retry, and they raise the same errors as `LeaderCalls.call`.
     """
 
-    admit: Callable[[Partition, AppendRequest], Awaitable[None]]
+    admit_transaction: Callable[[LocalPartition, AppendRequest], Awaitable[None]]
     """A function that opens a request's transaction in a partition. `streamlog.transactions` sets it."""
 
     def __init__(self, data: DataPlane, cluster: Cluster) -> None:
-        self._data, self._cluster = data, cluster
+        self._data = data
+        self._cluster = cluster
         self._calls = calls = data.leader_calls
         self.view = cluster.view
-        self._cache: OrderedDict[tuple[int, int, int], Batch] = OrderedDict()
+        self._cache: OrderedDict[tuple[int, int, int], DecodedBatch] = OrderedDict()
         """The batches, oldest first, keyed by topic id, partition and base offset."""
-        self._places: SortedList[tuple[int, int, int]] = SortedList()
+        self._cache_keys: SortedList[tuple[int, int, int]] = SortedList()
         self._cached_bytes = 0
-        self._expiry: asyncio.TimerHandle | None = None
-        self._evictions: dict[int, int] = {}
+        self._cache_timer: asyncio.TimerHandle | None = None
+        self._eviction_counts: dict[int, int] = {}
         """The number of calls of `evict_topic` for each existing topic that had any."""
         self._decompressor = new_decompressor()
         self.trim_holds = TrimHolds()
         self.recoveries: dict[PartitionId, Sequence[int]] = {}
         """The offsets at which forced recoveries cut each partition, as in ReadResponse."""
         self.on_recovery: dict[Callable[[PartitionId], None], None] = {}
-        self._recoveries_heard = 0
+        self._recoveries_seen = 0
         self._fenced_epochs: dict[int, int] = {}
         """The last epoch that was issued for each producer id."""
         calls.register("Read", ReadRequest, self._serve_read)
@@ -170,11 +173,11 @@ class TopicAccess:
     async def check_schemas(self, topic: Topic, records: Sequence[Record], which: str) -> None:
         """Raise StreamlogError if a record fails its topic's schemas. `which` names it in the error."""
         if topic.config.validates_schemas:
-            refusals = await self._data.appender.schemas.refusals(topic, records, which)
+            refusals = await self._data.appender.schemas.find_invalid_records(topic, records, which)
             if refusals:
                 raise refusals[min(refusals)]
 
-    async def end(self, partition: PartitionId) -> int:
+    async def end_offset(self, partition: PartitionId) -> int:
         """Return an end offset that covers every record acknowledged before the call."""
         return (await self.bounds(partition)).end
 
@@ -183,34 +186,37 @@ class TopicAccess:
 
         If a time is given, the response also has `offset_at_time`.
         """
-        return await self._read(partition, ReadRequest(timestamp_ms=timestamp_ms))
+        return await self._read_from_leader(partition, ReadRequest(timestamp_ms=timestamp_ms))
 
     def evict(self, partition: PartitionId) -> None:
         """Remove the partition's batches from the cache."""
-        for place in list(self._places.irange((*partition, 0), (*partition, 1 << 64))):
+        for place in list(self._cache_keys.irange((*partition, 0), (*partition, 1 << 64))):
             self._evict(place)
 
     def evict_topic(self, topic_id: int) -> None:
         """Remove a topic's batches from the cache, and make reads in progress repeat themselves."""
-        self._evictions = {t: n for t, n in self._evictions.items() if not self.is_deleted(t)}
-        self._evictions[topic_id] = self._evictions.get(topic_id, 0) + 1
-        for place in list(self._places.irange((topic_id, 0, 0), (topic_id, 1 << 64, 0))):
+        self._eviction_counts = {
+            t: n for t, n in self._eviction_counts.items() if not self.is_deleted(t)
+        }
+        self._eviction_counts[topic_id] = self._eviction_counts.get(topic_id, 0) + 1
+        for place in list(self._cache_keys.irange((topic_id, 0, 0), (topic_id, 1 << 64, 0))):
             self._evict(place)
 
-    def _expire(self) -> None:
-        self._expiry, self._cached_bytes = None, 0
+    def _clear_cache(self) -> None:
+        self._cache_timer = None
+        self._cached_bytes = 0
         self._cache.clear()
-        self._places.clear()
+        self._cache_keys.clear()
 
-    def cached(self, partition: PartitionId, offset: int) -> Batch | None:
+    def cached_batch(self, partition: PartitionId, offset: int) -> DecodedBatch | None:
         """Return the cached batch, or piece of a sparse batch, that contains the offset, if there is one."""
-        batch = self.cached_whole(partition, offset)
+        batch = self.cached_whole_batch(partition, offset)
         return batch.piece_at(offset) if batch and batch.deltas else batch
 
-    def cached_whole(self, partition: PartitionId, offset: int) -> Batch | None:
+    def cached_whole_batch(self, partition: PartitionId, offset: int) -> DecodedBatch | None:
         """Return the cached batch that contains the offset, with its holes, if there is one."""
-        index = self._places.bisect_right((*partition, offset))
-        if not index or (place := self._places[index - 1])[:2] != partition:
+        index = self._cache_keys.bisect_right((*partition, offset))
+        if not index or (place := self._cache_keys[index - 1])[:2] != partition:
             return None
         batch = self._cache[place]
         return batch if offset < batch.header.end_offset else None
@@ -221,21 +227,25 @@ class TopicAccess:
         """Wait until the log reaches an offset, cache its batch, and return the log's start and end.
 
         The wait also ends when the log starts above `known_start`. If the offset is within the
-        returned bounds, `cached` returns its batch until the caller next awaits.
+        returned bounds, `cached_batch` returns its batch until the caller next awaits.
         """
-        heard, evictions = self._recoveries_heard, self._evictions.get(partition[0])
+        recoveries_seen = self._recoveries_seen
+        evictions = self._eviction_counts.get(partition[0])
         request = ReadRequest(offset=offset, known_start=known_start)
-        read = await self._read(partition, request)
-        if evictions != self._evictions.get(partition[0]):
+        read = await self._read_from_leader(partition, request)
+        if evictions != self._eviction_counts.get(partition[0]):
             # The response may be older than an erasure.
-            read = await self._read(partition, request)
-        if self._expiry is None:
-            self._expiry = asyncio.get_running_loop().call_later(CACHE_S, self._expire)
-        if heard != self._recoveries_heard:  # The caller's offsets may now be invalid.
-            raise unavailable("a partition was recovered by force")
+            read = await self._read_from_leader(partition, request)
+        if self._cache_timer is None:
+            self._cache_timer = asyncio.get_running_loop().call_later(
+                CACHE_LIFETIME_S, self._clear_cache
+            )
+        if recoveries_seen != self._recoveries_seen:  # The caller's offsets may now be invalid.
+            raise leader_unavailable_error("a partition was recovered by force")
         while self._cached_bytes > CACHE_BYTES:
             self._evict(next(iter(self._cache)))
-        frames, room = read.frames, DECODED_BYTES
+        frames = read.frames
+        room = DECODED_BYTES_MAX
         for position, header in format_.iterate_frames(frames):
             if (room := room - header.uncompressed_bytes) < 0 and position:
                 break
@@ -244,34 +254,37 @@ class TopicAccess:
             if is_changed or header.base_offset < offset:
                 self._evict_replaced(partition, header)
             if place not in self._cache:
-                batch = self._cache[place] = self._decoded(header, header.payload(frames, position))
-                self._places.add(place)
+                batch = self._cache[place] = self._decode_batch(
+                    header, header.payload(frames, position)
+                )
+                self._cache_keys.add(place)
                 self._cached_bytes += batch.size_bytes
         return read.start, read.end
 
-    async def records(self, messages: Sequence[Message]) -> list[list[Stored]]:
+    async def read_records(self, messages: Sequence[MessageRange]) -> list[list[ExistingRecords]]:
         """Return the records of each row. Deleted records and holes are left out."""
-        found: list[list[Stored]] = []
+        found: list[list[ExistingRecords]] = []
         starts: dict[PartitionId, int] = {}
         for message in messages:
             partition = message.topic_id, message.partition
             offset = message.offset
             end = offset if self.is_deleted(message.topic_id) else offset + message.length
-            parts: list[Stored] = []
+            parts: list[ExistingRecords] = []
             part_end = -1
             while offset < end:
-                batch = self.cached(partition, offset)
+                batch = self.cached_batch(partition, offset)
                 if batch is None and offset >= starts.get(partition, 0):
                     starts[partition], _ = await self.load(partition, offset)
-                    batch = self.cached(partition, offset)
+                    batch = self.cached_batch(partition, offset)
                 if batch is None or offset < starts.get(partition, 0):
-                    offset, parts = max(offset + 1, starts.get(partition, 0)), []
+                    offset = max(offset + 1, starts.get(partition, 0))
+                    parts = []
                     continue
                 if not batch.records:
                     offset = batch.header.end_offset
                     continue
                 if offset != part_end:
-                    parts += [Stored(offset - message.offset, [], [])]
+                    parts += [ExistingRecords(offset - message.offset, [], [])]
                 base = batch.header.base_offset
                 records = batch.records[offset - base : end - base]
                 parts[-1].records.extend(records)
@@ -289,9 +302,11 @@ class TopicAccess:
         the process that allocated a producer id increments its epoch, because a forced recovery can
         revert `before` to an epoch that was already used.
         """
-        producer_id, epoch = before.producer_id, before.epoch + 1
+        producer_id = before.producer_id
+        epoch = before.epoch + 1
         if self._fenced_epochs.pop(producer_id, None) != before.epoch or epoch > SEQUENCE_MAX:
-            producer_id, epoch = await self._cluster.allocate_producer_id(), 1
+            producer_id = await self._cluster.allocate_producer_id()
+            epoch = 1
         if len(self._fenced_epochs) >= FENCED_PRODUCERS_MAX:
             del self._fenced_epochs[next(iter(self._fenced_epochs))]
         self._fenced_epochs[producer_id] = epoch
@@ -307,19 +322,21 @@ class TopicAccess:
             epoch=fenced_append.epoch,
             records={"records": records},
         )
-        return (await self.send((fenced_append.topic_id, fenced_append.partition), request)).end
+        return (
+            await self.send_append((fenced_append.topic_id, fenced_append.partition), request)
+        ).end
 
-    async def send(self, to: PartitionId, request: AppendRequest) -> AppendResponse:
+    async def send_append(self, to: PartitionId, request: AppendRequest) -> AppendResponse:
         """Store a batch once, and return its position. This may change the request's records."""
         return await self._calls.call(to, "Append", request, AppendResponse)
 
-    async def place(self, to: PartitionId, request: AppendRequest) -> AppendResponse:
+    async def append_with_offset(self, to: PartitionId, request: AppendRequest) -> AppendResponse:
         """Store a batch once, and return its offset and time.
 
         Raise a retriable error if they are unknown.
         """
-        if not (stored := await self.send(to, request)).HasField("base_offset"):
-            raise unavailable("the partition's leader is changing")
+        if not (stored := await self.send_append(to, request)).HasField("base_offset"):
+            raise leader_unavailable_error("the partition's leader is changing")
         return stored
 
     async def trim(self, partition: PartitionId, before: int) -> None:
@@ -331,89 +348,99 @@ class TopicAccess:
         """Delete the partition's records below an offset, without waiting for backups."""
         await self._calls.call(partition, "Trim", TrimRequest(before=before), ReadResponse)
 
-    async def _read(self, partition: PartitionId, request: ReadRequest) -> ReadResponse:
+    async def _read_from_leader(self, partition: PartitionId, request: ReadRequest) -> ReadResponse:
         request.recovery_epoch = len(self.recoveries.get(partition, ()))
         read = await self._calls.call(partition, "Read", request, ReadResponse)
-        if (news := len(read.recoveries) - len(self.recoveries.get(partition, ()))) < 0:
-            raise unavailable("a forced recovery has left the partition's leader behind")
-        if news:
+        if (new_recoveries := len(read.recoveries) - len(self.recoveries.get(partition, ()))) < 0:
+            raise leader_unavailable_error(
+                "a forced recovery has left the partition's leader behind"
+            )
+        if new_recoveries:
             self.recoveries[partition] = tuple(read.recoveries)
-            self._recoveries_heard += 1
+            self._recoveries_seen += 1
             self.evict(partition)
-            for tell in self.on_recovery:
-                tell(partition)
+            for callback in self.on_recovery:
+                callback(partition)
         return read
 
     def _evict_replaced(self, partition: PartitionId, header: format_.BatchHeader) -> None:
         """Evict the other batches that begin within this one, because they would hide it."""
-        first, last = (*partition, header.base_offset), (*partition, header.end_offset - 1)
-        for place in list(self._places.irange(first, last)):
+        first = (*partition, header.base_offset)
+        last = (*partition, header.end_offset - 1)
+        for place in list(self._cache_keys.irange(first, last)):
             if self._cache[place].header != header:
                 self._evict(place)
 
     def _evict(self, place: tuple[int, int, int]) -> None:
-        self._places.remove(place)
+        self._cache_keys.remove(place)
         self._cached_bytes -= self._cache.pop(place).size_bytes
 
-    def _decoded(self, header: format_.BatchHeader, payload: bytes) -> Batch:
+    def _decode_batch(self, header: format_.BatchHeader, payload: bytes) -> DecodedBatch:
         if header.control:
-            return Batch(header, _NO_RECORDS)
+            return DecodedBatch(header, _NO_RECORDS)
         size_bytes = header.uncompressed_bytes
         records = decode_payload(payload, header.codec, size_bytes, self._decompressor).records
-        return Batch(header, records, offset_deltas(header, records) if is_sparse(header) else ())
+        return DecodedBatch(
+            header, records, offset_deltas(header, records) if is_sparse(header) else ()
+        )
 
     # At the leader of a partition.
 
-    async def _serve_read(self, partition: Partition, request: ReadRequest) -> ReadResponse:
+    async def _serve_read(self, partition: LocalPartition, request: ReadRequest) -> ReadResponse:
         epoch = recovery_epoch_of(partition.group.term)
         if request.HasField("timestamp_ms"):
             found, _ = await partition.offset_for_timestamp(request.timestamp_ms)
-            response = _response(partition, max(found, partition.readable_end))
+            response = _read_response(partition, max(found, partition.readable_end))
             response.offset_at_time = found
             return response
         if not request.HasField("offset") or request.recovery_epoch != epoch:
             end = await partition.last_offset()
-            if partition.held_at is not None:
-                await _until_committed(partition, end)
-            return _response(partition, max(end, partition.start))
+            if partition.open_transaction_offset is not None:
+                await _wait_for_own_transactions(partition, end)
+            return _read_response(partition, max(end, partition.start))
         try:
-            if not await _until_readable(partition, request):
+            if not await _wait_until_readable(partition, request):
                 return await self._serve_read(partition, ReadRequest())
-            frames = await self._frames(partition, Offset(request.offset))
+            frames = await self._read_frames(partition, Offset(request.offset))
         except OffsetOutOfRange:  # Only a leader that a majority confirms may say so.
             return await self._serve_read(partition, ReadRequest())
-        return _response(partition, partition.readable_end, frames)
+        return _read_response(partition, partition.readable_end, frames)
 
-    async def _frames(self, partition: Partition, offset: Offset) -> bytes:
-        budget, conversions = self._data.fetch_budget, self._data.conversions
+    async def _read_frames(self, partition: LocalPartition, offset: Offset) -> bytes:
+        budget = self._data.fetch_budget
+        conversions = self._data.conversions
         await budget.take(READ_BYTES)
         try:
             stored = partition.read_nowait(offset, READ_BYTES)
             stored = stored or await partition.read(offset, READ_BYTES)
             version = format_.FORMAT_VERSION
-            return b"".join(await conversions.frames_in(version, stored, offset, READ_BYTES))
+            return b"".join(await conversions.frames_in_format(version, stored, offset, READ_BYTES))
         finally:
-            budget.give(READ_BYTES)
+            budget.give_back(READ_BYTES)
 
-    async def _serve_append(self, partition: Partition, request: AppendRequest) -> AppendResponse:
+    async def _serve_append(
+        self, partition: LocalPartition, request: AppendRequest
+    ) -> AppendResponse:
         if not request.records.records:
-            return await _stored_before(partition, request)
+            return await _describe_earlier_attempt(partition, request)
         if (sequence := request.sequence if request.transactional_id else None) is not None:
-            await self.admit(partition, request)
+            await self.admit_transaction(partition, request)
         try:
             await self._data.appender.append_records(
                 partition, request.records, request.producer_id, request.epoch, sequence
             )
         except StreamlogError as error:
-            if error.reason not in _STORED_BEFORE or sequence is not None:
+            if error.reason not in _ALREADY_STORED_REASONS or sequence is not None:
                 raise
             is_other_part = error.reason is Reason.DUPLICATE_SEQUENCE
-            if is_other_part and not _last_batch(partition, request).record_count:
-                raise unavailable("the size of the earlier batch is no longer known") from None
-        return _last_batch(partition, request)
+            if is_other_part and not _describe_last_batch(partition, request).record_count:
+                raise leader_unavailable_error(
+                    "the size of the earlier batch is no longer known"
+                ) from None
+        return _describe_last_batch(partition, request)
 
 
-def _last_batch(partition: Partition, request: AppendRequest) -> AppendResponse:
+def _describe_last_batch(partition: LocalPartition, request: AppendRequest) -> AppendResponse:
     response = AppendResponse(start=partition.start, end=partition.readable_end)
     producer = partition.log.segment_log.state.producer(request.producer_id)
     if producer is not None and producer.epoch == request.epoch:
@@ -423,13 +450,15 @@ def _last_batch(partition: Partition, request: AppendRequest) -> AppendResponse:
     return response
 
 
-async def _stored_before(partition: Partition, request: AppendRequest) -> AppendResponse:
+async def _describe_earlier_attempt(
+    partition: LocalPartition, request: AppendRequest
+) -> AppendResponse:
     """Describe the batch of an epoch once that is committed, or confirm that there is none."""
     partition.proposer.flush_producer(request.producer_id)
     if not partition.log.segment_log.state.exact:
-        raise unavailable("the partition's leader is still finding its producers")
-    response = _last_batch(partition, request)
-    if committed := partition.when_reached(partition.log.end.end):
+        raise leader_unavailable_error("the partition's leader is still finding its producers")
+    response = _describe_last_batch(partition, request)
+    if committed := partition.when_position_committed(partition.log.end.end):
         await committed
     response.end = await partition.last_offset()
     return response
@@ -438,7 +467,7 @@ async def _stored_before(partition: Partition, request: AppendRequest) -> Append
 _NO_RECORDS: Final[Sequence[Record]] = ()
 
 
-async def _serve_trim(partition: Partition, request: TrimRequest) -> ReadResponse:
+async def _serve_trim(partition: LocalPartition, request: TrimRequest) -> ReadResponse:
     return ReadResponse(start=await partition.trim(Offset(request.before), is_exact=True))
 
 
@@ -455,8 +484,9 @@ def recovery_cuts(terms: Sequence[tuple[Term, int]], epochs: int, start: int) ->
     return cuts
 
 
-def _response(partition: Partition, end: Offset, frames: bytes = b"") -> ReadResponse:
-    log, recoveries = partition.log, list[int]()
+def _read_response(partition: LocalPartition, end: Offset, frames: bytes = b"") -> ReadResponse:
+    log = partition.log
+    recoveries = list[int]()
     if epochs := recovery_epoch_of(log.end.term):
         terms = [(term, partition.creation.offset_at(first)) for term, first in log.terms]
         recoveries = recovery_cuts(terms, epochs, partition.start)
@@ -468,11 +498,11 @@ def _response(partition: Partition, end: Offset, frames: bytes = b"") -> ReadRes
         recoveries=recoveries,
         size_bytes=size_bytes,
         has_holes=has_holes(partition.group),
-        held_at=None if frames else partition.held_at,
+        held_at=None if frames else partition.open_transaction_offset,
     )
 
 
-async def _until_committed(partition: Partition, end: Offset) -> None:
+async def _wait_for_own_transactions(partition: LocalPartition, end: Offset) -> None:
     """Wait briefly for the nodes' own transactions that block readers below an offset.
 
     Such a transaction ends within milliseconds, unless something has failed. Meanwhile it would hide
@@ -480,44 +510,45 @@ async def _until_committed(partition: Partition, end: Offset) -> None:
     """
 
     def is_free() -> bool:
-        held_at, oldest = partition.held_at, partition.transactions.table().oldest
-        is_own = oldest is None or oldest.transactional_id.startswith(OWN_TRANSACTIONS)
+        held_at = partition.open_transaction_offset
+        oldest = partition.transactions.table().oldest
+        is_own = oldest is None or oldest.transactional_id.startswith(NODE_TRANSACTIONAL_ID_PREFIX)
         return held_at is None or held_at >= end or not is_own
 
     with suppress(TimeoutError):
-        async with asyncio.timeout(OWN_TRANSACTION_S):
-            await _until(partition, is_free)
+        async with asyncio.timeout(OWN_TRANSACTION_WAIT_S):
+            await _wait_while_leading(partition, is_free)
 
 
-async def _until_readable(partition: Partition, request: ReadRequest) -> bool:
+async def _wait_until_readable(partition: LocalPartition, request: ReadRequest) -> bool:
     """Wait for the requested offset. Return False if the log's start first passes `known_start`."""
     offset = Offset(request.offset)
 
     def is_readable() -> bool:
-        return partition.has_more(offset) and not (
-            partition.log.orders and partition.waits_for_store(offset)
+        return partition.has_data_at(offset) and not (
+            partition.log.orders and partition.must_wait_for_tier(offset)
         )
 
     def has_news() -> bool:
         is_news = request.HasField("known_start") and partition.start > request.known_start
-        return is_readable() or (is_news and partition.group.established)
+        return is_readable() or (is_news and partition.group.is_established_leader)
 
-    await _until(partition, has_news)
+    await _wait_while_leading(partition, has_news)
     return is_readable()
 
 
-async def _until(partition: Partition, is_met: Callable[[], bool]) -> None:
+async def _wait_while_leading(partition: LocalPartition, is_met: Callable[[], bool]) -> None:
     changed = Wakeup()
 
-    def wake(_: Partition) -> None:
+    def wake(_: LocalPartition) -> None:
         changed.notify()
 
     partition.watch(wake)
     try:
-        while partition.leads:
+        while partition.is_leader:
             if is_met():
                 return
             await changed.wait()
     finally:
         partition.unwatch(wake)
-    raise unavailable("the partition's leader is changing")
+    raise leader_unavailable_error("the partition's leader is changing")

@@ -10,11 +10,11 @@ from typing import Final
 from streamlog.cluster.view import ClusterView
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.partitioning import PartitionId
-from streamlog.partitions.per_partition import WIDTH_MAX
+from streamlog.partitions.per_partition import CONCURRENT_PARTITIONS_MAX
 from streamlog.queues.topic_access import TopicAccess
 from streamlog.queues.v1.leader_service_pb2 import ReadResponse
 
-NEW_TOPIC_S: Final = 0.5
+NEW_TOPIC_WAIT_S: Final = 0.5
 """How long to wait for the metadata of a topic that was just created at another node."""
 
 
@@ -22,27 +22,30 @@ async def require_topics(view: ClusterView, names: Iterable[str]) -> None:
     """Raise UNKNOWN_TOPIC unless each topic exists or appears within NEW_TOPIC_S."""
     for name in names:
         with suppress(TimeoutError):
-            async with asyncio.timeout(NEW_TOPIC_S):
+            async with asyncio.timeout(NEW_TOPIC_WAIT_S):
                 while view.topic(name) is None:
-                    await view.changed()
+                    await view.wait_for_change()
         if view.topic(name) is None:
             raise StreamlogError(Reason.UNKNOWN_TOPIC, f"no topic is named {name!r}")
 
 
-async def ends_of(topic_access: TopicAccess, names: Iterable[str]) -> dict[PartitionId, int]:
+async def partition_ends(topic_access: TopicAccess, names: Iterable[str]) -> dict[PartitionId, int]:
     """Return the end of each partition of the topics that exist. Raises StreamlogError."""
-    return {at: each.end for at, each in (await bounds_of(topic_access, names)).items()}
+    return {at: each.end for at, each in (await partition_bounds(topic_access, names)).items()}
 
 
-async def bounds_of(
+async def partition_bounds(
     topic_access: TopicAccess, names: Iterable[str], timestamp_ms: int | None = None
 ) -> dict[PartitionId, ReadResponse]:
     """Return the bounds of each partition of the topics that exist. Raises StreamlogError."""
     topics = filter(None, map(topic_access.view.topic, names))
     partitions = [(each.topic_id, n) for each in topics for n in range(len(each.partitions))]
     bounds: list[ReadResponse] = []
-    for first in range(0, len(partitions), WIDTH_MAX):
+    for first in range(0, len(partitions), CONCURRENT_PARTITIONS_MAX):
         bounds += await asyncio.gather(
-            *(topic_access.bounds(at, timestamp_ms) for at in partitions[first : first + WIDTH_MAX])
+            *(
+                topic_access.bounds(at, timestamp_ms)
+                for at in partitions[first : first + CONCURRENT_PARTITIONS_MAX]
+            )
         )
     return dict(zip(partitions, bounds, strict=True))

@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 from typing import Final
 
-HOLD_S: Final = 60.0
+HOLD_TIMEOUT_S: Final = 60.0
 """A hold that is not renewed ends after this time."""
 HOLDS_MAX: Final = 16
 """The most holds at a time. A further one displaces the hold that was renewed longest ago."""
@@ -30,7 +30,7 @@ class TrimHolds:
             expiry.cancel()
         if len(self._holds) >= HOLDS_MAX:
             self.release(next(iter(self._holds)))
-        expiry = asyncio.get_running_loop().call_later(HOLD_S, self.release, hold_id)
+        expiry = asyncio.get_running_loop().call_later(HOLD_TIMEOUT_S, self.release, hold_id)
         self._holds[hold_id] = ended, expiry
 
     def release(self, hold_id: int) -> None:

@@ -15,7 +15,7 @@ from itertools import chain, filterfalse
 from operator import itemgetter
 from typing import Final, Generic, TypeVar
 
-from streamlog.model.record_filter import Bounds, number_in
+from streamlog.model.record_filter import NumberBounds, parse_number
 
 Operand = TypeVar("Operand")
 Target = TypeVar("Target")
@@ -25,7 +25,7 @@ _MOST: Final = itemgetter(1)
 _SIGN: Final = 1 << 63
 
 
-class Table(ABC, Generic[Operand, Target]):
+class ConditionTable(ABC, Generic[Operand, Target]):
     """Maps the operand of each condition to a target. Subclasses define the kind of condition."""
 
     __slots__ = ("targets",)
@@ -46,7 +46,7 @@ class Table(ABC, Generic[Operand, Target]):
         """Return the operands of the conditions that hold for these values."""
 
 
-class Equal(Table[bytes, Target]):
+class EqualTable(ConditionTable[bytes, Target]):
     """Conditions that hold if one of the values equals the operand."""
 
     __slots__ = ()
@@ -55,7 +55,7 @@ class Equal(Table[bytes, Target]):
         return filter(self.targets.__contains__, values)
 
 
-class Prefix(Table[bytes, Target]):
+class PrefixTable(ConditionTable[bytes, Target]):
     """Conditions that hold if a value starts with the operand. Only the lengths in use are looked up."""
 
     __slots__ = ("_lengths",)
@@ -70,14 +70,14 @@ class Prefix(Table[bytes, Target]):
 
     def remove(self, operand: bytes) -> None:
         super().remove(operand)
-        count_down(self._lengths, len(operand))
+        decrement_count(self._lengths, len(operand))
 
     def find(self, values: Sequence[bytes]) -> Iterable[bytes]:
         starts = (value[:n] for value in values for n in self._lengths if n <= len(value))
         return filter(self.targets.__contains__, starts)
 
 
-class NotEqual(Equal[Target]):
+class NotEqualTable(EqualTable[Target]):
     """Conditions that hold if no value equals the operand."""
 
     __slots__ = ()
@@ -86,7 +86,7 @@ class NotEqual(Equal[Target]):
         return filterfalse(set(values).__contains__, self.targets)
 
 
-class NotPrefix(Prefix[Target]):
+class NotPrefixTable(PrefixTable[Target]):
     """Conditions that hold if no value starts with the operand."""
 
     __slots__ = ()
@@ -101,19 +101,19 @@ class _SortedRanges:
     __slots__ = ("by_least", "by_most")
 
     def __init__(self) -> None:
-        self.by_least: list[Bounds] = []
-        self.by_most: list[Bounds] = []
+        self.by_least: list[NumberBounds] = []
+        self.by_most: list[NumberBounds] = []
 
-    def add(self, bounds: Bounds) -> None:
+    def add(self, bounds: NumberBounds) -> None:
         insort(self.by_least, bounds)
         insort(self.by_most, bounds, key=_reversed)
 
-    def remove(self, bounds: Bounds) -> None:
+    def remove(self, bounds: NumberBounds) -> None:
         del self.by_least[bisect_left(self.by_least, bounds)]
         del self.by_most[bisect_left(self.by_most, _reversed(bounds), key=_reversed)]
 
 
-class Within(Table[Bounds, Target]):
+class WithinRangeTable(ConditionTable[NumberBounds, Target]):
     """Conditions that hold if one of the values is a number in the operand's range.
 
     This is an interval tree that needs no balancing. Numbers are ranked as 64-bit integers, and a
@@ -129,12 +129,12 @@ class Within(Table[Bounds, Target]):
         self._blocks: dict[int, dict[int, _SortedRanges]] = {}
         """The keys are the number of bits that vary within a block, and then the other bits."""
 
-    def add(self, operand: Bounds, target: Target) -> None:
+    def add(self, operand: NumberBounds, target: Target) -> None:
         super().add(operand, target)
         bits, block = _block_of(operand)
         self._blocks.setdefault(bits, {}).setdefault(block, _SortedRanges()).add(operand)
 
-    def remove(self, operand: Bounds) -> None:
+    def remove(self, operand: NumberBounds) -> None:
         super().remove(operand)
         bits, block = _block_of(operand)
         (ranges := self._blocks[bits][block]).remove(operand)
@@ -143,13 +143,13 @@ class Within(Table[Bounds, Target]):
         if not self._blocks[bits]:
             del self._blocks[bits]
 
-    def find(self, values: Sequence[bytes]) -> Iterable[Bounds]:
+    def find(self, values: Sequence[bytes]) -> Iterable[NumberBounds]:
         return chain.from_iterable(
-            part for number in _numbers(values) for part in self._containing(number)
+            part for number in _numbers(values) for part in self._ranges_containing(number)
         )
 
-    def _containing(self, number: float) -> Iterable[list[Bounds]]:
-        rank = _rank(number)
+    def _ranges_containing(self, number: float) -> Iterable[list[NumberBounds]]:
+        rank = _sortable_rank(number)
         for bits, blocks in self._blocks.items():
             if (ranges := blocks.get(rank >> bits)) is None:
                 continue
@@ -159,7 +159,7 @@ class Within(Table[Bounds, Target]):
                 yield ranges.by_least[: bisect_right(ranges.by_least, number, key=_LEAST)]
 
 
-class Outside(Table[Bounds, Target]):
+class OutsideRangeTable(ConditionTable[NumberBounds, Target]):
     """Conditions that hold if no value is a number in the range. Only the first number is considered."""
 
     __slots__ = ("_ranges",)
@@ -168,23 +168,24 @@ class Outside(Table[Bounds, Target]):
         super().__init__()
         self._ranges = _SortedRanges()
 
-    def add(self, operand: Bounds, target: Target) -> None:
+    def add(self, operand: NumberBounds, target: Target) -> None:
         super().add(operand, target)
         self._ranges.add(operand)
 
-    def remove(self, operand: Bounds) -> None:
+    def remove(self, operand: NumberBounds) -> None:
         super().remove(operand)
         self._ranges.remove(operand)
 
-    def find(self, values: Sequence[bytes]) -> Iterable[Bounds]:
+    def find(self, values: Sequence[bytes]) -> Iterable[NumberBounds]:
         for number in _numbers(values):
-            by_least, by_most = self._ranges.by_least, self._ranges.by_most
+            by_least = self._ranges.by_least
+            by_most = self._ranges.by_most
             below = by_most[: bisect_left(by_most, number, key=_MOST)]
             return below + by_least[bisect_right(by_least, number, key=_LEAST) :]
         return self.targets
 
 
-def count_down(counts: Counter[Operand], key: Operand) -> None:
+def decrement_count(counts: Counter[Operand], key: Operand) -> None:
     """Subtract one, and remove the key when its count reaches zero."""
     counts[key] -= 1
     if not counts[key]:
@@ -192,21 +193,21 @@ def count_down(counts: Counter[Operand], key: Operand) -> None:
 
 
 def _numbers(values: Sequence[bytes]) -> Iterable[float]:
-    return (number for number in map(number_in, values) if number is not None)
+    return (number for number in map(parse_number, values) if number is not None)
 
 
-def _reversed(bounds: Bounds) -> Bounds:
+def _reversed(bounds: NumberBounds) -> NumberBounds:
     return bounds[1], bounds[0]
 
 
-def _rank(number: float) -> int:
+def _sortable_rank(number: float) -> int:
     """Return a 64-bit integer that sorts as the number does. Both zeros have the same one."""
     magnitude = int.from_bytes(struct.pack(">d", abs(number)))
     return _SIGN - magnitude if number < 0 else _SIGN + magnitude
 
 
-def _block_of(bounds: Bounds) -> tuple[int, int]:
+def _block_of(bounds: NumberBounds) -> tuple[int, int]:
     """Return the smallest aligned block of ranks around a range, as its varying bits and its prefix."""
-    least, most = map(_rank, bounds)
+    least, most = map(_sortable_rank, bounds)
     bits = (least ^ most).bit_length()
     return bits, least >> bits

@@ -9,7 +9,7 @@ result together with the facts that the check relied on, and starts again if the
 - `parsing` runs `streamlog.schemas` on the worker.
 - `decisions` turns calls into records, and `state` applies them. Both are pure, and so is `lookups`.
 - `coordinator` runs the state machine on each replica.
-- `validation` checks the records of topics against their subjects on every node, and `answers`
+- `validation` checks the records of topics against their subjects on every node, and `lookup_cache`
   caches what it asks the leader.
 
 Invariant: what a record does to the state never depends on a parser.

@@ -4,40 +4,46 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from streamlog.access.owners import lacking
+from streamlog.access.owners import why_owner_denied
 from streamlog.cluster.view import ClusterView
 from streamlog.model.access.entries import Operation, ResourceType
 from streamlog.model.shares import ANONYMOUS
 from streamlog.queues.v1.owner_pb2 import Owner
 from streamlog.registry.coordinator import RegistryCoordinator
-from streamlog.registry.parsing import Parser
-from streamlog.registry.state import RegistryMachine, State
+from streamlog.registry.parsing import CachingSchemaParser
+from streamlog.registry.state import RegistryMachine, RegistryState
 
 
-class Context(NamedTuple):
+class RegistryCallContext(NamedTuple):
     """What a handler needs at the registry's leader: the coordinator, the parser and the caller."""
 
     leader: RegistryCoordinator | None
     """The leading coordinator, or None for a query that arrives before the registry is created."""
-    parser: Parser
+    parser: CachingSchemaParser
     view: ClusterView
     caller: Owner | None
 
     @property
-    def at(self) -> RegistryCoordinator:
+    def required_leader(self) -> RegistryCoordinator:
         """The leading coordinator, for calls that change the registry. Such a call always has one."""
         assert self.leader is not None
         return self.leader
 
-    async def current(self) -> State:
+    async def current_state(self) -> RegistryState:
         """Return a state that includes everything that was committed before the call."""
-        return RegistryMachine().initial() if self.leader is None else await self.leader.current()
+        return (
+            RegistryMachine().initial()
+            if self.leader is None
+            else await self.leader.current_state()
+        )
 
     @property
     def user(self) -> str:
         """The user whose share of the registry's limits the call counts against."""
         return ANONYMOUS if self.caller is None else self.caller.user
 
-    def may(self, operation: Operation, subject: str) -> bool:
+    def is_allowed(self, operation: Operation, subject: str) -> bool:
         """Return whether the caller has a permission on a subject that its request does not name."""
-        return not lacking(self.view, self.caller, operation, ResourceType.SUBJECT, subject)
+        return not why_owner_denied(
+            self.view, self.caller, operation, ResourceType.SUBJECT, subject
+        )

@@ -10,24 +10,31 @@ from streamlog.model.subjects import (
     REFERENCED_BYTES_MAX,
     REFERENCES_MAX,
     SCHEMA_BYTES_MAX,
-    check_subject,
+    check_subject_name,
 )
-from streamlog.registry.state import Content, Reference, State, Version
+from streamlog.registry.state import (
+    RegistryState,
+    RegistryVersionEntry,
+    SchemaContent,
+    VersionReference,
+)
 from streamlog.v1 import schema_service_pb2 as pb
 
-LATEST: Final = 0
+LATEST_VERSION: Final = 0
 """The version number that stands for a subject's latest version in a request."""
 
 
-class Source(NamedTuple):
+class SchemaWithReferences(NamedTuple):
     """A schema together with everything that it refers to, which is all that a parser needs."""
 
-    content: Content
-    referenced: tuple[tuple[tuple[str, int], Content], ...]
+    content: SchemaContent
+    referenced: tuple[tuple[tuple[str, int], SchemaContent], ...]
     """The referenced schemas by subject and version number, each after the schemas that it refers to."""
 
 
-def versions_of(state: State, subject: str, *, include_deleted: bool = False) -> list[Version]:
+def versions_of(
+    state: RegistryState, subject: str, *, include_deleted: bool = False
+) -> list[RegistryVersionEntry]:
     """Return the subject's versions, oldest first. Raises UNKNOWN_SUBJECT if there are none."""
     if versions := state.versions_of(subject, include_deleted=include_deleted):
         return versions
@@ -37,14 +44,14 @@ def versions_of(state: State, subject: str, *, include_deleted: bool = False) ->
 
 
 def version_of(
-    state: State, subject: str, number: int, *, include_deleted: bool = False
-) -> Version:
+    state: RegistryState, subject: str, number: int, *, include_deleted: bool = False
+) -> RegistryVersionEntry:
     """Return a version, or the LATEST one. Raises UNKNOWN_SUBJECT or UNKNOWN_SUBJECT_VERSION."""
     found = state.versions.get((subject, number))
     if found is not None and (include_deleted or not found.deleted):
         return found
     latest = versions_of(state, subject, include_deleted=include_deleted)[-1]
-    if number == LATEST:
+    if number == LATEST_VERSION:
         return latest
     why = "is soft-deleted" if found else "does not exist"
     raise StreamlogError(
@@ -54,35 +61,41 @@ def version_of(
     )
 
 
-def stored_source(state: State, schema_id: int) -> Source:
+def resolve_stored_schema(state: RegistryState, schema_id: int) -> SchemaWithReferences:
     """Return a registered schema together with all schemas that it refers to."""
-    content = state.content(schema_id)
-    return Source(content, _referenced(state, content))
+    content = state.content_of(schema_id)
+    return SchemaWithReferences(content, _collect_referenced(state, content))
 
 
-def proposed_source(state: State, schema: pb.Schema, *, include_deleted: bool = False) -> Source:
+def resolve_proposed_schema(
+    state: RegistryState, schema: pb.Schema, *, include_deleted: bool = False
+) -> SchemaWithReferences:
     """Validate a request's schema without parsing it, and resolve its references.
 
     With `include_deleted`, it may refer to soft-deleted versions. Raises INVALID_SCHEMA,
     SCHEMA_TOO_LARGE or INVALID_SUBJECT_NAME.
     """
-    content = Content.of(schema)
+    content = SchemaContent.from_proto(schema)
     if not content.schema_type or content.schema_type not in pb.SchemaType.values():
-        raise invalid_schema(f"its type is {content.schema_type}; give AVRO, PROTOBUF or JSON")
+        raise invalid_schema_error(
+            f"its type is {content.schema_type}; give AVRO, PROTOBUF or JSON"
+        )
     check_size(content.text)
-    _check_count(len(content.references))
+    _check_reference_count(len(content.references))
     names = [each.name for each in content.references]
     for name in names:
         if not 0 < len(name) <= REFERENCE_NAME_CHARACTERS_MAX:
-            raise invalid_schema(
+            raise invalid_schema_error(
                 f"the name of a reference has {len(name):,} characters;"
                 f" give 1 to {REFERENCE_NAME_CHARACTERS_MAX:,}"
             )
         if names.count(name) > 1:
-            raise invalid_schema(f"two of its references are named {name!r}; remove one")
-    references = tuple(_resolved(state, each, include_deleted) for each in content.references)
+            raise invalid_schema_error(f"two of its references are named {name!r}; remove one")
+    references = tuple(
+        _resolve_reference(state, each, include_deleted) for each in content.references
+    )
     content = content._replace(references=references)
-    source = Source(content, _referenced(state, content))
+    source = SchemaWithReferences(content, _collect_referenced(state, content))
     size_bytes = sum(len(each.text.encode()) for _, each in source.referenced)
     if size_bytes > REFERENCED_BYTES_MAX:
         raise StreamlogError(
@@ -91,7 +104,7 @@ def proposed_source(state: State, schema: pb.Schema, *, include_deleted: bool = 
             f" {REFERENCED_BYTES_MAX:,} are allowed; refer to fewer or smaller schemas",
         )
     if any(each.schema_type != content.schema_type for _, each in source.referenced):
-        raise invalid_schema("it refers to a schema of another type; give all the same type")
+        raise invalid_schema_error("it refers to a schema of another type; give all the same type")
     return source
 
 
@@ -105,44 +118,50 @@ def check_size(text: str) -> None:
         )
 
 
-def invalid_schema(why: str) -> StreamlogError:
+def invalid_schema_error(why: str) -> StreamlogError:
     """Return the error for a schema that cannot be accepted in any subject."""
     return StreamlogError(Reason.INVALID_SCHEMA, f"the schema is not valid: {why}")
 
 
-def _resolved(state: State, reference: Reference, include_deleted: bool) -> Reference:
-    check_subject(reference.subject)
+def _resolve_reference(
+    state: RegistryState, reference: VersionReference, include_deleted: bool
+) -> VersionReference:
+    check_subject_name(reference.subject)
     try:
         found = version_of(
             state, reference.subject, reference.version, include_deleted=include_deleted
         )
     except StreamlogError as error:
-        raise invalid_schema(
+        raise invalid_schema_error(
             f"its reference {reference.name!r} cannot be resolved, because {error.message}."
             " Register that version first. Schemas cannot refer to each other in a cycle"
         ) from None
     return reference._replace(version=found.number)
 
 
-def _referenced(state: State, content: Content) -> tuple[tuple[tuple[str, int], Content], ...]:
-    found: dict[tuple[str, int], Content] = {}
+def _collect_referenced(
+    state: RegistryState, content: SchemaContent
+) -> tuple[tuple[tuple[str, int], SchemaContent], ...]:
+    found: dict[tuple[str, int], SchemaContent] = {}
 
-    def visit(referrer: Content) -> None:  # REFERENCES_MAX bounds the depth of stored schemas.
+    def visit(
+        referrer: SchemaContent,
+    ) -> None:  # REFERENCES_MAX bounds the depth of stored schemas.
         for _, subject, number in referrer.references:
             if (subject, number) not in found:
                 version = state.versions.get((subject, number))
                 assert version is not None
-                visit(each := state.content(version.schema_id))
+                visit(each := state.content_of(version.schema_id))
                 found[subject, number] = each
-                _check_count(len(found))
+                _check_reference_count(len(found))
 
     visit(content)
     return tuple(found.items())
 
 
-def _check_count(count: int) -> None:
+def _check_reference_count(count: int) -> None:
     if count > REFERENCES_MAX:
-        raise invalid_schema(
+        raise invalid_schema_error(
             f"it refers to more than {REFERENCES_MAX} schemas, directly or through other schemas;"
             " merge some of them"
         )

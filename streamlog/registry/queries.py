@@ -8,111 +8,133 @@ from itertools import groupby, takewhile
 from operator import attrgetter
 from typing import Final
 
-from streamlog.model.access.entries import USER, Operation, ResourceType
+from streamlog.model.access.entries import USER_PREFIX, Operation, ResourceType
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.registry import lookups
-from streamlog.registry.context import Context
-from streamlog.registry.state import State, Version
+from streamlog.registry.context import RegistryCallContext
+from streamlog.registry.state import RegistryState, RegistryVersionEntry
 from streamlog.v1 import schema_service_pb2 as pb
 
-PAGE_VERSIONS: Final = 1_000
-VERSIONS_PER_TURN: Final = 200
+VERSIONS_PER_PAGE: Final = 1_000
+VERSIONS_PER_YIELD: Final = 200
 """How many versions a listing examines before it lets the event loop run."""
 
 
-async def find_schema(context: Context, asked: pb.FindSchemaRequest) -> object:
+async def find_schema(context: RegistryCallContext, request: pb.FindSchemaRequest) -> object:
     """Return the subject's version that has the schema."""
-    state, parser, hidden = await context.current(), context.parser, asked.include_deleted
-    versions = lookups.versions_of(state, asked.subject, include_deleted=hidden)
-    source = lookups.proposed_source(state, asked.schema, include_deleted=True)
-    normalize = asked.normalize or state.effective_config(asked.subject).normalize
-    content = await parser.content(source, normalize=normalize)
-    if (found := await parser.find(state, versions, content, normalize=normalize)) is None:
-        why = f"no version of subject {asked.subject!r} has this schema; register it first"
-        raise StreamlogError(Reason.UNKNOWN_SCHEMA, why, {"subject": asked.subject})
-    schema = await parser.message(state, found.schema_id, serialized=asked.serialized)
-    return pb.FindSchemaResponse(version=found.message(), schema=schema)
+    state = await context.current_state()
+    parser = context.parser
+    hidden = request.include_deleted
+    versions = lookups.versions_of(state, request.subject, include_deleted=hidden)
+    source = lookups.resolve_proposed_schema(state, request.schema, include_deleted=True)
+    normalize = request.normalize or state.effective_config(request.subject).normalize
+    content = await parser.canonical_content(source, normalize=normalize)
+    if (
+        found := await parser.find_version_with_content(
+            state, versions, content, normalize=normalize
+        )
+    ) is None:
+        why = f"no version of subject {request.subject!r} has this schema; register it first"
+        raise StreamlogError(Reason.UNKNOWN_SCHEMA, why, {"subject": request.subject})
+    schema = await parser.schema_message(state, found.schema_id, serialized=request.serialized)
+    return pb.FindSchemaResponse(version=found.to_proto(), schema=schema)
 
 
-async def check_compatibility(context: Context, asked: pb.CheckCompatibilityRequest) -> object:
+async def check_compatibility(
+    context: RegistryCallContext, request: pb.CheckCompatibilityRequest
+) -> object:
     """Compare a schema with one version, or with those that the subject's level selects."""
-    state = await context.current()
-    if asked.HasField("version") and asked.version != lookups.LATEST:
-        versions = [lookups.version_of(state, asked.subject, asked.version)]
+    state = await context.current_state()
+    if request.HasField("version") and request.version != lookups.LATEST_VERSION:
+        versions = [lookups.version_of(state, request.subject, request.version)]
     else:  # Every valid schema can be a subject's first version.
-        versions = state.versions_of(asked.subject)[-1 if asked.HasField("version") else 0 :]
-    level = state.effective_config(asked.subject).compatibility
-    source = lookups.proposed_source(state, asked.schema)
-    problems = await context.parser.problems(state, level, source, versions)
+        versions = state.versions_of(request.subject)[-1 if request.HasField("version") else 0 :]
+    level = state.effective_config(request.subject).compatibility
+    source = lookups.resolve_proposed_schema(state, request.schema)
+    problems = await context.parser.compatibility_problems(state, level, source, versions)
     return pb.CheckCompatibilityResponse(problems=problems)
 
 
-async def get_schema(context: Context, asked: pb.GetSchemaRequest) -> object:
+async def get_schema(context: RegistryCallContext, request: pb.GetSchemaRequest) -> object:
     """Return the schema with an id."""
-    state = await context.current()
-    await _check_readable(context, state, asked.schema_id)
-    schema = await context.parser.message(state, asked.schema_id, serialized=asked.serialized)
+    state = await context.current_state()
+    await _check_readable(context, state, request.schema_id)
+    schema = await context.parser.schema_message(
+        state, request.schema_id, serialized=request.serialized
+    )
     return pb.GetSchemaResponse(schema=schema)
 
 
-async def list_schema_uses(context: Context, asked: pb.ListSchemaUsesRequest) -> object:
+async def list_schema_uses(
+    context: RegistryCallContext, request: pb.ListSchemaUsesRequest
+) -> object:
     """Return a page of the versions that have a schema."""
-    state = await context.current()
-    await _check_readable(context, state, asked.schema_id)
-    uses = state.uses_of(asked.schema_id, _start_of(asked.page_token))
-    page, token = await _page(context, Operation.READ, uses, asked.include_deleted)
+    state = await context.current_state()
+    await _check_readable(context, state, request.schema_id)
+    uses = state.versions_with_schema(request.schema_id, _parse_page_token(request.page_token))
+    page, token = await _visible_page(context, Operation.READ, uses, request.include_deleted)
     return pb.ListSchemaUsesResponse(versions=page, next_page_token=token)
 
 
-async def list_subjects(context: Context, asked: pb.ListSubjectsRequest) -> object:
+async def list_subjects(context: RegistryCallContext, request: pb.ListSubjectsRequest) -> object:
     """Return a page of the subjects' latest versions."""
-    state = await context.current()
-    following = state.versions.starting_at((max(asked.prefix, _start_of(asked.page_token)[0]),))
-    versions = takewhile(lambda each: each.subject.startswith(asked.prefix), following)
+    state = await context.current_state()
+    following = state.versions.starting_at(
+        (max(request.prefix, _parse_page_token(request.page_token)[0]),)
+    )
+    versions = takewhile(lambda each: each.subject.startswith(request.prefix), following)
     latest = (
         max(own, key=lambda each: (not each.deleted, each.number))
         for _, own in groupby(versions, attrgetter("subject"))
     )
-    page, token = await _page(context, Operation.DESCRIBE, latest, asked.include_deleted)
+    page, token = await _visible_page(context, Operation.DESCRIBE, latest, request.include_deleted)
     return pb.ListSubjectsResponse(latest_versions=page, next_page_token=token)
 
 
-async def list_versions(context: Context, asked: pb.ListSubjectVersionsRequest) -> object:
+async def list_versions(
+    context: RegistryCallContext, request: pb.ListSubjectVersionsRequest
+) -> object:
     """Return all versions of a subject."""
-    state = await context.current()
-    versions = lookups.versions_of(state, asked.subject, include_deleted=asked.include_deleted)
-    return pb.ListSubjectVersionsResponse(versions=map(Version.message, versions))
+    state = await context.current_state()
+    versions = lookups.versions_of(state, request.subject, include_deleted=request.include_deleted)
+    return pb.ListSubjectVersionsResponse(versions=map(RegistryVersionEntry.to_proto, versions))
 
 
-async def get_version(context: Context, asked: pb.GetSubjectVersionRequest) -> object:
+async def get_version(context: RegistryCallContext, request: pb.GetSubjectVersionRequest) -> object:
     """Return one version and its schema."""
-    state, hidden = await context.current(), asked.include_deleted
-    version = lookups.version_of(state, asked.subject, asked.version, include_deleted=hidden)
-    schema = await context.parser.message(state, version.schema_id, serialized=asked.serialized)
-    return pb.GetSubjectVersionResponse(version=version.message(), schema=schema)
+    state = await context.current_state()
+    hidden = request.include_deleted
+    version = lookups.version_of(state, request.subject, request.version, include_deleted=hidden)
+    schema = await context.parser.schema_message(
+        state, version.schema_id, serialized=request.serialized
+    )
+    return pb.GetSubjectVersionResponse(version=version.to_proto(), schema=schema)
 
 
-async def list_referrers(context: Context, asked: pb.ListReferrersRequest) -> object:
+async def list_referrers(context: RegistryCallContext, request: pb.ListReferrersRequest) -> object:
     """Return the ids of the schemas in use that refer to a version."""
-    state, response = await context.current(), pb.ListReferrersResponse()
-    version = lookups.version_of(state, asked.subject, asked.version)
+    state = await context.current_state()
+    response = pb.ListReferrersResponse()
+    version = lookups.version_of(state, request.subject, request.version)
     for count, schema_id in enumerate(state.referrers_of(version), start=1):
-        if not all(use.deleted for use in state.uses_of(schema_id)):
+        if not all(use.deleted for use in state.versions_with_schema(schema_id)):
             response.schema_ids.append(schema_id)
-        if count % VERSIONS_PER_TURN == 0:
+        if count % VERSIONS_PER_YIELD == 0:
             await asyncio.sleep(0)
     return response
 
 
-async def get_config(context: Context, asked: pb.GetSubjectConfigRequest) -> object:
+async def get_config(context: RegistryCallContext, request: pb.GetSubjectConfigRequest) -> object:
     """Return the settings of a subject, or the defaults."""
-    state = await context.current()
+    state = await context.current_state()
     return pb.GetSubjectConfigResponse(
-        own=state.own_config(asked.subject), effective=state.effective_config(asked.subject)
+        own=state.own_config(request.subject), effective=state.effective_config(request.subject)
     )
 
 
-async def _check_readable(context: Context, state: State, schema_id: int) -> None:
+async def _check_readable(
+    context: RegistryCallContext, state: RegistryState, schema_id: int
+) -> None:
     """Raise unless the caller may read one of the schema's subjects. The error names none."""
     if state.schemas.get(schema_id) is None:
         why = f"no schema has the id {schema_id}"
@@ -121,12 +143,12 @@ async def _check_readable(context: Context, state: State, schema_id: int) -> Non
             why,
             {"schema_id": str(schema_id)} | ({} if state.schemas else {"is_empty": "true"}),
         )
-    for count, use in enumerate(state.uses_of(schema_id), start=1):
-        if context.may(Operation.READ, use.subject):
+    for count, use in enumerate(state.versions_with_schema(schema_id), start=1):
+        if context.is_allowed(Operation.READ, use.subject):
             return
-        if count % VERSIONS_PER_TURN == 0:
+        if count % VERSIONS_PER_YIELD == 0:
             await asyncio.sleep(0)
-    principal = USER + context.user
+    principal = USER_PREFIX + context.user
     raise StreamlogError(
         Reason.PERMISSION_DENIED,
         f"{principal} may not READ any subject that has the schema with the id {schema_id}",
@@ -139,22 +161,25 @@ async def _check_readable(context: Context, state: State, schema_id: int) -> Non
     )
 
 
-async def _page(
-    context: Context, needed: Operation, versions: Iterable[Version], include_deleted: bool
+async def _visible_page(
+    context: RegistryCallContext,
+    needed: Operation,
+    versions: Iterable[RegistryVersionEntry],
+    include_deleted: bool,
 ) -> tuple[list[pb.SubjectVersion], str]:
     """Return the first versions that the caller may see, and a token that names the next one."""
     page: list[pb.SubjectVersion] = []
     for count, version in enumerate(versions, start=1):
-        if (include_deleted or not version.deleted) and context.may(needed, version.subject):
-            if len(page) == PAGE_VERSIONS:
+        if (include_deleted or not version.deleted) and context.is_allowed(needed, version.subject):
+            if len(page) == VERSIONS_PER_PAGE:
                 return page, f"{version.number}.{version.subject}"
-            page.append(version.message())
-        if count % VERSIONS_PER_TURN == 0:
+            page.append(version.to_proto())
+        if count % VERSIONS_PER_YIELD == 0:
             await asyncio.sleep(0)
     return page, ""
 
 
-def _start_of(token: str) -> tuple[str, int]:
+def _parse_page_token(token: str) -> tuple[str, int]:
     number, _, subject = (token or "0.").partition(".")
     if not (number.isascii() and number.isdigit() and len(number) <= 10):
         why = f"page_token is {token[:50]!r}; give a page's next_page_token"

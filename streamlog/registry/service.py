@@ -12,41 +12,44 @@ from typing import Any, Final
 
 from google.protobuf.message import Message
 
-from replication.ports import Call, Service
+from replication.ports import IncomingCall, Service
 from streamlog.access.owners import owner_of
 from streamlog.access.permit import UserPermit
 from streamlog.cluster.view import ClusterView, require_version
-from streamlog.coordinators.forwarding import Forwarding
-from streamlog.model.cluster_version import CHOSEN_VERSIONS, SCHEMA_REGISTRY
+from streamlog.coordinators.forwarding import CoordinatorForwarder
+from streamlog.model.cluster_version import (
+    VERSION_WITH_EXPLICIT_SCHEMA_NUMBERS,
+    VERSION_WITH_SCHEMA_REGISTRY,
+)
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.model.shares import Shares
-from streamlog.model.subjects import ALL_SUBJECTS, SCHEMA_BYTES_MAX, check_subject
-from streamlog.partitions.leader_calls import LeaderCalls
-from streamlog.partitions.partition import Partition
+from streamlog.model.shares import SharedLimit
+from streamlog.model.subjects import ALL_SUBJECTS, SCHEMA_BYTES_MAX, check_subject_name
+from streamlog.partitions.leader_calls import PartitionLeaderCalls
+from streamlog.partitions.partition import LocalPartition
 from streamlog.queues.v1.owner_pb2 import Owner
 from streamlog.registry import changes, lookups, queries
-from streamlog.registry.context import Context
+from streamlog.registry.context import RegistryCallContext
 from streamlog.registry.coordinator import Registry, RegistryCoordinator
-from streamlog.registry.state import Content
+from streamlog.registry.state import SchemaContent
 from streamlog.serving.error_mapping import parse
-from streamlog.serving.handlers import Handlers
+from streamlog.serving.handlers import HandlerFactory
 from streamlog.v1 import schema_service_pb2 as pb
 
 SERVICE: Final = "streamlog.v1.SchemaService"
 REQUEST_BYTES_MAX: Final = 2 * SCHEMA_BYTES_MAX
-CALL_BYTES: Final = 64 << 10
+CALL_OVERHEAD_BYTES: Final = 64 << 10
 """The bytes that each call counts toward `CALLS_BYTES_MAX`, in addition to its request."""
 CALLS_BYTES_MAX: Final = 64 << 20
 """The total size of the calls in progress at the leader, which users share: about 1,000 small calls."""
 
-_Answers = dict[str, Callable[[Context, Any], Awaitable[object]]]
-_CHANGES: Final[_Answers] = {
-    "RegisterSchema": changes.register,
+_HandlerByMethod = dict[str, Callable[[RegistryCallContext, Any], Awaitable[object]]]
+_CHANGE_HANDLERS: Final[_HandlerByMethod] = {
+    "RegisterSchema": changes.register_schema,
     "ImportSchema": changes.import_schema,
-    "DeleteSubjectVersions": changes.delete,
-    "AlterSubjectConfig": changes.configure,
+    "DeleteSubjectVersions": changes.delete_versions,
+    "AlterSubjectConfig": changes.alter_config,
 }
-_ANSWERS: Final[_Answers] = _CHANGES | {
+_HANDLERS: Final[_HandlerByMethod] = _CHANGE_HANDLERS | {
     "FindSchema": queries.find_schema,
     "CheckCompatibility": queries.check_compatibility,
     "GetSchema": queries.get_schema,
@@ -59,101 +62,115 @@ _ANSWERS: Final[_Answers] = _CHANGES | {
 }
 
 
-class SchemaService(Forwarding[RegistryCoordinator]):
+class SchemaService(CoordinatorForwarder[RegistryCoordinator]):
     """Forwards calls to the registry's leader, and answers the calls that are forwarded to this node."""
 
-    def __init__(self, view: ClusterView, calls: LeaderCalls, registry: Registry) -> None:
-        super().__init__("schemas", view, calls, registry, SCHEMA_REGISTRY)
+    def __init__(self, view: ClusterView, calls: PartitionLeaderCalls, registry: Registry) -> None:
+        super().__init__("schemas", view, calls, registry, VERSION_WITH_SCHEMA_REGISTRY)
         self._parser = registry.parser
-        self._in_progress = Shares(CALLS_BYTES_MAX)
-        for name in _ANSWERS:
-            calls.register_with_owner(name, _class(name, "Request"), partial(self._answer, name))
+        self._bytes_in_progress = SharedLimit(CALLS_BYTES_MAX)
+        for name in _HANDLERS:
+            calls.register_with_owner(
+                name, _message_class(name, "Request"), partial(self._handle_at_leader, name)
+            )
 
-    def service(self, handlers: Handlers) -> Service:
+    def service(self, handlers: HandlerFactory) -> Service:
         """Return SchemaService for the listeners."""
-        unary = {name: handlers.of_bytes(partial(self._forward, name)) for name in _ANSWERS}
+        unary = {
+            name: handlers.unary_of_bytes(partial(self._forward_client_call, name))
+            for name in _HANDLERS
+        }
         return Service(SERVICE, unary, {})
 
-    async def ids_of(self, subject: str) -> frozenset[int]:
+    async def schema_ids_of(self, subject: str) -> frozenset[int]:
         """Return the schema ids of a subject's versions, except the soft-deleted ones."""
         try:
-            listed = await self._read("ListSubjectVersions", subject=subject)
+            listed = await self._call_as_node("ListSubjectVersions", subject=subject)
         except StreamlogError as error:
             if error.reason is not Reason.UNKNOWN_SUBJECT:
                 raise
             return frozenset()
         return frozenset(each.schema_id for each in listed.versions)
 
-    async def source_of(self, schema_id: int) -> lookups.Source:
+    async def fetch_with_references(self, schema_id: int) -> lookups.SchemaWithReferences:
         """Return the schema with an id, and everything that it refers to."""
-        referenced: dict[tuple[str, int], Content] = {}
+        referenced: dict[tuple[str, int], SchemaContent] = {}
 
-        async def resolved(schema: pb.Schema) -> Content:
-            content = Content.of(schema)
+        async def resolved(schema: pb.Schema) -> SchemaContent:
+            content = SchemaContent.from_proto(schema)
             for _, subject, number in content.references:
                 if (subject, number) not in referenced:
-                    found = await self._read(
+                    found = await self._call_as_node(
                         "GetSubjectVersion", subject=subject, version=number, include_deleted=True
                     )
                     referenced[subject, number] = await resolved(found.schema)
             return content
 
-        content = await resolved((await self._read("GetSchema", schema_id=schema_id)).schema)
-        return lookups.Source(content, tuple(referenced.items()))
+        content = await resolved(
+            (await self._call_as_node("GetSchema", schema_id=schema_id)).schema
+        )
+        return lookups.SchemaWithReferences(content, tuple(referenced.items()))
 
-    async def _read(self, name: str, **fields: object) -> Any:
+    async def _call_as_node(self, name: str, **fields: object) -> Any:
         """Call a method for the node itself, which needs no permission."""
-        return await self._call(name, _class(name, "Request")(**fields), None)
+        return await self._call_registry(name, _message_class(name, "Request")(**fields), None)
 
-    async def _call(self, name: str, request: Message, owner: Owner | None) -> Any:
+    async def _call_registry(self, name: str, request: Message, owner: Owner | None) -> Any:
         """Send a call to the registry's leader.
 
         Only a change creates the registry. Until then, a query is answered from an empty state.
         """
         self._check_cluster_version()
-        if name not in _CHANGES and await self._coordinators.topic.existing() is None:
-            return await self._answer(name, None, request, owner)
+        if name not in _CHANGE_HANDLERS and await self._coordinators.topic.find_existing() is None:
+            return await self._handle_at_leader(name, None, request, owner)
         to = await self._partition_of("")
-        return await self._ask(to, name, request, _class(name, "Response"), owner)
+        return await self._call_coordinator(
+            to, name, request, _message_class(name, "Response"), owner
+        )
 
-    async def _forward(self, name: str, call: Call, data: bytes) -> bytes:
-        request = parse(_class(name, "Request"), data)
+    async def _forward_client_call(self, name: str, call: IncomingCall, data: bytes) -> bytes:
+        request = parse(_message_class(name, "Request"), data)
         request.DiscardUnknownFields()
-        _check(name, request)
+        _check_request(name, request)
         if isinstance(request, pb.RegisterSchemaRequest) and request.version:
             # An older leader would ignore the number.
-            require_version(self._view, "registrations with a version number", CHOSEN_VERSIONS)
+            require_version(
+                self._view,
+                "registrations with a version number",
+                VERSION_WITH_EXPLICIT_SCHEMA_NUMBERS,
+            )
         try:
-            response: Message = await self._call(name, request, owner_of(call))
+            response: Message = await self._call_registry(name, request, owner_of(call))
         except StreamlogError as error:
             if error.reason is Reason.PERMISSION_DENIED and isinstance(call.permit, UserPermit):
                 call.permit.audit_denial(error)
             raise
         return response.SerializeToString()
 
-    async def _answer(
-        self, name: str, at: Partition | None, request: Message, owner: Owner | None
+    async def _handle_at_leader(
+        self, name: str, at: LocalPartition | None, request: Message, owner: Owner | None
     ) -> Any:
-        leader = None if at is None else self._coordinator(at)
-        context = Context(leader, self._parser, self._view, owner)
-        user, size_bytes = context.user, CALL_BYTES + request.ByteSize()
-        if not self._in_progress.fits(user, size_bytes):
-            why = f"the registry has too many calls in progress{self._in_progress.explain(user)}"
+        leader = None if at is None else self._local_coordinator(at)
+        context = RegistryCallContext(leader, self._parser, self._view, owner)
+        user = context.user
+        size_bytes = CALL_OVERHEAD_BYTES + request.ByteSize()
+        if not self._bytes_in_progress.may_take(user, size_bytes):
+            why = f"the registry has too many calls in progress{self._bytes_in_progress.explain_refusal(user)}"
             raise StreamlogError(Reason.OVERLOADED, why, retry_after_ms=100)
-        with self._in_progress.holding(user, size_bytes):
-            return await _ANSWERS[name](context, request)
+        with self._bytes_in_progress.holding(user, size_bytes):
+            return await _HANDLERS[name](context, request)
 
 
-def _class(method: str, suffix: str) -> type[Message]:
+def _message_class(method: str, suffix: str) -> type[Message]:
     kind: type[Message] = getattr(pb, method + suffix)
     return kind
 
 
-def _check(method: str, request: Any) -> None:
+def _check_request(method: str, request: Any) -> None:
     """Refuse a request that is invalid in any state, before it is forwarded or creates the topic."""
     subject = getattr(request, "subject", None)
     if subject is not None and not (subject == ALL_SUBJECTS and method.endswith("Config")):
-        check_subject(subject)
+        check_subject_name(subject)
     if hasattr(request, "schema"):
         lookups.check_size(request.schema.text)
     if (size_bytes := request.ByteSize()) > REQUEST_BYTES_MAX:

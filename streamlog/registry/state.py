@@ -7,10 +7,10 @@ from itertools import takewhile
 from operator import attrgetter
 from typing import Final, NamedTuple
 
-from replication.runtime.machine import Decision, StateMachine
+from replication.runtime.machine import CommandDecision, StateMachine
 from replication.types import Position
 from streamlog.model.sorted_items import SortedItems
-from streamlog.model.subjects import ALL_SUBJECTS, ENTRY_BYTES
+from streamlog.model.subjects import ALL_SUBJECTS, ENTRY_OVERHEAD_BYTES
 from streamlog.registry.v1.registry_pb2 import (
     RegistryChange,
     RegistrySnapshot,
@@ -21,7 +21,7 @@ from streamlog.registry.v1.registry_pb2 import (
 from streamlog.v1 import schema_service_pb2 as pb
 
 
-class Reference(NamedTuple):
+class VersionReference(NamedTuple):
     """A schema's reference to a version of a subject, with the name that the schema uses for it."""
 
     name: str
@@ -29,20 +29,22 @@ class Reference(NamedTuple):
     version: int
 
 
-class Content(NamedTuple):
+class SchemaContent(NamedTuple):
     """A schema's type, text and references. Registering equal contents gives the same id."""
 
     schema_type: pb.SchemaType
     text: str
-    references: tuple[Reference, ...] = ()
+    references: tuple[VersionReference, ...] = ()
 
     @classmethod
-    def of(cls, schema: pb.Schema) -> Content:
+    def from_proto(cls, schema: pb.Schema) -> SchemaContent:
         """Build the content from a protobuf `Schema`."""
-        references = (Reference(ref.name, ref.subject, ref.version) for ref in schema.references)
+        references = (
+            VersionReference(ref.name, ref.subject, ref.version) for ref in schema.references
+        )
         return cls(schema.schema_type, schema.text, tuple(references))
 
-    def message(self) -> pb.Schema:
+    def to_proto(self) -> pb.Schema:
         """Return the content as a protobuf `Schema`."""
         references = (pb.SchemaReference(**each._asdict()) for each in self.references)
         return pb.Schema(schema_type=self.schema_type, text=self.text, references=references)
@@ -50,27 +52,29 @@ class Content(NamedTuple):
     def size_bytes(self) -> int:
         """Return the bytes that the schema counts toward the size limit of the registry."""
         names = sum(len(each.name.encode()) for each in self.references)
-        return len(self.text.encode()) + names + ENTRY_BYTES * len(self.references)
+        return len(self.text.encode()) + names + ENTRY_OVERHEAD_BYTES * len(self.references)
 
 
-class Entry(NamedTuple):
+class RegistrySchemaEntry(NamedTuple):
     """A registered schema with its id, and the user whose share of the registry it counts against."""
 
     schema_id: int
-    content: Content
+    content: SchemaContent
     user: str
 
     @classmethod
-    def of(cls, stored: StoredSchema) -> Entry:
+    def from_stored(cls, stored: StoredSchema) -> RegistrySchemaEntry:
         """Build a registered schema from its stored protobuf form."""
-        return cls(stored.schema_id, Content.of(stored.schema), stored.user)
+        return cls(stored.schema_id, SchemaContent.from_proto(stored.schema), stored.user)
 
-    def stored(self) -> StoredSchema:
+    def to_stored(self) -> StoredSchema:
         """Return the form in which the schema is stored."""
-        return StoredSchema(schema_id=self.schema_id, schema=self.content.message(), user=self.user)
+        return StoredSchema(
+            schema_id=self.schema_id, schema=self.content.to_proto(), user=self.user
+        )
 
 
-class Version(NamedTuple):
+class RegistryVersionEntry(NamedTuple):
     """One version of a subject, and the user whose share of the registry it counts against."""
 
     subject: str
@@ -85,12 +89,12 @@ class Version(NamedTuple):
         return self.subject, self.number
 
     @classmethod
-    def of(cls, stored: StoredVersion) -> Version:
+    def from_stored(cls, stored: StoredVersion) -> RegistryVersionEntry:
         """Build a version from its stored protobuf form."""
         each = stored.version
         return cls(each.subject, each.version, each.schema_id, each.deleted, stored.user)
 
-    def message(self) -> pb.SubjectVersion:
+    def to_proto(self) -> pb.SubjectVersion:
         """Return the version as clients see it."""
         return pb.SubjectVersion(
             subject=self.subject,
@@ -99,12 +103,12 @@ class Version(NamedTuple):
             deleted=self.deleted,
         )
 
-    def stored(self) -> StoredVersion:
+    def to_stored(self) -> StoredVersion:
         """Return the form in which the version is stored."""
-        return StoredVersion(version=self.message(), user=self.user)
+        return StoredVersion(version=self.to_proto(), user=self.user)
 
 
-class _Link(NamedTuple):
+class _ReferenceLink(NamedTuple):
     """An index entry which says that the schema `schema_id` refers to a version of a subject."""
 
     subject: str
@@ -112,12 +116,12 @@ class _Link(NamedTuple):
     schema_id: int
 
 
-_BUILT_IN: Final = pb.SubjectConfig(
+_BUILT_IN_CONFIG: Final = pb.SubjectConfig(
     compatibility=pb.COMPATIBILITY_LEVEL_BACKWARD, normalize=False, mode=pb.SUBJECT_MODE_READWRITE
 )
 
 
-class State(NamedTuple):
+class RegistryState(NamedTuple):
     """All schemas, versions and settings. A lookup by id or by version is a binary search.
 
     Invariant: every version names an existing schema, and every schema has a version.
@@ -127,41 +131,45 @@ class State(NamedTuple):
     """
 
     last_schema_id: int
-    schemas: SortedItems[Entry]
-    versions: SortedItems[Version]
+    schemas: SortedItems[RegistrySchemaEntry]
+    versions: SortedItems[RegistryVersionEntry]
     configs: SortedItems[StoredConfig]
-    by_content: SortedItems[Entry]
-    by_schema: SortedItems[Version]
-    links: SortedItems[_Link]
-    holdings: Mapping[str, int]
+    schemas_by_content: SortedItems[RegistrySchemaEntry]
+    versions_by_schema: SortedItems[RegistryVersionEntry]
+    reference_links: SortedItems[_ReferenceLink]
+    bytes_by_user: Mapping[str, int]
     """The bytes that each user holds of the registry's size."""
 
-    def content(self, schema_id: int) -> Content:
+    def content_of(self, schema_id: int) -> SchemaContent:
         """Return the schema with this id, which must exist."""
         entry = self.schemas.get(schema_id)
         assert entry is not None
         return entry.content
 
-    def id_of(self, content: Content) -> int | None:
+    def id_of(self, content: SchemaContent) -> int | None:
         """Return the lowest id with this content. Only an import can give a content a second id."""
-        entry = next(self.by_content.starting_at((content,)), None)
+        entry = next(self.schemas_by_content.starting_at((content,)), None)
         return entry.schema_id if entry is not None and entry.content == content else None
 
-    def versions_of(self, subject: str, *, include_deleted: bool = False) -> list[Version]:
+    def versions_of(
+        self, subject: str, *, include_deleted: bool = False
+    ) -> list[RegistryVersionEntry]:
         """Return the subject's versions, oldest first."""
         own = takewhile(lambda each: each.subject == subject, self.versions.starting_at((subject,)))
         return [each for each in own if include_deleted or not each.deleted]
 
-    def uses_of(self, schema_id: int, start: tuple[str, int] = ("", 0)) -> Iterator[Version]:
+    def versions_with_schema(
+        self, schema_id: int, start: tuple[str, int] = ("", 0)
+    ) -> Iterator[RegistryVersionEntry]:
         """Iterate over the versions that have this schema, beginning at `start` (subject, number)."""
-        following = self.by_schema.starting_at((schema_id, *start))
+        following = self.versions_by_schema.starting_at((schema_id, *start))
         return takewhile(lambda each: each.schema_id == schema_id, following)
 
-    def referrers_of(self, version: Version) -> Iterator[int]:
+    def referrers_of(self, version: RegistryVersionEntry) -> Iterator[int]:
         """Iterate over the ids of the schemas that refer to this version directly."""
         key = version.key
         links = takewhile(
-            lambda each: (each.subject, each.number) == key, self.links.starting_at(key)
+            lambda each: (each.subject, each.number) == key, self.reference_links.starting_at(key)
         )
         return (each.schema_id for each in links)
 
@@ -174,35 +182,38 @@ class State(NamedTuple):
 
     def effective_config(self, subject: str) -> pb.SubjectConfig:
         """Return the settings that apply to a subject, with every field set."""
-        config, defaults = pb.SubjectConfig(), self.own_config(ALL_SUBJECTS)
-        for each in (_BUILT_IN, defaults, self.own_config(subject)):
+        config = pb.SubjectConfig()
+        defaults = self.own_config(ALL_SUBJECTS)
+        for each in (_BUILT_IN_CONFIG, defaults, self.own_config(subject)):
             config.MergeFrom(each)
         if defaults.mode == pb.SUBJECT_MODE_READONLY_OVERRIDE:
             config.mode = defaults.mode
         return config
 
 
-Command = Callable[[State], Decision[RegistryChange]]
+Command = Callable[[RegistryState], CommandDecision[RegistryChange]]
 """A function of `decisions` with all arguments bound except the state."""
 
 
-class RegistryMachine(StateMachine[State, Command, RegistryChange]):
+class RegistryMachine(StateMachine[RegistryState, Command, RegistryChange]):
     """The state machine of `__schemas`."""
 
-    def initial(self) -> State:
+    def initial(self) -> RegistryState:
         return self.restore(b"")
 
-    def decide(self, state: State, command: Command) -> Decision[RegistryChange]:
+    def decide(self, state: RegistryState, command: Command) -> CommandDecision[RegistryChange]:
         return command(state)
 
-    def replay(self, state: State, record: RegistryChange, offset: Position) -> State:
+    def replay(
+        self, state: RegistryState, record: RegistryChange, offset: Position
+    ) -> RegistryState:
         match record.WhichOneof("kind"):
             case "schema_added":
-                return _with_schema(state, Entry.of(record.schema_added))
+                return _with_schema(state, RegistrySchemaEntry.from_stored(record.schema_added))
             case "schema_removed":
                 return _without_schema(state, record.schema_removed)
             case "version_stored":
-                return _with_version(state, Version.of(record.version_stored))
+                return _with_version(state, RegistryVersionEntry.from_stored(record.version_stored))
             case "version_removed":
                 removed = record.version_removed
                 return _without_version(state, removed.subject, removed.version)
@@ -217,27 +228,27 @@ class RegistryMachine(StateMachine[State, Command, RegistryChange]):
     def decode(self, data: bytes) -> RegistryChange:
         return RegistryChange.FromString(data)
 
-    def snapshot(self, state: State) -> bytes:
+    def snapshot(self, state: RegistryState) -> bytes:
         return RegistrySnapshot(
             last_schema_id=state.last_schema_id,
-            schemas=map(Entry.stored, state.schemas),
-            versions=map(Version.stored, state.versions),
+            schemas=map(RegistrySchemaEntry.to_stored, state.schemas),
+            versions=map(RegistryVersionEntry.to_stored, state.versions),
             configs=state.configs,
         ).SerializeToString(deterministic=True)
 
-    def restore(self, data: bytes) -> State:
+    def restore(self, data: bytes) -> RegistryState:
         snapshot = RegistrySnapshot.FromString(data)
-        schemas = list(map(Entry.of, snapshot.schemas))
-        versions = list(map(Version.of, snapshot.versions))
-        configs = list(map(_detached, snapshot.configs))
+        schemas = list(map(RegistrySchemaEntry.from_stored, snapshot.schemas))
+        versions = list(map(RegistryVersionEntry.from_stored, snapshot.versions))
+        configs = list(map(_copy_config, snapshot.configs))
         holdings: dict[str, int] = {}
         for user, size_bytes in (
             *((each.user, each.content.size_bytes()) for each in schemas),
-            *((each.user, ENTRY_BYTES) for each in versions),
-            *((each.user, ENTRY_BYTES) for each in configs),
+            *((each.user, ENTRY_OVERHEAD_BYTES) for each in versions),
+            *((each.user, ENTRY_OVERHEAD_BYTES) for each in configs),
         ):
             holdings[user] = holdings.get(user, 0) + size_bytes
-        return State(
+        return RegistryState(
             snapshot.last_schema_id,
             SortedItems.of(attrgetter("schema_id"), schemas),
             SortedItems.of(attrgetter("subject", "number"), versions),
@@ -249,68 +260,74 @@ class RegistryMachine(StateMachine[State, Command, RegistryChange]):
         )
 
 
-def _detached(config: StoredConfig) -> StoredConfig:
+def _copy_config(config: StoredConfig) -> StoredConfig:
     """Copy a part of a message, because the part would keep the whole message in memory."""
     return StoredConfig.FromString(config.SerializeToString())
 
 
-def _links_of(entry: Entry) -> list[_Link]:
+def _links_of(entry: RegistrySchemaEntry) -> list[_ReferenceLink]:
     """Return the schema's distinct links. It may refer to one version under several names."""
-    links = (_Link(ref.subject, ref.version, entry.schema_id) for ref in entry.content.references)
+    links = (
+        _ReferenceLink(ref.subject, ref.version, entry.schema_id)
+        for ref in entry.content.references
+    )
     return list(dict.fromkeys(links))
 
 
-def _charged(state: State, user: str, size_bytes: int) -> State:
+def _charge_user(state: RegistryState, user: str, size_bytes: int) -> RegistryState:
     """Return the state with `size_bytes`, which may be negative, added to the user's usage."""
-    holdings = dict(state.holdings)
+    holdings = dict(state.bytes_by_user)
     if held := holdings.pop(user, 0) + size_bytes:
         holdings[user] = held
-    return state._replace(holdings=holdings)
+    return state._replace(bytes_by_user=holdings)
 
 
-def _with_schema(state: State, entry: Entry) -> State:
-    links = state.links
+def _with_schema(state: RegistryState, entry: RegistrySchemaEntry) -> RegistryState:
+    links = state.reference_links
     for link in _links_of(entry):
         links = links.with_item(link)
-    return _charged(state, entry.user, entry.content.size_bytes())._replace(
+    return _charge_user(state, entry.user, entry.content.size_bytes())._replace(
         last_schema_id=max(state.last_schema_id, entry.schema_id),
         schemas=state.schemas.with_item(entry),
-        by_content=state.by_content.with_item(entry),
-        links=links,
+        schemas_by_content=state.schemas_by_content.with_item(entry),
+        reference_links=links,
     )
 
 
-def _without_schema(state: State, schema_id: int) -> State:
-    entry, links = state.schemas.get(schema_id), state.links
+def _without_schema(state: RegistryState, schema_id: int) -> RegistryState:
+    entry = state.schemas.get(schema_id)
+    links = state.reference_links
     assert entry is not None
     for link in _links_of(entry):
         links = links.without(link)
-    return _charged(state, entry.user, -entry.content.size_bytes())._replace(
+    return _charge_user(state, entry.user, -entry.content.size_bytes())._replace(
         schemas=state.schemas.without(entry),
-        by_content=state.by_content.without(entry),
-        links=links,
+        schemas_by_content=state.schemas_by_content.without(entry),
+        reference_links=links,
     )
 
 
-def _with_version(state: State, version: Version) -> State:
+def _with_version(state: RegistryState, version: RegistryVersionEntry) -> RegistryState:
     state = _without_version(state, version.subject, version.number)
-    return _charged(state, version.user, ENTRY_BYTES)._replace(
-        versions=state.versions.with_item(version), by_schema=state.by_schema.with_item(version)
+    return _charge_user(state, version.user, ENTRY_OVERHEAD_BYTES)._replace(
+        versions=state.versions.with_item(version),
+        versions_by_schema=state.versions_by_schema.with_item(version),
     )
 
 
-def _without_version(state: State, subject: str, number: int) -> State:
+def _without_version(state: RegistryState, subject: str, number: int) -> RegistryState:
     if (version := state.versions.get((subject, number))) is None:
         return state
-    return _charged(state, version.user, -ENTRY_BYTES)._replace(
-        versions=state.versions.without(version), by_schema=state.by_schema.without(version)
+    return _charge_user(state, version.user, -ENTRY_OVERHEAD_BYTES)._replace(
+        versions=state.versions.without(version),
+        versions_by_schema=state.versions_by_schema.without(version),
     )
 
 
-def _with_config(state: State, stored: StoredConfig) -> State:
+def _with_config(state: RegistryState, stored: StoredConfig) -> RegistryState:
     if (before := state.configs.get(stored.subject)) is not None:
-        state = _charged(state, before.user, -ENTRY_BYTES)
+        state = _charge_user(state, before.user, -ENTRY_OVERHEAD_BYTES)
     if not stored.config.ByteSize():
         return state._replace(configs=state.configs.without(stored))
-    state = _charged(state, stored.user, ENTRY_BYTES)
+    state = _charge_user(state, stored.user, ENTRY_OVERHEAD_BYTES)
     return state._replace(configs=state.configs.with_item(stored))

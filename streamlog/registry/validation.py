@@ -15,7 +15,7 @@ from contextlib import aclosing
 from functools import partial
 from typing import Final, Literal, NamedTuple, TypeVar
 
-from replication.ports import Worker
+from replication.ports import ComputeWorker
 from replication.tasks import TaskOwner
 from streamlog.client import compiled
 from streamlog.cluster.metadata.state import Topic
@@ -23,12 +23,12 @@ from streamlog.model.batch import KAFKA_FORMAT_VERSION, VERSION_MASK, BatchDraft
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.kafka_compression import decompress
 from streamlog.model.kafka_records import kafka_to_native
-from streamlog.model.record_set import inflate, new_decompressor
-from streamlog.model.subjects import ENTRY_BYTES
+from streamlog.model.record_set import decompress_payload, new_decompressor
+from streamlog.model.subjects import ENTRY_OVERHEAD_BYTES
 from streamlog.partitions.schema_rules import KeyAndValue
-from streamlog.registry.answers import Answers
-from streamlog.registry.lookups import Source
-from streamlog.registry.parsing import Parser
+from streamlog.registry.lookup_cache import RegistryLookupCache
+from streamlog.registry.lookups import SchemaWithReferences
+from streamlog.registry.parsing import CachingSchemaParser
 from streamlog.registry.service import SchemaService
 from streamlog.schemas import InvalidPayload, Schema, split_header
 from streamlog.schemas.header import HEADER_BYTES
@@ -37,21 +37,21 @@ from streamlog.v1.record_pb2 import RecordSet
 ON_LOOP_RECORDS_MAX: Final = 200
 ON_LOOP_BYTES_MAX: Final = 64 << 10
 """The largest batch whose schema ids are found on the event loop, which costs less than a thread."""
-SLICE_BYTES: Final = 32 << 10
+PAYLOAD_BYTES_PER_JOB: Final = 32 << 10
 """The payload bytes that one job validates. That takes a few milliseconds, unless one is larger."""
 PAYLOAD_OVERHEAD_BYTES: Final = 32
-SUBJECTS_BYTES_MAX: Final = 8 << 20
-ID_BYTES: Final = 100
-SOURCES_BYTES_MAX: Final = 16 << 20
+ID_CACHE_BYTES_MAX: Final = 8 << 20
+BYTES_PER_CACHED_ID: Final = 100
+SCHEMA_CACHE_BYTES_MAX: Final = 16 << 20
 
-Part = Literal["key", "value"]
+RecordPart = Literal["key", "value"]
 ResultT = TypeVar("ResultT")
 
 
-class _Column(NamedTuple):
+class _PartsBySchemaId(NamedTuple):
     """The keys or the values of some records, grouped by the schema id that they start with."""
 
-    part: Part
+    part: RecordPart
     checks_payloads: bool
     records: Sequence[KeyAndValue]
     indexes: dict[int | None, list[int]]
@@ -62,7 +62,7 @@ class _Violation(NamedTuple):
     """Why one record is refused."""
 
     index_: int
-    part: Part
+    part: RecordPart
     problem: str
     """The end of a sentence about the key or the value."""
     schema_id: int | None = None
@@ -85,17 +85,19 @@ class SchemaValidator:
     It implements `streamlog.partitions.schema_rules.SchemaRules`.
     """
 
-    def __init__(self, registry: SchemaService, worker: Worker, tasks: TaskOwner) -> None:
+    def __init__(self, registry: SchemaService, worker: ComputeWorker, tasks: TaskOwner) -> None:
         self._worker = worker
-        self._parser = Parser(worker, tasks)
+        self._parser = CachingSchemaParser(worker, tasks)
         """A parser apart from the registry's own, so that registrations never wait for producers."""
-        self._ids = Answers(
-            registry.ids_of,
-            lambda ids: ENTRY_BYTES + ID_BYTES * len(ids),
-            SUBJECTS_BYTES_MAX,
+        self._ids_by_subject = RegistryLookupCache(
+            registry.schema_ids_of,
+            lambda ids: ENTRY_OVERHEAD_BYTES + BYTES_PER_CACHED_ID * len(ids),
+            ID_CACHE_BYTES_MAX,
             tasks,
         )
-        self._sources = Answers(registry.source_of, _size_bytes, SOURCES_BYTES_MAX, tasks)
+        self._schemas_by_id = RegistryLookupCache(
+            registry.fetch_with_references, _size_bytes, SCHEMA_CACHE_BYTES_MAX, tasks
+        )
 
     async def check_batch(self, topic: Topic, draft: BatchDraft) -> None:
         """Raise StreamlogError unless all records of a well-formed batch may be stored."""
@@ -103,73 +105,89 @@ class SchemaValidator:
             draft.record_count <= ON_LOOP_RECORDS_MAX
             and draft.uncompressed_bytes <= ON_LOOP_BYTES_MAX
         )
-        pieces, first = _pieces(draft), 0
+        pieces = _iterate_record_chunks(draft)
+        first = 0
         while first < draft.record_count:
-            columns = await self._run(lambda: _columns(topic, next(pieces)), on_loop=is_small)
-            async with aclosing(self._violations(topic, columns)) as violations:
+            columns = await self._run_on_loop_or_worker(
+                lambda: _group_by_schema_id(topic, next(pieces)), on_loop=is_small
+            )
+            async with aclosing(self._find_violations(topic, columns)) as violations:
                 async for violation in violations:
                     index = first + violation.index_
                     which = f"the record at index {index} of the batch"
                     raise violation.error(topic, which, index)
             first += len(columns[0].records)
 
-    async def refusals(
+    async def find_invalid_records(
         self, topic: Topic, records: Sequence[KeyAndValue], which: str = "the record"
     ) -> dict[int, StreamlogError]:
         """Return an error for each record that may not be stored, by the record's index."""
         is_small = len(records) <= ON_LOOP_RECORDS_MAX
-        columns = await self._run(partial(_columns, topic, records), on_loop=is_small)
+        columns = await self._run_on_loop_or_worker(
+            partial(_group_by_schema_id, topic, records), on_loop=is_small
+        )
         try:
             return {
                 violation.index_: violation.error(topic, which)
-                async for violation in self._violations(topic, columns)
+                async for violation in self._find_violations(topic, columns)
             }
         except StreamlogError as error:
             return dict.fromkeys(range(len(records)), error)
 
-    async def _run(self, work: Callable[[], ResultT], *, on_loop: bool) -> ResultT:
+    async def _run_on_loop_or_worker(
+        self, work: Callable[[], ResultT], *, on_loop: bool
+    ) -> ResultT:
         return work() if on_loop else await self._worker.run(work)
 
-    async def _violations(
-        self, topic: Topic, columns: list[_Column]
+    async def _find_violations(
+        self, topic: Topic, columns: list[_PartsBySchemaId]
     ) -> AsyncGenerator[_Violation, None]:
         for column in columns:
-            part, subject = column.part, f"{topic.name}-{column.part}"
+            part = column.part
+            subject = f"{topic.name}-{column.part}"
             wanted = {each for each in column.indexes if each is not None}
-            registered = await self._ids.get(subject, wanted.issubset) if wanted else wanted
+            registered = (
+                await self._ids_by_subject.get(subject, wanted.issubset) if wanted else wanted
+            )
             for schema_id, indexes in column.indexes.items():
                 if schema_id is None or schema_id not in registered:
-                    problem = _not_registered(subject, schema_id, has_versions=bool(registered))
+                    problem = _describe_unregistered_id(
+                        subject, schema_id, has_versions=bool(registered)
+                    )
                     for index in indexes:
                         yield _Violation(index, part, problem, schema_id)
                 elif column.checks_payloads:
-                    schema = await self._parser.parse(await self._sources.get(schema_id))
+                    schema = await self._parser.parse(await self._schemas_by_id.get(schema_id))
                     left = indexes[::-1]
                     while left:
-                        check = partial(_check_slice, column, schema_id, schema, left)
-                        for violation in await self._parser.run(check):
+                        check = partial(_check_payload_slice, column, schema_id, schema, left)
+                        for violation in await self._parser.run_job(check):
                             yield violation
 
 
-def _pieces(draft: BatchDraft) -> Iterator[Sequence[KeyAndValue]]:
+def _iterate_record_chunks(draft: BatchDraft) -> Iterator[Sequence[KeyAndValue]]:
     """Return the batch's records in pieces. A batch in Kafka's format may have a million."""
     if draft.format_and_flags & VERSION_MASK != KAFKA_FORMAT_VERSION:
         plain = draft.payload
         if draft.codec:
-            plain = inflate(plain, draft.codec, draft.uncompressed_bytes, new_decompressor())
+            plain = decompress_payload(
+                plain, draft.codec, draft.uncompressed_bytes, new_decompressor()
+            )
         yield RecordSet.FromString(plain).records
         return
-    plain, at = decompress(draft.payload, draft.codec), 0
+    plain = decompress(draft.payload, draft.codec)
+    at = 0
     while at < len(plain):
         piece = compiled.codec.kafka_to_native(plain, at) if compiled.codec else None
         serialized, _, _, at = piece or kafka_to_native(plain, at)
         yield RecordSet.FromString(serialized).records
 
 
-def _columns(topic: Topic, records: Sequence[KeyAndValue]) -> list[_Column]:
+def _group_by_schema_id(topic: Topic, records: Sequence[KeyAndValue]) -> list[_PartsBySchemaId]:
     """Group the keys, the values or both by their ids, according to the topic's settings."""
-    columns, config = [], topic.config
-    levels: dict[Part, str] = {
+    columns = []
+    config = topic.config
+    levels: dict[RecordPart, str] = {
         "key": config.key_schema_validation,
         "value": config.value_schema_validation,
     }
@@ -184,11 +202,11 @@ def _columns(topic: Topic, records: Sequence[KeyAndValue]) -> list[_Column]:
         for header, found in by_header.items():
             split = split_header(header)
             indexes.setdefault(None if split is None else split[0], []).extend(found)
-        columns.append(_Column(part, level == "payload", records, indexes))
+        columns.append(_PartsBySchemaId(part, level == "payload", records, indexes))
     return columns
 
 
-def _not_registered(subject: str, schema_id: int | None, *, has_versions: bool) -> str:
+def _describe_unregistered_id(subject: str, schema_id: int | None, *, has_versions: bool) -> str:
     if schema_id is None:
         return (
             "does not start with a schema id; write it with a serializer that uses the schema"
@@ -204,11 +222,12 @@ def _not_registered(subject: str, schema_id: int | None, *, has_versions: bool) 
     )
 
 
-def _check_slice(
-    column: _Column, schema_id: int, schema: Schema, left: list[int]
+def _check_payload_slice(
+    column: _PartsBySchemaId, schema_id: int, schema: Schema, left: list[int]
 ) -> list[_Violation]:
     """Check the payloads whose indexes are at the end of `left`, and remove those indexes."""
-    violations, room_bytes = [], SLICE_BYTES
+    violations = []
+    room_bytes = PAYLOAD_BYTES_PER_JOB
     while left and room_bytes > 0:
         payload = getattr(column.records[index := left.pop()], column.part)[HEADER_BYTES:]
         room_bytes -= len(payload) + PAYLOAD_OVERHEAD_BYTES
@@ -221,6 +240,6 @@ def _check_slice(
     return violations
 
 
-def _size_bytes(source: Source) -> int:
+def _size_bytes(source: SchemaWithReferences) -> int:
     contents = (source.content, *(content for _, content in source.referenced))
-    return sum(ENTRY_BYTES + each.size_bytes() for each in contents)
+    return sum(ENTRY_OVERHEAD_BYTES + each.size_bytes() for each in contents)

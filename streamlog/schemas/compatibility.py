@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from enum import StrEnum
 
-from streamlog.schemas.limits import CHECK_STEPS_MAX, PROBLEMS_MAX, Budget, LimitExceeded
+from streamlog.schemas.limits import CHECK_STEPS_MAX, PROBLEMS_MAX, LimitExceeded, StepBudget
 from streamlog.schemas.schema import Comparison, Schema
 
 
@@ -47,11 +47,11 @@ def incompatibilities(
     """
     if level == Compatibility.NONE:
         return []
-    budget = Budget(CHECK_STEPS_MAX)
+    budget = StepBudget(CHECK_STEPS_MAX)
     versions = list(zip(earlier, names or ["the earlier schema"] * len(earlier), strict=True))
     for old, name in reversed(versions if level.transitive else versions[-1:]):
         try:
-            problems = _compare(level, new, old, name, budget)
+            problems = _compare_with_version(level, new, old, name, budget)
         except LimitExceeded as error:
             advice = "Simplify the schema, or use a compatibility level that checks less."
             return [f"The comparison with {name} {error}. {advice}"]
@@ -60,8 +60,8 @@ def incompatibilities(
     return []
 
 
-def _compare(
-    level: Compatibility, new: Schema, old: Schema, name: str, budget: Budget
+def _compare_with_version(
+    level: Compatibility, new: Schema, old: Schema, name: str, budget: StepBudget
 ) -> list[str]:
     if new.schema_type != old.schema_type:
         change = f"The new schema has the type {new.schema_type}, but {name} has {old.schema_type}."

@@ -33,20 +33,20 @@ class InvalidPayload(ValueError):
     @property
     def field(self) -> str:
         """The path as text, such as `items[2].price`."""
-        return path_text(self.path)
+        return format_field_path(self.path)
 
     def __str__(self) -> str:
         subject = f"The field '{self.field}'" if self.path else "The value"
         return f"{subject} {self.problem}."
 
 
-def path_text(path: Iterable[str | int]) -> str:
+def format_field_path(path: Iterable[str | int]) -> str:
     """Join names with dots, and put indexes in brackets."""
     parts = (f"[{step}]" if isinstance(step, int) else f".{step}" for step in path)
-    return shortened("".join(parts).removeprefix("."))
+    return shorten("".join(parts).removeprefix("."))
 
 
-def shortened(text: str) -> str:
+def shorten(text: str) -> str:
     """Return the start and the end of a long text. The result can always be encoded as UTF-8."""
     if len(text) > _SHOWN_CHARACTERS:
         half = _SHOWN_CHARACTERS // 2
@@ -54,7 +54,7 @@ def shortened(text: str) -> str:
     return text.encode(errors="backslashreplace").decode()
 
 
-def shown(value: object) -> str:
+def short_repr(value: object) -> str:
     """Return a short form of any value, with JSON's words for null and the booleans."""
     if value is None or isinstance(value, bool):
         return {None: "null", True: "true", False: "false"}[value]
@@ -62,4 +62,4 @@ def shown(value: object) -> str:
         return "a very large number"
     if isinstance(value, date | time):
         return value.isoformat()
-    return shortened(_REPR.repr(value))
+    return shorten(_REPR.repr(value))

@@ -12,12 +12,12 @@ from decimal import Decimal
 from typing import Any, Final
 from uuid import UUID
 
-from streamlog.schemas.errors import InvalidSchema, shortened, shown
+from streamlog.schemas.errors import InvalidSchema, short_repr, shorten
 from streamlog.schemas.limits import DEPTH_MAX
 
-NOT_FINITE: Final = ("NaN", "Infinity", "-Infinity")
+NON_FINITE_FLOAT_NAMES: Final = ("NaN", "Infinity", "-Infinity")
 """The strings that stand for the floats that JSON lacks."""
-_TOO_DEEP: Final = f"is nested deeper than the limit of {DEPTH_MAX} levels"
+_TOO_DEEP_PROBLEM: Final = f"is nested deeper than the limit of {DEPTH_MAX} levels"
 _DIGITS_MAX: Final = 400
 
 
@@ -33,7 +33,7 @@ def loads(text: str) -> Any:
         where = f"line {error.lineno}, column {error.colno}"
         raise InvalidJson(f"is not JSON ({where}: {error.msg})") from None
     except RecursionError:
-        raise InvalidJson(_TOO_DEEP) from None
+        raise InvalidJson(_TOO_DEEP_PROBLEM) from None
     if text.count("[") + text.count("{") > DEPTH_MAX:
         _check_depth(value)
     return value
@@ -58,7 +58,7 @@ def dumps(value: Any, *, sort_keys: bool = False) -> str:
     )
 
 
-def json_scalar(value: Any) -> Any:
+def to_json_scalar(value: Any) -> Any:
     """Return a string for bytes and for a float that is not finite, and any other value as it is."""
     if type(value) is bytes:
         return base64.b64encode(value).decode()
@@ -74,8 +74,8 @@ def as_json_text(value: Any) -> Any:
     if isinstance(value, Decimal | UUID):
         return str(value)
     if isinstance(value, bytes):
-        return json_scalar(value)
-    raise TypeError(f"JSON has no type for {shown(value)}")
+        return to_json_scalar(value)
+    raise TypeError(f"JSON has no type for {short_repr(value)}")
 
 
 def shortest_float32(number: float) -> float:
@@ -105,20 +105,24 @@ def _check_depth(value: Any) -> None:
         ]
         if not level:
             return
-    raise InvalidJson(_TOO_DEEP)
+    raise InvalidJson(_TOO_DEEP_PROBLEM)
 
 
-def _float(text: str) -> float:
+def _parse_finite_float(text: str) -> float:
     number = float(text)
     if not math.isfinite(number):
-        raise InvalidJson(f"contains {shortened(text)}, which is not a finite number")
+        raise InvalidJson(f"contains {shorten(text)}, which is not a finite number")
     return number
 
 
-def _integer(text: str) -> int:
+def _parse_limited_integer(text: str) -> int:
     if len(text) > _DIGITS_MAX:
         raise InvalidJson(f"contains a number with more than the limit of {_DIGITS_MAX} digits")
     return int(text)
 
 
-_DECODER: Final = json.JSONDecoder(parse_float=_float, parse_int=_integer, parse_constant=_float)
+_DECODER: Final = json.JSONDecoder(
+    parse_float=_parse_finite_float,
+    parse_int=_parse_limited_integer,
+    parse_constant=_parse_finite_float,
+)

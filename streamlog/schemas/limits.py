@@ -28,7 +28,7 @@ class LimitExceeded(Exception):
     """
 
 
-class Budget:
+class StepBudget:
     """Counts down the steps that a piece of work may still take."""
 
     __slots__ = ("_left", "_steps")
@@ -45,10 +45,10 @@ class Budget:
             raise LimitExceeded(f"is nested deeper than the limit of {DEPTH_MAX} levels")
 
 
-def payload_budget(size_bytes: int, extra: int = 0) -> Budget:
+def payload_budget(size_bytes: int, extra: int = 0) -> StepBudget:
     """Return the budget for reading a payload.
 
     It grows with the size, so a batch of many tiny payloads cannot cost much more than its bytes.
     """
     steps = PAYLOAD_STEPS_BASE + PAYLOAD_STEPS_PER_BYTE * size_bytes + extra
-    return Budget(min(steps, PAYLOAD_STEPS_MAX))
+    return StepBudget(min(steps, PAYLOAD_STEPS_MAX))

@@ -7,7 +7,7 @@ from types import MappingProxyType
 from typing import Any
 
 from streamlog.model.subjects import REFERENCED_BYTES_MAX, REFERENCES_MAX
-from streamlog.schemas.errors import InvalidSchema, shown
+from streamlog.schemas.errors import InvalidSchema, short_repr
 from streamlog.schemas.schema import Schema, SchemaType, check_size
 
 
@@ -34,7 +34,7 @@ def parse(
     check_size(text, "The schema")
     _check_references(schema_type, references)
     try:
-        schema = _format(schema_type)(text, references)
+        schema = _schema_class_for(schema_type)(text, references)
     except ModuleNotFoundError as error:
         advice = "It is in the extra `schemas`. In a clone of streamlog, run: pip install '.[all]'"
         raise ModuleNotFoundError(
@@ -48,7 +48,7 @@ def parse(
     return schema
 
 
-def _format(schema_type: str) -> Callable[[str, Mapping[str, Any]], Schema]:
+def _schema_class_for(schema_type: str) -> Callable[[str, Mapping[str, Any]], Schema]:
     if schema_type == SchemaType.AVRO:
         from streamlog.schemas.avro.schema import AvroSchema
 
@@ -61,7 +61,7 @@ def _format(schema_type: str) -> Callable[[str, Mapping[str, Any]], Schema]:
         from streamlog.schemas.json_schema.schema import JsonSchema
 
         return JsonSchema
-    name = shown(str(schema_type))
+    name = short_repr(str(schema_type))
     raise InvalidSchema(f"The schema type {name} is not supported. Use AVRO, PROTOBUF or JSON.")
 
 
@@ -69,7 +69,7 @@ def _check_references(schema_type: str, references: Mapping[str, Schema]) -> Non
     for name, other in references.items():
         if other.schema_type != schema_type:
             raise InvalidSchema(
-                f"The reference {shown(name)} has the type {other.schema_type}. "
+                f"The reference {short_repr(name)} has the type {other.schema_type}. "
                 f"It must have the type {schema_type}, like the schema that refers to it."
             )
     sizes: dict[tuple[str, bytes], int] = {}

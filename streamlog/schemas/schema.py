@@ -12,7 +12,7 @@ from typing import Any, ClassVar, Self, TypeVar
 
 from streamlog.model.subjects import SCHEMA_BYTES_MAX
 from streamlog.schemas.errors import InvalidPayload, InvalidSchema
-from streamlog.schemas.limits import Budget
+from streamlog.schemas.limits import StepBudget
 
 T = TypeVar("T")
 
@@ -29,15 +29,15 @@ class SchemaType(StrEnum):
 class Comparison:
     """One direction of a compatibility check, in which a reader must read a writer's data."""
 
-    backward: bool
+    is_backward: bool
     """True if the reader is the new schema, and False if the writer is."""
-    earlier: str
+    earlier_name: str
     """The name of the earlier schema in messages, such as "version 3"."""
-    budget: Budget
+    budget: StepBudget
 
     def old_and_new(self, reader: T, writer: T) -> tuple[T, T]:
         """Order a part of the reader and a part of the writer by age."""
-        return (writer, reader) if self.backward else (reader, writer)
+        return (writer, reader) if self.is_backward else (reader, writer)
 
 
 class Schema(ABC):

@@ -9,15 +9,15 @@ from __future__ import annotations
 from typing import Any
 
 from streamlog.schemas.avro.schema import AvroSchema
-from streamlog.schemas.avro.types import Type
-from streamlog.schemas.json_schema.nodes import Node
+from streamlog.schemas.avro.types import AvroType
+from streamlog.schemas.json_schema.nodes import JsonSchemaNode
 from streamlog.schemas.json_schema.schema import JsonSchema
 from streamlog.schemas.protobuf import wire
 from streamlog.schemas.protobuf.schema import ProtobufSchema
 from streamlog.schemas.schema import Schema
 
 
-def structure_of(schema: Schema, payload: bytes) -> Type | Node | Any:
+def structure_of(schema: Schema, payload: bytes) -> AvroType | JsonSchemaNode | Any:
     """Return the Avro type, the JSON Schema node or the Protobuf descriptor of a payload.
 
     Only Protobuf looks at the payload, whose first bytes select one of the schema's messages.
@@ -28,10 +28,10 @@ def structure_of(schema: Schema, payload: bytes) -> Type | Node | Any:
     if isinstance(schema, AvroSchema | JsonSchema):
         return schema._root  # noqa: SLF001  # This module is a part of the formats.
     assert isinstance(schema, ProtobufSchema)
-    return schema._class(tuple(wire.read_indexes(payload)[0])).DESCRIPTOR  # noqa: SLF001
+    return schema._message_class_at(tuple(wire.read_indexes(payload)[0])).DESCRIPTOR  # noqa: SLF001
 
 
 def message_of(schema: Schema, payload: bytes) -> Any:
     """Return the payload of a Protobuf schema as a message object, or raise `InvalidPayload`."""
     assert isinstance(schema, ProtobufSchema)
-    return schema._parse(payload)  # noqa: SLF001
+    return schema._parse_payload(payload)  # noqa: SLF001

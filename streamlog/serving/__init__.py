@@ -2,7 +2,7 @@
 
 - `handlers` wraps a service's methods as handlers that take and return bytes.
 - `error_mapping` translates internal errors into the errors that clients receive.
-- `by_listener` binds a service to its caller's listener and permissions.
+- `caller_bound` binds a service to its caller's listener and permissions.
 - `budget` bounds the memory that is held for clients.
 - `turns` lets the addresses of clients take turns at expensive work.
 - `duplex` runs both halves of a stream, and `results` sends results as they become ready.

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 
-from streamlog.model.shares import ANONYMOUS, Shares
+from streamlog.model.shares import ANONYMOUS, SharedLimit
 
 
 class ByteBudget:
@@ -19,9 +19,9 @@ class ByteBudget:
     """
 
     def __init__(self, limit: int) -> None:
-        self.waits = 0
+        self.wait_count = 0
         """How many calls of `take` had to wait."""
-        self._shares = Shares(limit)
+        self._shares = SharedLimit(limit)
         self._waiters: dict[str, deque[tuple[int, asyncio.Future[None]]]] = {}
         """The waiting calls of each user, with the users in turn order. No queue is empty."""
 
@@ -42,7 +42,7 @@ class ByteBudget:
 
     def fits(self, size: int, user: str = ANONYMOUS) -> bool:
         """Return whether the user can take `size` bytes now."""
-        if self._waiters and (user in self._waiters or not self._may_go(user)):
+        if self._waiters and (user in self._waiters or not self._may_go_next(user)):
             return False
         return self._has_room(size, user)
 
@@ -52,16 +52,16 @@ class ByteBudget:
         if (not self._waiters and shares.used + size <= shares.limit) or self.fits(size, user):
             shares.take(user, size)
             return
-        self.waits += 1
+        self.wait_count += 1
         waiter: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._waiters.setdefault(user, deque()).append((size, waiter))
         try:
             await waiter
         except asyncio.CancelledError:
             if waiter.done() and not waiter.cancelled():
-                self.give(size, user)
+                self.give_back(size, user)
             else:
-                self._wake()
+                self._serve_waiters()
             raise
 
     def overdraw(self, size: int, user: str = ANONYMOUS) -> None:
@@ -71,27 +71,27 @@ class ByteBudget:
     def set_limit(self, limit: int) -> None:
         """Change the limit. Bytes that are already taken stay taken."""
         self._shares.limit = limit
-        self._wake()
+        self._serve_waiters()
 
-    def give(self, size: int, user: str = ANONYMOUS) -> None:
+    def give_back(self, size: int, user: str = ANONYMOUS) -> None:
         """Give back `size` bytes that the user took."""
         self._shares.take(user, -size)
-        assert self._shares.held(user) >= 0, (user, size)
+        assert self._shares.held_by(user) >= 0, (user, size)
         if self._waiters:
-            self._wake()
+            self._serve_waiters()
 
     def _has_room(self, size: int, user: str) -> bool:
         shares = self._shares
         if shares.used == 0 or shares.used + size <= shares.limit:
             return True
-        return shares.room(user) >= max(size, 1)
+        return shares.available_to(user) >= max(size, 1)
 
-    def _may_go(self, user: str) -> bool:
+    def _may_go_next(self, user: str) -> bool:
         """Return whether it is the user's turn, or the user may overtake. There must be waiters."""
         first = next(iter(self._waiters))
-        return user == first or self._shares.held(user) < self._shares.held(first)
+        return user == first or self._shares.held_by(user) < self._shares.held_by(first)
 
-    def _wake(self) -> None:
+    def _serve_waiters(self) -> None:
         while self._waiters and (user := self._next_user()) is not None:
             queue = self._waiters[user]
             size, waiter = queue.popleft()
@@ -108,6 +108,6 @@ class ByteBudget:
         """Return a user whose first waiting call can be served or was cancelled."""
         for user, queue in self._waiters.items():
             size, waiter = queue[0]
-            if waiter.done() or (self._may_go(user) and self._has_room(size, user)):
+            if waiter.done() or (self._may_go_next(user) and self._has_room(size, user)):
                 return user
         return None

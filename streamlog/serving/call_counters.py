@@ -13,35 +13,42 @@ from streamlog.model.errors import StreamlogError
 class MethodCounters:
     """The call counts and durations of one method."""
 
-    begun: int = 0
-    open: int = 0
+    begun_calls: int = 0
+    open_calls: int = 0
     """The number of calls or streams that have not ended."""
-    ended: int = 0
-    ended_ms: float = 0.0
+    ended_calls: int = 0
+    total_duration_ms: float = 0.0
     """The total duration of the calls that have ended."""
 
 
 class CountedCall:
     """Counts one call as open, from its creation until `end`. It is also a context manager."""
 
-    __slots__ = ("_began_ms", "_clock", "_counters", "_name", "_refused")
+    __slots__ = ("_began_ms", "_clock", "_count_refusal", "_counters", "_name")
 
     def __init__(
-        self, name: str, counters: MethodCounters, clock: Clock, refused: Callable[[str, str], None]
+        self,
+        name: str,
+        counters: MethodCounters,
+        clock: Clock,
+        count_refusal: Callable[[str, str], None],
     ) -> None:
-        self._name, self._counters, self._clock, self._refused = name, counters, clock, refused
-        counters.begun += 1
-        counters.open += 1
+        self._name = name
+        self._counters = counters
+        self._clock = clock
+        self._count_refusal = count_refusal
+        counters.begun_calls += 1
+        counters.open_calls += 1
         self._began_ms = clock.monotonic_ms()
 
     def end(self, error: BaseException | None = None) -> None:
         """Count the call as ended, and as refused if the error is a StreamlogError."""
         counters = self._counters
-        counters.open -= 1
-        counters.ended += 1
-        counters.ended_ms += self._clock.monotonic_ms() - self._began_ms
+        counters.open_calls -= 1
+        counters.ended_calls += 1
+        counters.total_duration_ms += self._clock.monotonic_ms() - self._began_ms
         if isinstance(error, StreamlogError):
-            self._refused(self._name, error.reason.name)
+            self._count_refusal(self._name, error.reason.name)
 
     def __enter__(self) -> None:
         pass

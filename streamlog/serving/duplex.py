@@ -23,7 +23,8 @@ async def run_duplex(
     raised as CallFailed. Other exceptions pass through.
     """
     loop = asyncio.get_running_loop()
-    reading, writing = loop.create_task(reader), loop.create_task(writer)
+    reading = loop.create_task(reader)
+    writing = loop.create_task(writer)
     tasks = (reading, writing)
     try:
         await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)

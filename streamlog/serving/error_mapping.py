@@ -33,7 +33,9 @@ def to_streamlog_error(error: BaseException) -> StreamlogError:
         case GroupError():
             message = error.args[0] if error.args else str(error)
             # Each error of consumer groups has a public reason of the same name.
-            return StreamlogError(Reason[error.reason.name], str(message), _values(error))
+            return StreamlogError(
+                Reason[error.reason.name], str(message), _group_error_metadata(error)
+            )
         case replication_errors.NotLeader():
             # Callers that know the leader's address add it themselves.
             reason = Reason.NOT_LEADER if error.leader else Reason.LEADER_NOT_AVAILABLE
@@ -67,7 +69,7 @@ def to_streamlog_error(error: BaseException) -> StreamlogError:
             return StreamlogError(Reason.INTERNAL_ERROR, f"{type(error).__name__}; see the log")
 
 
-def _values(error: GroupError) -> dict[str, str]:
+def _group_error_metadata(error: GroupError) -> dict[str, str]:
     """Return the error's metadata, with the invalid value and the allowed range.
 
     The first affected partitions are listed as "topic_id/partition", separated by commas.
@@ -95,7 +97,8 @@ def to_proto(error: StreamlogError) -> error_pb2.Error:
 
 def from_proto(error: error_pb2.Error) -> StreamlogError:
     """Convert an error that another node has sent to a StreamlogError."""
-    values, after_ms = dict(sorted(error.metadata.items())), error.retry_after_ms
+    values = dict(sorted(error.metadata.items()))
+    after_ms = error.retry_after_ms
     return StreamlogError(Reason[error.reason], error.message, values, retry_after_ms=after_ms)
 
 

@@ -11,7 +11,7 @@ from typing import TypeVar
 
 from google.protobuf.message import Message
 
-from replication.ports import Call, ServerStream, StreamHandler, UnaryHandler
+from replication.ports import IncomingCall, ServerStream, StreamHandler, UnaryHandler
 from streamlog.cluster.calls import to_call_failed
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.serving.error_mapping import parse, to_streamlog_error
@@ -19,21 +19,21 @@ from streamlog.serving.error_mapping import parse, to_streamlog_error
 RequestT = TypeVar("RequestT", bound=Message)
 
 
-class Handlers:
+class HandlerFactory:
     """Wraps a node's service methods as gRPC handlers, and decides when they all accept calls.
 
     The listener is up before the node has joined its cluster, because nodes find each other through
-    it. Until `open`, calls end with METADATA_UNAVAILABLE, which clients retry.
+    it. Until `start_accepting`, calls end with METADATA_UNAVAILABLE, which clients retry.
     """
 
     def __init__(self) -> None:
         self._is_open = False
 
-    def open(self) -> None:
+    def start_accepting(self) -> None:
         """Accept calls from now on."""
         self._is_open = True
 
-    def close(self) -> None:
+    def stop_accepting(self) -> None:
         """Refuse new calls. Streams that are open end with the listener."""
         self._is_open = False
 
@@ -41,26 +41,26 @@ class Handlers:
         self, kind: type[RequestT], method: Callable[[RequestT], Awaitable[Message]]
     ) -> UnaryHandler:
         """Wrap a method whose answer does not depend on the caller."""
-        return self.with_call(kind, lambda _, request: method(request))
+        return self.unary_with_call(kind, lambda _, request: method(request))
 
-    def with_call(
+    def unary_with_call(
         self,
         kind: type[RequestT],
-        method: Callable[[Call, RequestT], Awaitable[Message]],
+        method: Callable[[IncomingCall, RequestT], Awaitable[Message]],
         *,
         early: bool = False,
     ) -> UnaryHandler:
-        """Wrap a method that also takes the call. With `early`, it is served before `open`, too."""
+        """Wrap a method that also takes the call. With `early`, it is served before `start_accepting`, too."""
 
-        async def handle(call: Call, data: bytes) -> bytes:
+        async def handle(call: IncomingCall, data: bytes) -> bytes:
             return (await method(call, parse(kind, data))).SerializeToString()
 
-        return self.of_bytes(handle, early=early)
+        return self.unary_of_bytes(handle, early=early)
 
-    def of_bytes(self, method: UnaryHandler, *, early: bool = False) -> UnaryHandler:
+    def unary_of_bytes(self, method: UnaryHandler, *, early: bool = False) -> UnaryHandler:
         """Wrap a method that parses its request and serializes its answer itself."""
 
-        async def handle(call: Call, data: bytes) -> bytes:
+        async def handle(call: IncomingCall, data: bytes) -> bytes:
             try:
                 if not early:
                     self._check_open()

@@ -26,12 +26,17 @@ def decode_token(token: str, call: str) -> str | None:
         ) from error
 
 
-def page_size(asked: int, most: int) -> int:
-    """Return the page size to use, which is `most` if `asked` is 0. Raises INVALID_REQUEST."""
-    if asked > most:
+def effective_page_size(requested: int, size_max: int) -> int:
+    """Return the page size to use, which is `size_max` if `requested` is 0. Raises INVALID_REQUEST."""
+    if requested > size_max:
         raise StreamlogError(
             Reason.INVALID_REQUEST,
-            f"page_size is {asked}, it must be 0 to {most}",
-            {"field": "page_size", "value": str(asked), "minimum": "0", "maximum": str(most)},
+            f"page_size is {requested}, it must be 0 to {size_max}",
+            {
+                "field": "page_size",
+                "value": str(requested),
+                "minimum": "0",
+                "maximum": str(size_max),
+            },
         )
-    return asked or most
+    return requested or size_max

@@ -13,32 +13,33 @@ from typing import Final, Generic, TypeVar
 from google.protobuf.message import Message
 
 from replication.ports import ServerStream
-from replication.tasks import end
+from replication.tasks import cancel_and_wait
 from replication.wakeup import Wakeup
 from streamlog.cluster.calls import to_call_failed
 from streamlog.model.errors import StreamlogError
 
-WAITING_MAX: Final = 100_000
+QUEUED_RESULTS_MAX: Final = 100_000
 """No further request is read while this many results are waiting to be sent."""
 
 ResultT = TypeVar("ResultT")
 
 
-class Results(Generic[ResultT]):
+class ResultSender(Generic[ResultT]):
     """Collects and sends the results of one stream.
 
-    Invariant: until the call ends, `_sender` exists whenever results are waiting.
+    Invariant: until the call ends, `_send_task` exists whenever results are waiting.
     """
 
     def __init__(self, stream: ServerStream, response: Callable[..., Message]) -> None:
         """Create the sender. `response` is the stream's response class, which has a field `results`."""
-        self._stream, self._response = stream, response
+        self._stream = stream
+        self._response_class = response
         self._loop = asyncio.get_running_loop()
-        self._waiting: list[ResultT] = []
-        self._unsent = 0
-        self._sender: asyncio.Task[None] | None = None
-        self._sent = Wakeup()
-        self._call: asyncio.Timeout | None = None
+        self._queued_results: list[ResultT] = []
+        self._outstanding_count = 0
+        self._send_task: asyncio.Task[None] | None = None
+        self._results_sent = Wakeup()
+        self._call_interrupter: asyncio.Timeout | None = None
         """A timeout around the call. A failed sender makes it expire, which interrupts the reader."""
         self._failure: Exception | None = None
 
@@ -48,44 +49,45 @@ class Results(Generic[ResultT]):
         A StreamlogError is raised as CallFailed. Other errors of reading or sending pass through.
         """
         try:
-            async with asyncio.timeout(None) as self._call:
+            async with asyncio.timeout(None) as self._call_interrupter:
                 await reader
-                while self._unsent:
-                    await self._sent.wait()
+                while self._outstanding_count:
+                    await self._results_sent.wait()
         except StreamlogError as error:
             raise to_call_failed(error) from error
         except TimeoutError as error:
             raise self._failure or error from None
         finally:
-            self._call = None
-            await end(self._sender)
+            self._call_interrupter = None
+            await cancel_and_wait(self._send_task)
 
     async def receive(self) -> bytes | None:
         """Return the next request, once there is room for its results."""
-        while len(self._waiting) >= WAITING_MAX:
-            await self._sent.wait()
+        while len(self._queued_results) >= QUEUED_RESULTS_MAX:
+            await self._results_sent.wait()
         return await self._stream.receive()
 
-    def expect(self) -> None:
+    def expect_result(self) -> None:
         """Announce that one more result will be added."""
-        self._unsent += 1
+        self._outstanding_count += 1
 
     def add(self, result: ResultT) -> None:
         """Queue a result for sending."""
-        self._waiting.append(result)
-        if self._sender is None and self._call is not None:
-            self._sender = self._loop.create_task(self._send())
+        self._queued_results.append(result)
+        if self._send_task is None and self._call_interrupter is not None:
+            self._send_task = self._loop.create_task(self._send_queued())
 
-    async def _send(self) -> None:
+    async def _send_queued(self) -> None:
         try:
-            while self._waiting:
-                results, self._waiting = self._waiting, []
-                await self._stream.send(self._response(results=results).SerializeToString())
-                self._unsent -= len(results)
+            while self._queued_results:
+                results = self._queued_results
+                self._queued_results = []
+                await self._stream.send(self._response_class(results=results).SerializeToString())
+                self._outstanding_count -= len(results)
         except Exception as error:
             self._failure = error
-            if self._call is not None:
-                self._call.reschedule(self._loop.time())
+            if self._call_interrupter is not None:
+                self._call_interrupter.reschedule(self._loop.time())
         else:
-            self._sender = None
-            self._sent.notify()
+            self._send_task = None
+            self._results_sent.notify()

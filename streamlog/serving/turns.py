@@ -21,57 +21,64 @@ def oldest_of_busiest(addresses: Mapping[ClientT, str]) -> ClientT:
     return next(client for client, address in addresses.items() if address == busiest)
 
 
-class Turns:
+class PerAddressSemaphore:
     """A semaphore with a total limit and a limit per address.
 
     Invariant: no client waits while both limits have room for it.
     """
 
     def __init__(self, total_max: int, per_address_max: int) -> None:
-        self._free, self._per_address_max = total_max, per_address_max
-        self._held: Counter[str] = Counter()
-        self._lines: OrderedDict[str, OrderedDict[asyncio.Future[None], None]] = OrderedDict()
+        self._free_count = total_max
+        self._per_address_max = per_address_max
+        self._held_by_address: Counter[str] = Counter()
+        self._waiters_by_address: OrderedDict[str, OrderedDict[asyncio.Future[None], None]] = (
+            OrderedDict()
+        )
 
     def __contains__(self, address: str) -> bool:
         """Return whether a client of this address has a turn or waits for one."""
-        return address in self._held or address in self._lines
+        return address in self._held_by_address or address in self._waiters_by_address
 
-    async def take(self, address: str) -> None:
-        """Wait for a turn. Unless this is cancelled, the caller must end the turn with `give`."""
+    async def acquire(self, address: str) -> None:
+        """Wait for a turn. Unless this is cancelled, the caller must end the turn with `release`."""
         waiter = asyncio.get_running_loop().create_future()
-        self._lines.setdefault(address, OrderedDict())[waiter] = None
-        self._grant()
+        self._waiters_by_address.setdefault(address, OrderedDict())[waiter] = None
+        self._grant_to_waiters()
         try:
             await waiter
         except asyncio.CancelledError:
             if waiter.cancelled():
-                self._remove(address, waiter)
+                self._remove_waiter(address, waiter)
             else:
-                self.give(address)
+                self.release(address)
             raise
 
-    def give(self, address: str) -> None:
+    def release(self, address: str) -> None:
         """End a turn of this address."""
-        self._free += 1
-        self._held[address] -= 1
-        if not self._held[address]:
-            del self._held[address]
-        self._grant()
+        self._free_count += 1
+        self._held_by_address[address] -= 1
+        if not self._held_by_address[address]:
+            del self._held_by_address[address]
+        self._grant_to_waiters()
 
-    def _grant(self) -> None:
-        while self._free:
-            ready = (each for each in self._lines if self._held[each] < self._per_address_max)
+    def _grant_to_waiters(self) -> None:
+        while self._free_count:
+            ready = (
+                each
+                for each in self._waiters_by_address
+                if self._held_by_address[each] < self._per_address_max
+            )
             if (address := next(ready, None)) is None:
                 return
-            self._lines.move_to_end(address)
-            self._remove(address, waiter := next(iter(self._lines[address])))
+            self._waiters_by_address.move_to_end(address)
+            self._remove_waiter(address, waiter := next(iter(self._waiters_by_address[address])))
             if not waiter.cancelled():
-                self._free -= 1
-                self._held[address] += 1
+                self._free_count -= 1
+                self._held_by_address[address] += 1
                 waiter.set_result(None)
 
-    def _remove(self, address: str, waiter: asyncio.Future[None]) -> None:
-        if (line := self._lines.get(address)) is not None:
+    def _remove_waiter(self, address: str, waiter: asyncio.Future[None]) -> None:
+        if (line := self._waiters_by_address.get(address)) is not None:
             line.pop(waiter, None)
             if not line:
-                del self._lines[address]
+                del self._waiters_by_address[address]

@@ -24,7 +24,7 @@ from google.protobuf.message import DecodeError
 
 from replication.errors import StorageFailed
 from replication.ports import Disk
-from replication.types import GroupId, whole
+from replication.types import GroupId, join_128_bits
 from streamlog.model.varint import varint
 from streamlog.storage.sealed_file import DamagedFile, UnknownVersion, read_sealed, write_sealed
 from streamlog.storage.v1 import storage_pb2
@@ -46,7 +46,7 @@ class LoadedCheckpoint:
     content: bytes
     """The serialized form of `message`."""
     newest_generation: int
-    damaged: Sequence[str]
+    damage_reasons: Sequence[str]
 
 
 def path_of(generation: int) -> str:
@@ -67,11 +67,11 @@ async def write(
         parts.append(bytes((_GROUPS_TAG,)) + varint(len(groups[group_id])))
         parts.append(groups[group_id])
     content = b"".join(parts)
-    await write_content(disk, message.generation, content)
+    await write_serialized(disk, message.generation, content)
     return len(content)
 
 
-async def write_content(disk: Disk, generation: int, content: bytes) -> None:
+async def write_serialized(disk: Disk, generation: int, content: bytes) -> None:
     """Write an already serialized checkpoint, and remove outdated ones. Raises OSError.
 
     Recovery uses this to rewrite the checkpoint that it starts from. That file may exist only in
@@ -81,7 +81,7 @@ async def write_content(disk: Disk, generation: int, content: bytes) -> None:
     await disk.make_directory(DIRECTORY)
     await disk.sync_directory("")
     await write_sealed(disk, path_of(generation), _MAGIC, FORMAT_VERSION, content)
-    for older in await _generations(disk):
+    for older in await _list_generations(disk):
         if older <= generation - GENERATIONS_KEPT:
             await disk.remove(path_of(older))
 
@@ -92,7 +92,7 @@ async def load_newest(disk: Disk, directory_id: int | None) -> LoadedCheckpoint:
     A checkpoint of another data directory counts as damaged, unless `directory_id` is None. Raises
     OSError, UnknownVersion, or StorageFailed if checkpoints exist but none can be read.
     """
-    generations = await _generations(disk)
+    generations = await _list_generations(disk)
     damaged: list[str] = []
     for generation in sorted(generations, reverse=True):
         path = path_of(generation)
@@ -101,7 +101,7 @@ async def load_newest(disk: Disk, directory_id: int | None) -> LoadedCheckpoint:
             if sealed is None:
                 raise DamagedFile(path, "the file is gone")
             message = storage_pb2.Checkpoint.FromString(sealed.content)
-            found = whole(message.directory_id_high, message.directory_id_low)
+            found = join_128_bits(message.directory_id_high, message.directory_id_low)
             if directory_id is not None and found not in {0, directory_id}:
                 raise DamagedFile(path, f"is of directory {found:032x}, not {directory_id:032x}")
         except UnknownVersion:
@@ -115,7 +115,7 @@ async def load_newest(disk: Disk, directory_id: int | None) -> LoadedCheckpoint:
     return LoadedCheckpoint(None, b"", 0, ())
 
 
-async def _generations(disk: Disk) -> list[int]:
+async def _list_generations(disk: Disk) -> list[int]:
     found: list[int] = []
     for name in await disk.list_directory(DIRECTORY):
         stem = name.removesuffix(_SUFFIX)

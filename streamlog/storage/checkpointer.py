@@ -20,7 +20,7 @@ from collections.abc import Callable, Mapping
 from replication.background import start_background
 from replication.errors import StorageFailed
 from replication.ports import Disk
-from replication.types import GroupId, HeardJournal, NodeId, halves
+from replication.types import GroupId, NodeId, PeerJournalPosition, split_128_bits
 from streamlog.storage import checkpoint
 from streamlog.storage.damage import DamageReports
 from streamlog.storage.group.group_capture import CapturedGroup
@@ -53,83 +53,83 @@ class Checkpointer:
         self._damage = damage
         self._on_failed = on_failed
         self._generation = 0
-        self._first_file_before = 0
-        self.needed_from = 0
+        self._previous_first_file = 0
+        self.first_needed_file = 0
         """The sequence number of the first journal file that a retained checkpoint needs."""
-        self._records: dict[GroupId, bytes] = {}
-        self._changed: dict[GroupId, None] = {}
-        self.deleted: dict[GroupId, None] = {}
+        self._serialized_groups: dict[GroupId, bytes] = {}
+        self._changed_groups: dict[GroupId, None] = {}
+        self.deleted_groups: dict[GroupId, None] = {}
         """Groups whose deletion is journalled but whose directories may still exist."""
-        self.heard: dict[NodeId, HeardJournal] = {}
+        self.peer_journals: dict[NodeId, PeerJournalPosition] = {}
         """How far each other node has reported its journal to be durable. Checkpoints store this."""
         self.outdated_lsn = 0
         """An LSN of this node's journal that other nodes have seen but that this directory lacks,
         or 0.
         """
-        self.taking = asyncio.Lock()
+        self.lock = asyncio.Lock()
         """Held while a checkpoint is taken, so that no deletion runs at the same time."""
-        self.count = 0
+        self.checkpoint_count = 0
         self.bytes_written = 0
-        self._bytes_since = 0
-        self._wanted = asyncio.Event()
+        self._bytes_since_checkpoint = 0
+        self._checkpoint_requested = asyncio.Event()
         self._timer: asyncio.TimerHandle | None = None
         self._task: asyncio.Task[None] | None = None
         self._stopping = False
 
-    def recovered(self, generation: int, first_file_sequence: int) -> None:
+    def resume_from(self, generation: int, first_file_sequence: int) -> None:
         """Continue the generation numbers from the checkpoint that recovery started from."""
         self._generation = generation
-        self._first_file_before = first_file_sequence
+        self._previous_first_file = first_file_sequence
 
-    def begin(self) -> None:
+    def start(self) -> None:
         """Start the background task that takes checkpoints."""
         self._task = start_background(self._run(), "checkpoints")
 
     async def stop(self) -> None:
         """Stop taking checkpoints, and wait for the one in progress."""
         self._stopping = True
-        self._wanted.set()
+        self._checkpoint_requested.set()
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
         if self._task is not None:
             await self._task
 
-    def changed(self, group_id: GroupId) -> None:
+    def mark_changed(self, group_id: GroupId) -> None:
         """Mark the group to be captured by the next checkpoint."""
-        self._changed[group_id] = None
+        self._changed_groups[group_id] = None
         if self._timer is None and self._task is not None and not self._stopping:
             self._timer = asyncio.get_running_loop().call_later(
-                self._settings.checkpoint_interval_ms / 1000, self._interval_over
+                self._settings.checkpoint_interval_ms / 1000, self._on_interval_elapsed
             )
 
-    def wrote(self, size_bytes: int) -> None:
+    def count_written_bytes(self, size_bytes: int) -> None:
         """Count bytes written to the journal or directly to a segment.
 
         A checkpoint is requested when the count reaches `checkpoint_bytes`.
         """
-        self._bytes_since += size_bytes
-        if self._bytes_since >= self._settings.checkpoint_bytes:
-            self.request()
+        self._bytes_since_checkpoint += size_bytes
+        if self._bytes_since_checkpoint >= self._settings.checkpoint_bytes:
+            self.request_checkpoint()
 
-    def request(self) -> None:
+    def request_checkpoint(self) -> None:
         """Take a checkpoint soon."""
-        self._wanted.set()
+        self._checkpoint_requested.set()
 
-    def forget(self, group_id: GroupId) -> None:
+    def forget_group(self, group_id: GroupId) -> None:
         """Leave a deleted group out of checkpoints."""
-        self._records.pop(group_id, None)
-        self._changed.pop(group_id, None)
+        self._serialized_groups.pop(group_id, None)
+        self._changed_groups.pop(group_id, None)
 
-    async def take(self, *, clean_stop: bool = False) -> None:
+    async def take_checkpoint(self, *, clean_stop: bool = False) -> None:
         """Take a checkpoint, which is durable on return. Raises StorageFailed.
 
         This call must not be cancelled. The groups that it was to capture would be missing from the
         next checkpoint, and that checkpoint would make recovery skip their journal frames.
         """
-        async with self.taking:
+        async with self.lock:
             try:
-                await self._take(clean_stop=clean_stop)
+                await self._capture_and_write(clean_stop=clean_stop)
             except StorageFailed:
                 raise
             except Exception as error:  # A bug would also corrupt the next checkpoint.
@@ -137,23 +137,24 @@ class Checkpointer:
                 self._on_failed(failure)
                 raise failure from error
 
-    async def _take(self, *, clean_stop: bool) -> None:
+    async def _capture_and_write(self, *, clean_stop: bool) -> None:
         """Capture the changed groups, write the checkpoint, and release unneeded journal files."""
         journal = self._journal
-        self._bytes_since = 0
+        self._bytes_since_checkpoint = 0
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
         # Recovery treats missing frames up to this LSN as lost, so they must all be durable.
         begin_lsn = journal.durable_lsn
         first_file = journal.file_holding(begin_lsn + 1)
-        changed, self._changed = self._changed, {}
-        captured = await self._capture([g for g in sorted(changed) if g in self._logs])
+        changed = self._changed_groups
+        self._changed_groups = {}
+        captured = await self._capture_groups([g for g in sorted(changed) if g in self._logs])
         for group_id, group in captured.items():
-            self._records[group_id] = group.message
+            self._serialized_groups[group_id] = group.message
         self._generation += 1
-        kept_from = min(first_file, self._first_file_before)
-        high, low = halves(self._directory_id)
+        kept_from = min(first_file, self._previous_first_file)
+        high, low = split_128_bits(self._directory_id)
         message = storage_pb2.Checkpoint(
             generation=self._generation,
             begin_lsn=begin_lsn,
@@ -161,28 +162,31 @@ class Checkpointer:
             first_file_lsn=journal.first_lsn_of(first_file),
             released_below_sequence=kept_from,
             clean_stop=clean_stop,
-            deleted_groups=sorted(self.deleted),
+            deleted_groups=sorted(self.deleted_groups),
             directory_id_high=high,
             directory_id_low=low,
             heard=[
-                storage_pb2.HeardJournal(node_id=node_id, boot_id=heard.boot_id, lsn=heard.lsn)
-                for node_id, heard in sorted(self.heard.items())
+                storage_pb2.HeardJournal(
+                    node_id=node_id, boot_id=peer_journal.boot_id, lsn=peer_journal.lsn
+                )
+                for node_id, peer_journal in sorted(self.peer_journals.items())
             ],
             outdated_lsn=self.outdated_lsn,
             journal_has_gaps=self._damage.journal_has_gaps,
         )
-        self.bytes_written += await checkpoint.write(self._disk, message, self._records)
-        self.count += 1
-        self._first_file_before, self.needed_from = first_file, kept_from
+        self.bytes_written += await checkpoint.write(self._disk, message, self._serialized_groups)
+        self.checkpoint_count += 1
+        self._previous_first_file = first_file
+        self.first_needed_file = kept_from
         journal.release_below(kept_from)
         if journal.free_bytes < 2 * self._settings.journal.file_bytes:
             journal.release_below(first_file)
         for group_id, group in captured.items():
             log = self._logs.get(group_id)
             if log is not None:
-                log.checkpointed(group)
+                log.on_checkpointed(group)
 
-    async def _capture(self, group_ids: list[GroupId]) -> dict[GroupId, CapturedGroup]:
+    async def _capture_groups(self, group_ids: list[GroupId]) -> dict[GroupId, CapturedGroup]:
         """Capture the groups, a few at a time."""
         captured: dict[GroupId, CapturedGroup] = {}
         waiting = iter(group_ids)
@@ -200,15 +204,15 @@ class Checkpointer:
 
     async def _run(self) -> None:
         while True:
-            await self._wanted.wait()
-            self._wanted.clear()
+            await self._checkpoint_requested.wait()
+            self._checkpoint_requested.clear()
             if self._stopping:
                 return
             try:
-                await self.take()
+                await self.take_checkpoint()
             except StorageFailed:
                 return  # The failure was already reported.
 
-    def _interval_over(self) -> None:
+    def _on_interval_elapsed(self) -> None:
         self._timer = None
-        self.request()
+        self.request_checkpoint()

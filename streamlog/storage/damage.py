@@ -7,7 +7,7 @@ scrubbing, which reads the data that no client reads. Damaged data is not served
 A snapshot represents everything below the start of its log. An unreadable snapshot is reported too.
 A snapshot install or a newer snapshot repairs it.
 
-Invariant: a range stays in `open` as long as its segment is part of its log and is not repaired, or
+Invariant: a range stays in `unrepaired` as long as its segment is part of its log and is not repaired, or
 as long as the snapshot is not replaced.
 """
 
@@ -25,14 +25,14 @@ _LOG = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True, slots=True)
-class DamagedRange:
+class DamagedLogRange:
     """A damaged segment of a Raft group's log, or the group's damaged snapshot."""
 
     group_id: GroupId
     start: Position
     end: Position
     """The exclusive end of the range."""
-    where: str
+    location: str
     """The file, and the byte position if it is known."""
     detail: str
     of_snapshot: bool = False
@@ -55,47 +55,47 @@ class DamageReports:
     """Holds the unrepaired damage of one node, and notifies listeners of new damage."""
 
     def __init__(self) -> None:
-        self.open: dict[DamageKey, DamagedRange] = {}
-        self.found = 0
+        self.unrepaired: dict[DamageKey, DamagedLogRange] = {}
+        self.reported_count = 0
         """The number of ranges reported since the node started."""
-        self.repaired = 0
+        self.repaired_count = 0
         self.journal_has_gaps = False
         """Whether part of the journal was unreadable and the cluster layer has not yet recorded
         that. Checkpoints carry the flag to the next start.
         """
         self._listeners: list[Callable[[], None]] = []
 
-    def on_report(self, listener: Callable[[], None]) -> None:
+    def add_listener(self, listener: Callable[[], None]) -> None:
         """Call `listener` whenever a range is reported."""
         self._listeners.append(listener)
 
-    def report(self, damaged: DamagedRange) -> None:
+    def report(self, damaged: DamagedLogRange) -> None:
         """Record an unreadable range. Reporting the same range again has no effect."""
-        if damaged.key in self.open:
+        if damaged.key in self.unrepaired:
             return
-        self.open[damaged.key] = damaged
-        self.found += 1
+        self.unrepaired[damaged.key] = damaged
+        self.reported_count += 1
         _LOG.error(
             "log_damaged",
             extra={
                 "group": damaged.group_id,
                 **damaged.offsets,
-                "where": damaged.where,
+                "where": damaged.location,
                 "reason": damaged.detail,
             },
         )
         for listener in self._listeners:
             listener()
 
-    def close(
+    def close_report(
         self, group_id: GroupId, start: Position, *, repaired: bool, of_snapshot: bool = False
     ) -> None:
         """Drop a range that was repaired, or is not part of the log any more."""
-        if (damaged := self.open.pop((group_id, start, of_snapshot), None)) is None:
+        if (damaged := self.unrepaired.pop((group_id, start, of_snapshot), None)) is None:
             return
         offset = damaged.offsets["start"]
         if repaired:
-            self.repaired += 1
+            self.repaired_count += 1
             _LOG.warning("log_mended", extra={"group": group_id, "start": offset})
         else:
             _LOG.warning("log_damage_gone", extra={"group": group_id, "start": offset})

@@ -6,7 +6,7 @@ the operation is retried. The reserve is refilled when space is available again.
 
 | write | behaviour on a full disk |
 |---|---|
-| records | refused before they get a position in a log (`check`) |
+| records | refused before they get a position in a log (`check_room`) |
 | logs that snapshots keep short (metadata, committed offsets) | accepted while a quarter of the reserve is left, so that topics can be deleted |
 | work that was already accepted (segments, checkpoints, votes) | uses the reserve, and waits when that is exhausted too |
 | the next journal file | uses the reserve, but does not wait, because an old file may be released meanwhile |
@@ -26,11 +26,11 @@ from typing import Final, TypeVar
 
 from replication.background import start_background
 from replication.errors import DiskFull
-from replication.ports import Disk, File
+from replication.ports import Disk, DiskFile
 
-NO_SPACE: Final = (errno.ENOSPC, errno.EDQUOT)
+NO_SPACE_ERRNOS: Final = (errno.ENOSPC, errno.EDQUOT)
 """The errors for a full disk and for an exhausted disk quota."""
-PATH: Final = "reserve"
+RESERVE_PATH: Final = "reserve"
 RELEASE_BYTES_MIN: Final = 1 << 20
 """The minimum number of bytes that are released from the reserve at a time.
 
@@ -45,7 +45,7 @@ restarts. Each restart may need a journal file.
 POLL_INTERVAL_S: Final = 1.0
 POLL_AFTER_BYTES: Final = 8 << 20
 """After this many appended bytes, the free space is polled ahead of schedule."""
-PAUSE_S: Final = 0.5
+SPACE_RETRY_PAUSE_S: Final = 0.5
 """The delay between retries of an operation that waits for space."""
 
 ResultT = TypeVar("ResultT")
@@ -71,32 +71,33 @@ class DiskSpace:
         """
         self._disk = disk
         self._reserve_bytes = reserve_bytes
-        self._on_full, self._on_room = on_full, on_room
-        self._file: File | None = None
-        self._held_bytes = 0
-        self._changing = asyncio.Lock()
+        self._on_full = on_full
+        self._on_room = on_room
+        self._file: DiskFile | None = None
+        self._reserve_file_bytes = 0
+        self._reserve_lock = asyncio.Lock()
         self._free_bytes = 0
         self._appended_bytes = 0
-        self._much_appended = asyncio.Event()
-        self._watch: asyncio.Task[None] | None = None
+        self._early_poll_due = asyncio.Event()
+        self._poll_task: asyncio.Task[None] | None = None
         self._is_full = False
 
     async def start(self, on_failed: Callable[[OSError], None]) -> None:
         """Fill the reserve and start polling the free space. Raises OSError."""
-        await self._poll()
-        self._watch = start_background(self._poll_loop(on_failed), "free space of the disk")
+        await self._poll_free_space()
+        self._poll_task = start_background(self._poll_loop(on_failed), "free space of the disk")
 
     async def stop(self) -> None:
         """Stop polling. The reserve file stays on the disk."""
-        if self._watch is not None:
-            self._watch.cancel()
-            await asyncio.wait([self._watch])
-        async with self._changing:
+        if self._poll_task is not None:
+            self._poll_task.cancel()
+            await asyncio.wait([self._poll_task])
+        async with self._reserve_lock:
             if self._file is not None:
                 await self._file.close()
                 self._file = None
 
-    def hold(self, reserve_bytes: int) -> None:
+    def set_reserve_bytes(self, reserve_bytes: int) -> None:
         """Set the target size of the reserve."""
         self._reserve_bytes = reserve_bytes
 
@@ -111,11 +112,11 @@ class DiskSpace:
         return self._is_full
 
     @property
-    def held_bytes(self) -> int:
+    def reserve_file_bytes(self) -> int:
         """The current size of the reserve file."""
-        return self._held_bytes
+        return self._reserve_file_bytes
 
-    def check(self, size_bytes: int, *, essential: bool = False) -> None:
+    def check_room(self, size_bytes: int, *, essential: bool = False) -> None:
         """Raise DiskFull if there is no room to append `size_bytes`.
 
         An `essential` append goes to a log that must keep working, and may use most of the reserve.
@@ -125,25 +126,25 @@ class DiskSpace:
         if free - size_bytes < kept:
             raise DiskFull(size_bytes, max(0, free - kept))
 
-    def appended(self, size_bytes: int) -> None:
+    def count_appended_bytes(self, size_bytes: int) -> None:
         """Count bytes that will be written to segments."""
         self._appended_bytes += size_bytes
         if self._appended_bytes >= POLL_AFTER_BYTES:
-            self._much_appended.set()
+            self._early_poll_due.set()
 
     async def release_reserve(self, size_bytes: int) -> bool:
         """Release part of the reserve for an operation that found no space.
 
         Return False if the reserve is exhausted.
         """
-        async with self._changing:
-            file = await self._opened()
-            if file is None or not self._held_bytes:
+        async with self._reserve_lock:
+            file = await self._open_reserve()
+            if file is None or not self._reserve_file_bytes:
                 self._report_full()
                 return False
-            left = max(0, self._held_bytes - max(size_bytes, RELEASE_BYTES_MIN))
+            left = max(0, self._reserve_file_bytes - max(size_bytes, RELEASE_BYTES_MIN))
             await file.truncate(left)
-            self._held_bytes = left
+            self._reserve_file_bytes = left
             self._free_bytes = left  # Only the reserve is left.
         self._report_full()
         return True
@@ -153,20 +154,20 @@ class DiskSpace:
             while True:
                 with suppress(TimeoutError):
                     async with asyncio.timeout(POLL_INTERVAL_S):
-                        await self._much_appended.wait()
-                self._much_appended.clear()
-                await self._poll()
+                        await self._early_poll_due.wait()
+                self._early_poll_due.clear()
+                await self._poll_free_space()
         except OSError as error:
             on_failed(error)
 
-    async def _poll(self) -> None:
+    async def _poll_free_space(self) -> None:
         """Measure the free space, refill the reserve, and report whether the disk is full."""
         before = self._appended_bytes
-        async with self._changing:
+        async with self._reserve_lock:
             free = await self._disk.free_bytes()
-            if self._held_bytes != self._reserve_bytes:
-                free -= await self._resize(free)
-            self._free_bytes = free + self._held_bytes
+            if self._reserve_file_bytes != self._reserve_bytes:
+                free -= await self._resize_reserve(free)
+            self._free_bytes = free + self._reserve_file_bytes
         # Bytes appended before the poll may not be written yet, so half of them stay counted.
         self._appended_bytes = self._appended_bytes - before + before // 2
         # Leaving the full state takes extra space (hysteresis), so that the state does not flap.
@@ -179,43 +180,43 @@ class DiskSpace:
             self._is_full = False
             self._on_room()
 
-    async def _resize(self, free_bytes: int) -> int:
+    async def _resize_reserve(self, free_bytes: int) -> int:
         """Resize the reserve towards its target, as far as space allows. Return its growth."""
-        file = await self._opened(create=self._reserve_bytes > 0)
+        file = await self._open_reserve(create=self._reserve_bytes > 0)
         if file is None:
             return 0
-        before = self._held_bytes
+        before = self._reserve_file_bytes
         room = free_bytes - self._reserve_bytes // HEADROOM_DIVISOR
         after = min(self._reserve_bytes, before + max(0, room))
         if after != before:
             try:
                 await file.truncate(after)
             except OSError as error:  # Another writer took the space first.
-                if error.errno not in NO_SPACE:
+                if error.errno not in NO_SPACE_ERRNOS:
                     raise
                 await file.truncate(before)
                 return 0
-            self._held_bytes = after
+            self._reserve_file_bytes = after
         return after - before
 
-    async def _opened(self, *, create: bool = False) -> File | None:
+    async def _open_reserve(self, *, create: bool = False) -> DiskFile | None:
         """Return the open reserve file, or None if it does not exist and was not created."""
         if self._file is not None:
             return self._file
         try:
-            self._file = await self._disk.open(PATH)
+            self._file = await self._disk.open(RESERVE_PATH)
         except FileNotFoundError:
             if not create:
                 return None
             try:
-                self._file = await self._disk.open(PATH, create=True)
+                self._file = await self._disk.open(RESERVE_PATH, create=True)
             except OSError as error:
-                if error.errno not in NO_SPACE:
+                if error.errno not in NO_SPACE_ERRNOS:
                     raise
                 return None
-        self._held_bytes = await self._file.size()
+        self._reserve_file_bytes = await self._file.size()
         with suppress(OSError):  # In a copied directory the file may be sparse.
-            await self._file.truncate(self._held_bytes)
+            await self._file.truncate(self._reserve_file_bytes)
         return self._file
 
     def _report_full(self) -> None:
@@ -234,8 +235,9 @@ class SpaceRetryingDisk:
     """
 
     def __init__(self, disk: Disk, space: DiskSpace) -> None:
-        self._disk, self._space = disk, space
-        self._waits = True
+        self._disk = disk
+        self._space = space
+        self._may_wait = True
         # These calls need no space, or must not be retried.
         self.list_directory = disk.list_directory
         self.sync_directory = disk.sync_directory
@@ -246,31 +248,31 @@ class SpaceRetryingDisk:
 
         This is for shutdown. The node repeats the work after its next start.
         """
-        self._waits = False
+        self._may_wait = False
 
     async def open(
         self, path: str, *, create: bool = False, writable: bool = True, journal: bool = False
-    ) -> File:
+    ) -> DiskFile:
         opening = partial(self._disk.open, path, create=create, writable=writable, journal=journal)
-        file = await self.with_room(opening, waits=not journal)
+        file = await self.retry_while_full(opening, waits=not journal)
         return _SpaceRetryingFile(file, self, waits=not journal) if writable else file
 
     async def make_directory(self, path: str) -> None:
-        await self.with_room(partial(self._disk.make_directory, path))
+        await self.retry_while_full(partial(self._disk.make_directory, path))
 
     async def rename(self, source: str, target: str) -> None:
-        await self.with_room(partial(self._disk.rename, source, target))
+        await self.retry_while_full(partial(self._disk.rename, source, target))
 
     async def remove(self, path: str) -> None:
-        await self.with_room(partial(self._disk.remove, path))
+        await self.retry_while_full(partial(self._disk.remove, path))
 
     async def remove_tree(self, path: str) -> None:
-        await self.with_room(partial(self._disk.remove_tree, path))
+        await self.retry_while_full(partial(self._disk.remove_tree, path))
 
     async def free_bytes(self) -> int:
-        return await self._disk.free_bytes() + self._space.held_bytes
+        return await self._disk.free_bytes() + self._space.reserve_file_bytes
 
-    async def with_room(
+    async def retry_while_full(
         self,
         operation: Callable[[], Awaitable[ResultT]],
         size_bytes: int = 0,
@@ -285,24 +287,26 @@ class SpaceRetryingDisk:
             try:
                 return await operation()
             except OSError as error:
-                if error.errno not in NO_SPACE:
+                if error.errno not in NO_SPACE_ERRNOS:
                     raise
                 if await self._space.release_reserve(size_bytes):
                     continue
-                if not (waits and self._waits):
+                if not (waits and self._may_wait):
                     raise
-                await asyncio.sleep(PAUSE_S)
+                await asyncio.sleep(SPACE_RETRY_PAUSE_S)
 
 
 class _SpaceRetryingFile:
-    """A `replication.ports.File` wrapper that retries the calls which allocate space.
+    """A `replication.ports.DiskFile` wrapper that retries the calls which allocate space.
 
     Retries cannot reorder writes, because no caller writes to a file before its previous write has
     finished.
     """
 
-    def __init__(self, file: File, disk: SpaceRetryingDisk, *, waits: bool) -> None:
-        self._file, self._disk, self._waits = file, disk, waits
+    def __init__(self, file: DiskFile, disk: SpaceRetryingDisk, *, waits: bool) -> None:
+        self._file = file
+        self._disk = disk
+        self._may_wait = waits
         self.path = file.path
         self.read_nowait: Callable[[int, int], bytes | None] = file.read_nowait
         self.read = file.read
@@ -315,10 +319,10 @@ class _SpaceRetryingFile:
         try:
             await self._file.write(offset, buffers)
         except OSError as error:
-            if error.errno not in NO_SPACE:
+            if error.errno not in NO_SPACE_ERRNOS:
                 raise
             again = partial(self._file.write, offset, buffers)
-            await self._disk.with_room(again, sum(map(len, buffers)), waits=self._waits)
+            await self._disk.retry_while_full(again, sum(map(len, buffers)), waits=self._may_wait)
 
     async def truncate(self, size: int) -> None:
-        await self._disk.with_room(partial(self._file.truncate, size), waits=self._waits)
+        await self._disk.retry_while_full(partial(self._file.truncate, size), waits=self._may_wait)

@@ -40,13 +40,13 @@ from streamlog.model.record_set import (
     new_compressor,
     new_decompressor,
 )
-from streamlog.storage.segments.orders import Order
+from streamlog.storage.segments.orders import CleaningOrder
 from streamlog.v1 import batch_pb2
 
 CONTROL_VERSION: Final = 1
 """The newest version of a known control record's body that this code understands."""
-_READ_LATER: Final[Mapping[int, Callable[[bytes], object]]] = {
-    batch_pb2.CONTROL_TYPE_CLEANING_ORDER: Order.decode,
+_LOG_STATE_PARSERS: Final[Mapping[int, Callable[[bytes], object]]] = {
+    batch_pb2.CONTROL_TYPE_CLEANING_ORDER: CleaningOrder.decode,
     batch_pb2.CONTROL_TYPE_TRANSACTION_BEGIN: batch_pb2.TransactionBegin.FromString,
     batch_pb2.CONTROL_TYPE_TRANSACTION_MARKER: batch_pb2.TransactionMarker.FromString,
 }
@@ -107,7 +107,9 @@ class BatchEntryCodec:
             return run
         entries: list[EntryMeta] = []
         parts: list[bytes] = []
-        position, expected_base, last_term = 0, -1, 0
+        position = 0
+        expected_base = -1
+        last_term = 0
         try:
             while position < len(frames):
                 header = read_header(frames, position)
@@ -123,14 +125,16 @@ class BatchEntryCodec:
                 if header.slot_bits != group.slot_bits:
                     why = f"has {header.slot_bits} slot bits, not {group.slot_bits}"
                     raise CorruptFrame(position, why)
-                if (base := header.positions()[0]) != expected_base and expected_base >= 0:
+                if (base := header.raft_positions()[0]) != expected_base and expected_base >= 0:
                     raise CorruptFrame(position, f"begins at {base}, not at {expected_base}")
                 if header.term < last_term or header.term == 0:
                     raise CorruptFrame(position, f"term {header.term} after {last_term}")
                 entry = entry_meta(group.group_id, frame, header)
                 entries.append(entry)
                 parts.append(frame)
-                position, expected_base, last_term = end, entry.end, entry.term
+                position = end
+                expected_base = entry.end
+                last_term = entry.term
         except CorruptFrame as error:
             where = f"byte {error.position} of a run of {len(frames)}"
             raise LogCorrupt(group.group_id, where, error.detail) from error
@@ -165,7 +169,7 @@ class BatchEntryCodec:
         return found
 
 
-def order_draft(group: GroupCreation, order: Order, wall_ms: int) -> BatchDraft:
+def cleaning_order_draft(group: GroupCreation, order: CleaningOrder, wall_ms: int) -> BatchDraft:
     """Build the control entry of a cleaning order."""
     record = batch_pb2.ControlRecord(
         type=batch_pb2.CONTROL_TYPE_CLEANING_ORDER, version=CONTROL_VERSION, body=order.encode()
@@ -219,8 +223,8 @@ def entry_meta(group_id: GroupId, frame: bytes, header: BatchHeader) -> EntryMet
     log_start: Position | None = None
     control = bool(header.format_and_flags & CONTROL)
     if control:
-        membership, log_start = _read_control(group_id, frame, header)
-    base, end = header.positions()
+        membership, log_start = _parse_control_record(group_id, frame, header)
+    base, end = header.raft_positions()
     return EntryMeta(
         Position(base),
         Position(end),
@@ -233,7 +237,7 @@ def entry_meta(group_id: GroupId, frame: bytes, header: BatchHeader) -> EntryMet
     )
 
 
-def _read_control(
+def _parse_control_record(
     group_id: GroupId, frame: bytes, header: BatchHeader
 ) -> tuple[Membership | None, Position | None]:
     where = f"offset {header.base_offset}"
@@ -243,7 +247,7 @@ def _read_control(
             batch_pb2.CONTROL_TYPE_LEADER_NO_OP,
             batch_pb2.CONTROL_TYPE_MEMBERSHIP,
             batch_pb2.CONTROL_TYPE_LOG_START,
-            *_READ_LATER,
+            *_LOG_STATE_PARSERS,
         }
         if known and record.version > CONTROL_VERSION:
             raise LogCorrupt(
@@ -257,8 +261,8 @@ def _read_control(
             return membership_from_proto(message), None
         if record.type == batch_pb2.CONTROL_TYPE_LOG_START:
             return None, Position(batch_pb2.LogStart.FromString(record.body).start_offset)
-        if record.type in _READ_LATER:
-            _READ_LATER[record.type](record.body)
+        if record.type in _LOG_STATE_PARSERS:
+            _LOG_STATE_PARSERS[record.type](record.body)
     except DecodeError as error:
         raise LogCorrupt(group_id, where, f"malformed control record: {error}") from error
     return None, None

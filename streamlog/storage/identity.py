@@ -22,7 +22,7 @@ from typing import Final
 from google.protobuf.message import DecodeError
 
 from replication.ports import Disk, Random
-from replication.types import DirectoryId, NodeId, halves, whole
+from replication.types import DirectoryId, NodeId, join_128_bits, split_128_bits
 from streamlog.storage.sealed_file import DamagedFile, read_sealed, write_sealed
 from streamlog.storage.v1 import storage_pb2
 
@@ -36,12 +36,13 @@ class IdentityRefused(Exception):
     """The data directory does not have the identity that the node expects."""
 
     def __init__(self, path: str, reason: str) -> None:
-        self.path, self.reason = path, reason
+        self.path = path
+        self.reason = reason
         super().__init__(f"{path}: {reason}")
 
 
 @dataclass(frozen=True, slots=True)
-class NodeIdentity:
+class DataDirectoryIdentity:
     """The identity of a data directory, as the file `node.identity` stores it."""
 
     cluster_id: int
@@ -54,7 +55,7 @@ class NodeIdentity:
 
 async def format_directory(
     disk: Disk, random: Random, *, cluster_id: int, node_id: NodeId, wall_ms: int
-) -> NodeIdentity:
+) -> DataDirectoryIdentity:
     """Give an empty directory a new identity, which is durable on return.
 
     Raises IdentityRefused if the directory is not empty or the node id is out of range, or OSError.
@@ -63,18 +64,18 @@ async def format_directory(
         raise IdentityRefused(PATH, f"node id {node_id} is not in 1 to {(1 << 31) - 1}")
     # The lock file belongs to the Disk port, a temporary file to an earlier try, and a folder
     # node-ID to another node of this host.
-    held = [
+    other_names = [
         name
         for name in await disk.list_directory("")
         if not name.startswith((".", "lock"))
         and name != f"{PATH}.tmp"
         and not re.fullmatch("node-[0-9]+", name)
     ]
-    if held:
+    if other_names:
         raise IdentityRefused(
-            PATH, f"the data directory is not empty: it holds {', '.join(held[:5])}"
+            PATH, f"the data directory is not empty: it holds {', '.join(other_names[:5])}"
         )
-    identity = NodeIdentity(
+    identity = DataDirectoryIdentity(
         cluster_id=cluster_id,
         node_id=node_id,
         directory_id=DirectoryId(random.getrandbits(128) or 1),
@@ -84,7 +85,9 @@ async def format_directory(
     return identity
 
 
-async def adopt_cluster(disk: Disk, identity: NodeIdentity, cluster_id: int) -> NodeIdentity:
+async def adopt_cluster(
+    disk: Disk, identity: DataDirectoryIdentity, cluster_id: int
+) -> DataDirectoryIdentity:
     """Record the cluster id in a directory that was formatted without one (cluster id 0).
 
     Raises IdentityRefused if the directory already belongs to another cluster, or OSError.
@@ -102,10 +105,10 @@ async def adopt_cluster(disk: Disk, identity: NodeIdentity, cluster_id: int) -> 
     return adopted
 
 
-async def write_identity(disk: Disk, identity: NodeIdentity) -> None:
+async def write_identity(disk: Disk, identity: DataDirectoryIdentity) -> None:
     """Write the directory's identity, which is durable on return. Raises OSError."""
-    cluster_high, cluster_low = halves(identity.cluster_id)
-    directory_high, directory_low = halves(identity.directory_id)
+    cluster_high, cluster_low = split_128_bits(identity.cluster_id)
+    directory_high, directory_low = split_128_bits(identity.directory_id)
     message = storage_pb2.NodeIdentity(
         format_version=FORMAT_VERSION,
         cluster_id_high=cluster_high,
@@ -118,7 +121,7 @@ async def write_identity(disk: Disk, identity: NodeIdentity) -> None:
     await write_sealed(disk, PATH, _MAGIC, FORMAT_VERSION, message.SerializeToString())
 
 
-async def load_identity(disk: Disk) -> NodeIdentity | None:
+async def load_identity(disk: Disk) -> DataDirectoryIdentity | None:
     """Return the directory's identity, or None if it has none.
 
     Raises IdentityRefused if the file is damaged or has a newer version, or OSError.
@@ -136,15 +139,17 @@ async def load_identity(disk: Disk) -> NodeIdentity | None:
             f"data directory of format version {message.format_version}; this version knows "
             f"{FORMAT_VERSION}",
         )
-    return NodeIdentity(
-        cluster_id=whole(message.cluster_id_high, message.cluster_id_low),
+    return DataDirectoryIdentity(
+        cluster_id=join_128_bits(message.cluster_id_high, message.cluster_id_low),
         node_id=NodeId(message.node_id),
-        directory_id=DirectoryId(whole(message.directory_id_high, message.directory_id_low)),
+        directory_id=DirectoryId(
+            join_128_bits(message.directory_id_high, message.directory_id_low)
+        ),
         formatted_at_ms=message.formatted_at_ms,
     )
 
 
-async def identity_damage(disk: Disk, identity: NodeIdentity) -> str | None:
+async def find_identity_damage(disk: Disk, identity: DataDirectoryIdentity) -> str | None:
     """Return why the identity file no longer holds `identity`, or None if it still does.
 
     A media error (EIO) counts as damage. Raises OSError for any other read error, and

@@ -11,12 +11,12 @@ import struct
 from typing import Final
 
 from replication.ports import Disk
-from replication.types import GroupId, halves, whole
+from replication.types import GroupId, join_128_bits, split_128_bits
 from streamlog.storage.sealed_file import DamagedFile, read_sealed, write_sealed
 from streamlog.storage.segments.segment_file import SegmentIdentity
 
 LOG_FILE_VERSION: Final = 2
-_WITHOUT_IDENTITY: Final = 1
+_VERSION_WITHOUT_IDENTITY: Final = 1
 _IDENTITY: Final = struct.Struct("<QQQIQ")
 
 
@@ -30,7 +30,7 @@ async def write_log_file(
 ) -> None:
     """Replace the file at `path`, which is durable on return. Raises OSError."""
     head = _IDENTITY.pack(
-        *halves(identity.cluster_id),
+        *split_128_bits(identity.cluster_id),
         identity.topic_id,
         identity.partition,
         identity.group_id,
@@ -48,12 +48,12 @@ async def read_log_file(
     sealed = await read_sealed(disk, path, magic, LOG_FILE_VERSION)
     if sealed is None:
         return None
-    if sealed.version == _WITHOUT_IDENTITY:
+    if sealed.version == _VERSION_WITHOUT_IDENTITY:
         return sealed.content
     if len(sealed.content) < _IDENTITY.size:
         raise DamagedFile(path, f"{len(sealed.content)} bytes of content, too few")
     high, low, topic_id, partition, group_id = _IDENTITY.unpack_from(sealed.content)
-    found = SegmentIdentity(whole(high, low), topic_id, partition, GroupId(group_id))
+    found = SegmentIdentity(join_128_bits(high, low), topic_id, partition, GroupId(group_id))
     if identity not in {None, found}:
         raise DamagedFile(path, f"belongs to {found}, not to {identity}")
     return sealed.content[_IDENTITY.size :]

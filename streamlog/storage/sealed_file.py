@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 
 import google_crc32c
 
-from replication.ports import Disk, File
+from replication.ports import Disk, DiskFile
 
 _HEAD: Final = struct.Struct("<8sIIQ")
 HEAD_BYTES: Final = _HEAD.size
@@ -29,7 +29,8 @@ class DamagedFile(Exception):
     """A file's content fails its checks, such as its checksum, magic or length."""
 
     def __init__(self, path: str, detail: str) -> None:
-        self.path, self.detail = path, detail
+        self.path = path
+        self.detail = detail
         super().__init__(f"{path}: {detail}")
 
 
@@ -37,18 +38,19 @@ class UnknownVersion(DamagedFile):
     """The file was written by a newer version of the software."""
 
     def __init__(self, path: str, version: int, known: int) -> None:
-        self.version, self.known = version, known
+        self.version = version
+        self.known = known
         super().__init__(path, f"format version {version}; this version knows 1 to {known}")
 
 
-class Sealed(NamedTuple):
+class SealedContent(NamedTuple):
     """The format version and the content of a sealed file."""
 
     version: int
     content: bytes
 
 
-async def create_anew(disk: Disk, path: str, *, journal: bool = False) -> File:
+async def create_or_replace(disk: Disk, path: str, *, journal: bool = False) -> DiskFile:
     """Create an empty file, replacing any left by an earlier attempt. Raises OSError."""
     try:
         return await disk.open(path, create=True, journal=journal)
@@ -67,9 +69,9 @@ async def write_sealed(
     A short `prefix` precedes the content in the file, which saves copying a large content.
     """
     temporary = path + _TEMPORARY_SUFFIX
-    file = await create_anew(disk, temporary)
+    file = await create_or_replace(disk, temporary)
     try:
-        await file.write(0, [_head(magic, version, content, prefix)])
+        await file.write(0, [_encode_header(magic, version, content, prefix)])
         for at in range(-len(prefix), len(content), _WRITE_BYTES):
             piece = prefix * (at < 0) + content[max(0, at) : at + _WRITE_BYTES]
             await file.write(_HEAD.size + len(prefix) + at, [piece])
@@ -80,7 +82,9 @@ async def write_sealed(
     await disk.sync_directory(path.rpartition("/")[0])
 
 
-async def read_sealed(disk: Disk, path: str, magic: bytes, version_max: int) -> Sealed | None:
+async def read_sealed(
+    disk: Disk, path: str, magic: bytes, version_max: int
+) -> SealedContent | None:
     """Read and check a file. Return None if it does not exist. Raises DamagedFile or OSError."""
     try:
         file = await disk.open(path, writable=False)
@@ -95,16 +99,16 @@ async def read_sealed(disk: Disk, path: str, magic: bytes, version_max: int) -> 
 
 def seal(magic: bytes, version: int, content: bytes) -> bytes:
     """Return the bytes of a sealed file."""
-    return _head(magic, version, content) + content
+    return _encode_header(magic, version, content) + content
 
 
-def _head(magic: bytes, version: int, content: bytes, prefix: bytes = b"") -> bytes:
+def _encode_header(magic: bytes, version: int, content: bytes, prefix: bytes = b"") -> bytes:
     rest = _AFTER_CRC.pack(version, len(prefix) + len(content))
     crc = google_crc32c.extend(google_crc32c.value(rest + prefix), content)
     return magic + int(crc).to_bytes(4, "little") + rest
 
 
-def unseal(data: bytes, path: str, magic: bytes, version_max: int) -> Sealed:
+def unseal(data: bytes, path: str, magic: bytes, version_max: int) -> SealedContent:
     """Check the bytes of the sealed file at `path`. Raises DamagedFile."""
     if len(data) < _HEAD.size:
         raise DamagedFile(path, f"{len(data)} bytes, at least {_HEAD.size} expected")
@@ -117,4 +121,4 @@ def unseal(data: bytes, path: str, magic: bytes, version_max: int) -> Sealed:
         raise DamagedFile(path, f"{len(data) - _HEAD.size} bytes of content, {length} expected")
     if not 1 <= version <= version_max:
         raise UnknownVersion(path, version, version_max)
-    return Sealed(version, data[_HEAD.size :])
+    return SealedContent(version, data[_HEAD.size :])

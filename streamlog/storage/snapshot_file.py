@@ -29,7 +29,7 @@ async def save(
     await write_log_file(disk, path, _MAGIC, identity, data, _HEAD.pack(through.end, through.term))
 
 
-async def load_below(
+async def load_for_start(
     disk: Disk, path: str, identity: SegmentIdentity, start: Position, *, freed_by_snapshots: bool
 ) -> tuple[LogPosition, bytes] | None:
     """Load the snapshot for a log that begins at `start`.
@@ -45,11 +45,11 @@ async def load_below(
             return None
         raise
     end = loaded[0].end if loaded is not None else None
-    check_reach(end, path, identity, start, freed_by_snapshots=freed_by_snapshots)
+    check_reaches_log_start(end, path, identity, start, freed_by_snapshots=freed_by_snapshots)
     return loaded
 
 
-def check_reach(
+def check_reaches_log_start(
     end: Position | None,
     path: str,
     identity: SegmentIdentity,

@@ -1,6 +1,6 @@
 """The node's store, which holds the logs of all Raft groups, one journal, and the checkpoints.
 
-`NodeStore` implements replication.log.LogStore. It owns what the groups share: the journal, the
+`NodeStore` implements replication.log.ReplicaLogStore. It owns what the groups share: the journal, the
 checkpoints, the tasks that work on files, and the limits. It also handles disk failure. After the
 first failure everything stops, and no write is ever reported complete again.
 
@@ -23,8 +23,8 @@ from replication.types import (
     GroupCreation,
     GroupId,
     HardState,
-    HeardJournal,
     NodeId,
+    PeerJournalPosition,
     Term,
     WriteSequence,
 )
@@ -32,19 +32,19 @@ from streamlog.storage.checkpointer import Checkpointer
 from streamlog.storage.damage import DamageReports
 from streamlog.storage.disk_space import DiskSpace
 from streamlog.storage.entry_codec import BatchEntryCodec
-from streamlog.storage.group.group_log import NOTHING, GroupLog
+from streamlog.storage.group.group_log import EMPTY_LOG, GroupLog
 from streamlog.storage.group.install import remove_file
-from streamlog.storage.group.write_queue import GroupState
-from streamlog.storage.identity import NodeIdentity, mark_running, mark_stopped
+from streamlog.storage.group.write_queue import RaftGroupState
+from streamlog.storage.identity import DataDirectoryIdentity, mark_running, mark_stopped
 from streamlog.storage.journal.journal import Journal
 from streamlog.storage.journal.purge import JournalPurger
-from streamlog.storage.recovery.recovery import Recovered, Recovery
+from streamlog.storage.recovery.recovery import RecoveryResult, StoreRecovery
 from streamlog.storage.segments.segment_logs import (
-    SegmentLogs,
-    copies_beside,
+    SegmentLogFactory,
     group_directory,
-    group_of,
     log_directory,
+    names_of_other_copies,
+    parse_group_directory,
 )
 from streamlog.storage.segments.segment_resources import SegmentResources, SegmentSettings
 from streamlog.storage.store_settings import StoreSettings
@@ -83,7 +83,7 @@ class NodeStore:
         self,
         disk: Disk,
         clock: Clock,
-        identity: NodeIdentity,
+        identity: DataDirectoryIdentity,
         *,
         codec: BatchEntryCodec,
         settings: StoreSettings | None = None,
@@ -94,7 +94,7 @@ class NodeStore:
         """The caller must have locked and formatted the disk. `space` must track the same disk."""
         self._disk = disk
         self.settings = settings if settings is not None else StoreSettings()
-        self.segment_logs = SegmentLogs(
+        self.segment_logs = SegmentLogFactory(
             resources if resources is not None else SegmentResources.create(disk, clock),
             identity.cluster_id,
             codec,
@@ -106,14 +106,14 @@ class NodeStore:
             disk,
             self._journal_id,
             self.settings.journal,
-            on_flushed=self._flushed,
+            on_flushed=self._on_journal_flushed,
             on_failed=self.fail,
             may_grow=lambda: not self.space.is_full,
         )
-        self._all: dict[GroupId, GroupLog] = {}
+        self._all_logs: dict[GroupId, GroupLog] = {}
         """All logs, including those whose creation is not durable yet."""
         self._logs: dict[GroupId, ReplicaLog] = {}
-        self._deleting: dict[GroupId, asyncio.Future[None]] = {}
+        self._deletions: dict[GroupId, asyncio.Future[None]] = {}
         """Futures that resolve when a group's directory is durably removed. Until then, no log with
         the same id is created.
         """
@@ -122,7 +122,7 @@ class NodeStore:
             self._journal_id,
             self.journal,
             self.settings,
-            self._all,
+            self._all_logs,
             self.damage,
             on_failed=self.fail,
         )
@@ -131,14 +131,14 @@ class NodeStore:
             self.journal,
             self.settings.journal_purge_interval_ms,
             checkpoint=self.checkpoint_now,
-            needed_from=lambda: self._checkpointer.needed_from,
+            first_needed_file=lambda: self._checkpointer.first_needed_file,
             disk_is_full=lambda: self.space.is_full,
             on_failed=self.fail,
         )
         self._listener: LogListener | None = None
-        self._completed: dict[GroupId, WriteSequence] = {}
+        self._completed_writes: dict[GroupId, WriteSequence] = {}
         self._tasks: dict[asyncio.Task[None], None] = {}
-        self._unwritten: dict[GroupId, int] = {}
+        self._unwritten_bytes_by_group: dict[GroupId, int] = {}
         self._unwritten_bytes = 0
         self._next_sweep_bytes = 0
         """The value of `appended_bytes` before which unwritten logs are not swept again."""
@@ -147,16 +147,16 @@ class NodeStore:
         self._journal_bytes_seen = 0
         self._failure: StorageFailed | None = None
         self._stopped = False
-        self.heard_lsn = 0
+        self.lsn_known_to_peers = 0
         """The LSN up to which other nodes know that this journal was durable. Set it before
         `start`.
         """
-        self.recovered: Recovered | None = None
+        self.recovery_result: RecoveryResult | None = None
         """The findings of recovery. `start` sets them."""
         self.unclean_start = False
         """Whether the previous shutdown was not clean. `start` sets it."""
 
-    # replication.log.LogStore.
+    # replication.log.ReplicaLogStore.
 
     async def start(self, listener: LogListener) -> None:
         """Recover the logs and start the store. Raises StorageFailed if the node must not start."""
@@ -177,27 +177,27 @@ class NodeStore:
         return self.journal.durable_lsn
 
     @property
-    def heard(self) -> dict[NodeId, HeardJournal]:
-        return self._checkpointer.heard
+    def peer_journals(self) -> dict[NodeId, PeerJournalPosition]:
+        return self._checkpointer.peer_journals
 
-    def outdated(self, heard_lsn: int) -> None:
+    def mark_directory_outdated(self, heard_lsn: int) -> None:
         self._checkpointer.outdated_lsn = heard_lsn
-        self._checkpointer.request()
+        self._checkpointer.request_checkpoint()
 
     async def create(self, creation: GroupCreation) -> ReplicaLog:
         if self._failure is not None:
             raise self._failure
         group_id = creation.group_id
         # A new replica can be created here while an older one of its group is being deleted.
-        while (deletion := self._deleting.get(group_id)) is not None:
+        while (deletion := self._deletions.get(group_id)) is not None:
             await asyncio.shield(deletion)
-        log = self._all.get(group_id)
+        log = self._all_logs.get(group_id)
         if log is None:
             log = await self._new_log(creation)
         invariant(
             log.creation == creation, "a group is created once", before=log.creation, now=creation
         )
-        await log.settled()
+        await log.wait_until_durable()
         self._logs[group_id] = log
         return log
 
@@ -208,25 +208,25 @@ class NodeStore:
 
     async def _delete(self, group_id: GroupId) -> None:
         done: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        async with self._checkpointer.taking:
-            log = self._all.get(group_id)
+        async with self._checkpointer.lock:
+            log = self._all_logs.get(group_id)
             if log is None:
                 return
             await log.delete()
             self._logs.pop(group_id, None)
-            del self._all[group_id]
-            self._deleting[group_id] = done
-            self._checkpointer.forget(group_id)
-            self._checkpointer.deleted[group_id] = None
+            del self._all_logs[group_id]
+            self._deletions[group_id] = done
+            self._checkpointer.forget_group(group_id)
+            self._checkpointer.deleted_groups[group_id] = None
         try:
             self.request_journal_purge(log.creation.topic_id)
-            await log.close_alone()
-            self.segments_written(group_id, 0)
-            self._completed.pop(group_id, None)
+            await log.close_when_idle()
+            self.set_unwritten_bytes(group_id, 0)
+            self._completed_writes.pop(group_id, None)
             log.fail(StorageFailed("writing", f"group {group_id} was deleted"))
             await self._remove_group(group_id)
         finally:
-            self._deletion_ended(group_id, done)
+            self._on_deletion_ended(group_id, done)
 
     async def stop(self) -> None:
         if self._stopped:
@@ -236,12 +236,12 @@ class NodeStore:
         await self._checkpointer.stop()
         if self._failure is None:
             with contextlib.suppress(StorageFailed):  # It was already reported. Close anyway.
-                await self._checkpointer.take(clean_stop=True)
+                await self._checkpointer.take_checkpoint(clean_stop=True)
         while self._tasks:
             await asyncio.wait(list(self._tasks))
         try:
             await self.journal.stop()
-            for log in self._all.values():
+            for log in self._all_logs.values():
                 await log.close()
             await self.space.stop()
             if self._failure is None:
@@ -263,7 +263,7 @@ class NodeStore:
             checkpoint_bytes=self._checkpointer.bytes_written,
             flushes=journal.flushes,
             frames=journal.frames,
-            checkpoints=self._checkpointer.count,
+            checkpoints=self._checkpointer.checkpoint_count,
             journal_stalls=journal.stalls,
         )
 
@@ -280,15 +280,15 @@ class NodeStore:
     @property
     def unknown_directories(self) -> Sequence[str]:
         """Directories that belong to no known group. They are left for an operator to inspect."""
-        return self.recovered.unknown if self.recovered is not None else ()
+        return self.recovery_result.unknown_directories if self.recovery_result is not None else ()
 
     async def checkpoint_now(self) -> None:
         """Take a checkpoint, which is durable on return. Raises StorageFailed."""
-        await self._run_shielded(self._checkpointer.take(), "checkpoint")
+        await self._run_shielded(self._checkpointer.take_checkpoint(), "checkpoint")
 
     def request_checkpoint(self) -> None:
         """Take a checkpoint soon."""
-        self._checkpointer.request()
+        self._checkpointer.request_checkpoint()
 
     async def purge_journal(self) -> None:
         """Durably erase every frame that was journalled before this call from the journal's files.
@@ -300,36 +300,36 @@ class NodeStore:
 
     def request_journal_purge(self, topic_id: int | None = None) -> None:
         """Purge the journal in the background, at most once per `journal_purge_interval_ms`."""
-        self.purger.request(topic_id)
+        self.purger.request_purge(topic_id)
 
     def logs_of(self, topic_id: int) -> list[GroupLog]:
         """Return a topic's logs, including those that are being created or no longer run."""
-        return [log for log in self._all.values() if log.creation.topic_id == topic_id]
+        return [log for log in self._all_logs.values() if log.creation.topic_id == topic_id]
 
     @property
     def is_deleting(self) -> bool:
         """Whether the files of some deleted log may still exist."""
-        return bool(self._deleting)
+        return bool(self._deletions)
 
     async def has_other_copies(self, log: GroupLog) -> bool:
         """Return whether an install is staging a copy of the log, or has yet to remove the old one."""
         generation = log.generation
         names = await self._disk.list_directory(group_directory(log.creation.group_id))
-        return bool(copies_beside(names, generation))
+        return bool(names_of_other_copies(names, generation))
 
     async def unknown_log_directories(self) -> list[str]:
         """Return the `unknown_directories` that are named like a group's, and still hold files."""
         found = []
         for path in self.unknown_directories:
             with contextlib.suppress(NotADirectoryError):
-                is_group = group_of(path.rpartition("/")[2]) is not None
+                is_group = parse_group_directory(path.rpartition("/")[2]) is not None
                 if is_group and await self._disk.list_directory(path):
                     found.append(path)
         return found
 
     # For the parts of the store (LogHost).
 
-    def admit(self, size_bytes: int, *, essential: bool) -> None:
+    def check_capacity(self, size_bytes: int, *, essential: bool) -> None:
         """Raise DiskFull, Overloaded or StorageFailed if `size_bytes` of data cannot be accepted.
 
         Call this before an entry gets its position in a log, because it cannot be refused
@@ -338,9 +338,10 @@ class NodeStore:
         """
         if self._failure is not None:
             raise self._failure
-        journal, settings = self.journal, self.settings
+        journal = self.journal
+        settings = self.settings
         # Check this first. A full disk causes the other conditions, and needs an operator.
-        self.space.check(size_bytes, essential=essential)
+        self.space.check_room(size_bytes, essential=essential)
         pending = journal.pending_bytes + size_bytes
         if pending > settings.pending_bytes_max:
             raise Overloaded("queue of the journal (bytes)", pending, settings.pending_bytes_max)
@@ -355,49 +356,49 @@ class NodeStore:
             journal_bytes_max = settings.journal.file_bytes * settings.journal.files_max
             raise Overloaded("journal (bytes)", journal.live_bytes, journal_bytes_max)
 
-    def appended(self, size_bytes: int) -> None:
+    def count_appended_bytes(self, size_bytes: int) -> None:
         """Count bytes that were appended."""
         self.appended_bytes += size_bytes
-        self.space.appended(size_bytes)
+        self.space.count_appended_bytes(size_bytes)
 
-    def changed(self, group_id: GroupId) -> None:
+    def mark_changed(self, group_id: GroupId) -> None:
         """Mark the group to be captured by the next checkpoint."""
-        self._checkpointer.changed(group_id)
+        self._checkpointer.mark_changed(group_id)
 
-    def completed(self, group_id: GroupId, sequence: WriteSequence) -> None:
+    def on_write_durable(self, group_id: GroupId, sequence: WriteSequence) -> None:
         """Report a durable write to the listener when the flush is done."""
-        self._completed[group_id] = sequence
+        self._completed_writes[group_id] = sequence
 
-    def segments_written(self, group_id: GroupId, pending_bytes: int) -> None:
+    def set_unwritten_bytes(self, group_id: GroupId, pending_bytes: int) -> None:
         """Record how many of the group's appended bytes are not in its files yet.
 
         If the total of all groups exceeds `unwritten_bytes_max`, start writing the oldest unwritten
         logs.
         """
-        self._unwritten_bytes += pending_bytes - self._unwritten.pop(group_id, 0)
+        self._unwritten_bytes += pending_bytes - self._unwritten_bytes_by_group.pop(group_id, 0)
         if pending_bytes:
-            self._unwritten[group_id] = pending_bytes
+            self._unwritten_bytes_by_group[group_id] = pending_bytes
         limit = self.settings.unwritten_bytes_max
         if self._unwritten_bytes > limit and self.appended_bytes >= self._next_sweep_bytes:
             self._next_sweep_bytes = self.appended_bytes + limit // 8
             excess = self._unwritten_bytes - limit // 2
-            for oldest, size in list(self._unwritten.items()):
+            for oldest, size in list(self._unwritten_bytes_by_group.items()):
                 if excess <= 0:
                     break
-                if oldest in self._all:
-                    self._all[oldest].write_soon()
+                if oldest in self._all_logs:
+                    self._all_logs[oldest].write_soon()
                 excess -= size
 
-    def direct_written(self, size_bytes: int) -> None:
+    def count_direct_append(self, size_bytes: int) -> None:
         """Count a large append that went straight to its segment."""
         self._direct_bytes += size_bytes
-        self._checkpointer.wrote(size_bytes)
+        self._checkpointer.count_written_bytes(size_bytes)
 
     def spawn(self, work: Coroutine[None, None, None], name: str) -> asyncio.Task[None]:
         """Run `work` as a task that the store owns and awaits."""
         task = asyncio.get_running_loop().create_task(work, name=name)
         self._tasks[task] = None
-        task.add_done_callback(self._task_done)
+        task.add_done_callback(self._on_task_done)
         return task
 
     def fail(self, error: StorageFailed) -> None:
@@ -405,10 +406,10 @@ class NodeStore:
         if self._failure is not None:
             return
         self._failure = error
-        self._completed.clear()
+        self._completed_writes.clear()
         self.purger.fail(error)
-        self._checkpointer.request()  # Its task sees the failure and exits.
-        for log in self._all.values():
+        self._checkpointer.request_checkpoint()  # Its task sees the failure and exits.
+        for log in self._all_logs.values():
             log.fail(error)
         if self._listener is not None:
             self._listener.storage_failed(error)
@@ -417,10 +418,10 @@ class NodeStore:
 
     async def _start(self) -> None:
         self.unclean_start = await mark_running(self._disk)
-        recovered = await Recovery(
-            self._disk, self._journal_id, self.segment_logs, heard_lsn=self.heard_lsn
+        recovered = await StoreRecovery(
+            self._disk, self._journal_id, self.segment_logs, heard_lsn=self.lsn_known_to_peers
         ).run()
-        self.recovered = recovered
+        self.recovery_result = recovered
         recovered.log_findings(unclean=self.unclean_start)
         self.damage.journal_has_gaps = recovered.journal_has_gaps
         await self.journal.open(
@@ -429,36 +430,40 @@ class NodeStore:
             old_sequences=recovered.journal_sequences,
             released_below=recovered.released_below_sequence,
         )
-        self._checkpointer.recovered(recovered.checkpoint_generation, recovered.first_file_sequence)
-        self._checkpointer.deleted.update(dict.fromkeys(recovered.deleted))
-        self._checkpointer.heard.update(recovered.heard)
+        self._checkpointer.resume_from(
+            recovered.checkpoint_generation, recovered.first_file_sequence
+        )
+        self._checkpointer.deleted_groups.update(dict.fromkeys(recovered.deleted_groups))
+        self._checkpointer.peer_journals.update(recovered.peer_journals)
         loop = asyncio.get_running_loop()
-        self._deleting.update((group_id, loop.create_future()) for group_id in recovered.deleted)
+        self._deletions.update(
+            (group_id, loop.create_future()) for group_id in recovered.deleted_groups
+        )
         for group in recovered.groups:
             creation = group.replay.creation
             log = GroupLog(creation, group.state, group.segments, self, lsn=recovered.next_lsn - 1)
             await log.open_history()
-            self._all[creation.group_id] = log
+            self._all_logs[creation.group_id] = log
             self._logs[creation.group_id] = log
-            self.changed(creation.group_id)
-        await self.space.start(self._space_failed)
-        await self._checkpointer.take()
-        for log in self._all.values():
-            await log.resume_start()
+            self.mark_changed(creation.group_id)
+        await self.space.start(self._on_space_poll_failed)
+        await self._checkpointer.take_checkpoint()
+        for log in self._all_logs.values():
+            await log.resume_start_move()
         if self.unclean_start:
-            for log in self._all.values():
-                await self._remove_copies(log)
-        self.journal.begin()
-        self._checkpointer.begin()
-        self.purger.begin()
+            for log in self._all_logs.values():
+                await self._remove_install_leftovers(log)
+        self.journal.start()
+        self._checkpointer.start()
+        self.purger.start()
         if recovered.journal_sequences:
             self.request_journal_purge()  # The previous process may have left one undone.
-        if recovered.deleted:
-            self.spawn(self._remove_deleted(dict(self._deleting)), "remove deleted groups")
+        if recovered.deleted_groups:
+            self.spawn(self._remove_deleted_groups(dict(self._deletions)), "remove deleted groups")
 
     async def _new_log(self, creation: GroupCreation) -> GroupLog:
         group_id = creation.group_id
-        self.space.check(0, essential=True)
+        self.space.check_room(0, essential=True)
         try:
             segments = await self.segment_logs.create(creation, log_directory(group_id, 1))
             await self._disk.sync_directory(group_directory(group_id))
@@ -468,15 +473,19 @@ class NodeStore:
             failure = StorageFailed(f"creating the log of group {group_id}", str(error))
             self.fail(failure)
             raise failure from error
-        existing = self._all.get(group_id)
+        existing = self._all_logs.get(group_id)
         if existing is not None:
             return existing  # A call that began at the same time was faster.
-        state = GroupState(
-            1, NOTHING, NOTHING, HardState(Term(0), None), ((NOTHING.end, creation.membership),)
+        state = RaftGroupState(
+            1,
+            EMPTY_LOG,
+            EMPTY_LOG,
+            HardState(Term(0), None),
+            ((EMPTY_LOG.end, creation.membership),),
         )
         log = GroupLog(creation, state, segments, self, lsn=0)
-        self._all[group_id] = log
-        log.created()
+        self._all_logs[group_id] = log
+        log.journal_creation()
         return log
 
     async def _remove_group(self, group_id: GroupId) -> None:
@@ -491,39 +500,40 @@ class NodeStore:
         except OSError as error:
             self.fail(StorageFailed(f"removing group {group_id}", str(error)))
             return
-        self._checkpointer.deleted.pop(group_id, None)
+        self._checkpointer.deleted_groups.pop(group_id, None)
 
-    def _deletion_ended(self, group_id: GroupId, done: asyncio.Future[None]) -> None:
-        del self._deleting[group_id]
+    def _on_deletion_ended(self, group_id: GroupId, done: asyncio.Future[None]) -> None:
+        del self._deletions[group_id]
         done.set_result(None)
 
-    async def _remove_deleted(self, deleted: Mapping[GroupId, asyncio.Future[None]]) -> None:
+    async def _remove_deleted_groups(self, deleted: Mapping[GroupId, asyncio.Future[None]]) -> None:
         """Finish the deletions that a crash interrupted."""
         for group_id, done in deleted.items():
             try:
                 await self._remove_group(group_id)
             finally:
-                self._deletion_ended(group_id, done)
+                self._on_deletion_ended(group_id, done)
 
-    async def _remove_copies(self, log: GroupLog) -> None:
+    async def _remove_install_leftovers(self, log: GroupLog) -> None:
         """Remove the leftovers of an interrupted install. The journal proves which copy is valid."""
         directory = group_directory(log.creation.group_id)
         names = await self._disk.list_directory(directory)
-        for name in copies_beside(names, log.generation):
+        for name in names_of_other_copies(names, log.generation):
             if name.endswith(".snapshot"):
                 await remove_file(self._disk, f"{directory}/{name}")
             else:
                 await self._disk.remove_tree(f"{directory}/{name}")
 
-    def _space_failed(self, error: OSError) -> None:
+    def _on_space_poll_failed(self, error: OSError) -> None:
         self.fail(StorageFailed("asking for free space", str(error)))
 
-    def _flushed(self) -> None:
+    def _on_journal_flushed(self) -> None:
         """Notify the listener, in one call, of all writes that a journal flush has made durable."""
         written = self.journal.counters.bytes_written
-        self._checkpointer.wrote(written - self._journal_bytes_seen)
+        self._checkpointer.count_written_bytes(written - self._journal_bytes_seen)
         self._journal_bytes_seen = written
-        completed, self._completed = self._completed, {}
+        completed = self._completed_writes
+        self._completed_writes = {}
         if completed and self._listener is not None and self._failure is None:
             self._listener.writes_completed(list(completed.items()))
 
@@ -531,7 +541,7 @@ class NodeStore:
         """Run `work` to completion, even if the caller is cancelled."""
         await asyncio.shield(self.spawn(work, name))
 
-    def _task_done(self, task: asyncio.Task[None]) -> None:
+    def _on_task_done(self, task: asyncio.Task[None]) -> None:
         self._tasks.pop(task, None)
         if task.cancelled():
             return

@@ -50,7 +50,7 @@ _REFUSED_FLAGS: Final = (
     (ENCRYPTED, "encrypted payloads are not supported by this version"),
 )
 _CODEC_MASK: Final = 0xF
-_TIMESTAMPS: Final = "-2^62 + 1 to 2^62 - 1"
+_TIMESTAMP_RANGE_TEXT: Final = "-2^62 + 1 to 2^62 - 1"
 
 
 class BatchValidator:
@@ -104,8 +104,11 @@ class BatchValidator:
             raise StreamlogError(Reason.INVALID_BATCH, str(error)) from error
         records = record_set.records
         if len(records) != draft.record_count:
-            raise invalid("record_count", draft.record_count, f"{len(records)}, as in the payload")
-        first, last = records[0].offset_delta, records[-1].offset_delta
+            raise invalid_field_error(
+                "record_count", draft.record_count, f"{len(records)}, as in the payload"
+            )
+        first = records[0].offset_delta
+        last = records[-1].offset_delta
         if first != 0 or last != draft.last_offset_delta:
             raise StreamlogError(
                 Reason.INVALID_BATCH,
@@ -115,7 +118,9 @@ class BatchValidator:
         # Subscribers receive the payload unchanged, and would mistake extra fields for the node's.
         record_set.ClearField("records")
         if other_bytes := record_set.ByteSize():
-            raise invalid("the size of the payload's fields beside records", other_bytes, "0")
+            raise invalid_field_error(
+                "the size of the payload's fields beside records", other_bytes, "0"
+            )
 
 
 def check_size(payload: bytes, max_batch_bytes: int) -> None:
@@ -132,38 +137,44 @@ def check_size(payload: bytes, max_batch_bytes: int) -> None:
 def _check_flags(flags: int) -> None:
     version = flags & VERSION_MASK
     if version != FORMAT_VERSION:
-        raise invalid("format version", version, f"{FORMAT_VERSION}")
+        raise invalid_field_error("format version", version, f"{FORMAT_VERSION}")
     if flags & ~(known := KNOWN_FLAGS | DEDUPLICATE):
-        raise invalid("format_and_flags", flags, f"known flags only, {known:#x}")
+        raise invalid_field_error("format_and_flags", flags, f"known flags only, {known:#x}")
     for flag, why in _REFUSED_FLAGS:
         if flags & flag:
             raise StreamlogError(Reason.INVALID_BATCH, f"flag {flag:#x} is set: {why}")
     codec = flags >> CODEC_SHIFT & _CODEC_MASK
     if codec not in {CODEC_NONE, CODEC_ZSTD}:
-        raise invalid("codec", codec, f"{CODEC_NONE} (none) or {CODEC_ZSTD} (zstd)")
+        raise invalid_field_error("codec", codec, f"{CODEC_NONE} (none) or {CODEC_ZSTD} (zstd)")
 
 
 def _check_ranges(draft: BatchDraft) -> None:
     count = draft.record_count
     if not 1 <= count <= RECORDS_PER_BATCH_MAX:
-        raise invalid("record_count", count, f"1 to {RECORDS_PER_BATCH_MAX}")
+        raise invalid_field_error("record_count", count, f"1 to {RECORDS_PER_BATCH_MAX}")
     if draft.last_offset_delta != count - 1:
-        raise invalid(
+        raise invalid_field_error(
             "last_offset_delta", draft.last_offset_delta, f"{count - 1}, one below record_count"
         )
     if not 0 <= draft.uncompressed_bytes <= PAYLOAD_BYTES_MAX:
-        raise invalid("uncompressed_bytes", draft.uncompressed_bytes, f"0 to {PAYLOAD_BYTES_MAX}")
+        raise invalid_field_error(
+            "uncompressed_bytes", draft.uncompressed_bytes, f"0 to {PAYLOAD_BYTES_MAX}"
+        )
     if abs(draft.first_timestamp_ms) > TIMESTAMP_MS_MAX:
-        raise invalid("first_timestamp_ms", draft.first_timestamp_ms, _TIMESTAMPS)
+        raise invalid_field_error(
+            "first_timestamp_ms", draft.first_timestamp_ms, _TIMESTAMP_RANGE_TEXT
+        )
     if abs(draft.max_timestamp_ms) > TIMESTAMP_MS_MAX:
-        raise invalid("max_timestamp_ms", draft.max_timestamp_ms, _TIMESTAMPS)
+        raise invalid_field_error("max_timestamp_ms", draft.max_timestamp_ms, _TIMESTAMP_RANGE_TEXT)
     if draft.format_and_flags & HAS_PRODUCER:
         if draft.producer_epoch > SEQUENCE_MAX:
-            raise invalid("producer_epoch", draft.producer_epoch, f"0 to {SEQUENCE_MAX}")
+            raise invalid_field_error(
+                "producer_epoch", draft.producer_epoch, f"0 to {SEQUENCE_MAX}"
+            )
         if draft.base_sequence > SEQUENCE_MAX:
-            raise invalid("base_sequence", draft.base_sequence, f"0 to {SEQUENCE_MAX}")
+            raise invalid_field_error("base_sequence", draft.base_sequence, f"0 to {SEQUENCE_MAX}")
 
 
-def invalid(name: str, value: int, allowed: str) -> StreamlogError:
+def invalid_field_error(name: str, value: int, allowed: str) -> StreamlogError:
     """Return the INVALID_BATCH error for a field that is out of range."""
     return StreamlogError(Reason.INVALID_BATCH, f"{name} is {value}, it must be {allowed}")

@@ -6,14 +6,16 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from typing import Final, TypeVar
 
-AT_ONCE: Final = 64
+DEFAULT_CONCURRENCY: Final = 64
 
 ItemT = TypeVar("ItemT")
 ResultT = TypeVar("ResultT")
 
 
-async def for_each(
-    items: Iterable[ItemT], work: Callable[[ItemT], Awaitable[ResultT]], at_once: int = AT_ONCE
+async def map_concurrently(
+    items: Iterable[ItemT],
+    work: Callable[[ItemT], Awaitable[ResultT]],
+    at_once: int = DEFAULT_CONCURRENCY,
 ) -> dict[ItemT, ResultT]:
     """Return the result of `work` for each item. The first error cancels the rest and is raised
     unwrapped.

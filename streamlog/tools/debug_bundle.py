@@ -24,33 +24,36 @@ from streamlog.model.settings.node import NODE_SETTINGS
 from streamlog.model.settings.quantity import MIB
 from streamlog.model.version import VERSION
 from streamlog.node.process.logs import redacted
-from streamlog.node.process.resolved_settings import read_file
+from streamlog.node.process.resolved_settings import read_settings_file
 from streamlog.tools.doctor import Finding
-from streamlog.tools.doctor.checks import judge
-from streamlog.tools.doctor.survey import Survey
+from streamlog.tools.doctor.checks import run_checks
+from streamlog.tools.doctor.survey import DoctorSurvey
 
 LOG_BYTES_MAX: Final = 8 * MIB
 """A bundle holds at most this many bytes from the end of each log."""
-_LEFT_OUT: Final = frozenset({"metadata", "labels", "key", "all_of", "any_of", "none_of"})
+_OMITTED_FIELDS: Final = frozenset({"metadata", "labels", "key", "all_of", "any_of", "none_of"})
 """The fields that are omitted: the metadata of committed offsets, and labels and filters of queues."""
 
 
-async def collect(
+async def collect_bundle(
     connection: Mapping[str, Any], now: str, report: Callable[[list[Finding]], str]
 ) -> dict[str, Any]:
     """Return the contents of the bundle, keyed by their names in its file."""
     async with Client(**connection) as client:
-        async with Survey.of(client) as survey:
+        async with DoctorSurvey.of(client) as survey:
             facts = await survey.everything()
-        async with Survey.of(client) as more:
-            names, admin = [each.name for each in facts.topics], more.admin
-            topics = await more.ask_each("topic", names, admin.describe_topic)
-            moves, history = (None, None)
+        async with DoctorSurvey.of(client) as more:
+            names = [each.name for each in facts.topics]
+            admin = more.admin
+            topics = await more.request_each("topic", names, admin.describe_topic)
+            moves = None
+            history = None
             if facts.cluster is not None:
                 moves, history = await asyncio.gather(
-                    more.ask("moves", admin.list_moves), more.ask("traffic", admin.metric_history)
+                    more.request("moves", admin.list_moves),
+                    more.request("traffic", admin.metric_history),
                 )
-    findings = judge(facts)
+    findings = run_checks(facts)
     return {
         "findings.txt": report(findings) + "\n",
         "manifest.json": {
@@ -60,26 +63,26 @@ async def collect(
             "platform": platform.platform(),
             "bootstrap": connection["bootstrap"],
             "principal": facts.principal,
-            "not_collected": _plain([*facts.gaps, *more.gaps]),
+            "not_collected": _to_dicts([*facts.gaps, *more.gaps]),
         },
-        "findings.json": _plain(findings),
+        "findings.json": _to_dicts(findings),
         "cluster.json": facts.cluster and asdict(facts.cluster),
-        "nodes.json": _plain(facts.answers),
-        "replicas.json": _plain(facts.stored.values()),
+        "nodes.json": _to_dicts(facts.health_reports),
+        "replicas.json": _to_dicts(facts.stored.values()),
         "topics.json": [
             asdict(topic) | {"config": {each.key: each.value for each in topic.config}}
             for topic in topics.values()
         ],
-        "moves.json": _plain(moves or ()),
-        "groups.json": _plain(facts.groups),
-        "queues.json": _plain(facts.queues),
-        "traffic.json": _plain(history or ()),
+        "moves.json": _to_dicts(moves or ()),
+        "groups.json": _to_dicts(facts.groups),
+        "queues.json": _to_dicts(facts.queues),
+        "traffic.json": _to_dicts(history or ()),
     }
 
 
-def _plain(descriptions: Any) -> list[dict[str, Any]]:
+def _to_dicts(descriptions: Any) -> list[dict[str, Any]]:
     def kept(fields: list[tuple[str, Any]]) -> dict[str, Any]:
-        return {name: value for name, value in fields if name not in _LEFT_OUT}
+        return {name: value for name, value in fields if name not in _OMITTED_FIELDS}
 
     return [asdict(each, dict_factory=kept) for each in descriptions]
 
@@ -104,18 +107,18 @@ def log_tail(path: Path) -> str:
     return data.decode(errors="backslashreplace")
 
 
-def settings_in(path: Path) -> dict[str, str]:
+def read_redacted_settings(path: Path) -> dict[str, str]:
     """Return the settings of a configuration file, without its comments.
 
     Unknown settings and those about passwords are redacted, because they may hold secrets.
     """
     return {
         key: value if key in NODE_SETTINGS and "password" not in key else REDACTED
-        for key, value in read_file(path).items()
+        for key, value in read_settings_file(path).items()
     }
 
 
-def zipped(parts: dict[str, Any]) -> bytes:
+def zip_bundle(parts: dict[str, Any]) -> bytes:
     """Return a ZIP archive with one redacted file for each part. Parts that are not text become JSON."""
     content = io.BytesIO()
     with zipfile.ZipFile(content, "w", zipfile.ZIP_DEFLATED) as archive:

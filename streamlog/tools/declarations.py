@@ -15,8 +15,8 @@ from functools import partial
 from typing import Any, Final, NamedTuple, TypeVar
 
 from streamlog.client import Exchange, MessagingBinding, MessagingQueue
-from streamlog.model.messaging.arguments import arguments_text, queue_options
-from streamlog.tools.concurrency import for_each
+from streamlog.model.messaging.arguments import queue_options, serialize_arguments
+from streamlog.tools.concurrency import map_concurrently
 
 CALLS_AT_ONCE: Final = 8
 EXCHANGE_ARGUMENTS: Final = ("alternate-exchange", "x-delayed-type")
@@ -53,7 +53,7 @@ def find_mismatches(
         values = {name: options[name] for name in wanted}
         arguments = values.pop("arguments", {})
         if kind == "queue":
-            return values | queue_options(arguments_text(arguments)).by_argument()
+            return values | queue_options(serialize_arguments(arguments)).by_argument_name()
         return values | {name: arguments.get(name) for name in EXCHANGE_ARGUMENTS}
 
     wanted_values = effective_values(wanted)
@@ -73,4 +73,4 @@ async def apply_in_stages(
     """
     for stage in stages:
         calls = [partial(apply, change) for change in stage]
-        await for_each(calls, lambda call: call(), CALLS_AT_ONCE)
+        await map_concurrently(calls, lambda call: call(), CALLS_AT_ONCE)

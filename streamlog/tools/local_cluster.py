@@ -35,13 +35,13 @@ STOP_TIMEOUT_S = 20.0
 HEALTH_PAUSE_S = 0.05
 HEALTH_TIMEOUT_MS = 1_000.0
 LOG_LINES_SHOWN = 5
-RESERVE, RESERVE_BYTES = "STREAMLOG_DISK_RESERVE_BYTES", str(64 << 20)
+DISK_RESERVE_VARIABLE, DISK_RESERVE_BYTES = "STREAMLOG_DISK_RESERVE_BYTES", str(64 << 20)
 """The disk reserve is small, because it is a real file and several nodes share one disk."""
-LISTENERS = "STREAMLOG_LISTENERS"
+LISTENERS_VARIABLE = "STREAMLOG_LISTENERS"
 PORTS = range(12_000, 32_000)
 PORT_ATTEMPTS = 200
 ADMIN = "admin"
-ENTRY = str(Path(__file__).parents[1] / "cli" / "entry.py")
+NODE_ENTRY_SCRIPT = str(Path(__file__).parents[1] / "cli" / "entry.py")
 """The program of a node. With `python -m`, modules in the working directory would take precedence."""
 
 
@@ -65,12 +65,12 @@ def free_ports(count: int) -> list[int]:
     for _ in range(PORT_ATTEMPTS):
         first = PORTS.start + secrets.randbelow(len(PORTS) - count)
         ports = list(range(first, first + count))
-        if all(map(_is_free, ports)):
+        if all(map(_is_port_free, ports)):
             return ports
     raise CommandFailed(f"no {count} consecutive ports of {PORTS.start} to {PORTS.stop} are free")
 
 
-def _is_free(port: int) -> bool:
+def _is_port_free(port: int) -> bool:
     with socket.socket() as attempt:
         attempt.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         try:
@@ -115,14 +115,14 @@ class LocalCluster:
         first_ports: Mapping[str, int] | None = None,
         defaults: Mapping[str, str] | None = None,
     ) -> None:
-        self._defaults = {RESERVE: RESERVE_BYTES, **(defaults or {})}
+        self._defaults = {DISK_RESERVE_VARIABLE: DISK_RESERVE_BYTES, **(defaults or {})}
         chosen = list(ports) or free_ports((3 if kafka else 2) * nodes)[:nodes]
         self.directory = directory
         self.addresses = {n: f"{HOST}:{chosen[n - 1]}" for n in range(1, nodes + 1)}
         self.operations = {n: f"{HOST}:{chosen[nodes - 1] + n}" for n in range(1, nodes + 1)}
         """The addresses at which the nodes answer /metrics, /healthz and /readyz."""
         above = [chosen[nodes - 1] + nodes + n for n in self.addresses if kafka]
-        above = above if all(map(_is_free, above)) else free_ports(nodes)
+        above = above if all(map(_is_port_free, above)) else free_ports(nodes)
         self.kafka = {n: f"{HOST}:{port}" for n, port in enumerate(above, start=1)}
         self.first_ports = first_ports or {}
         self.listeners: dict[str, dict[int, str]] = {}
@@ -156,7 +156,8 @@ class LocalCluster:
 
     def urls(self, listener: str) -> dict[int, str]:
         """Return each node's URL for one of `listeners`, without a user or a password."""
-        protocol, addresses = self._protocol_of(listener), self.listeners.get(listener, {})
+        protocol = self._protocol_of(listener)
+        addresses = self.listeners.get(listener, {})
         return {node: protocol.url(address) for node, address in addresses.items()}
 
     @property
@@ -239,7 +240,9 @@ class LocalCluster:
         from streamlog.tools.certs import directory, files
 
         if not self.password_file.exists():
-            files.write(self.password_file, f"{secrets.token_hex(16)}\n".encode(), files.PRIVATE)
+            files.write_atomically(
+                self.password_file, f"{secrets.token_hex(16)}\n".encode(), files.PRIVATE_MODE
+            )
         if self.ca_file.exists():
             directory.renew(self.certs)  # The directory may be more than a year old.
         directory.init(self.certs, dict.fromkeys(self.addresses, (HOST, "localhost")), [ADMIN])
@@ -260,7 +263,11 @@ class LocalCluster:
             for name, addresses in {"kafka": self.kafka, **self.listeners}.items()
             if addresses
         )
-        return {LISTENERS: f"{own},{os.environ.get(LISTENERS, '')}".rstrip(",")} if own else {}
+        return (
+            {LISTENERS_VARIABLE: f"{own},{os.environ.get(LISTENERS_VARIABLE, '')}".rstrip(",")}
+            if own
+            else {}
+        )
 
     def _all_addresses(self) -> list[str]:
         kinds = (self.addresses, self.operations, self.kafka, *self.listeners.values())
@@ -271,7 +278,7 @@ class LocalCluster:
         chosen: dict[int, str] = {}
         for node in self.addresses:
             port = first_port + node - 1 if first_port else free_ports(1)[0]
-            while not _is_free(port) or f"{HOST}:{port}" in (
+            while not _is_port_free(port) or f"{HOST}:{port}" in (
                 *self._all_addresses(),
                 *chosen.values(),
             ):
@@ -285,7 +292,7 @@ class LocalCluster:
         Otherwise another cluster could answer the health checks for nodes that are about to fail.
         """
         for address in self._all_addresses():
-            if not _is_free(int(address.rpartition(":")[2])):
+            if not _is_port_free(int(address.rpartition(":")[2])):
                 raise CommandFailed(
                     f"the address {address} is in use by another process; is another cluster "
                     "running? Choose other ports with --port."
@@ -358,7 +365,7 @@ class LocalCluster:
                 [
                     sys.executable,
                     "-P",
-                    ENTRY,
+                    NODE_ENTRY_SCRIPT,
                     "server",
                     f"--data-dir={self.directory / f'node-{node}'}",
                     f"--node-id={node}",

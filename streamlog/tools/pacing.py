@@ -31,7 +31,7 @@ class Pacer:
         self._behind_s_max = behind_s_max
         self._due_s = now()
 
-    async def turn(self) -> float:
+    async def wait_for_turn(self) -> float:
         """Wait for the next turn. Return the time when it was due, or the current time if that is
         earlier.
         """

@@ -5,11 +5,11 @@ from contextlib import AbstractAsyncContextManager, AbstractContextManager
 from dataclasses import dataclass
 from typing import Protocol
 
-Note = Callable[[str], None]
+NoteCallback = Callable[[str], None]
 """A function that prints a remark for the operator."""
 
 
-class Meter(Protocol):
+class ProgressMeter(Protocol):
     """A progress display that counts the records and bytes that a tool has processed."""
 
     records: int
@@ -22,7 +22,7 @@ class Meter(Protocol):
         """The time since the work began."""
 
 
-class Status(Protocol):
+class StatusDisplay(Protocol):
     """A status line on the terminal, in which each text replaces the previous one."""
 
     def show(self, text: str) -> None:
@@ -33,6 +33,6 @@ class Status(Protocol):
 class Reporter:
     """The functions through which a tool prints notes, and opens status lines and progress meters."""
 
-    note: Note
-    status: Callable[[], AbstractContextManager[Status]]
-    meter: Callable[[], AbstractAsyncContextManager[Meter]]
+    note: NoteCallback
+    status: Callable[[], AbstractContextManager[StatusDisplay]]
+    meter: Callable[[], AbstractAsyncContextManager[ProgressMeter]]

@@ -8,7 +8,7 @@ each of them as a *marker*.
 - `coordinator` runs it, aborts transactions that time out, and has their markers sent.
 - `markers` sends markers, and stores those that arrive.
 - `transactions` holds a node's coordinators, and admits batches and offsets into transactions.
-- `own` lets a node run its own transactions, and `acknowledgements` lets queues take part in them.
+- `internal` lets a node run its own transactions, and `acknowledgements` lets queues take part in them.
 - `inspection` finds the transactions of the whole cluster, and `admin_service` serves operators.
 
 `streamlog.partitions.transactions` is the side of a partition, and

@@ -11,46 +11,58 @@ from collections.abc import Iterator
 from typing import Final
 
 from streamlog.cluster.view import ClusterView
-from streamlog.coordinators.forwarding import Forwarding
-from streamlog.model.cluster_version import QUEUE_TRANSACTIONS
+from streamlog.coordinators.forwarding import CoordinatorForwarder
+from streamlog.model.cluster_version import VERSION_WITH_QUEUE_TRANSACTIONS
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.model.internal_topics import QUEUES
-from streamlog.partitions.leader_calls import LeaderCalls
-from streamlog.partitions.partition import Partition
+from streamlog.model.internal_topics import QUEUES_TOPIC
+from streamlog.partitions.leader_calls import PartitionLeaderCalls
+from streamlog.partitions.partition import LocalPartition
 from streamlog.queues.coordinator import QueueCoordinator, QueueCoordinators
-from streamlog.queues.stream_groups.pages import id_from
+from streamlog.queues.stream_groups.pages import id_from_proto
 from streamlog.queues.v1.queues_pb2 import QueueChange, QueueHead, Staged
-from streamlog.transactions.markers import Unfinished
-from streamlog.transactions.own import OwnTransactions
+from streamlog.transactions.internal import InternalTransactions
+from streamlog.transactions.markers import StagedTransaction
 from streamlog.transactions.v1 import transactions_pb2 as pb
 
 _METHOD: Final = "AcknowledgeTogether"
 
 
-class Acknowledgements(Forwarding[QueueCoordinator]):
+class QueueAcknowledgements(CoordinatorForwarder[QueueCoordinator]):
     """Sends transactional acknowledgements to queues from any node, and applies markers to them.
 
-    It is the `Participant` for `__queues`, and checks no permissions.
+    It is the `TransactionParticipant` for `__queues`, and checks no permissions.
     """
 
     def __init__(
-        self, view: ClusterView, calls: LeaderCalls, queues: QueueCoordinators, own: OwnTransactions
+        self,
+        view: ClusterView,
+        calls: PartitionLeaderCalls,
+        queues: QueueCoordinators,
+        own: InternalTransactions,
     ) -> None:
-        super().__init__("atomic commits", view, calls, queues, QUEUE_TRANSACTIONS)
-        self._own, own.participants[QUEUES] = own, self
-        calls.register(_METHOD, pb.AcknowledgeRequest, self._serve)
+        super().__init__("atomic commits", view, calls, queues, VERSION_WITH_QUEUE_TRANSACTIONS)
+        self._internal_transactions = own
+        own.participants[QUEUES_TOPIC] = self
+        calls.register(_METHOD, pb.AcknowledgeRequest, self._serve_acknowledge)
 
     async def send(self, request: pb.AcknowledgeRequest) -> pb.AcknowledgeResponse:
         """Send acknowledgements to their queue once. The call may be repeated. Raises StreamlogError."""
         to = await self._partition_of(request.queue)
         return await self._calls.call(to, _METHOD, request, pb.AcknowledgeResponse)
 
-    async def _serve(self, at: Partition, request: pb.AcknowledgeRequest) -> pb.AcknowledgeResponse:
-        queue, writer = await self._coordinator(at).queue(request.queue), request.writer
-        ids = await queue.messages_of(request.receipts[:])
-        serial = await self._own.join(at, writer) if request.HasField("writer") else 0
-        group = queue.group
-        rows = [group.pending.row_of(id_from(each)) if group else None for each in request.entries]
+    async def _serve_acknowledge(
+        self, at: LocalPartition, request: pb.AcknowledgeRequest
+    ) -> pb.AcknowledgeResponse:
+        queue = await self._local_coordinator(at).running_queue(request.queue)
+        writer = request.writer
+        ids = await queue.message_ids_of(request.receipts[:])
+        serial = (
+            await self._internal_transactions.join(at, writer) if request.HasField("writer") else 0
+        )
+        group = queue.stream_group
+        rows = [
+            group.pending.row_of(id_from_proto(each)) if group else None for each in request.entries
+        ]
         ids += [range(row, row + 1) for row in rows if row is not None]
         # Of two clients that acknowledge an entry, the second must be told that it was not pending.
         counted = queue.staging.staged_ids(writer.producer.producer_id) if rows else set()
@@ -58,36 +70,39 @@ class Acknowledgements(Forwarding[QueueCoordinator]):
         try:
             if serial:
                 staged = Staged(transactional_id=writer.transactional_id, serial=serial)
-                queue.staging.add(writer.producer.producer_id, staged, ids, queue.workers.moment())
+                queue.staging.stage(
+                    writer.producer.producer_id, staged, ids, queue.workers.current_time()
+                )
             else:
                 queue.acknowledge(ids)
         finally:  # A deposed coordinator could refuse for no reason.
-            await queue.workers.commits.wait()
+            await queue.workers.commits.wait_for_commit()
         return pb.AcknowledgeResponse(were_pending=were_pending)
 
-    async def end(self, at: Partition, marker: pb.MarkerRequest) -> None:
-        coordinator = self._coordinator(at)
-        if not (names := _waiting_for(coordinator, marker)):
+    async def apply_marker(self, at: LocalPartition, marker: pb.MarkerRequest) -> None:
+        coordinator = self._local_coordinator(at)
+        if not (names := _queues_awaiting_marker(coordinator, marker)):
             # This change is refused, but only after a majority has all the earlier ones.
             await coordinator.execute(QueueChange(head=QueueHead(revision=2)))
-        while names := names or _waiting_for(coordinator, marker):
-            ended = (_end(coordinator, name, marker) for name in names)
+        while names := names or _queues_awaiting_marker(coordinator, marker):
+            ended = (_apply_marker(coordinator, name, marker) for name in names)
             for failure in await asyncio.gather(*ended, return_exceptions=True):
                 if failure is not None:
                     raise failure
             names = []
 
-    def unfinished(self) -> Iterator[Unfinished]:
+    def staged_transactions(self) -> Iterator[StagedTransaction]:
         for each in self._coordinators.coordinators():
             at = each.group.creation.topic_id, each.group.creation.partition
-            for queue in each.leading().running.values() if each.leads else ():
+            for queue in each.leader_state().running.values() if each.is_leading else ():
                 for producer_id, staged in queue.staging.by_producer.items():
-                    yield Unfinished(at, staged.transactional_id, producer_id, staged.serial)
+                    yield StagedTransaction(at, staged.transactional_id, producer_id, staged.serial)
 
 
-def _waiting_for(coordinator: QueueCoordinator, marker: pb.MarkerRequest) -> list[str]:
+def _queues_awaiting_marker(coordinator: QueueCoordinator, marker: pb.MarkerRequest) -> list[str]:
     """Return the queues that have staged the transaction or an earlier one, committed or not."""
-    key, running = marker.producer_id, coordinator.leading().running.values()
+    key = marker.producer_id
+    running = coordinator.leader_state().running.values()
     found = [(q.name, q.staging.by_producer[key]) for q in running if key in q.staging.by_producer]
     found += [
         (name, Staged.FromString(stored.staged[key]))
@@ -97,12 +112,12 @@ def _waiting_for(coordinator: QueueCoordinator, marker: pb.MarkerRequest) -> lis
     return sorted({name for name, staged in found if staged.serial <= marker.serial})
 
 
-async def _end(coordinator: QueueCoordinator, name: str, marker: pb.MarkerRequest) -> None:
+async def _apply_marker(coordinator: QueueCoordinator, name: str, marker: pb.MarkerRequest) -> None:
     try:
-        queue = await coordinator.queue(name)
-        now = queue.workers.moment()
-        queue.staging.end(marker.producer_id, marker.serial, now, commit=marker.committed)
-        await queue.workers.commits.wait()
+        queue = await coordinator.running_queue(name)
+        now = queue.workers.current_time()
+        queue.staging.apply_outcome(marker.producer_id, marker.serial, now, commit=marker.committed)
+        await queue.workers.commits.wait_for_commit()
     except StreamlogError as error:
         if error.reason is not Reason.UNKNOWN_QUEUE:
             raise

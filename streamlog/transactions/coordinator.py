@@ -17,31 +17,31 @@ from typing import Any, Final, cast
 from replication.cluster_clock import ClusterClock
 from replication.errors import ReplicationError, StateMachineFailed
 from replication.group import ReplicatedGroup
-from replication.intervals import run_rounds
+from replication.intervals import run_periodically
 from replication.log import EntryCodec
-from streamlog.coordinators.coordinator import Coordinator
+from streamlog.coordinators.coordinator import PartitionCoordinator
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.model.internal_topics import OWN_TRANSACTIONS
+from streamlog.model.internal_topics import NODE_TRANSACTIONAL_ID_PREFIX
 from streamlog.model.settings.live import LiveSettings
-from streamlog.partitions.leader_calls import unavailable
+from streamlog.partitions.leader_calls import leader_unavailable_error
 from streamlog.transactions import machine
 from streamlog.transactions.machine import (
-    Add,
-    Command,
-    Complete,
-    End,
-    Expire,
-    Init,
-    Interrupt,
+    AddToTransaction,
+    CompleteTransaction,
+    EndTransaction,
+    ExpireTransactionalId,
+    InitProducer,
+    InterruptTransaction,
     ProducerIdNeeded,
+    TransactionCommand,
     TransactionMachine,
 )
 from streamlog.transactions.pause import CommitPause
-from streamlog.transactions.state import Entry, Phase, Producer, Record, State
+from streamlog.transactions.state import Entry, Phase, Producer, Record, TransactionTable
 
 MARKER_WAIT_S: Final = 2.0
 """How long a request waits for the markers of its id's last transaction."""
-COMPLETE_AFTER_S: Final = 0.05
+COMPLETE_DELAY_S: Final = 0.05
 """The delay before a Complete is written. If the next transaction begins sooner, none is needed."""
 RETRY_S: Final = 0.2
 EXPIRE_CHECK_MS: Final = 600_000
@@ -51,7 +51,7 @@ _LOG = logging.getLogger(__name__)
 
 
 @dataclass(slots=True)
-class Counters:
+class TransactionCounters:
     """The transactions that a node's coordinators have decided since it started."""
 
     committed: int = 0
@@ -61,31 +61,31 @@ class Counters:
 
 
 @dataclass(slots=True)
-class _Active:
+class _ActiveTransaction:
     """The in-memory state that a leader keeps for a transaction that is running or ending."""
 
     serial: int
     is_decided: asyncio.Event = field(default_factory=asyncio.Event)
-    is_marked: asyncio.Event = field(default_factory=asyncio.Event)
+    markers_stored: asyncio.Event = field(default_factory=asyncio.Event)
     task: asyncio.Task[None] | None = None
 
     def finish(self) -> None:
         """Cancel the transaction's task, and let the waiting requests continue."""
-        self.is_marked.set()
+        self.markers_stored.set()
         if self.task is not None:
             self.task.cancel()
 
 
-class _Leading:
+class _LeaderState:
     def __init__(self, expire: Callable[[], Awaitable[None]]) -> None:
-        self.active: dict[str, _Active] = {}
+        self.active: dict[str, _ActiveTransaction] = {}
         self.connected_ms: dict[str, float] = {}
         """For each id, when its newest connection that added to a transaction was opened."""
         self.pause = CommitPause()
         self._expire = expire
 
-    def duties(self) -> Sequence[Coroutine[Any, Any, None]]:
-        return [run_rounds(self._expire, lambda: EXPIRE_CHECK_MS)]
+    def background_tasks(self) -> Sequence[Coroutine[Any, Any, None]]:
+        return [run_periodically(self._expire, lambda: EXPIRE_CHECK_MS)]
 
     def end(self, reason: Exception) -> None:
         del reason
@@ -94,7 +94,9 @@ class _Leading:
             each.finish()
 
 
-class TransactionCoordinator(Coordinator[State, Command, Record, _Leading]):
+class TransactionCoordinator(
+    PartitionCoordinator[TransactionTable, TransactionCommand, Record, _LeaderState]
+):
     """Serves transactional producers. Its methods raise StreamlogError or a ReplicationError."""
 
     def __init__(
@@ -103,27 +105,27 @@ class TransactionCoordinator(Coordinator[State, Command, Record, _Leading]):
         codec: EntryCodec,
         clock: ClusterClock,
         settings: LiveSettings,
-        counters: Counters,
+        counters: TransactionCounters,
         new_producer_id: Callable[[], Awaitable[int]],
         send_markers: Callable[[Entry], Awaitable[None]],
     ) -> None:
         """`send_markers` returns once all markers of an ending transaction are stored."""
         super().__init__(group, TransactionMachine(), codec, clock, settings)
-        self._deletion_time_ms, self._counters = clock.deletion_time_ms, counters
-        self._new_producer_id, self._send_markers = new_producer_id, send_markers
+        self._deletion_time_ms = clock.deletion_time_ms
+        self._counters = counters
+        self._new_producer_id = new_producer_id
+        self._send_markers = send_markers
 
     # Requests of producers.
 
-    async def init(
+    async def init_producer(
         self, name: str, timeout_ms: int, user: str, resumes: Producer | None = None
     ) -> Producer:
         """Give a transactional id to a new producer instance, once its last transaction has ended."""
-        if name.startswith(OWN_TRANSACTIONS):
-            why = (
-                f"transactional ids that begin with {OWN_TRANSACTIONS!r} are reserved for the nodes"
-            )
+        if name.startswith(NODE_TRANSACTIONAL_ID_PREFIX):
+            why = f"transactional ids that begin with {NODE_TRANSACTIONAL_ID_PREFIX!r} are reserved for the nodes"
             raise StreamlogError(Reason.INVALID_REQUEST, why)
-        most_ms = self._settings.now.transaction_max_timeout_ms
+        most_ms = self._settings.current.transaction_max_timeout_ms
         if not 1 <= timeout_ms <= most_ms:
             raise StreamlogError(
                 Reason.INVALID_TRANSACTION_TIMEOUT,
@@ -135,15 +137,16 @@ class TransactionCoordinator(Coordinator[State, Command, Record, _Leading]):
     async def take_over(
         self, name: str, timeout_ms: int, user: str = "", resumes: Producer | None = None
     ) -> Producer:
-        """Give a transactional id to a new instance, without the checks that `init` makes."""
-        await self._require_marked(name)  # Otherwise each retry would use up another epoch.
+        """Give a transactional id to a new instance, without the checks that `init_producer` makes."""
+        await self._require_markers_stored(name)  # Otherwise each retry would use up another epoch.
         entry = cast(
-            "Entry", await self._run(Init(name, self._now_ms(), timeout_ms, user, resumes))
+            "Entry",
+            await self._run_command(InitProducer(name, self._now_ms(), timeout_ms, user, resumes)),
         )
-        await self._require_marked(name)
+        await self._require_markers_stored(name)
         return entry.producer
 
-    async def add(
+    async def add_to_transaction(
         self,
         name: str,
         producer: Producer,
@@ -155,16 +158,19 @@ class TransactionCoordinator(Coordinator[State, Command, Record, _Leading]):
 
         `connected_ms` is the monotonic time at which the producer opened its connection.
         """
-        await self._until_marked(name)
-        if connected_ms is not None and not self.is_outdated(name, connected_ms):
+        await self._wait_for_markers(name)
+        if connected_ms is not None and not self.is_connection_outdated(name, connected_ms):
             # An End that is decided after this command must already find its connection outdated.
-            leading, entry = self.leading(), self.state.get(name)
+            leading = self.leader_state()
+            entry = self.state.get(name)
             if entry is not None and entry.producer == producer:
                 leading.connected_ms[name] = connected_ms
-        command = Add(name, self._now_ms(), producer, partitions, groups, self._marked_serial(name))
-        return cast("int", await self._run(command))
+        command = AddToTransaction(
+            name, self._now_ms(), producer, partitions, groups, self._marked_serial(name)
+        )
+        return cast("int", await self._run_command(command))
 
-    async def confirm(
+    async def confirm_membership(
         self,
         name: str,
         producer: Producer,
@@ -181,20 +187,20 @@ class TransactionCoordinator(Coordinator[State, Command, Record, _Leading]):
         """
 
         def serial_in(entry: Entry | None) -> int:
-            entry = machine.current(entry, name, producer)
-            return machine.serial_of_member(entry, partitions, groups)
+            entry = machine.require_current_producer(entry, name, producer)
+            return machine.serial_if_added(entry, partitions, groups)
 
         with suppress(StreamlogError):  # A majority confirms every refusal.
             if marked_serial and (serial := serial_in(self.state.get(name))) > marked_serial:
                 return serial
         return serial_in(await self.read(lambda state: state.get(name)))
 
-    def is_outdated(self, name: str, connected_ms: float) -> bool:
+    def is_connection_outdated(self, name: str, connected_ms: float) -> bool:
         """Return whether the producer may have abandoned a connection that it opened at this time."""
-        lead = self._lead
+        lead = self._leader_state
         return lead is not None and connected_ms < lead.connected_ms.get(name, connected_ms)
 
-    async def end(
+    async def end_transaction(
         self, name: str, producer: Producer, *, commit: bool, new_epoch: bool
     ) -> Producer:
         """Commit or abort a transaction, and return the producer id and epoch with which to continue.
@@ -202,20 +208,20 @@ class TransactionCoordinator(Coordinator[State, Command, Record, _Leading]):
         Unless a partition is slow, readers see the outcome by the time this returns.
         """
         marked = self._marked_serial(name)
-        ended = await self._run(
-            End(name, self._now_ms(), producer, commit, new_epoch, marked_serial=marked)
+        ended = await self._run_command(
+            EndTransaction(name, self._now_ms(), producer, commit, new_epoch, marked_serial=marked)
         )
-        await self._until_marked(name)
+        await self._wait_for_markers(name)
         return cast("Producer", ended)
 
     # Requests of operators.
 
-    async def inspect(self) -> State:
+    async def current_state(self) -> TransactionTable:
         """Return the current state, in which a transaction whose markers are stored has ended."""
         delayed = [
-            self._run(Complete(name, self._now_ms(), active.serial))
-            for name, active in self.leading().active.items()
-            if active.is_marked.is_set()
+            self._run_command(CompleteTransaction(name, self._now_ms(), active.serial))
+            for name, active in self.leader_state().active.items()
+            if active.markers_stored.is_set()
         ]
         await asyncio.gather(*delayed, return_exceptions=True)  # Their own tasks try again.
         return await self.read(lambda state: state)
@@ -225,55 +231,64 @@ class TransactionCoordinator(Coordinator[State, Command, Record, _Leading]):
 
         Raises INVALID_TRANSACTION_STATE if it is being committed.
         """
-        entry = (await self.inspect()).get(name)
-        if entry is not None and entry.is_about(producer_id, serial) and entry.phase is Phase.OPEN:
-            entry = cast("Entry | None", await self._run(Interrupt(name, self._now_ms(), serial)))
-        if entry is None or not entry.is_about(producer_id, serial):
+        entry = (await self.current_state()).get(name)
+        if (
+            entry is not None
+            and entry.is_latest_transaction(producer_id, serial)
+            and entry.phase is Phase.OPEN
+        ):
+            entry = cast(
+                "Entry | None",
+                await self._run_command(InterruptTransaction(name, self._now_ms(), serial)),
+            )
+        if entry is None or not entry.is_latest_transaction(producer_id, serial):
             return None
         if entry.phase is Phase.COMMITTING:
             raise StreamlogError(
                 Reason.INVALID_TRANSACTION_STATE,
                 f"the transaction of {name!r} is committed, so it cannot be aborted any more",
             )
-        await self._until_marked(name)
+        await self._wait_for_markers(name)
         return entry.phase
 
-    def active(self) -> list[Entry]:
+    def active_transactions(self) -> list[Entry]:
         """Return the transactions that are running or ending, if this replica leads."""
-        names = self._lead.active if self._lead is not None else ()
+        names = self._leader_state.active if self._leader_state is not None else ()
         return [entry for name in names if (entry := self.state.get(name)) is not None]
 
     # Requests of backups.
 
     def pause_commits(self, cut_id: int) -> None:
         """Make further commits wait until `resume_commits`, or for a few seconds at most."""
-        self.leading().pause.begin(cut_id)
+        self.leader_state().pause.begin(cut_id)
 
-    async def finish_commits(self) -> None:
+    async def wait_for_commits(self) -> None:
         """Return once all commits that were accepted before the call have their markers stored."""
-        leading = self.leading()
+        leading = self.leader_state()
         # This command changes nothing, but it is decided after those that are queued.
-        await self._run(Complete("", self._now_ms(), 0))
-        for entry in self.active():
+        await self._run_command(CompleteTransaction("", self._now_ms(), 0))
+        for entry in self.active_transactions():
             if entry.phase is Phase.COMMITTING:
-                await self._require_marked(entry.transactional_id)
-        if self.leading() is not leading:
-            raise self.not_leader()
+                await self._require_markers_stored(entry.transactional_id)
+        if self.leader_state() is not leading:
+            raise self.not_leader_error()
 
     async def resume_commits(self, cut_id: int) -> None:
         """End a pause, and raise if any leader may have accepted a commit during it."""
-        leading = self.leading()
+        leading = self.leader_state()
         if leading.pause.cut_id != cut_id:
-            raise unavailable("a transaction coordinator could not stay paused for the whole cut")
+            raise leader_unavailable_error(
+                "a transaction coordinator could not stay paused for the whole cut"
+            )
         leading.pause.end()
         await self.read(lambda _: None)
-        if self.leading() is not leading:
-            raise self.not_leader()
+        if self.leader_state() is not leading:
+            raise self.not_leader_error()
 
     # Hooks of Coordinator.
 
-    def begin(self) -> _Leading:
-        leading = _Leading(self._expire)
+    def create_leader_state(self) -> _LeaderState:
+        leading = _LeaderState(self._expire_unused_ids)
         for entry in self.state:
             if entry.phase.is_active:
                 elapsed_ms = max(0, self._now_ms() - entry.began_at_ms)
@@ -283,9 +298,12 @@ class TransactionCoordinator(Coordinator[State, Command, Record, _Leading]):
                 leading.connected_ms[entry.transactional_id] = self._clock.monotonic_ms()
         return leading
 
-    def follow(self, leading: _Leading, records: Sequence[Record], state: State) -> None:
+    def update_leader_state(
+        self, leading: _LeaderState, records: Sequence[Record], state: TransactionTable
+    ) -> None:
         for name in dict.fromkeys(record.transactional_id for record in records):
-            entry, active = state.get(name), leading.active.get(name)
+            entry = state.get(name)
+            active = leading.active.get(name)
             is_active = entry is not None and entry.phase.is_active
             if active is not None and not (is_active and entry and entry.serial == active.serial):
                 leading.active.pop(name).finish()
@@ -294,37 +312,41 @@ class TransactionCoordinator(Coordinator[State, Command, Record, _Leading]):
             if entry is None:
                 leading.connected_ms.pop(name, None)
 
-    def machine_failed(self, failure: StateMachineFailed) -> None:
+    def on_machine_failed(self, failure: StateMachineFailed) -> None:
         report_failure(failure)
 
-    def task_failed(self, error: BaseException) -> None:
+    def on_task_failed(self, error: BaseException) -> None:
         report_failure(error)
 
     # Driving transactions to their end.
 
-    def _track(self, leading: _Leading, entry: Entry, left_ms: float) -> None:
+    def _track(self, leading: _LeaderState, entry: Entry, left_ms: float) -> None:
         """Start an active transaction's task if it has none, and signal if its outcome is decided."""
         name = entry.transactional_id
         if (active := leading.active.get(name)) is None:
-            active = leading.active[name] = _Active(entry.serial)
-            active.task = self._tasks.start(self._see_through(name, active, left_ms), "transaction")
+            active = leading.active[name] = _ActiveTransaction(entry.serial)
+            active.task = self._tasks.start(
+                self._drive_to_completion(name, active, left_ms), "transaction"
+            )
         if entry.phase.is_ending:
             active.is_decided.set()
 
-    async def _see_through(self, name: str, active: _Active, left_ms: float) -> None:
+    async def _drive_to_completion(
+        self, name: str, active: _ActiveTransaction, left_ms: float
+    ) -> None:
         """Abort a transaction at its timeout unless it has ended, send its markers, and complete it."""
         if not await _is_set_within(active.is_decided, left_ms / 1_000):
-            await self._insist(Interrupt(name, self._now_ms(), active.serial))
+            await self._retry_until_done(InterruptTransaction(name, self._now_ms(), active.serial))
             await active.is_decided.wait()
         entry = self.state.get(name)
         assert entry is not None
-        self._count(entry)
+        self._count_outcome(entry)
         await self._send_markers(entry)
-        active.is_marked.set()
-        await asyncio.sleep(COMPLETE_AFTER_S)  # The next transaction cancels this task.
-        await self._insist(Complete(name, self._now_ms(), active.serial))
+        active.markers_stored.set()
+        await asyncio.sleep(COMPLETE_DELAY_S)  # The next transaction cancels this task.
+        await self._retry_until_done(CompleteTransaction(name, self._now_ms(), active.serial))
 
-    def _count(self, entry: Entry) -> None:
+    def _count_outcome(self, entry: Entry) -> None:
         if entry.phase is Phase.COMMITTING:
             self._counters.committed += 1
         elif entry.phase is Phase.ABORTING:
@@ -336,57 +358,57 @@ class TransactionCoordinator(Coordinator[State, Command, Record, _Leading]):
                 extra={"transactional_id": entry.transactional_id, "timeout_ms": entry.timeout_ms},
             )
 
-    async def _insist(self, command: Command) -> None:
+    async def _retry_until_done(self, command: TransactionCommand) -> None:
         """Repeat a command until it is committed. The task is cancelled when the term ends."""
         while True:
             with suppress(ReplicationError, StreamlogError):
-                await self._run(command)
+                await self._run_command(command)
                 return
             await asyncio.sleep(RETRY_S)
 
-    async def _expire(self) -> None:
+    async def _expire_unused_ids(self) -> None:
         if (now_ms := self._deletion_time_ms()) is None:
             return
-        unused_ms = self._settings.now.transactional_id_expiration_ms
-        due: list[Expire] = []
+        unused_ms = self._settings.current.transactional_id_expiration_ms
+        due: list[ExpireTransactionalId] = []
         for bucket in self.state.buckets:
             await asyncio.sleep(0)
             due += [
-                Expire(name, now_ms, unused_ms)
+                ExpireTransactionalId(name, now_ms, unused_ms)
                 for name, entry in bucket.items()
                 if machine.is_expired(entry, now_ms, unused_ms)
             ]
         for first in range(0, len(due), EXPIRED_AT_ONCE):
-            await asyncio.gather(*map(self._insist, due[first : first + EXPIRED_AT_ONCE]))
+            await asyncio.gather(*map(self._retry_until_done, due[first : first + EXPIRED_AT_ONCE]))
 
     # Helpers.
 
-    async def _run(self, command: Command) -> object:
+    async def _run_command(self, command: TransactionCommand) -> object:
         """Execute a command. A majority confirms every answer, including a refusal."""
-        if isinstance(command, End) and command.commit:
-            await self.leading().pause.wait()
+        if isinstance(command, EndTransaction) and command.commit:
+            await self.leader_state().pause.wait()
         try:
             return await self.execute(command)
         except ProducerIdNeeded:
-            assert isinstance(command, Init | End | Interrupt)
-            return await self._run(replace(command, spare_id=await self._new_producer_id()))
+            assert isinstance(command, InitProducer | EndTransaction | InterruptTransaction)
+            return await self._run_command(replace(command, spare_id=await self._new_producer_id()))
 
-    async def _until_marked(self, name: str) -> bool:
+    async def _wait_for_markers(self, name: str) -> bool:
         """Wait briefly for the markers of an ending transaction. Return False if some are missing."""
-        active = None if self._lead is None else self._lead.active.get(name)
+        active = None if self._leader_state is None else self._leader_state.active.get(name)
         if active is None or not active.is_decided.is_set():
             return True
-        return await _is_set_within(active.is_marked, MARKER_WAIT_S)
+        return await _is_set_within(active.markers_stored, MARKER_WAIT_S)
 
     def _marked_serial(self, name: str) -> int | None:
         """Return the serial of the id's ending transaction if all its markers are stored."""
-        active = None if self._lead is None else self._lead.active.get(name)
-        return active.serial if active is not None and active.is_marked.is_set() else None
+        active = None if self._leader_state is None else self._leader_state.active.get(name)
+        return active.serial if active is not None and active.markers_stored.is_set() else None
 
-    async def _require_marked(self, name: str) -> None:
-        if not await self._until_marked(name):
-            raise machine.still_ending(name)
-        self.leading()
+    async def _require_markers_stored(self, name: str) -> None:
+        if not await self._wait_for_markers(name):
+            raise machine.still_ending_error(name)
+        self.leader_state()
 
     def _now_ms(self) -> int:
         return self._clock.wall_ms()

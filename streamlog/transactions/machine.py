@@ -20,11 +20,19 @@ from typing import Final, assert_never
 
 from google.protobuf.message import DecodeError
 
-from replication.runtime.machine import Decision, StateMachine
+from replication.runtime.machine import CommandDecision, StateMachine
 from replication.types import Position
 from streamlog.model import shares
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.transactions.state import Entry, Expired, Extended, Phase, Producer, Record, State
+from streamlog.transactions.state import (
+    Entry,
+    Expired,
+    Extended,
+    Phase,
+    Producer,
+    Record,
+    TransactionTable,
+)
 from streamlog.transactions.v1 import transactions_mapping as mapping
 from streamlog.transactions.v1 import transactions_pb2 as pb
 
@@ -47,7 +55,7 @@ class _Command:
 
 
 @dataclass(frozen=True, slots=True)
-class Init(_Command):
+class InitProducer(_Command):
     """Gives the id to a producer instance, and aborts any running transaction.
 
     The response is an Entry.
@@ -61,7 +69,7 @@ class Init(_Command):
 
 
 @dataclass(frozen=True, slots=True)
-class Add(_Command):
+class AddToTransaction(_Command):
     """Adds partitions and groups to a transaction before it writes to them.
 
     The response is its serial.
@@ -75,7 +83,7 @@ class Add(_Command):
 
 
 @dataclass(frozen=True, slots=True)
-class End(_Command):
+class EndTransaction(_Command):
     """Commits or aborts a transaction. The response is the Producer with which the instance continues."""
 
     producer: Producer
@@ -88,7 +96,7 @@ class End(_Command):
 
 
 @dataclass(frozen=True, slots=True)
-class Interrupt(_Command):
+class InterruptTransaction(_Command):
     """Aborts a running transaction for a timeout or an operator. The response is the Entry, if any."""
 
     serial: int
@@ -96,53 +104,65 @@ class Interrupt(_Command):
 
 
 @dataclass(frozen=True, slots=True)
-class Complete(_Command):
+class CompleteTransaction(_Command):
     """Records that all markers of a transaction are stored."""
 
     serial: int
 
 
 @dataclass(frozen=True, slots=True)
-class Expire(_Command):
+class ExpireTransactionalId(_Command):
     """Forgets a transactional id if it has been unused for `unused_ms`."""
 
     unused_ms: int
 
 
-Command = Init | Add | End | Interrupt | Complete | Expire
+TransactionCommand = (
+    InitProducer
+    | AddToTransaction
+    | EndTransaction
+    | InterruptTransaction
+    | CompleteTransaction
+    | ExpireTransactionalId
+)
 
 
 class ProducerIdNeeded(Exception):
     """The command must be repeated with a `spare_id`, which is a producer id that nobody has used."""
 
 
-class TransactionMachine(StateMachine[State, Command, Record]):
+class TransactionMachine(StateMachine[TransactionTable, TransactionCommand, Record]):
     """The state machine of one partition of `__transactions`."""
 
-    def initial(self) -> State:
-        return State()
+    def initial(self) -> TransactionTable:
+        return TransactionTable()
 
-    def decide(self, state: State, command: Command) -> Decision[Record]:
+    def decide(
+        self, state: TransactionTable, command: TransactionCommand
+    ) -> CommandDecision[Record]:
         """Return the command's records and response. Raises StreamlogError or ProducerIdNeeded."""
         entry = state.get(command.transactional_id)
-        if entry is not None and isinstance(command, Add | End):
-            entry = _completed(entry, command.marked_serial) or entry
+        if entry is not None and isinstance(command, AddToTransaction | EndTransaction):
+            entry = _completed_entry(entry, command.marked_serial) or entry
         match command:
-            case Init():
-                return _init(entry, command) if entry else _create(state, command)
-            case Add():
-                return _add(current(entry, command.transactional_id, command.producer), command)
-            case End():
-                return _end(entry, command)
-            case Interrupt() | Complete() | Expire():
-                record = _own_step(entry, command) if entry else None
-                return Decision((record,) if record else (), record or entry)
+            case InitProducer():
+                return _decide_init(entry, command) if entry else _decide_first_init(state, command)
+            case AddToTransaction():
+                return _decide_add(
+                    require_current_producer(entry, command.transactional_id, command.producer),
+                    command,
+                )
+            case EndTransaction():
+                return _decide_end(entry, command)
+            case InterruptTransaction() | CompleteTransaction() | ExpireTransactionalId():
+                record = _decide_internal(entry, command) if entry else None
+                return CommandDecision((record,) if record else (), record or entry)
             case _:
                 assert_never(command)
 
-    def replay(self, state: State, record: Record, offset: Position) -> State:
+    def replay(self, state: TransactionTable, record: Record, offset: Position) -> TransactionTable:
         del offset
-        return state.after(record)
+        return state.with_record(record)
 
     def encode(self, record: Record) -> bytes:
         return mapping.record_to_proto(record).SerializeToString(deterministic=True)
@@ -159,13 +179,13 @@ class TransactionMachine(StateMachine[State, Command, Record]):
             )
         return record
 
-    def snapshot(self, state: State) -> bytes:
+    def snapshot(self, state: TransactionTable) -> bytes:
         message = pb.TransactionSnapshot(format_version=SNAPSHOT_FORMAT_VERSION)
         for entry in sorted(state, key=lambda each: each.transactional_id):
             mapping.entry_to_proto(entry, message.entries.add())
         return message.SerializeToString(deterministic=True)
 
-    def restore(self, data: bytes) -> State:
+    def restore(self, data: bytes) -> TransactionTable:
         """Rebuild the state from a snapshot. Raises ValueError or DecodeError."""
         message = pb.TransactionSnapshot.FromString(data)
         if message.format_version != SNAPSHOT_FORMAT_VERSION:
@@ -173,10 +193,12 @@ class TransactionMachine(StateMachine[State, Command, Record]):
                 f"a snapshot of __transactions has format version {message.format_version}, and this"
                 f" release reads {SNAPSHOT_FORMAT_VERSION}; was the node downgraded?"
             )
-        return State.of(map(mapping.entry_from_proto, message.entries))
+        return TransactionTable.from_entries(map(mapping.entry_from_proto, message.entries))
 
 
-def current(entry: Entry | None, transactional_id: str, producer: Producer) -> Entry:
+def require_current_producer(
+    entry: Entry | None, transactional_id: str, producer: Producer
+) -> Entry:
     """Return the entry if `producer` is the instance that may use it. Raises StreamlogError."""
     if entry is None:
         raise StreamlogError(
@@ -202,14 +224,14 @@ def current(entry: Entry | None, transactional_id: str, producer: Producer) -> E
     )
 
 
-def serial_of_member(
+def serial_if_added(
     entry: Entry, partitions: Sequence[tuple[int, int]], groups: Sequence[str]
 ) -> int:
     """Return the running transaction's serial if it has these partitions and groups.
 
     Raises StreamlogError.
     """
-    if entry.phase is not Phase.OPEN or any(_missing(entry, partitions, groups)):
+    if entry.phase is not Phase.OPEN or any(_not_yet_added(entry, partitions, groups)):
         raise StreamlogError(
             Reason.INVALID_TRANSACTION_STATE,
             f"{entry.transactional_id!r} has no running transaction to which this partition or group"
@@ -218,13 +240,14 @@ def serial_of_member(
     return entry.serial
 
 
-def _create(state: State, command: Init) -> Decision[Record]:
-    used, held = sum(state.holdings.values()), state.holdings.get(command.user, 0)
-    if not shares.room(IDS_MAX, used, held):
+def _decide_first_init(state: TransactionTable, command: InitProducer) -> CommandDecision[Record]:
+    used = sum(state.ids_per_user.values())
+    held = state.ids_per_user.get(command.user, 0)
+    if not shares.available_to_user(IDS_MAX, used, held):
         raise StreamlogError(
             Reason.TOO_MANY_TRANSACTIONAL_IDS,
             f"this coordinator has {used} of at most {IDS_MAX} transactional ids"
-            f"{shares.explain(command.user, held)}: reuse ids, or lower transactional.id.expiration.ms",
+            f"{shares.explain_refusal(command.user, held)}: reuse ids, or lower transactional.id.expiration.ms",
         )
     if command.spare_id is None:
         raise ProducerIdNeeded
@@ -236,37 +259,37 @@ def _create(state: State, command: Init) -> Decision[Record]:
         command.now_ms,
         predecessor=command.resumes,
     )
-    return Decision((entry,), entry)
+    return CommandDecision((entry,), entry)
 
 
-def _init(entry: Entry, command: Init) -> Decision[Record]:
+def _decide_init(entry: Entry, command: InitProducer) -> CommandDecision[Record]:
     if command.resumes is not None:
         if command.resumes == entry.predecessor:
-            return Decision((), entry)
-        current(entry, command.transactional_id, command.resumes)
+            return CommandDecision((), entry)
+        require_current_producer(entry, command.transactional_id, command.resumes)
     entry = replace(
         entry,
-        producer=_successor(entry.producer, command.spare_id),
+        producer=_next_epoch(entry.producer, command.spare_id),
         predecessor=command.resumes,
         timeout_ms=command.timeout_ms,
         changed_at_ms=command.now_ms,
         phase=Phase.ABORTING if entry.phase is Phase.OPEN else entry.phase,
         was_interrupted=False,
-        committers=_committers(entry),
+        committers=_next_committers(entry),
     )
-    return Decision((entry,), entry)
+    return CommandDecision((entry,), entry)
 
 
-def _committers(entry: Entry) -> tuple[Producer, ...]:
+def _next_committers(entry: Entry) -> tuple[Producer, ...]:
     """Return the entry's `committers` as they must be once its current instance is replaced."""
-    if entry.writer is None or not entry.phase.commits or entry.writer in entry.committers:
+    if entry.writer is None or not entry.phase.is_commit or entry.writer in entry.committers:
         return entry.committers
     return (*entry.committers, entry.writer)[-COMMITTERS_MAX:]
 
 
-def _add(entry: Entry, command: Add) -> Decision[Record]:
+def _decide_add(entry: Entry, command: AddToTransaction) -> CommandDecision[Record]:
     _check_not_ending(entry)
-    partitions, groups = _missing(entry, command.partitions, command.groups)
+    partitions, groups = _not_yet_added(entry, command.partitions, command.groups)
     for count, most, noun in (
         (len(entry.partitions) + len(partitions), PARTITIONS_MAX, "partitions"),
         (len(entry.groups) + len(groups), GROUPS_MAX, "consumer groups"),
@@ -276,18 +299,18 @@ def _add(entry: Entry, command: Add) -> Decision[Record]:
             raise StreamlogError(Reason.INVALID_REQUEST, why)
     if entry.phase is not Phase.OPEN:
         begun = replace(_next_transaction(entry, command), partitions=partitions, groups=groups)
-        return Decision((begun,), begun.serial)
+        return CommandDecision((begun,), begun.serial)
     if not (partitions or groups):
-        return Decision((), entry.serial)
+        return CommandDecision((), entry.serial)
     extended = Extended(entry.transactional_id, partitions, groups)
-    return Decision((extended,), entry.serial)
+    return CommandDecision((extended,), entry.serial)
 
 
-def _end(entry: Entry | None, command: End) -> Decision[Record]:
+def _decide_end(entry: Entry | None, command: EndTransaction) -> CommandDecision[Record]:
     if entry is not None and _is_repeated(entry, command):
         is_own_epoch = command.new_epoch and command.producer == entry.predecessor
-        return Decision((), entry.producer if is_own_epoch else command.producer)
-    entry = current(entry, command.transactional_id, command.producer)
+        return CommandDecision((), entry.producer if is_own_epoch else command.producer)
+    entry = require_current_producer(entry, command.transactional_id, command.producer)
     if entry.phase is not Phase.OPEN:
         if command.commit or not command.new_epoch:
             raise StreamlogError(
@@ -301,43 +324,47 @@ def _end(entry: Entry | None, command: End) -> Decision[Record]:
     phase = Phase.COMMITTING if command.commit else Phase.ABORTING
     entry = replace(entry, phase=phase, changed_at_ms=command.now_ms)
     if command.new_epoch:
-        successor = _successor(entry.producer, command.spare_id)
+        successor = _next_epoch(entry.producer, command.spare_id)
         entry = replace(entry, producer=successor, predecessor=entry.producer)
-    return Decision((entry,), entry.producer)
+    return CommandDecision((entry,), entry.producer)
 
 
-def _is_repeated(entry: Entry, command: End) -> bool:
+def _is_repeated(entry: Entry, command: EndTransaction) -> bool:
     """Return whether the producer's latest transaction already has the outcome that it asks for."""
     if command.commit and command.producer in entry.committers:
         return True
     is_decided = entry.phase not in (Phase.EMPTY, Phase.OPEN)
-    return is_decided and command.producer == entry.writer and command.commit == entry.phase.commits
+    return (
+        is_decided and command.producer == entry.writer and command.commit == entry.phase.is_commit
+    )
 
 
-def _own_step(entry: Entry, command: Interrupt | Complete | Expire) -> Record | None:
+def _decide_internal(
+    entry: Entry, command: InterruptTransaction | CompleteTransaction | ExpireTransactionalId
+) -> Record | None:
     match command:
-        case Interrupt() if entry.phase is Phase.OPEN and entry.serial == command.serial:
+        case InterruptTransaction() if entry.phase is Phase.OPEN and entry.serial == command.serial:
             return replace(
                 entry,
                 phase=Phase.ABORTING,
-                producer=_successor(entry.producer, command.spare_id),
+                producer=_next_epoch(entry.producer, command.spare_id),
                 predecessor=entry.producer,
                 was_interrupted=True,
                 changed_at_ms=command.now_ms,
             )
-        case Complete():
-            return _completed(entry, command.serial)
-        case Expire() if is_expired(entry, command.now_ms, command.unused_ms):
+        case CompleteTransaction():
+            return _completed_entry(entry, command.serial)
+        case ExpireTransactionalId() if is_expired(entry, command.now_ms, command.unused_ms):
             return Expired(entry.transactional_id)
         case _:
             return None
 
 
-def _completed(entry: Entry, serial: int | None) -> Entry | None:
+def _completed_entry(entry: Entry, serial: int | None) -> Entry | None:
     """Return the entry once this transaction's markers are stored, or None if it does not await them."""
     if entry.serial != serial or not entry.phase.is_ending:
         return None
-    phase = Phase.COMMITTED if entry.phase.commits else Phase.ABORTED
+    phase = Phase.COMMITTED if entry.phase.is_commit else Phase.ABORTED
     return replace(entry, phase=phase, partitions=(), groups=())
 
 
@@ -346,7 +373,7 @@ def is_expired(entry: Entry, now_ms: int, unused_ms: int) -> bool:
     return not entry.phase.is_active and now_ms - entry.changed_at_ms >= unused_ms
 
 
-def _next_transaction(entry: Entry, command: Add | End) -> Entry:
+def _next_transaction(entry: Entry, command: AddToTransaction | EndTransaction) -> Entry:
     return replace(
         entry,
         phase=Phase.OPEN,
@@ -359,7 +386,7 @@ def _next_transaction(entry: Entry, command: Add | End) -> Entry:
     )
 
 
-def _missing(
+def _not_yet_added(
     entry: Entry, partitions: Sequence[tuple[int, int]], groups: Sequence[str]
 ) -> tuple[tuple[tuple[int, int], ...], tuple[str, ...]]:
     known = frozenset(entry.partitions) if len(partitions) > 1 else entry.partitions
@@ -371,10 +398,10 @@ def _missing(
 
 def _check_not_ending(entry: Entry) -> None:
     if entry.phase.is_ending:
-        raise still_ending(entry.transactional_id)
+        raise still_ending_error(entry.transactional_id)
 
 
-def still_ending(transactional_id: str) -> StreamlogError:
+def still_ending_error(transactional_id: str) -> StreamlogError:
     """Return the error for a request that must wait for the markers of the last transaction."""
     return StreamlogError(
         Reason.CONCURRENT_TRANSACTIONS,
@@ -383,7 +410,7 @@ def still_ending(transactional_id: str) -> StreamlogError:
     )
 
 
-def _successor(producer: Producer, spare_id: int | None) -> Producer:
+def _next_epoch(producer: Producer, spare_id: int | None) -> Producer:
     """Return the producer's next epoch, with a new producer id after EPOCH_MAX.
 
     Raises ProducerIdNeeded.

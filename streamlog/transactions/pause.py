@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from typing import Final
 
-from streamlog.partitions.leader_calls import unavailable
+from streamlog.partitions.leader_calls import leader_unavailable_error
 
 PAUSE_S_MAX: Final = 5.0
 """A pause ends by itself after this time, because the node that asked for it may have died."""
@@ -26,7 +26,7 @@ class CommitPause:
         Raises LEADER_NOT_AVAILABLE during another pause, so that pauses never add up.
         """
         if self.cut_id is not None:
-            raise unavailable("another backup is taking its cut")
+            raise leader_unavailable_error("another backup is taking its cut")
         self.cut_id = cut_id
         self._is_over.clear()
         self._expiry = asyncio.get_running_loop().call_later(PAUSE_S_MAX, self.end)

@@ -36,7 +36,7 @@ class Phase(Enum):
         return self is Phase.OPEN or self.is_ending
 
     @property
-    def commits(self) -> bool:
+    def is_commit(self) -> bool:
         """Whether the outcome is a commit."""
         return self in (Phase.COMMITTING, Phase.COMMITTED)
 
@@ -68,7 +68,7 @@ class Entry:
     was_interrupted: bool = False
     committers: tuple[Producer, ...] = ()
 
-    def is_about(self, producer_id: int, serial: int) -> bool:
+    def is_latest_transaction(self, producer_id: int, serial: int) -> bool:
         """Return whether a producer id and a serial identify the id's latest transaction."""
         writer = self.writer
         return writer is not None and (writer.producer_id, self.serial) == (producer_id, serial)
@@ -94,11 +94,11 @@ Record = Entry | Extended | Expired
 
 
 @dataclass(frozen=True, slots=True)
-class State:
+class TransactionTable:
     """The state of all transactional ids of one coordinator."""
 
     buckets: tuple[Mapping[str, Entry], ...] = ({},) * BUCKETS
-    holdings: Mapping[str, int] = field(default_factory=dict)
+    ids_per_user: Mapping[str, int] = field(default_factory=dict)
     """The number of entries of each user."""
 
     def __iter__(self) -> Iterator[Entry]:
@@ -106,18 +106,20 @@ class State:
 
     def get(self, transactional_id: str) -> Entry | None:
         """Return the id's entry, or None."""
-        return self.buckets[_bucket(transactional_id)].get(transactional_id)
+        return self.buckets[_bucket_of(transactional_id)].get(transactional_id)
 
-    def after(self, record: Record) -> State:
+    def with_record(self, record: Record) -> TransactionTable:
         """Return the state after a record."""
         name = record.transactional_id
-        before, place = self.get(name), _bucket(name)
-        bucket, holdings = dict(self.buckets[place]), self.holdings
+        before = self.get(name)
+        place = _bucket_of(name)
+        bucket = dict(self.buckets[place])
+        holdings = self.ids_per_user
         match record:
             case Entry():
                 bucket[name] = record
                 if before is None:
-                    holdings = _with_holding(holdings, record.user, 1)
+                    holdings = _with_id_count(holdings, record.user, 1)
             case Extended():
                 if before is not None:
                     bucket[name] = replace(
@@ -128,28 +130,30 @@ class State:
             case Expired():
                 if before is not None:
                     del bucket[name]
-                    holdings = _with_holding(holdings, before.user, -1)
+                    holdings = _with_id_count(holdings, before.user, -1)
             case _:
                 assert_never(record)
-        return State((*self.buckets[:place], bucket, *self.buckets[place + 1 :]), holdings)
+        return TransactionTable(
+            (*self.buckets[:place], bucket, *self.buckets[place + 1 :]), holdings
+        )
 
     @classmethod
-    def of(cls, entries: Iterator[Entry]) -> State:
+    def from_entries(cls, entries: Iterator[Entry]) -> TransactionTable:
         """Build the state from entries with distinct ids."""
         buckets: list[dict[str, Entry]] = [{} for _ in range(BUCKETS)]
         holdings: dict[str, int] = {}
         for entry in entries:
-            buckets[_bucket(entry.transactional_id)][entry.transactional_id] = entry
+            buckets[_bucket_of(entry.transactional_id)][entry.transactional_id] = entry
             holdings[entry.user] = holdings.get(entry.user, 0) + 1
         return cls(tuple(buckets), holdings)
 
 
-def _bucket(transactional_id: str) -> int:
+def _bucket_of(transactional_id: str) -> int:
     # The low bits of this checksum have chosen the coordinator, so all its ids may share them.
     return (zlib.crc32(transactional_id.encode()) >> 16) % BUCKETS
 
 
-def _with_holding(holdings: Mapping[str, int], user: str, more: int) -> Mapping[str, int]:
+def _with_id_count(holdings: Mapping[str, int], user: str, more: int) -> Mapping[str, int]:
     changed = {**holdings, user: holdings.get(user, 0) + more}
     if not changed[user]:
         del changed[user]

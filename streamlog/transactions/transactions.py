@@ -16,21 +16,25 @@ from replication.cluster_clock import ClusterClock
 from replication.group import GroupHost, ReplicatedGroup
 from replication.log import EntryCodec
 from streamlog.cluster.cluster import Cluster
-from streamlog.coordinators.coordinators import Coordinators
-from streamlog.coordinators.forwarding import Forwarding
+from streamlog.coordinators.coordinators import CoordinatorSet
+from streamlog.coordinators.forwarding import CoordinatorForwarder
 from streamlog.coordinators.internal_topic import InternalTopic
-from streamlog.coordinators.routing import Coordination, CoordinatorRouting
+from streamlog.coordinators.routing import CoordinatorRouting, LocatedCoordinator
 from streamlog.groups.coordinator import GroupCoordinator
-from streamlog.groups.groups import Groups
+from streamlog.groups.groups import GroupCoordinators
 from streamlog.model import cluster_version
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.model.internal_topics import TRANSACTIONS
+from streamlog.model.internal_topics import TRANSACTIONS_TOPIC
 from streamlog.model.settings.live import LiveSettings
 from streamlog.partitions.data_plane import DataPlane
-from streamlog.partitions.partition import Partition
+from streamlog.partitions.partition import LocalPartition
 from streamlog.storage.segments.transactions import OpenTransaction
-from streamlog.transactions.coordinator import Counters, TransactionCoordinator, report_failure
-from streamlog.transactions.markers import Markers
+from streamlog.transactions.coordinator import (
+    TransactionCoordinator,
+    TransactionCounters,
+    report_failure,
+)
+from streamlog.transactions.markers import TransactionMarkers
 from streamlog.transactions.state import Entry, Phase, Producer
 from streamlog.transactions.v1 import transactions_pb2 as pb
 
@@ -39,7 +43,7 @@ _JOIN: Final = "JoinTransaction"
 _ABANDON: Final = "AbandonTransaction"
 
 
-class Writer(NamedTuple):
+class TransactionWriter(NamedTuple):
     """The transactional id and the producer instance on whose behalf a write is made."""
 
     transactional_id: str
@@ -49,7 +53,7 @@ class Writer(NamedTuple):
     producer must have done so at its coordinator."""
 
 
-class Transactions(Coordinators[TransactionCoordinator]):
+class TransactionCoordinators(CoordinatorSet[TransactionCoordinator]):
     """Runs this node's coordinators of `__transactions`."""
 
     def __init__(
@@ -60,13 +64,11 @@ class Transactions(Coordinators[TransactionCoordinator]):
         codec: EntryCodec,
         clock: ClusterClock,
         data: DataPlane,
-        groups: Groups,
+        groups: GroupCoordinators,
     ) -> None:
-        super().__init__(InternalTopic(TRANSACTIONS, settings, cluster), cluster, host)
-        self.counters, self.markers = (
-            Counters(),
-            Markers(cluster.view, data.leader_calls, groups, clock),
-        )
+        super().__init__(InternalTopic(TRANSACTIONS_TOPIC, settings, cluster), cluster, host)
+        self.counters = TransactionCounters()
+        self.markers = TransactionMarkers(cluster.view, data.leader_calls, groups, clock)
         self._make = partial(
             TransactionCoordinator,
             codec=codec,
@@ -74,15 +76,15 @@ class Transactions(Coordinators[TransactionCoordinator]):
             settings=settings,
             counters=self.counters,
             new_producer_id=cluster.allocate_producer_id,
-            send_markers=self.markers.send,
+            send_markers=self.markers.send_all,
         )
         self.routing = CoordinatorRouting(self, data.partitions, "transactional id", self.check_id)
         self.writes = TransactionalWrites(cluster, data, self, self.check_id)
 
-    def make(self, group: ReplicatedGroup) -> TransactionCoordinator:
+    def create_coordinator(self, group: ReplicatedGroup) -> TransactionCoordinator:
         return self._make(group)
 
-    def failed(self, error: BaseException) -> None:
+    def on_failure(self, error: BaseException) -> None:
         report_failure(error)
 
     async def start(self) -> None:
@@ -93,13 +95,14 @@ class Transactions(Coordinators[TransactionCoordinator]):
 
         Raises StreamlogError.
         """
-        return (await self.routing.call(name, TransactionCoordinator.inspect)).get(name)
+        return (await self.routing.call(name, TransactionCoordinator.current_state)).get(name)
 
     def check_id(self, name: str) -> None:
         """Raise StreamlogError unless the cluster has transactions and the id is valid."""
-        state, needed = self._cluster.view.state, cluster_version.TRANSACTIONS
+        state = self._cluster.view.state
+        needed = cluster_version.VERSION_WITH_TRANSACTIONS
         if (has := state.cluster_version if state is not None else 0) < needed:
-            why = cluster_version.version_needed("transactions", needed, has)
+            why = cluster_version.version_needed_message("transactions", needed, has)
             raise StreamlogError(Reason.UNSUPPORTED_VERSION, why)
         if not (1 <= len(name) <= ID_CHARACTERS_MAX and name.isprintable()):
             raise StreamlogError(
@@ -109,7 +112,7 @@ class Transactions(Coordinators[TransactionCoordinator]):
             )
 
 
-class TransactionalWrites(Forwarding[TransactionCoordinator]):
+class TransactionalWrites(CoordinatorForwarder[TransactionCoordinator]):
     """Admits transactional writes to this node's partitions and groups, after asking their coordinators.
 
     It also answers such requests from other nodes.
@@ -121,29 +124,32 @@ class TransactionalWrites(Forwarding[TransactionCoordinator]):
         self,
         cluster: Cluster,
         data: DataPlane,
-        coordinators: Transactions,
+        coordinators: TransactionCoordinators,
         check_id: Callable[[str], None],
     ) -> None:
-        calls, version = data.leader_calls, cluster_version.TRANSACTIONS
+        calls = data.leader_calls
+        version = cluster_version.VERSION_WITH_TRANSACTIONS
         super().__init__("transactions", cluster.view, calls, coordinators, version)
         self._check_id = check_id
         calls.register(_JOIN, pb.JoinRequest, self._serve_join)
         calls.register(_ABANDON, pb.AbandonRequest, self._serve_abandon)
 
-    async def admit(self, partition: Partition, writer: Writer) -> None:
+    async def admit(self, partition: LocalPartition, writer: TransactionWriter) -> None:
         """Let the writer append transactional batches. Only the first call for a partition waits."""
         name, producer, _ = writer
         if not partition.transactions.is_open(name, producer.producer_id, producer.epoch):
             asker = pb.TopicPartition(topic_id=partition.topic_id, partition=partition.number)
-            marked = partition.transactions.questions.marked_serial(producer.producer_id)
+            marked = partition.transactions.coordinator_queries.latest_marker_serial(
+                producer.producer_id
+            )
             request = pb.JoinRequest(partitions=[asker], marked_serial=marked)
-            question = partial(self._join, writer, request)
+            question = partial(self._ask_coordinator, writer, request)
             await partition.transactions.begin(name, producer.producer_id, producer.epoch, question)
 
     async def stage_offsets(
         self,
-        at: Coordination[GroupCoordinator],
-        writer: Writer,
+        at: LocatedCoordinator[GroupCoordinator],
+        writer: TransactionWriter,
         command: StageOffsets,
         check: Callable[[], None] | None = None,
     ) -> None:
@@ -153,11 +159,13 @@ class TransactionalWrites(Forwarding[TransactionCoordinator]):
         other offsets are staged between it and these.
         """
         producer_id = writer.producer.producer_id
-        question = partial(self._join, writer, pb.JoinRequest(groups=[command.caller.group]))
-        serial = await at.partition.transactions.questions.ask(producer_id, question)
+        question = partial(
+            self._ask_coordinator, writer, pb.JoinRequest(groups=[command.caller.group])
+        )
+        serial = await at.partition.transactions.coordinator_queries.ask(producer_id, question)
         if check is not None:
             check()
-        await at.coordinator.stage(
+        await at.coordinator.stage_offsets(
             replace(
                 command,
                 producer_id=producer_id,
@@ -166,22 +174,22 @@ class TransactionalWrites(Forwarding[TransactionCoordinator]):
             )
         )
 
-    async def join(self, at: Partition, writer: Writer) -> int:
-        """Add a `Participant` to the transaction, and return its serial.
+    async def join(self, at: LocalPartition, writer: TransactionWriter) -> int:
+        """Add a `TransactionParticipant` to the transaction, and return its serial.
 
         The caller must stage its work before it next awaits.
         """
         asker = pb.TopicPartition(topic_id=at.topic_id, partition=at.number)
-        question = partial(self._join, writer, pb.JoinRequest(partitions=[asker]))
-        return await at.transactions.questions.ask(writer.producer.producer_id, question)
+        question = partial(self._ask_coordinator, writer, pb.JoinRequest(partitions=[asker]))
+        return await at.transactions.coordinator_queries.ask(writer.producer.producer_id, question)
 
-    async def abort(self, partition: Partition, found: OpenTransaction) -> None:
+    async def abort(self, partition: LocalPartition, found: OpenTransaction) -> None:
         """Abort a transaction that is open in a partition, for an operator.
 
         Its coordinator aborts it everywhere. If no marker comes, the partition acts alone. If the
         transaction is committed, this completes the commit, and raises INVALID_TRANSACTION_STATE.
         """
-        answer = await self.abandon(found.transactional_id, found.producer_id, found.serial)
+        answer = await self.request_abort(found.transactional_id, found.producer_id, found.serial)
         await partition.transactions.end_abandoned(found, commit=answer.is_committed)
         if answer.is_committed:
             raise StreamlogError(
@@ -192,26 +200,29 @@ class TransactionalWrites(Forwarding[TransactionCoordinator]):
 
     async def interrupt(self, name: str, producer_id: int, serial: int) -> bool:
         """Have a coordinator abort a transaction. Return False if it will send no marker for it."""
-        return not (await self.abandon(name, producer_id, serial)).is_unknown
+        return not (await self.request_abort(name, producer_id, serial)).is_unknown
 
-    async def abandon(self, name: str, producer_id: int, serial: int) -> pb.AbandonResponse:
+    async def request_abort(self, name: str, producer_id: int, serial: int) -> pb.AbandonResponse:
         """Ask a coordinator to abort a transaction, and return what it knows about the outcome."""
         request = pb.AbandonRequest(transactional_id=name, producer_id=producer_id, serial=serial)
         to = await self._partition_of(name)
-        return await self._ask(to, _ABANDON, request, pb.AbandonResponse)
+        return await self._call_coordinator(to, _ABANDON, request, pb.AbandonResponse)
 
-    async def _join(self, writer: Writer, request: pb.JoinRequest) -> int:
+    async def _ask_coordinator(self, writer: TransactionWriter, request: pb.JoinRequest) -> int:
         name, producer, request.add = writer
         self._check_id(name)
         request.transactional_id = name
-        request.producer.producer_id, request.producer.epoch = producer.producer_id, producer.epoch
+        request.producer.producer_id = producer.producer_id
+        request.producer.epoch = producer.epoch
         to = await self._partition_of(name)
-        return (await self._ask(to, _JOIN, request, pb.JoinResponse)).serial
+        return (await self._call_coordinator(to, _JOIN, request, pb.JoinResponse)).serial
 
-    async def _serve_join(self, partition: Partition, request: pb.JoinRequest) -> pb.JoinResponse:
-        coordinator = self._coordinator(partition)
-        confirm = partial(coordinator.confirm, marked_serial=request.marked_serial)
-        serial = await (coordinator.add if request.add else confirm)(
+    async def _serve_join(
+        self, partition: LocalPartition, request: pb.JoinRequest
+    ) -> pb.JoinResponse:
+        coordinator = self._local_coordinator(partition)
+        confirm = partial(coordinator.confirm_membership, marked_serial=request.marked_serial)
+        serial = await (coordinator.add_to_transaction if request.add else confirm)(
             request.transactional_id,
             Producer(request.producer.producer_id, request.producer.epoch),
             [(each.topic_id, each.partition) for each in request.partitions],
@@ -220,9 +231,9 @@ class TransactionalWrites(Forwarding[TransactionCoordinator]):
         return pb.JoinResponse(serial=serial)
 
     async def _serve_abandon(
-        self, partition: Partition, request: pb.AbandonRequest
+        self, partition: LocalPartition, request: pb.AbandonRequest
     ) -> pb.AbandonResponse:
-        phase = await self._coordinator(partition).interrupt(
+        phase = await self._local_coordinator(partition).interrupt(
             request.transactional_id, request.producer_id, request.serial
         )
         return pb.AbandonResponse(

@@ -84,7 +84,7 @@ def test_an_event_is_a_name_with_values(path: Path) -> None:
         where = f"line {call.lineno}"
         assert len(call.args) == 1, f"{where}: values belong into extra"
         event = call.args[0]
-        if ast.unparse(event) == "f'{self._listener.api}_connection_closed'":
+        if ast.unparse(event) == "f'{self._listener_config.api}_connection_closed'":
             continue  # A listener shares this event with the service of its API, which names it.
         assert isinstance(event, ast.Constant), f"{where}: an event has a fixed name"
         name = str(event.value)

@@ -6,8 +6,8 @@ import ssl
 import pytest
 
 from contract.clients import RUN_SECONDS_MAX, Program, ProgramFailed, run
-from streamlog.tools.certs.authority import SERVER, issue, make_ca
-from streamlog.tools.certs.directory import load_ca, write_pair
+from streamlog.tools.certs.authority import SERVER_USAGES, issue_certificate, make_ca
+from streamlog.tools.certs.directory import load_ca, write_key_and_certificate
 from tests.clients.running import Cluster, content, missing_numbers
 
 HOST = "127.0.0.1"
@@ -43,7 +43,9 @@ def test_nothing_is_sent_to_a_server_with_a_wrong_certificate(program, cluster, 
     """Seen at the server, because a program goes on trying for a minute."""
     ca = make_ca() if wrong == "CA" else load_ca(cluster.certs, "ca")
     hosts = ["other.test" if wrong == "host" else HOST]
-    write_pair(tmp_path / "server", issue(ca, "server", SERVER, hosts=hosts))
+    write_key_and_certificate(
+        tmp_path / "server", issue_certificate(ca, "server", SERVER_USAGES, hosts=hosts)
+    )
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.set_alpn_protocols(["h2"])
     context.load_cert_chain(tmp_path / "server.crt", tmp_path / "server.key")

@@ -8,12 +8,12 @@ from itertools import count
 from streamlog.protocols.amqp1.frames import (
     AMQP_HEADER,
     SASL_HEADER,
-    compose,
+    build_composite,
     decode_frame,
     encode_frame,
 )
-from streamlog.protocols.amqp1.sections import Sections
-from streamlog.protocols.amqp1.values import Reader
+from streamlog.protocols.amqp1.sections import MessageSections
+from streamlog.protocols.amqp1.values import Amqp1ValueReader
 from tests.support.processes.node_processes import WAIT_SECONDS
 
 WINDOWS = {"next_outgoing_id": 0, "incoming_window": 1_000, "outgoing_window": 1_000}
@@ -60,12 +60,12 @@ class Connection:
 
     def receiver(self, address, name=None, **fields):
         """Attach a link whose source has these fields, and return its handle."""
-        source = compose("source", address=address, **fields)
-        target = compose("target", address=address)
+        source = build_composite("source", address=address, **fields)
+        target = build_composite("target", address=address)
         return self._attach(name, is_receiver=True, source=source, target=target)
 
     def sender(self, address):
-        return self._attach(is_receiver=False, target=compose("target", address=address))
+        return self._attach(is_receiver=False, target=build_composite("target", address=address))
 
     def send(self, address, data):
         self.transfer(self.sender(address), data)
@@ -77,7 +77,10 @@ class Connection:
     def receive(self, handle, amount):
         self._write("flow", handle=handle, link_credit=amount, **WINDOWS)
         payloads = [self._read("transfer")[1] for _ in range(amount)]
-        return [Reader(each, Sections(each).body[0].value_at).value() for each in payloads]
+        return [
+            Amqp1ValueReader(each, MessageSections(each).body[0].value_at).read_value()
+            for each in payloads
+        ]
 
     def accepting(self, handle):
         """Yield the next message of a link, and accept it afterwards."""
@@ -85,8 +88,8 @@ class Connection:
         self._write("flow", handle=handle, link_credit=1, **WINDOWS, **counts)
         frame, payload = self._read("transfer")
         self._counts[handle] += 1
-        yield Reader(payload, Sections(payload).body[0].value_at).value()
-        outcome = {"settled": True, "state": compose("accepted")}
+        yield Amqp1ValueReader(payload, MessageSections(payload).body[0].value_at).read_value()
+        outcome = {"settled": True, "state": build_composite("accepted")}
         self._write("disposition", is_receiver=True, first=frame.delivery_id, **outcome)
 
     def detach(self, handle, *, closed):

@@ -2,14 +2,14 @@
 
 from contextlib import closing
 
-from streamlog.protocols.amqp1.values import Described, Symbol
+from streamlog.protocols.amqp1.values import DescribedValue, Symbol
 from tests.compatibility.amqp1_connection import connect
 from tests.stomp.client import StompClient
 from tests.support.simulated.amqp1_world import message
 
 JMS_TOPIC, STOMP_TOPIC = "topic://stored.jms", "/topic/stored.stomp"
 SELECTOR = {
-    Symbol("jms-selector"): Described(Symbol("apache.org:selector-filter:string"), "size > 1")
+    Symbol("jms-selector"): DescribedValue(Symbol("apache.org:selector-filter:string"), "size > 1")
 }
 STYLES = (
     {"durable": "true", "auto_delete": "false"},

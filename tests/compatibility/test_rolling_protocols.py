@@ -12,7 +12,7 @@ from pika.exceptions import AMQPError
 from redis import Redis, RedisError, ResponseError
 
 from streamlog.client import Admin, Client
-from streamlog.model.cluster_version import DEVICES, NEWEST, STREAMS
+from streamlog.model.cluster_version import NEWEST_VERSION, VERSION_WITH_MQTT, VERSION_WITH_STREAMS
 from streamlog.tools import local_cluster
 from streamlog.tools.local_cluster import LocalCluster
 from tests.compatibility.stored_devices import check_devices, fill_devices
@@ -112,22 +112,25 @@ async def restart(cluster, node, entry, monkeypatch):
     until(lambda: cluster.exit_code(node) is not None, "the node has stopped")
     assert cluster.exit_code(node) == 0, cluster.how_it_ended(node)
     cluster.kill(node)  # This closes its pipe.
-    monkeypatch.setattr(local_cluster, "ENTRY", entry)
+    monkeypatch.setattr(local_cluster, "NODE_ENTRY_SCRIPT", entry)
     await cluster.restart(node)
 
 
 @pytest.mark.parametrize(
     ("commit", "version"),
-    [("f8101eb9", STREAMS), pytest.param("4d747139", DEVICES, marks=pytest.mark.exhaustive)],
+    [
+        ("f8101eb9", VERSION_WITH_STREAMS),
+        pytest.param("4d747139", VERSION_WITH_MQTT, marks=pytest.mark.exhaustive),
+    ],
 )
 async def test_every_mix_of_releases_serves(tmp_path, monkeypatch, commit, version):
     """The second commit is the last one with cluster version 15. Its new listeners come with the upgrade."""
     unpack(commit, tmp_path / "old")
-    old, new = str(tmp_path / "old/streamlog/cli/entry.py"), local_cluster.ENTRY
-    monkeypatch.setattr(local_cluster, "ENTRY", old)
+    old, new = str(tmp_path / "old/streamlog/cli/entry.py"), local_cluster.NODE_ENTRY_SCRIPT
+    monkeypatch.setattr(local_cluster, "NODE_ENTRY_SCRIPT", old)
     monkeypatch.setattr(local_cluster, "START_TIMEOUT_S", 2 * WAIT_SECONDS)
     cluster = LocalCluster(tmp_path / "nodes", nodes=3, protocols=PROTOCOLS)
-    listeners, has_streams = dict(cluster.listeners), version >= STREAMS
+    listeners, has_streams = dict(cluster.listeners), version >= VERSION_WITH_STREAMS
     for name in () if has_streams else LATER_LISTENERS:
         del cluster.listeners[name]
     with ExitStack() as stack:
@@ -162,9 +165,9 @@ async def test_every_mix_of_releases_serves(tmp_path, monkeypatch, commit, versi
             with redis_at(cluster, 1) as redis, pytest.raises(ResponseError, match="raise-version"):
                 redis.xadd("load", {"value": 0})
         async with Admin(cluster.bootstrap, policy=PATIENT) as admin, asyncio.timeout(WAIT_SECONDS):
-            while (await admin.describe_cluster()).newest_cluster_version < NEWEST:
+            while (await admin.describe_cluster()).newest_cluster_version < NEWEST_VERSION:
                 await asyncio.sleep(0.1)
-            for each in range(version + 1, NEWEST + 1):
+            for each in range(version + 1, NEWEST_VERSION + 1):
                 assert await admin.raise_cluster_version(each) == each
         for each in writers:
             each.until_it_advances()

@@ -22,9 +22,9 @@ from replication.ports import CallFailed, StatusCode
 from streamlog.adapters.network import NodeNetwork
 from streamlog.client import Security
 from streamlog.client.sync import Admin
-from streamlog.cluster.calls import reason_of
+from streamlog.cluster.calls import failure_reason_of
 from streamlog.model.access.entries import User, new_api_key
-from streamlog.model.access.rules import RULES, Callers
+from streamlog.model.access.rules import RULES, AllowedCallers
 from streamlog.model.settings.node import NodeConfig
 from streamlog.tools.local_cluster import LocalCluster
 from tests.support.patience import PATIENT
@@ -270,7 +270,7 @@ class ClosedNode:
             return outcome_of(method, next(call))
         except grpc.RpcError:
             details = dict(call.trailing_metadata()).get("grpc-status-details-bin", b"")
-            return reason_of(CallFailed(StatusCode[call.code().name], "", details))
+            return failure_reason_of(CallFailed(StatusCode[call.code().name], "", details))
         finally:
             requests.put(None)
             call.cancel()
@@ -283,7 +283,7 @@ class ClosedNode:
             await stream.send(method.request(**fields).SerializeToString())
             return outcome_of(method, await stream.receive())
         except CallFailed as failure:
-            return reason_of(failure)
+            return failure_reason_of(failure)
         finally:
             await channel.close()
 
@@ -312,9 +312,9 @@ def test_every_method_has_the_rule_that_is_expected():
     assert all_methods() == sorted((service, name) for service in RULES for name in RULES[service])
     for service, name in all_methods():
         rule, expected = RULES[service][name], CASES[name][0]
-        rights = (each for each in (*rule.needs, rule.each) if each)
+        rights = (each for each in (*rule.permissions, rule.per_entry_permission) if each)
         said = {f"{each.operation.name} {each.resource_type.name.lower()}" for each in rights}
-        who = USERS if rule.callers is Callers.USERS else rule.callers.value
+        who = USERS if rule.callers is AllowedCallers.USERS else rule.callers.value
         assert (said or {who}) == {" ".join(each.split()[:2]) for each in expected.split(", ")}, (
             name
         )

@@ -8,16 +8,16 @@ from typing import Any
 import pika
 import pytest
 
-from streamlog.cli.node.dev import greeting
+from streamlog.cli.node.dev import startup_text
 from streamlog.model.settings.address import port_of
 from streamlog.protocols.amqp1.frames import AMQP_HEADER, SASL_HEADER, encode_frame
-from streamlog.tools.local_cluster import ADMIN, HOST, LISTENERS, LocalCluster, free_ports
+from streamlog.tools.local_cluster import ADMIN, HOST, LISTENERS_VARIABLE, LocalCluster, free_ports
 
 
 @pytest.mark.filterwarnings("ignore:BlockingConnection is deprecated")
 def test_passwords_and_certificates_log_in_and_a_stopping_node_says_so(tmp_path, monkeypatch):
     native, _, tls, mutual, clear = free_ports(5)
-    monkeypatch.setenv(LISTENERS, f"m=amqp-mtls@{HOST}:{mutual},c=amqp@{HOST}:{clear}")
+    monkeypatch.setenv(LISTENERS_VARIABLE, f"m=amqp-mtls@{HOST}:{mutual},c=amqp@{HOST}:{clear}")
     monkeypatch.setenv("STREAMLOG_LOOPBACK_PASSWORDS", "true")
     monkeypatch.setenv("STREAMLOG_HANDSHAKE_TIMEOUT_MS", "120000")
     cluster = LocalCluster(tmp_path, 1, [native], secure=True, amqp=True, first_ports={"amqp": tls})
@@ -71,7 +71,7 @@ def test_a_local_cluster_avoids_a_port_that_is_taken(tmp_path):
         port = taken.getsockname()[1]
         cluster = LocalCluster(tmp_path, 2, amqp=True, first_ports={"amqp": port})
     assert port not in map(port_of, cluster.amqp.values())
-    assert f"RabbitMQ's clients: amqp://{cluster.amqp[1]} " in greeting(cluster, None)
+    assert f"RabbitMQ's clients: amqp://{cluster.amqp[1]} " in startup_text(cluster, None)
 
 
 def test_a_port_in_use_moves_only_its_own_listener(tmp_path):

@@ -20,12 +20,12 @@ runpy.run_path(sys.argv[0], run_name="__main__")
 """
 DEFECTS = {
     "journal": "from streamlog.adapters.disk.syscalls import LinuxCalls as C; C.write_durable = broken",
-    "timer": """from replication.multiraft.liveness import Liveness as C
-def first(self, beat=C._beat): C._beat = broken; beat(self)
-C._beat = first""",
+    "timer": """from replication.multiraft.liveness import FailureDetector as C
+def first(self, beat=C._on_heartbeat_timer): C._on_heartbeat_timer = broken; beat(self)
+C._on_heartbeat_timer = first""",
     "thread": "from streamlog.adapters.identity.audit_file import AuditFile as C; C._flush = broken",
-    "owned task": "from streamlog.groups import groups; groups.run_rounds = broken_later",
-    "certificates": "from streamlog.adapters.tls.certificates import Certificates as C; C.reload = broken_later",
+    "owned task": "from streamlog.groups import groups; groups.run_periodically = broken_later",
+    "certificates": "from streamlog.adapters.tls.certificates import NodeCertificates as C; C.reload = broken_later",
 }
 
 
@@ -50,7 +50,7 @@ def test_a_defect_in_the_background_ends_the_node_with_its_traceback(tmp_path, p
 
 def test_a_failed_node_ends_even_if_its_stop_hangs(tmp_path):
     hanging_stop = """
-from streamlog.node.node import Node; Node.stop = hanging
+from streamlog.node.node import StreamlogNode; StreamlogNode.stop = hanging
 from streamlog.cli.node import server; server.STOP_AFTER_FAILURE_S = 0.1"""
     with nodes(tmp_path, 1) as (node,):
         assert start_with(node, DEFECTS["certificates"] + hanging_stop).wait(WAIT_SECONDS) == 1

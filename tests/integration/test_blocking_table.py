@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from streamlog.client import ClientClosed, TableChange, TableFull
-from streamlog.client.shared_loop import SHARED
+from streamlog.client.shared_loop import SHARED_LOOP
 from streamlog.client.sync import Client
 
 
@@ -89,7 +89,7 @@ def test_ctrl_c_ends_a_wait_and_leaves_the_table_usable(client, topic):
 
 def test_a_load_that_is_interrupted_or_fails_leaves_nothing_open(client, topic):
     client.producer().send(topic, b"1", key=b"a")
-    before, interrupted = set(SHARED._open), threading.Event()
+    before, interrupted = set(SHARED_LOOP._open_clients), threading.Event()
 
     def interrupt(value):
         os.kill(os.getpid(), signal.SIGINT)
@@ -107,4 +107,7 @@ def test_a_load_that_is_interrupted_or_fails_leaves_nothing_open(client, topic):
         signal.signal(signal.SIGINT, handler)
     with pytest.raises(TableFull) as second:
         client.table(topic, max_bytes=1)
-    assert set(SHARED._open) <= before, (first, second)  # Their tracebacks keep the tables alive.
+    assert set(SHARED_LOOP._open_clients) <= before, (
+        first,
+        second,
+    )  # Their tracebacks keep the tables alive.

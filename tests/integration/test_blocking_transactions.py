@@ -14,7 +14,7 @@ import pytest
 
 from streamlog.client import TransactionAborted, WrongUse
 from streamlog.client.sync import Client
-from streamlog.client.transactions.session import Session
+from streamlog.client.transactions.session import TransactionalIdSession
 from tests.support.patience import PATIENT
 from tests.support.processes.node_processes import until
 
@@ -69,7 +69,11 @@ def test_ctrl_c_and_a_failing_iterator_abort(client):
 
 
 def test_ctrl_c_during_the_commit_leaves_it_to_be_resolved(client, monkeypatch):
-    topic, end, may_end = new_topic(client), Session._end, threading.Event()
+    topic, end, may_end = (
+        new_topic(client),
+        TransactionalIdSession._call_end_transaction,
+        threading.Event(),
+    )
     producer = client.producer(transactional_id=topic)
 
     async def interrupted(self, **options):
@@ -77,7 +81,7 @@ def test_ctrl_c_during_the_commit_leaves_it_to_be_resolved(client, monkeypatch):
         await asyncio.to_thread(may_end.wait, 60)
         await end(self, **options)
 
-    monkeypatch.setattr(Session, "_end", interrupted)
+    monkeypatch.setattr(TransactionalIdSession, "_call_end_transaction", interrupted)
     with pytest.raises(KeyboardInterrupt), producer.transaction() as tx:
         tx.send(topic, b"v")
     assert tx.outcome == "unknown"

@@ -92,11 +92,13 @@ def test_all_ports_take_a_good_certificate_and_keep_it_when_the_next_is_bad(node
         ports = [*node.client_ports, *node.web_ports]
         until_served(own / "server.crt", ports)
         for stem, ca, usages, names in (
-            ("server", "ca", authority.SERVER, {"hosts": [HOST]}),
-            ("peer", "peer-ca", authority.PEER, {"node_id": 1}),
+            ("server", "ca", authority.SERVER_USAGES, {"hosts": [HOST]}),
+            ("peer", "peer-ca", authority.PEER_USAGES, {"node_id": 1}),
         ):
-            renewed = authority.issue(directory.load_ca(node.certs, ca), "new", usages, **names)
-            directory.write_pair(own / stem, renewed)
+            renewed = authority.issue_certificate(
+                directory.load_ca(node.certs, ca), "new", usages, **names
+            )
+            directory.write_key_and_certificate(own / stem, renewed)
         reload()
         good = until_served(own / "server.crt", ports)
         until_served(own / "peer.crt", [node.peer_port])

@@ -18,7 +18,7 @@ from tests.support.processes.node_processes import free_addresses, until
 
 STOPPED = b"interrupted: 2 records are stored; resume with --from-line 3\n"
 ENDLESSLY_PATIENT = (
-    "from streamlog.cli import main, remote; remote.PATIENCE_MS = 3_600_000; main.main()"
+    "from streamlog.cli import main, remote; remote.RETRY_TIMEOUT_MS = 3_600_000; main.main()"
 )
 """The command line, as if it asked a cluster that does not answer again for an hour."""
 

@@ -9,8 +9,8 @@ import pytest
 import yaml
 
 from streamlog.adapters.tls.certificates import load_peer_tls
-from streamlog.model.settings.security import CERTS_DIR_FILES, missing_to_be_secured
-from streamlog.node.process.resolved_settings import resolve
+from streamlog.model.settings.security import CERTS_DIR_FILES, missing_security_settings
+from streamlog.node.process.resolved_settings import resolve_settings
 from tests.support.processes.node_processes import free_addresses, until
 
 DEPLOY = Path(__file__).parents[2] / "deploy"
@@ -51,8 +51,8 @@ def environments(tmp_path_factory):
 
 @pytest.mark.parametrize("node", [1, 2, 3])
 def test_a_node_is_closed_and_has_its_own_secrets_only(environments, node):
-    config = resolve({}, environments[f"node-{node}"], DEPLOY / "node.toml").config
-    assert (config.insecure, missing_to_be_secured(config)) == (False, [])
+    config = resolve_settings({}, environments[f"node-{node}"], DEPLOY / "node.toml").config
+    assert (config.insecure, missing_security_settings(config)) == (False, [])
     assert load_peer_tls(config).node_id == node
     held = {path.name for path in Path(config.certs_dir).iterdir()}
     assert held == {*CERTS_DIR_FILES.values(), "admin.password"}

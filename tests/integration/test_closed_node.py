@@ -49,7 +49,7 @@ class Node(LocalCluster):
     def __init__(self, folder: Path) -> None:
         bind, _, mutual = free_ports(3)
         super().__init__(folder, 1, [bind], secure=True)
-        files.write(self.password_file, f"{MARKER}-admin".encode(), files.PRIVATE)
+        files.write_atomically(self.password_file, f"{MARKER}-admin".encode(), files.PRIVATE_MODE)
         self.mutual, self.provider = f"{HOST}:{mutual}", Provider()
         self.admin_pair = self.certs / "client-admin" / "client"
         self.settings = {
@@ -149,11 +149,15 @@ async def who_once(channel: Any) -> str:
 async def test_bad_handshakes_are_refused_and_logged(node: Node, tmp_path: Path) -> None:
     ca, yesterday = directory.load_ca(node.certs, "ca"), timedelta(days=-1)
     for name, pair in {
-        "expired": authority.issue(ca, "admin", authority.CLIENT, validity=yesterday),
-        "foreign": authority.issue(authority.make_ca(), "admin", authority.CLIENT),
-        "nobody": authority.issue(ca, "nobody", authority.CLIENT),
+        "expired": authority.issue_certificate(
+            ca, "admin", authority.CLIENT_USAGES, validity=yesterday
+        ),
+        "foreign": authority.issue_certificate(
+            authority.make_ca(), "admin", authority.CLIENT_USAGES
+        ),
+        "nobody": authority.issue_certificate(ca, "nobody", authority.CLIENT_USAGES),
     }.items():
-        directory.write_pair(tmp_path / name, pair)
+        directory.write_key_and_certificate(tmp_path / name, pair)
     async with node.channel(node.mutual, node.admin_pair) as other:
         for channel, reason in (
             (node.channel(node.mutual), "did not return a certificate"),
@@ -297,7 +301,7 @@ def test_a_node_with_secrets_dumps_no_core(node: Node) -> None:
 
 async def logins(node: Node) -> tuple[list[bytes], list[bytes]]:
     """Good and bad ones, by library and command line: the secrets, and all that was said."""
-    credential = scram.derive(scram.SHA_256, f"{MARKER}-bob", os.urandom(32))
+    credential = scram.derive_credential(scram.SHA_256, f"{MARKER}-bob", os.urandom(32))
     async with node.admin(user="admin", password_file=node.password_file) as admin:
         change = await admin.alter_access(put=[User("bob", (credential,))])
         key = await admin.create_api_key("bob")
@@ -320,7 +324,9 @@ async def logins(node: Node) -> tuple[list[bytes], list[bytes]]:
         except AuthenticationFailed as error:
             assert not is_good
             said.append(repr((error, vars(error), error.__cause__)).encode())
-        files.write(file := node.directory / "secret", secret.encode(), files.PRIVATE)
+        files.write_atomically(
+            file := node.directory / "secret", secret.encode(), files.PRIVATE_MODE
+        )
         options = [
             f"--bootstrap={node.bootstrap}",
             f"--ca-file={node.ca_file}",

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from streamlog.client.compiled import SWITCH
+from streamlog.client.compiled import DISABLE_VARIABLE
 
 pytestmark = pytest.mark.exhaustive
 
@@ -53,7 +53,7 @@ def test_a_build_is_used_unless_switched_off_stale_or_broken(checkout):
     done = python(checkout, ROOT / "hatch_build.py", ".", CFLAGS="-O0 -Wall -Wextra -Werror")
     assert (done.returncode, done.stderr) == (0, "")
     assert shown(checkout) == "on"
-    assert shown(checkout, **{SWITCH: "1"}) == f"off ({SWITCH} is set)"
+    assert shown(checkout, **{DISABLE_VARIABLE: "1"}) == f"off ({DISABLE_VARIABLE} is set)"
     for name in SOURCES:
         source = checkout / "streamlog" / name
         text = source.read_text()

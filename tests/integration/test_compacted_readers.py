@@ -45,10 +45,10 @@ SETTINGS = {
 }
 SHOWS_LAST_PROGRESS = """
 from streamlog.cli.main import main
-from streamlog.cli.progress import Progress
+from streamlog.cli.progress import ProgressDisplay
 async def show(progress, *_):
-    print(progress.line(0))
-Progress.__aexit__ = show
+    print(progress.render_line(0))
+ProgressDisplay.__aexit__ = show
 main()
 """
 

@@ -15,7 +15,7 @@ import pytest
 
 from streamlog.client import Admin
 from streamlog.model.access.entries import User
-from streamlog.model.access.scram import SHA_256, derive
+from streamlog.model.access.scram import SHA_256, derive_credential
 from streamlog.model.settings.address import port_of
 from streamlog.tools.local_cluster import HOST, LocalCluster
 
@@ -30,7 +30,9 @@ async def create_users(cluster, count):
     async with Admin(cluster.bootstrap, security=cluster.security) as admin:
         for first in range(0, count, 500):
             names = [f"d{n}" for n in range(first, min(count, first + 500))]
-            users = [User(name, (derive(SHA_256, name, os.urandom(32)),)) for name in names]
+            users = [
+                User(name, (derive_credential(SHA_256, name, os.urandom(32)),)) for name in names
+            ]
             await admin.alter_access(put=users)
 
 

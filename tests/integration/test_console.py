@@ -21,8 +21,8 @@ from streamlog.client.schemas.cache import SchemaCache
 from streamlog.client.sync import Client
 from streamlog.tools.console import search
 from streamlog.tools.console.application import FORM_BYTES_MAX, PAGES
-from streamlog.tools.console.decoding import Decoder
-from streamlog.tools.console.sessions import KEPT_MAX
+from streamlog.tools.console.decoding import RecordDecoder
+from streamlog.tools.console.sessions import STORED_VALUES_MAX
 from streamlog.tools.local_cluster import LocalCluster
 from tests.support.console_markup import MARKUP, OTHERS, SHOWN, plant
 from tests.support.patience import PATIENCE_S
@@ -184,7 +184,7 @@ async def test_the_pages_of_a_search_show_each_record_once(
     bootstrap, topic, monkeypatch, newest, part, search_s
 ):
     """Also with timestamps in disorder, partitions of unequal length, and no time to search."""
-    monkeypatch.setattr(search, "SEARCH_S", search_s)
+    monkeypatch.setattr(search, "SEARCH_TIME_LIMIT_S", search_s)
     choose = random.Random(1)
     async with AsyncClient(bootstrap) as client:
         await client.admin().add_partitions(topic, 4)
@@ -196,10 +196,10 @@ async def test_the_pages_of_a_search_show_each_record_once(
         wanted = [(r.partition, r.offset) async for r in client.read(topic) if part in r.value]
         splits = await client.read(topic).splits()
         remaining = {TopicPartition(topic, s.partition): range(s.start, s.end) for s in splits}
-        seen, decoder = [], Decoder(SchemaCache(client.admin()))
+        seen, decoder = [], RecordDecoder(SchemaCache(client.admin()))
         while remaining:
             found = await search.search(
-                client, decoder, remaining, search.Filter(value=part), newest=newest
+                client, decoder, remaining, search.SearchFilter(value=part), newest=newest
             )
             assert len(found.rows) <= search.PAGE_RECORDS
             seen += [(row.partition, row.offset) for row in found.rows]
@@ -365,7 +365,7 @@ def test_one_visitor_s_live_views_do_not_interrupt_another_s(address, visitor, c
     cursor = field_in(visitor.open("/topic/tail", topic=topic), 'data-cursor="(.*?)"')
     with Visitor(address) as greedy:
         greedy.get("/login")
-        tails = [greedy.open("/topic/tail", topic=topic) for _ in range(KEPT_MAX + 1)]
+        tails = [greedy.open("/topic/tail", topic=topic) for _ in range(STORED_VALUES_MAX + 1)]
         lost = field_in(tails[0], 'data-cursor="(.*?)"')
         assert "was interrupted" in greedy.read("/topic/tail", topic=topic, cursor=lost)
     fill(client, topic, 2)

@@ -178,7 +178,7 @@ def test_users_roles_and_acls_are_managed(visit, node, admin):
 
 async def test_sessions_end_with_age_and_beyond_their_number(node, monkeypatch):
     monkeypatch.setattr(sessions, "SESSIONS_MAX", 1)
-    kept = sessions.Sessions(node.bootstrap, node.security)
+    kept = sessions.ConsoleSessions(node.bootstrap, node.security)
     password = node.password_file.read_text().strip()
     first, second = [await kept.log_in(ADMIN, password, "") for _ in range(2)]
     assert await kept.of(first) is kept.anonymous
@@ -191,7 +191,7 @@ async def test_sessions_end_with_age_and_beyond_their_number(node, monkeypatch):
 
 async def test_one_user_s_logins_do_not_end_the_sessions_of_others(node, reader, monkeypatch):
     monkeypatch.setattr(sessions, "USER_SESSIONS_MAX", 2)
-    kept = sessions.Sessions(node.bootstrap, node.security)
+    kept = sessions.ConsoleSessions(node.bootstrap, node.security)
     modest = await kept.log_in(ADMIN, node.password_file.read_text().strip(), "")
     greedy = []
     for most, left in ((200, 2), (2, 2)):

@@ -12,16 +12,16 @@ from streamlog.client import Client as AsyncClient
 from streamlog.client import ConsumerRecord, SchemaDefinition
 from streamlog.client.schemas.cache import SchemaCache
 from streamlog.client.sync import Client
-from streamlog.model.internal_topics import SCHEMAS
+from streamlog.model.internal_topics import SCHEMAS_TOPIC
 from streamlog.schemas import join_header, parse
-from streamlog.tools.console.decoding import DECODED_BYTES_MAX, Decoder
+from streamlog.tools.console.decoding import DECODED_BYTES_MAX, RecordDecoder
 from tests.support.processes.console_process import Visitor, console, text_of
 from tests.support.processes.node_processes import NodeProcess, free_addresses, until
 
 OLD_RELEASE = """
 from streamlog.cli import entry
 from streamlog.model import cluster_version
-cluster_version.NEWEST = cluster_version.SCHEMA_REGISTRY - 1
+cluster_version.NEWEST_VERSION = cluster_version.VERSION_WITH_SCHEMA_REGISTRY - 1
 entry.main()
 """
 FORMATS = {
@@ -69,7 +69,7 @@ def test_looking_at_a_cluster_without_schemas_creates_nothing(tmp_path, is_old):
             for path in ("/schema", "/subject", "/subject/changes"):
                 page = visitor.open(path, id=1, subject="s")
                 assert page.status_code == (400 if is_old else 404), path
-            assert SCHEMAS not in [topic.name for topic in client.admin().list_topics()]
+            assert SCHEMAS_TOPIC not in [topic.name for topic in client.admin().list_topics()]
     finally:
         node.stop()
 
@@ -139,7 +139,7 @@ def test_a_huge_schema_gives_a_bounded_page(visitor, client):
 
 async def test_decoding_leaves_the_event_loop_and_stops_when_it_is_cancelled(bootstrap):
     async with AsyncClient(bootstrap) as client:
-        decoder = Decoder(SchemaCache(client.admin()))
+        decoder = RecordDecoder(SchemaCache(client.admin()))
         record = ConsumerRecord("t", 0, 0, 0, None, join_header(1, b""), ())
         threads, begun, released = [], threading.Event(), threading.Event()
 

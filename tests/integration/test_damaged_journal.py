@@ -13,11 +13,11 @@ from streamlog.storage.journal.frame import (
     BLOCK_BYTES,
     MARK_FRAME_BYTES,
     FrameKind,
+    checksum_salt,
     decode_file_header,
     decode_frame,
     decode_mark,
-    padded,
-    salt,
+    round_up_to_blocks,
 )
 from tests.support.patience import PATIENT
 from tests.support.processes.node_processes import NodeProcess, free_addresses, until
@@ -42,7 +42,7 @@ def flushes(path: Path) -> list[tuple[int, int]]:
     at = BLOCK_BYTES
     while at + MARK_FRAME_BYTES <= len(data):
         frame = decode_frame(
-            salt(header.journal_id, header.sequence),
+            checksum_salt(header.journal_id, header.sequence),
             data[at : at + MARK_FRAME_BYTES],
             0,
             MARK_FRAME_BYTES,
@@ -51,7 +51,7 @@ def flushes(path: Path) -> list[tuple[int, int]]:
         if mark is None:
             at += BLOCK_BYTES
             continue
-        end = at + padded(mark.flush_bytes)
+        end = at + round_up_to_blocks(mark.flush_bytes)
         if mark.frame_count:
             found.append((at, end))
         at = end

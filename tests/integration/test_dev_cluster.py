@@ -25,7 +25,7 @@ from streamlog.client import TopicUnknown
 from streamlog.client.sync import Client
 from streamlog.model.command_failure import CommandFailed
 from streamlog.model.settings.listener_protocols import MESSAGING_PORTS
-from streamlog.tools.local_cluster import LocalCluster, _is_free, free_ports
+from streamlog.tools.local_cluster import LocalCluster, _is_port_free, free_ports
 from tests.support.processes.cli_shell import Shell
 from tests.support.processes.node_processes import NodeProcess, free_addresses, until
 from tests.support.processes.pubsub_calls import bearer, channel_to, status
@@ -251,7 +251,7 @@ def test_a_secure_cluster_works_as_printed_and_stays_closed(tmp_path, user):
     """Its profile goes with it, and the user's own stays as it is."""
     shell, file, port = user
     own = profiles.Profiles({"mine": f"127.0.0.1:{port}"}, "mine")
-    profiles.save(file, own)
+    profiles.save_profiles(file, own)
     data = tmp_path / "my data"
     with dev(data, port, 1, "--secure") as process:
         greeting = until_greeted(process)
@@ -259,11 +259,11 @@ def test_a_secure_cluster_works_as_printed_and_stays_closed(tmp_path, user):
         assert shell.sh(" && ".join(commands))[1].endswith("a record\n")
         with urllib.request.urlopen(greeting.split()[1], timeout=TIMEOUT_S) as page:
             assert "/login" in page.url, "the console must not use the admin's login"
-        assert profiles.load(file).current == "mine"
+        assert profiles.load_profiles(file).current == "mine"
         secrets = {path: path.read_text().strip() for path in data.glob("admin.*")}
         process.send_signal(signal.SIGTERM)
         assert process.wait(TIMEOUT_S) == 0
-    assert profiles.load(file) == own
+    assert profiles.load_profiles(file) == own
     with dev(data, port, None) as process:
         assert until_greeted(process) == greeting
         anonymous = shell.decided("topic", "list", f"--ca-file={data}/certs/ca.crt")
@@ -282,9 +282,9 @@ def test_a_killed_secure_cluster_does_not_hinder_an_open_one(tmp_path, user):
     shell, file, port = user
     with dev(tmp_path / "closed", port, 1, "--secure") as process:
         until_greeted(process)
-    left = profiles.load(file)
+    left = profiles.load_profiles(file)
     assert (list(left.bootstraps), left.current) == ([f"streamlog-dev-{port}"], None)
-    until(lambda: _is_free(port) and _is_free(port + 1), "its node stops")
+    until(lambda: _is_port_free(port) and _is_port_free(port + 1), "its node stops")
     with dev(tmp_path / "open", port, 1) as process:
         until_greeted(process)
         shell.create("t", "--bootstrap", f"127.0.0.1:{port}")

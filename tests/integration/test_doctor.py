@@ -29,7 +29,7 @@ from streamlog.client.sync import Client
 from streamlog.model.command_failure import CommandFailed
 from streamlog.tools import debug_bundle
 from streamlog.tools.certs import directory, files
-from streamlog.tools.doctor.survey import Survey
+from streamlog.tools.doctor.survey import DoctorSurvey
 from streamlog.tools.local_cluster import LocalCluster
 from tests.support.doctor_commands import proves
 from tests.support.processes.cli_shell import dev
@@ -119,8 +119,10 @@ def test_a_certificate_is_about_to_expire(closed, as_admin, monkeypatch):
     directory.renew(closed.certs, timedelta(minutes=10))
     (due,) = finds(["certificate_expiring"], **as_admin)
     assert due["problem"].startswith("a certificate of node 1 expires in")
-    begin = Survey.__init__  # The doctor's clock is set ahead, so that it can still connect.
-    monkeypatch.setattr(Survey, "__init__", lambda it, admin, at: begin(it, admin, at + 3_600_000))
+    begin = DoctorSurvey.__init__  # The doctor's clock is set ahead, so that it can still connect.
+    monkeypatch.setattr(
+        DoctorSurvey, "__init__", lambda it, admin, at: begin(it, admin, at + 3_600_000)
+    )
     (expired,) = finds(["certificate_expired"], **as_admin)
     assert expired["command"] == due["command"]
     monkeypatch.chdir(closed.directory)
@@ -146,7 +148,7 @@ def test_the_first_step_to_secure_a_cluster_leads_to_the_second(tmp_path):
 
 
 def test_dead_letters_that_a_user_may_not_read_get_no_command_that_would_not_help(closed, as_admin):
-    files.write(Path("password"), b"of the counter", files.PRIVATE)
+    files.write_atomically(Path("password"), b"of the counter", files.PRIVATE_MODE)
     counter = as_admin | {"STREAMLOG_USER": "counter", "STREAMLOG_PASSWORD_FILE": "password"}
     with Client(closed.bootstrap, security=closed.security) as client:
         admin = client.admin()
@@ -171,7 +173,7 @@ def test_dead_letters_that_a_user_may_not_read_get_no_command_that_would_not_hel
 
 @proves("not_permitted", "acl allow")
 def test_what_a_user_may_not_see_is_not_told_as_well(closed, as_admin, tmp_path):
-    files.write(tmp_path / "password", b"of the watcher", files.PRIVATE)
+    files.write_atomically(tmp_path / "password", b"of the watcher", files.PRIVATE_MODE)
     watcher = as_admin | {"STREAMLOG_USER": "watcher", "STREAMLOG_PASSWORD_FILE": "password"}
     finds(["login_refused"], **watcher)
     with Client(closed.bootstrap, security=closed.security) as client:

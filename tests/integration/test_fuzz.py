@@ -17,14 +17,14 @@ import os, sys, time
 from jepsen_like.fuzz import runner, scram as exchanges
 from streamlog.model.access import scram
 
-parse, kept = scram._parse, []
+parse, kept = scram._parse_message, []
 
 def planted(form, message, name):
     if len(message) > scram.MESSAGE_BYTES_MAX:
         {defect}
     return parse(form, message, name)
 
-scram._parse, runner.FAILURES_MAX, runner.GROWTH_MIB_MAX = planted, 1, 4
+scram._parse_message, runner.FAILURES_MAX, runner.GROWTH_MIB_MAX = planted, 1, 4
 target = runner.Target("scram", exchanges.prepare, 100, cpu_s_max={cpu_s}, memory_mib_max=32)
 seed, inputs = map(int, sys.argv[1:])
 runner.run(target, range(seed, seed + inputs), float("inf"))

@@ -15,7 +15,7 @@ import pytest
 
 from streamlog.client import Security
 from streamlog.client.sync import Admin, Consumer, Producer
-from streamlog.tools.local_cluster import ENTRY, free_ports
+from streamlog.tools.local_cluster import NODE_ENTRY_SCRIPT, free_ports
 from tests.support.patience import PATIENT
 from tests.support.processes.cli_shell import Shell
 from tests.support.processes.node_processes import WAIT_SECONDS, until
@@ -47,7 +47,7 @@ class Host:
                 [
                     sys.executable,
                     "-P",
-                    ENTRY,
+                    NODE_ENTRY_SCRIPT,
                     "server",
                     *["--new-cluster"] * is_new,
                     "--log-format=json",

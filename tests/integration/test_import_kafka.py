@@ -16,8 +16,8 @@ from streamlog.client import Acl, OffsetAndMetadata, Operation, Producer, Resour
 from streamlog.client.sync import Client
 from streamlog.model.command_failure import CommandFailed
 from streamlog.tools.kafka_import import groups, importer, partition_copy, source
-from streamlog.tools.kafka_import.importer import Importer
-from streamlog.tools.kafka_import.partition_copy import PartitionCopy
+from streamlog.tools.kafka_import.importer import KafkaImporter
+from streamlog.tools.kafka_import.partition_copy import PartitionImport
 from streamlog.tools.local_cluster import LocalCluster, free_ports
 from tests.support.patience import PATIENCE_S, PATIENT
 from tests.support.processes.kafka_import import Migration, results
@@ -26,7 +26,7 @@ from tests.support.processes.node_processes import until
 
 @pytest.fixture
 def user(kafka_node, bootstrap, tmp_path, monkeypatch):
-    monkeypatch.setattr(importer, "REFRESH_S", 0.05)
+    monkeypatch.setattr(importer, "REFRESH_INTERVAL_S", 0.05)
     monkeypatch.setattr(source, "PAUSE_S", 0.02)
     with closing(Migration(kafka_node.kafka_bootstrap, bootstrap, tmp_path)) as user:
         yield user
@@ -100,7 +100,7 @@ def test_a_crash_around_an_append(user, after, append):
     batch = crash_at_append(user, stored=append == "stored")
     user.send(b"c")
     if append == "late":
-        after(PartitionCopy, "take_over", lambda: write_here(user, batch))
+        after(PartitionImport, "take_over", lambda: write_here(user, batch))
     elif append == "lost, then stored":
         crash_at_append(user, stored=True)
     user.send(b"d")
@@ -151,7 +151,7 @@ def test_groups_follow_until_they_switch(user, after, monkeypatch):
     commit_here("commits")
     for group in names:
         user.commit(group, offsets[2])
-    after(PartitionCopy, "mapped", lambda: commit_here("races"))
+    after(PartitionImport, "map_offset", lambda: commit_here("races"))
     assert user.run(f"-g {user.topic}races")["groups"] == {f"{user.topic}races": "switched"}
     joins = f"{user.topic}joins"
     with user.client.consumer(group=joins, topics=[user.topic], auto_commit_ms=None) as member:
@@ -159,7 +159,7 @@ def test_groups_follow_until_they_switch(user, after, monkeypatch):
         assert user.run()["groups"][joins] == "switched"
     assert [b"".join(user.unread(group)) for group in names] == [b"c", b"bc", b"abc", b"bc"]
     before = user.admin.group_offsets(f"{user.topic}stays")
-    monkeypatch.setattr(groups, "RENEW_MS", 0)
+    monkeypatch.setattr(groups, "RECOMMIT_AFTER_MS", 0)
     user.run()
     assert user.admin.group_offsets(f"{user.topic}stays") != before
 
@@ -192,7 +192,7 @@ def test_topics_that_are_made_anew(user, after):
         user.send(b"new")
 
     user.create()
-    after(Importer, "catch_up", make_anew)
+    after(KafkaImporter, "catch_up", make_anew)
     user.refused("recreated at the source", "--follow")
     user.refused("from another cluster, or was recreated")
     assert user.values() == []
@@ -204,7 +204,7 @@ def test_topics_that_are_made_anew(user, after):
 def test_the_finish_waits_for_a_source_at_rest(user, after):
     user.create(retention_ms=60_000)
     user.commit("g", user.send(b"old", timestamp=1_000)[0])
-    after(Importer, "catch_up", lambda: user.send(b"late"))
+    after(KafkaImporter, "catch_up", lambda: user.send(b"late"))
     user.refused("producers still write", "--finish")
     settings = {**user.settings, "group.id": f"{user.topic}g", "enable.auto.commit": False}
     with closing(kafka.Consumer(settings)) as consumer:
@@ -235,8 +235,8 @@ def test_a_fenced_importer_writes_nothing(user, after, monkeypatch):
 
     user.create()
     user.send(b"a")
-    monkeypatch.setattr(importer, "REFRESH_S", PATIENCE_S)
-    after(Importer, "_map_groups", fence)
+    monkeypatch.setattr(importer, "REFRESH_INTERVAL_S", PATIENCE_S)
+    after(KafkaImporter, "_import_group_offsets", fence)
     user.refused("has taken over")
     assert user.values() == []
 
@@ -257,7 +257,7 @@ def test_checkpoints_that_do_not_fit_the_logs(user, after):
         user.refused("lost records before offset 99", options)
     checkpoint(end=99)
     user.refused("was copied up to 99", "--allow-mixed")
-    after(Importer, "source_groups", lambda: checkpoint(source_identity="other"))
+    after(KafkaImporter, "source_group_offsets", lambda: checkpoint(source_identity="other"))
     user.refused("from another source")
 
 

@@ -13,7 +13,7 @@ import pytest
 from confluent_kafka import KafkaError, Producer
 from cryptography.hazmat.primitives.asymmetric import rsa
 
-from streamlog.adapters.identity.jwt_keys import LEEWAY_MS
+from streamlog.adapters.identity.jwt_keys import CLOCK_LEEWAY_MS
 from streamlog.client.sync import Admin
 from streamlog.tools.dev_cluster.api_key import provide_api_key
 from streamlog.tools.local_cluster import HOST, LocalCluster, free_ports
@@ -104,7 +104,7 @@ def test_jwts_are_renewed_on_the_connection(node, capfd):
             "iss": node.issuer,
             "aud": "streamlog",
             "sub": "ann",
-            "exp": end_s - LEEWAY_MS // 1_000,
+            "exp": end_s - CLOCK_LEEWAY_MS // 1_000,
         }
         return jwt.encode(claims, node.key, "RS256", {"kid": "k"}), time.time() + 1
 

@@ -6,14 +6,14 @@ from queue import SimpleQueue
 from paho.mqtt.client import Client, MQTTv5
 from paho.mqtt.enums import CallbackAPIVersion
 
-from streamlog.tools.local_cluster import ADMIN, HOST, LISTENERS, LocalCluster, free_ports
+from streamlog.tools.local_cluster import ADMIN, HOST, LISTENERS_VARIABLE, LocalCluster, free_ports
 
 PATIENCE_S = 120
 
 
 def test_a_certificate_logs_in_and_a_stopping_node_says_so(tmp_path, monkeypatch):
     native, _, port = free_ports(3)
-    monkeypatch.setenv(LISTENERS, f"m=mqtt-mtls@{HOST}:{port}")
+    monkeypatch.setenv(LISTENERS_VARIABLE, f"m=mqtt-mtls@{HOST}:{port}")
     monkeypatch.setenv("STREAMLOG_HANDSHAKE_TIMEOUT_MS", "120000")
     cluster, events = LocalCluster(tmp_path, 1, [native], secure=True), SimpleQueue()
     client = Client(CallbackAPIVersion.VERSION2, protocol=MQTTv5)

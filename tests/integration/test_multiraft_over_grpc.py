@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from replication.cluster_clock import ClusterClock
 from replication.errors import ReplicationError
 from replication.multiraft import MultiRaft, NodeIdentity, ReplicationSettings
-from replication.ports import Listener
+from replication.ports import NetworkListener
 from replication.types import (
     GroupCreation,
     GroupId,
@@ -41,7 +41,7 @@ class Process:
         self.codec = BatchEntryCodec()
         self.store = MemoryStore(disk, self.codec)
         self.failures: list[Exception] = []
-        self.listener: Listener | None = None
+        self.listener: NetworkListener | None = None
         network = NodeNetwork()
         self.network = network
         self.host = MultiRaft(
@@ -56,15 +56,15 @@ class Process:
             on_failed=self.failures.append,
         )
 
-    def fallback_of(self, node_id: NodeId) -> str | None:
+    def fallback_address_of(self, node_id: NodeId) -> str | None:
         del node_id
         return None
 
-    def founded_alone(self, node_id: NodeId) -> bool:
+    def is_sole_founder(self, node_id: NodeId) -> bool:
         del node_id
         return False
 
-    def registered(self, node_id: NodeId) -> bool:
+    def is_self_registered(self, node_id: NodeId) -> bool:
         del node_id
         return True
 
@@ -110,7 +110,7 @@ async def _leader(processes: Sequence[Process]) -> Process:
         while True:
             for process in processes:
                 group = process.host.groups.get(GROUP)
-                if group is not None and group.established:
+                if group is not None and group.is_established_leader:
                     return process
             await asyncio.sleep(0.02)
 

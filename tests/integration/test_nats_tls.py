@@ -10,7 +10,7 @@ import nats
 import pytest
 from nats.aio.client import Client
 
-from streamlog.tools.local_cluster import ADMIN, HOST, LISTENERS, LocalCluster, free_ports
+from streamlog.tools.local_cluster import ADMIN, HOST, LISTENERS_VARIABLE, LocalCluster, free_ports
 
 pytestmark = pytest.mark.long
 PATIENCE_S = 120
@@ -36,7 +36,7 @@ def site(tmp_path_factory):
     listeners = f"t=nats-tls@{HOST}:{site.tls_port},m=nats-mtls@{HOST}:{site.mutual_port}"
     try:
         with pytest.MonkeyPatch.context() as patch:
-            patch.setenv(LISTENERS, listeners)
+            patch.setenv(LISTENERS_VARIABLE, listeners)
             patch.setenv("STREAMLOG_HANDSHAKE_TIMEOUT_MS", "120000")
             asyncio.run(site.cluster.start())
         yield site

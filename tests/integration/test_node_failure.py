@@ -11,14 +11,14 @@ from pathlib import Path
 
 import pytest
 
-from replication.ports import CallFailed, Channel, Ports, StatusCode
+from replication.ports import CallFailed, NetworkChannel, Ports, StatusCode
 from streamlog.adapters.clock import RealClock
 from streamlog.adapters.disk.disk import RealDisk
-from streamlog.adapters.disk.syscalls import FileCalls, PortableCalls, platform_calls
+from streamlog.adapters.disk.syscalls import FileSyscalls, PortableSyscalls, platform_syscalls
 from streamlog.adapters.network import NodeNetwork
 from streamlog.model.settings.node import NodeConfig
 from streamlog.node.node import build_node
-from streamlog.node.process.life_cycle import NodeEnded, serve
+from streamlog.node.process.life_cycle import NodeFatalError, serve_node
 from streamlog.tools.local_cluster import free_ports, serves
 from streamlog.v1 import admin_service_pb2 as admin
 
@@ -26,11 +26,11 @@ WAIT_MS = 60_000
 """For whatever comes at once on a machine that is not busy."""
 
 
-class FailingCalls(PortableCalls):
+class FailingCalls(PortableSyscalls):
     """The platform's calls until the disk breaks; then everything that must be durable fails."""
 
     def __init__(self) -> None:
-        self.real: FileCalls = platform_calls()
+        self.real: FileSyscalls = platform_syscalls()
         self.broken = False
 
     def write_durable(self, descriptor: int, buffers: Sequence[bytes], offset: int) -> None:
@@ -52,7 +52,7 @@ def config(bind: str = "127.0.0.1:0") -> NodeConfig:
     )
 
 
-async def create_topic(channel: Channel, name: str) -> None:
+async def create_topic(channel: NetworkChannel, name: str) -> None:
     request = admin.CreateTopicRequest(name=name, partition_count=1, replication_factor=1)
     await channel.unary(
         "/streamlog.v1.AdminService/CreateTopic", request.SerializeToString(), WAIT_MS
@@ -61,7 +61,7 @@ async def create_topic(channel: Channel, name: str) -> None:
 
 async def test_a_failed_flush_ends_the_node(tmp_path: Path) -> None:
     """What can not be made durable is not acknowledged; the node is not healthy from then on,
-    `failed` gives the reason, and the stop leaves no clean mark behind."""
+    `wait_for_failure` gives the reason, and the stop leaves no clean mark behind."""
     calls = FailingCalls()
     disk = RealDisk(tmp_path / "data", calls=calls)
     network = NodeNetwork()
@@ -73,7 +73,7 @@ async def test_a_failed_flush_ends_the_node(tmp_path: Path) -> None:
 
     calls.broken = True
     creating = asyncio.ensure_future(create_topic(channel, "after"))
-    reason = await asyncio.wait_for(node.failed(), WAIT_MS / 1_000)
+    reason = await asyncio.wait_for(node.wait_for_failure(), WAIT_MS / 1_000)
     assert "the platter came off" in str(reason)
     assert not await serves(network, node.address, 5_000)
     await node.stop()
@@ -103,9 +103,9 @@ async def test_the_process_ends_with_the_reason(
 ) -> None:
     """`streamlog server` gives up when the disk fails, and says why."""
     calls = FailingCalls()
-    monkeypatch.setattr("streamlog.adapters.disk.disk.platform_calls", lambda: calls)
+    monkeypatch.setattr("streamlog.adapters.disk.disk.platform_syscalls", lambda: calls)
     address = f"127.0.0.1:{free_ports(1)[0]}"
-    serving = asyncio.ensure_future(serve(config(address), tmp_path / "data", asyncio.Event()))
+    serving = asyncio.ensure_future(serve_node(config(address), tmp_path / "data", asyncio.Event()))
     network = NodeNetwork()
     async with asyncio.timeout(WAIT_MS / 1_000):
         while not await serves(network, address, 1_000):
@@ -114,7 +114,7 @@ async def test_the_process_ends_with_the_reason(
     calls.broken = True
     channel = network.connect(address)
     creating = asyncio.ensure_future(create_topic(channel, "after"))
-    with pytest.raises(NodeEnded, match="the platter came off"):
+    with pytest.raises(NodeFatalError, match="the platter came off"):
         await asyncio.wait_for(serving, WAIT_MS / 1_000)
     with pytest.raises(CallFailed):
         await creating

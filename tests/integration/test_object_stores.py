@@ -20,7 +20,7 @@ def server(tmp_path_factory):
 @pytest.mark.parametrize("location", ["s3://bucket/a/b/", "{}/new/folder"])
 async def test_both_stores_follow_the_interface(server, tmp_path, location):
     store = open_store(location.format(tmp_path), server.environment)
-    assert await store.objects("data") == []
+    assert await store.list_objects("data") == []
     for name in ("data/2", "data/deep/1", "database/3"):
         await store.put(name, b"old", exclusive=True)
     await store.put("data/2", b"0123456789")
@@ -28,7 +28,7 @@ async def test_both_stores_follow_the_interface(server, tmp_path, location):
         await store.put("data/2", b"lost", exclusive=True)
     parts = [await store.get("data/2", *part) for part in [(), (2, 3), (8, 5)]]
     assert parts == [b"0123456789", b"234", b"89"]
-    assert [each[:2] for each in await store.objects("data")] == [
+    assert [each[:2] for each in await store.list_objects("data")] == [
         ("data/2", 10),
         ("data/deep/1", 3),
     ]
@@ -48,7 +48,7 @@ async def test_both_stores_follow_the_interface(server, tmp_path, location):
 )
 async def test_a_refusal_of_the_server_is_one_line_with_its_cause(server, location, changes, cause):
     store = open_store(location, server.environment | changes)
-    for request in (store.objects("data"), store.put("a", b"a"), store.get("a")):
+    for request in (store.list_objects("data"), store.put("a", b"a"), store.get("a")):
         with pytest.raises(StoreFailed, match=f"^[^\n]*{cause}$") as raised:
             await request
         assert raised.type is StoreFailed
@@ -91,5 +91,5 @@ async def test_a_full_folder_keeps_its_old_object_and_no_fragment(tmp_path, monk
     monkeypatch.setattr(os, "fsync", full)
     with pytest.raises(StoreFailed, match="No space left"):
         await store.put("data/a", b"newer")
-    assert [each[:2] for each in await store.objects("data")] == [("data/a", 3)]
+    assert [each[:2] for each in await store.list_objects("data")] == [("data/a", 3)]
     assert (tmp_path / "data/a").stat().st_mode & 0o077 == 0

@@ -21,13 +21,13 @@ from prometheus_client.parser import text_string_to_metric_families
 from replication.ports import CallFailed, Ports
 from streamlog.adapters.clock import RealClock
 from streamlog.adapters.disk.disk import RealDisk
-from streamlog.adapters.disk.syscalls import FileCalls, PortableCalls, platform_calls
+from streamlog.adapters.disk.syscalls import FileSyscalls, PortableSyscalls, platform_syscalls
 from streamlog.adapters.network import NodeNetwork
 from streamlog.client import Consumer, Producer, TopicPartition
 from streamlog.model.settings.node import NodeConfig
 from streamlog.node.metrics.catalog import METRICS
 from streamlog.node.node import build_node
-from streamlog.node.operations import Operations
+from streamlog.node.operations import OperationsHandler
 from streamlog.tools.local_cluster import free_ports
 from streamlog.v1 import admin_service_pb2 as admin
 from tests.support.processes.node_processes import WAIT_SECONDS, NodeProcess, until
@@ -303,11 +303,11 @@ def test_a_node_without_its_majority_is_alive_and_not_ready(tmp_path: Path) -> N
             watched.node.kill()
 
 
-class FailingCalls(PortableCalls):
+class FailingCalls(PortableSyscalls):
     """The platform's calls until the disk breaks."""
 
     def __init__(self) -> None:
-        self.real: FileCalls = platform_calls()
+        self.real: FileSyscalls = platform_syscalls()
         self.broken = False
 
     def write_durable(self, descriptor: int, buffers: Sequence[bytes], offset: int) -> None:
@@ -325,12 +325,14 @@ async def test_a_failed_disk_shows(tmp_path: Path) -> None:
         bind="127.0.0.1:0", advertised="127.0.0.1:1", bootstrap=True, journal_file_bytes=1 << 20
     )
     node = build_node(config, Ports(RealClock(), disk, network, random.Random(1)))
-    operations = Operations(node, RealClock())
+    operations = OperationsHandler(node, RealClock())
     await node.start()
     try:
         for path in ("/healthz", "/readyz"):
             async with asyncio.timeout(WAIT_SECONDS):
-                while (answer := await operations.answer(path)) is None or answer.status != 200:
+                while (
+                    answer := await operations.handle_request(path)
+                ) is None or answer.status != 200:
                     await asyncio.sleep(0.05)
         calls.broken = True
         channel = network.connect(node.address)
@@ -340,15 +342,15 @@ async def test_a_failed_disk_shows(tmp_path: Path) -> None:
                 "/streamlog.v1.AdminService/CreateTopic", request.SerializeToString(), 60_000
             )
         )
-        await asyncio.wait_for(node.failed(), WAIT_SECONDS)
+        await asyncio.wait_for(node.wait_for_failure(), WAIT_SECONDS)
         for path in ("/healthz", "/readyz"):
-            answer = await operations.answer(path)
+            answer = await operations.handle_request(path)
             assert answer is not None
             assert answer.status == 503
-        answer = await operations.answer("/healthz")
+        answer = await operations.handle_request("/healthz")
         assert answer is not None
         assert "the platter came off" in json.loads(answer.body())["reasons"][0]
-        answer = await operations.answer("/metrics")
+        answer = await operations.handle_request("/metrics")
         assert answer is not None
         text = answer.body().decode()
         assert "streamlog_node_healthy 0.0\n" in text

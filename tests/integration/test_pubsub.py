@@ -14,13 +14,13 @@ from google.rpc.error_details_pb2 import ErrorInfo
 from google.rpc.status_pb2 import Status
 
 from streamlog.cli.gateway.pubsub import serving_pubsub
-from streamlog.cli.http_endpoint import Endpoint
+from streamlog.cli.http_endpoint import HttpEndpoint
 from streamlog.client import Admin, Client, Security
 from streamlog.client.operate import propagation
 from streamlog.gateways.pubsub import caller, leases, topics
 from streamlog.gateways.pubsub.api import pb
-from streamlog.gateways.pubsub.names import Names
-from streamlog.model.shares import Shares
+from streamlog.gateways.pubsub.names import PubSubNames
+from streamlog.model.shares import SharedLimit
 from tests.support.patience import PATIENCE_S
 
 
@@ -90,7 +90,7 @@ async def gateways(bootstrap):
     name, found = f"t{uuid4().hex}", []
     async with AsyncExitStack() as held:
         for _ in range(2):
-            serving = serving_pubsub(Endpoint("127.0.0.1", 0), bootstrap, Security())
+            serving = serving_pubsub(HttpEndpoint("127.0.0.1", 0), bootstrap, Security())
             address = await held.enter_async_context(serving)
             channel = grpc.aio.insecure_channel(address, [("grpc.max_receive_message_length", -1)])
             found.append(Gateway(await held.enter_async_context(channel), name))
@@ -289,9 +289,9 @@ async def test_a_cancelled_stream_frees_its_place(one, two, monkeypatch):
 
 
 async def test_a_change_of_a_topic_shows_at_once_on_three_nodes(cluster, monkeypatch):
-    monkeypatch.setattr(propagation, "WAIT_MS", PATIENCE_S * 1_000)
+    monkeypatch.setattr(propagation, "PROPAGATION_TIMEOUT_MS", PATIENCE_S * 1_000)
     async with (
-        serving_pubsub(Endpoint("127.0.0.1", 0), cluster.bootstrap, Security()) as address,
+        serving_pubsub(HttpEndpoint("127.0.0.1", 0), cluster.bootstrap, Security()) as address,
         grpc.aio.insecure_channel(address) as channel,
     ):
         one, field = Gateway(channel, "orders"), "message_retention_duration"
@@ -410,7 +410,7 @@ async def test_the_state_of_a_login_does_not_keep_its_client_alive(one, bootstra
 
     async def use():
         async with Client(bootstrap) as client:
-            callers[client] = caller.Caller(client, Names("local"), "", Shares(1))
+            callers[client] = caller.PubSubCaller(client, PubSubNames("local"), "", SharedLimit(1))
             await callers[client].producer.send(one.name, b"a")
             await callers[client].admin.list_topics()
 

@@ -15,7 +15,11 @@ import streamlog
 from deploy.release import previous_release
 from streamlog.client import ClientError
 from streamlog.client.sync import Admin, Client, Producer
-from streamlog.model.cluster_version import DENSE_OFFSETS, NEWEST, QUEUES
+from streamlog.model.cluster_version import (
+    NEWEST_VERSION,
+    VERSION_WITH_DENSE_OFFSETS,
+    VERSION_WITH_QUEUES,
+)
 from tests.support.patience import PATIENT
 from tests.support.processes.cli_shell import Shell
 from tests.support.processes.node_processes import NodeProcess, nodes, until
@@ -30,9 +34,9 @@ def without_dense_offsets(tree: Path) -> int:
         shutil.copytree(
             SOURCE / package, tree / package, ignore=shutil.ignore_patterns("__pycache__")
         )
-    module, older = tree / "streamlog/model/cluster_version.py", DENSE_OFFSETS - 1
+    module, older = tree / "streamlog/model/cluster_version.py", VERSION_WITH_DENSE_OFFSETS - 1
     text, count = re.subn(
-        r"(?m)^NEWEST: Final = .*", f"NEWEST: Final = {older}", module.read_text()
+        r"(?m)^NEWEST_VERSION: Final = .*", f"NEWEST_VERSION: Final = {older}", module.read_text()
     )
     assert count == 1
     module.write_text(text)
@@ -48,7 +52,7 @@ def unpack(commit: str, tree: Path) -> None:
 def release_1133edc(tree: Path) -> int:
     """Take that release from the repository's history, and return its cluster version."""
     unpack("1133edc", tree)
-    return QUEUES
+    return VERSION_WITH_QUEUES
 
 
 def restart(node: NodeProcess, release: str) -> None:
@@ -115,13 +119,16 @@ def test_nodes_are_upgraded_one_by_one_and_back(tmp_path, earlier) -> None:
             load = Load(bootstrap)
             try:
                 restart(cluster[0], new_release)
-                with pytest.raises(ClientError, match=rf"version {NEWEST} is not known to all"):
-                    admin.raise_cluster_version(NEWEST)
+                with pytest.raises(
+                    ClientError, match=rf"version {NEWEST_VERSION} is not known to all"
+                ):
+                    admin.raise_cluster_version(NEWEST_VERSION)
                 restart(cluster[0], old_release)
                 for node in cluster:
                     restart(node, new_release)
                 until(
-                    lambda: admin.describe_cluster().newest_cluster_version == NEWEST, "all know it"
+                    lambda: admin.describe_cluster().newest_cluster_version == NEWEST_VERSION,
+                    "all know it",
                 )
                 assert not admin.create_topic("early", partitions=1).dense_offsets
                 shell = Shell(bootstrap, tmp_path)
@@ -129,13 +136,13 @@ def test_nodes_are_upgraded_one_by_one_and_back(tmp_path, earlier) -> None:
                     "streamlog cluster raise-version"
                     in shell.run("cluster", "status", "-b", bootstrap).stdout
                 )
-                assert f"would have version {NEWEST}" in shell.ok(
+                assert f"would have version {NEWEST_VERSION}" in shell.ok(
                     "cluster", "raise-version", "--dry-run"
                 )
                 assert admin.describe_cluster().cluster_version == old_version
-                assert f"has version {NEWEST}" in shell.ok("cluster", "raise-version")
-                assert admin.raise_cluster_version() == NEWEST
-                assert admin.describe_cluster().cluster_version == NEWEST
+                assert f"has version {NEWEST_VERSION}" in shell.ok("cluster", "raise-version")
+                assert admin.raise_cluster_version() == NEWEST_VERSION
+                assert admin.describe_cluster().cluster_version == NEWEST_VERSION
                 check_dense_offsets(admin, bootstrap, cluster[1])
                 assert cluster[2].stop() == 0
                 cluster[2].entry = old_release
@@ -172,9 +179,10 @@ def test_upgrade_from_the_previous_release(tmp_path) -> None:
                     load.until_it_advances()
                     restart(node, release)
                 until(
-                    lambda: admin.describe_cluster().newest_cluster_version == NEWEST, "all know it"
+                    lambda: admin.describe_cluster().newest_cluster_version == NEWEST_VERSION,
+                    "all know it",
                 )
-                assert admin.raise_cluster_version() == NEWEST
+                assert admin.raise_cluster_version() == NEWEST_VERSION
                 load.until_it_advances()
             finally:
                 load.end()

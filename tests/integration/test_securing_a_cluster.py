@@ -26,7 +26,7 @@ PAGE = (Path(__file__).parents[2] / "docs/operators/securing-a-cluster.md").read
 RELEASE_BEFORE = """
 from streamlog.cli import entry
 from streamlog.model import cluster_version
-cluster_version.NEWEST = cluster_version.ACCESS - 1
+cluster_version.NEWEST_VERSION = cluster_version.VERSION_WITH_ACLS - 1
 entry.main()
 """
 

@@ -25,7 +25,7 @@ def test_a_held_subscription_is_reported_until_it_delivers(make, sns, native, ru
     native.admin().alter_topic(unfit.stored, config={"deduplication.window.ms": 0})
     sns[0].publish(TopicArn=topic, Message=uuid4().hex, MessageGroupId="g")
     assert findings() == []  # The message is too young.
-    monkeypatch.setattr(subscriptions, "HELD_MS", 0)
+    monkeypatch.setattr(subscriptions, "SUBSCRIPTION_STALLED_MS", 0)
     until(lambda: len(findings()) == 1, "the healthy subscription has stored its position")
     (finding,) = findings()
     assert unfit.name in finding["problem"]

@@ -11,11 +11,11 @@ from botocore.auth import SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 
-from streamlog.adapters.http.asgi_server import serving
+from streamlog.adapters.http.asgi_server import serving_asgi
 from streamlog.client import Acl, Client, Operation, ResourceType, Security
 from streamlog.client.sync import Admin
 from streamlog.gateways.sqs import application, moves
-from streamlog.gateways.sqs.keys import Keys
+from streamlog.gateways.sqs.keys import GatewayKeys
 from streamlog.tools.local_cluster import LocalCluster
 from tests.support.patience import PATIENCE_S
 
@@ -82,18 +82,20 @@ async def first_status(connections):
 @pytest.fixture
 async def callers(node, tmp_path, monkeypatch):
     cluster, tokens = node
-    monkeypatch.setattr(application, "HELD_BYTES_MAX", MEMORY_BYTES)
+    monkeypatch.setattr(application, "BUFFERED_BYTES_MAX", MEMORY_BYTES)
     monkeypatch.setattr(moves, "RUNNING_MAX", MOVES)
     (file := tmp_path / "keys").touch(0o600)
     file.write_text("\n".join(tokens))
     tls = Security(ca_file=cluster.ca_file)
-    keys = Keys(file, lambda key: Client(cluster.bootstrap, security=replace(tls, token=key)))
+    keys = GatewayKeys(
+        file, lambda key: Client(cluster.bootstrap, security=replace(tls, token=key))
+    )
     async with AsyncExitStack() as stack:
         listener = stack.enter_context(socket.create_server(("127.0.0.1", 0)))
         await stack.enter_async_context(aclosing(keys))
-        gateway = application.Application(keys, CONNECTIONS)
+        gateway = application.SqsApplication(keys, CONNECTIONS)
         await stack.enter_async_context(aclosing(gateway))
-        await stack.enter_async_context(serving(gateway, listener, None, CONNECTIONS))
+        await stack.enter_async_context(serving_asgi(gateway, listener, None, CONNECTIONS))
         stack.callback(gateway.stopping.set)
         made = Callers(listener.getsockname()[1], tokens, stack)
         for key in tokens:

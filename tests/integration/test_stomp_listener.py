@@ -4,7 +4,7 @@ import asyncio
 import socket
 import ssl
 
-from streamlog.tools.local_cluster import ADMIN, HOST, LISTENERS, LocalCluster, free_ports
+from streamlog.tools.local_cluster import ADMIN, HOST, LISTENERS_VARIABLE, LocalCluster, free_ports
 from tests.support.patience import PATIENCE_S
 
 
@@ -26,7 +26,7 @@ def answer(context, port, headers):
 
 def test_a_certificate_names_the_user_unless_there_is_a_passcode(tmp_path, monkeypatch):
     native, _, port = free_ports(3)
-    monkeypatch.setenv(LISTENERS, f"s=stomp-mtls@{HOST}:{port}")
+    monkeypatch.setenv(LISTENERS_VARIABLE, f"s=stomp-mtls@{HOST}:{port}")
     monkeypatch.setenv("STREAMLOG_HANDSHAKE_TIMEOUT_MS", "120000")
     cluster = LocalCluster(tmp_path, 1, [native], secure=True)
     try:

@@ -77,7 +77,7 @@ async def test_a_topic_in_s3_survives_an_outage_and_a_failover_and_is_erased(ser
         while True:
             with suppress(ObjectMissing):  # The leader may replace an object after the listing.
                 return b"".join(
-                    [await store.get(each.name) for each in await store.objects("tiers")]
+                    [await store.get(each.name) for each in await store.list_objects("tiers")]
                 )
 
     try:
@@ -113,13 +113,13 @@ async def test_a_topic_in_s3_survives_an_outage_and_a_failover_and_is_erased(ser
             await eventually(lambda: admin.check_erasure("t", receipt), lambda it: it.complete)
             await until_all(admin, 3, lambda tier: tier.remote_end_offset == 400)
             await eventually(
-                lambda: store.objects("tiers"),
+                lambda: store.list_objects("tiers"),
                 lambda found: sum("catalog" in each.name for each in found) == 1,
             )
             assert written[1][1] not in await stored()
             await check(without=b"key-1")
             await admin.delete_topic("t")
-            await eventually(lambda: store.objects("tiers"), lambda found: len(found) == 1)
+            await eventually(lambda: store.list_objects("tiers"), lambda found: len(found) == 1)
     finally:
         cluster.kill_all()
 

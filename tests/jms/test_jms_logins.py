@@ -7,7 +7,7 @@ import pytest
 
 from streamlog.model.access.tokens import TOKEN_CHARACTERS_MAX
 from streamlog.tools.certs.directory import init
-from streamlog.tools.local_cluster import HOST, LISTENERS, free_ports
+from streamlog.tools.local_cluster import HOST, LISTENERS_VARIABLE, free_ports
 from tests.jms import brokers
 from tests.jms.brokers import PASSWORD, USER
 from tests.support.fakes.oidc_provider import AUDIENCE, Provider
@@ -19,7 +19,7 @@ def logins(tmp_path_factory):
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("STREAMLOG_OIDC_ISSUER", provider.issuer)
         patch.setenv("STREAMLOG_OIDC_AUDIENCE", AUDIENCE)
-        patch.setenv(LISTENERS, f"mutual=amqp-mtls@{HOST}:{mutual}")
+        patch.setenv(LISTENERS_VARIABLE, f"mutual=amqp-mtls@{HOST}:{mutual}")
         with brokers.streamlog(directory, secure=True) as broker:
             (url,), shell = broker.urls, brokers.admin_shell(broker.cluster)
             brokers.grant(shell, "oidc:ann")

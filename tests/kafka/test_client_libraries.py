@@ -20,7 +20,7 @@ from uuid import uuid4
 import pytest
 
 from benchmarks.peers.peer import require
-from streamlog.cli.node.dev import AS_IN_KAFKA
+from streamlog.cli.node.dev import KAFKA_LIKE_DEFAULTS
 from streamlog.client import GroupUnknown, Quota
 from streamlog.client.sync import Client
 from streamlog.tools.local_cluster import LocalCluster
@@ -32,7 +32,9 @@ PATIENCE_S = 180
 @pytest.fixture(scope="module")
 def nodes(tmp_path_factory):
     """They are set up as `streamlog dev` does it."""
-    cluster = LocalCluster(tmp_path_factory.mktemp("dev"), 3, kafka=True, defaults=AS_IN_KAFKA)
+    cluster = LocalCluster(
+        tmp_path_factory.mktemp("dev"), 3, kafka=True, defaults=KAFKA_LIKE_DEFAULTS
+    )
     try:
         asyncio.run(cluster.start())
         yield cluster

@@ -196,7 +196,7 @@ def test_users_and_acls_over_sasl_ssl(kafka, closed, tmp_path):
     by("ann", "topics --describe", "Topic: eu-1")
     read = "console-consumer --topic eu-1 --group eu-g --from-beginning --max-messages 1"
     by("ann", read, "^one$", option="--consumer.config")
-    files.write(secret := tmp_path / "password", b"pencil", files.PRIVATE)
+    files.write_atomically(secret := tmp_path / "password", b"pencil", files.PRIVATE_MODE)
     login = (
         f"--ca-file {closed.ca_file} --user ann --password-file {secret} --mechanism SCRAM-SHA-512"
     )

@@ -15,7 +15,7 @@ from benchmarks.peers.rabbitmq import install_server
 from streamlog.client import Admin
 from streamlog.model.access.entries import Acl, Operation, ResourceType
 from streamlog.tools.certs import directory as certificates
-from streamlog.tools.local_cluster import HOST, LISTENERS, LocalCluster, free_ports
+from streamlog.tools.local_cluster import HOST, LISTENERS_VARIABLE, LocalCluster, free_ports
 from tests.amqp.brokers import QuietRabbitMq
 from tests.outside.suite import Original
 from tests.support.brokers import PATIENT, running_peer
@@ -37,7 +37,7 @@ class Streamlog(LocalCluster):
     def _listeners_of(self, node):
         host = {1: HOST, 2: "[::1]"}.get(node)  # One node cannot have a port twice.
         plain = f",plain=amqp@{host}:{self.port}" if host else ""
-        return {LISTENERS: super()._listeners_of(node)[LISTENERS] + plain}
+        return {LISTENERS_VARIABLE: super()._listeners_of(node)[LISTENERS_VARIABLE] + plain}
 
     async def start(self):
         await super().start()

@@ -13,8 +13,8 @@ import pytest
 from streamlog.client import Client
 from streamlog.storage.segments.log_state import PRODUCERS_MAX
 from streamlog.tools.local_cluster import LocalCluster
-from streamlog.tools.outbox.batches import Batches
-from streamlog.tools.outbox.table import DEFINITION, Row, quoted
+from streamlog.tools.outbox.batches import OutboxProducer
+from streamlog.tools.outbox.table import CREATE_TABLE_SQL, OutboxRow, quote_table_name
 from tests.support.processes.postgres import running_postgres
 from tests.support.tiers import tiered
 
@@ -26,7 +26,7 @@ DISCONNECT = (
 STOPPING = """
 import asyncio, os, signal
 from streamlog.cli import main
-from streamlog.tools.outbox.reader import Batches, Table
+from streamlog.tools.outbox.reader import OutboxProducer, OutboxTable
 real = {step}
 async def stopping(*arguments):
     if arguments[-1]:
@@ -66,10 +66,12 @@ class Outbox:
         self.postgres, self.cluster, self.client, self.log = postgres, cluster, client, log
         self.admin, self.topic, self.readers = client.admin(), uuid4().hex, []
         self.name = f'public.Odd "%s {{}} $1 {self.topic}'
-        self.sql(DEFINITION + "GRANT SELECT, UPDATE, DELETE ON {table} TO reader")
+        self.sql(CREATE_TABLE_SQL + "GRANT SELECT, UPDATE, DELETE ON {table} TO reader")
 
     def text(self, statement):
-        return statement.replace("{table}", quoted(self.name)).replace("TOPIC", f"'{self.topic}'")
+        return statement.replace("{table}", quote_table_name(self.name)).replace(
+            "TOPIC", f"'{self.topic}'"
+        )
 
     def sql(self, statement):
         return self.postgres.sql(self.text(statement))
@@ -146,7 +148,7 @@ async def test_a_late_commit_arrives_and_a_rollback_does_not(box):
     assert await box.values() == {"k": [2, 1]}
 
 
-@pytest.mark.parametrize("step", ["Table.mark", "Batches.send", "Table.delete"])
+@pytest.mark.parametrize("step", ["OutboxTable.mark", "OutboxProducer.send", "OutboxTable.delete"])
 async def test_reader_and_database_crash_before_each_step(box, step):
     (await box.stopped_before(step)).kill()
     box.postgres.control("restart")
@@ -164,15 +166,15 @@ async def test_marks_are_durable_whatever_the_server_prefers(box):
 
 
 async def test_a_downtime_in_which_the_partition_forgets_the_producer(box):
-    (await box.stopped_before("Table.delete")).kill()
+    (await box.stopped_before("OutboxTable.delete")).kill()
     (partition,) = {record.partition async for record in box.client.read(box.topic)}
 
     async def produce():
-        others = Batches(box.client)
+        others = OutboxProducer(box.client)
         for _ in range(PRODUCERS_MAX // 20):
             await others.init_producer()
             batch = await others.new(await others.topic(box.topic), partition)
-            await others.send(batch, [Row(1, box.topic, "foreign", "", [], 0, None)])
+            await others.send(batch, [OutboxRow(1, box.topic, "foreign", "", [], 0, None)])
 
     await asyncio.gather(*(produce() for _ in range(20)))
     box.start()
@@ -180,14 +182,14 @@ async def test_a_downtime_in_which_the_partition_forgets_the_producer(box):
 
 
 async def test_a_downtime_in_which_the_batch_is_deleted(box):
-    (await box.stopped_before("Table.delete")).kill()
+    (await box.stopped_before("OutboxTable.delete")).kill()
     await box.admin.trim({r[:2]: r.offset + 1 async for r in box.client.read(box.topic)})
     box.start()
     assert await box.values() == {}
 
 
 async def test_a_paused_reader_is_replaced_and_fenced(box):
-    paused = await box.stopped_before("Batches.send")
+    paused = await box.stopped_before("OutboxProducer.send")
     box.insert("VALUES (TOPIC, 'k', '3')")
     box.start()
     assert await box.values() == {"k": [1, 2, 3]}
@@ -198,7 +200,7 @@ async def test_a_paused_reader_is_replaced_and_fenced(box):
 
 
 async def test_marked_rows_go_to_a_topic_made_anew_but_to_no_other_cluster(box):
-    (await box.stopped_before("Batches.send")).kill()
+    (await box.stopped_before("OutboxProducer.send")).kill()
     await box.admin.delete_topic(box.topic)
     await box.admin.create_topic(box.topic, partitions=1)
     box.sql(
@@ -259,7 +261,7 @@ async def test_one_reader_stays_active_when_a_migration_recreates_the_table(box)
     for words in ("reading", "standing by"):
         box.start()
         await box.said(words)
-    box.sql("DROP TABLE {table};" + DEFINITION + "GRANT ALL ON {table} TO reader")
+    box.sql("DROP TABLE {table};" + CREATE_TABLE_SQL + "GRANT ALL ON {table} TO reader")
     for first in range(0, 600, 10):
         box.insert(f"SELECT TOPIC, 'k', generate_series({first}, {first + 9})")
         await asyncio.sleep(0.05)
@@ -268,7 +270,9 @@ async def test_one_reader_stays_active_when_a_migration_recreates_the_table(box)
     assert box.sql(holders) == [(1,)]
 
 
-@pytest.mark.parametrize("step", ["Batches.end", "Table.mark", "Batches.send", "Table.delete"])
+@pytest.mark.parametrize(
+    "step", ["OutboxProducer.end", "OutboxTable.mark", "OutboxProducer.send", "OutboxTable.delete"]
+)
 async def test_a_row_that_reuses_an_id_is_not_taken_for_the_one_that_was_read(box, step):
     reader = await box.stopped_before(step)
     emptying = asyncio.create_task(
@@ -304,7 +308,9 @@ async def test_a_bulk_update_does_not_end_the_reader(box):
     assert await box.values() == {str(n): [1] for n in range(1, 11001)}
 
 
-@pytest.mark.parametrize("step", ["Batches.end", "Table.mark", "Batches.send", "Table.delete"])
+@pytest.mark.parametrize(
+    "step", ["OutboxProducer.end", "OutboxTable.mark", "OutboxProducer.send", "OutboxTable.delete"]
+)
 async def test_an_update_during_a_round_is_stored_or_finds_no_row(box, step):
     reader = await box.stopped_before(step)
     update = "UPDATE {table} SET value = '9' WHERE id = 1 RETURNING id"
@@ -318,9 +324,9 @@ async def test_an_update_during_a_round_is_stored_or_finds_no_row(box, step):
 @pytest.mark.parametrize(
     ("step", "change", "expected"),
     [
-        ("Batches.send", "value = '9'", {"k": [9, 2]}),
-        ("Batches.send", "key = 'other'", {"other": [1], "k": [2]}),
-        ("Table.delete", "value = '9'", {"k": [1, 2, 9]}),
+        ("OutboxProducer.send", "value = '9'", {"k": [9, 2]}),
+        ("OutboxProducer.send", "key = 'other'", {"other": [1], "k": [2]}),
+        ("OutboxTable.delete", "value = '9'", {"k": [1, 2, 9]}),
     ],
 )
 async def test_an_update_after_a_crash_is_not_lost(box, step, change, expected):
@@ -334,10 +340,10 @@ async def test_an_update_after_a_crash_is_not_lost(box, step, change, expected):
 
 
 async def test_a_migration_that_copies_marked_rows_repeats_none(box):
-    (await box.stopped_before("Table.delete")).kill()
+    (await box.stopped_before("OutboxTable.delete")).kill()
     box.sql(
         "CREATE TEMPORARY TABLE kept AS TABLE {table}; DROP TABLE {table};"
-        + DEFINITION.replace("IDENTITY", "IDENTITY (START 50)")
+        + CREATE_TABLE_SQL.replace("IDENTITY", "IDENTITY (START 50)")
         + "GRANT ALL ON {table} TO reader; INSERT INTO {table} (topic, key, value, batch)"
         " SELECT topic, key, value, batch FROM kept ORDER BY id"
     )
@@ -366,7 +372,7 @@ async def test_a_temporary_condition_is_waited_out(box, begin, end):
         box.sql(begin)
         await box.said("connecting again", 1 + (DISCONNECT in begin))
     finally:
-        box.sql(end.replace("{short}", quoted(box.name.partition(".")[2])))
+        box.sql(end.replace("{short}", quote_table_name(box.name.partition(".")[2])))
     box.insert("VALUES (TOPIC, 'k', '1')")
     assert await box.values() == {"k": [1]}
 

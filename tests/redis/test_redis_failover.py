@@ -11,7 +11,7 @@ import pytest
 import redis
 
 from streamlog.client.sync import Client
-from streamlog.messaging.streams.names import topic_of
+from streamlog.messaging.streams.names import stream_topic_name
 from streamlog.model.messaging.names import DEFAULT_VHOST, stored_name
 from tests.redis.client import entries_of, redis_client
 from tests.support.patience import PATIENT, wait_until
@@ -86,7 +86,7 @@ def node_with(role, cluster, key):
         topic = (
             stored_name(DEFAULT_VHOST, name)
             if kind == "list"
-            else topic_of(DEFAULT_VHOST, name.encode())
+            else stream_topic_name(DEFAULT_VHOST, name.encode())
         )
         if duty == "leader":
             return admin.describe_topic(topic).partitions[0].leader_node_id

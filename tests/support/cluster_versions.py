@@ -7,4 +7,4 @@ from streamlog.cluster.metadata import codec
 def release_with(monkeypatch, version):
     """Make nodes support no version above `version`, and start new clusters with it."""
     for module in (membership_rules, registration, codec):
-        monkeypatch.setattr(module, "NEWEST", version)
+        monkeypatch.setattr(module, "NEWEST_VERSION", version)

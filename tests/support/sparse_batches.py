@@ -1,7 +1,7 @@
 """Builds sparse batches, which no producer can send."""
 
 from streamlog.model import batch as format_
-from streamlog.model.kafka_records import KafkaRecord, kafka_record_bytes
+from streamlog.model.kafka_records import KafkaRecord, encode_kafka_record
 from streamlog.v1.record_pb2 import RecordSet
 
 FIRST_MS = 1_700_000_000_000
@@ -12,7 +12,7 @@ def sparse_draft(deltas, span, *, topic_id=1, kafka=False, padding=0, first_ms=F
     values = {each: b"%d" % each + b" " * padding for each in deltas}
     if kafka:
         records = (KafkaRecord(each, each, None, values[each], []) for each in deltas)
-        payload = b"".join(map(kafka_record_bytes, records))
+        payload = b"".join(map(encode_kafka_record, records))
     else:
         fields = [
             {"value": value, "record_id": b"%d" % at, "offset_delta": at, "timestamp_delta_ms": at}

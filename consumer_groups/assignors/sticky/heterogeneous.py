@@ -33,57 +33,59 @@ def assign_heterogeneous(
     previous: Mapping[MemberId, Sequence[TopicPartition]],
 ) -> Assignment:
     """Return a balanced, sticky assignment. The arguments are those of `Assignor.assign`."""
-    work = _Work(subscribers, partition_counts)
-    work.keep(previous)
-    work.give_the_rest()
+    work = _AssignmentBuilder(subscribers, partition_counts)
+    work.keep_previous(previous)
+    work.assign_remaining()
     work.balance()
     return work.result()
 
 
-class _Work:
+class _AssignmentBuilder:
     """Computes one assignment step by step. A member is identified by its index in the join order."""
 
     def __init__(
         self, subscribers: Sequence[Subscriber], partition_counts: Mapping[TopicId, int]
     ) -> None:
         self._members = [subscriber.member_id for subscriber in subscribers]
-        self._wants = [dict.fromkeys(subscriber.topics) for subscriber in subscribers]
+        self._subscribed_topics = [dict.fromkeys(subscriber.topics) for subscriber in subscribers]
         self._subscribers: dict[TopicId, list[int]] = {}
         for member, subscriber in enumerate(subscribers):
             for topic_id in subscriber.topics:
                 self._subscribers.setdefault(topic_id, []).append(member)
-        self._counts = partition_counts
-        self._held: list[dict[TopicId, list[int]]] = [{} for _ in subscribers]
+        self._partition_counts = partition_counts
+        self._partitions_by_member: list[dict[TopicId, list[int]]] = [{} for _ in subscribers]
         """The partition numbers of each member by topic, with the most recently assigned last."""
-        self._load = [0] * len(subscribers)
-        self._taken: dict[TopicPartition, None] = {}
+        self._load_by_member = [0] * len(subscribers)
+        self._kept_partitions: dict[TopicPartition, None] = {}
 
-    def keep(self, previous: Mapping[MemberId, Sequence[TopicPartition]]) -> None:
+    def keep_previous(self, previous: Mapping[MemberId, Sequence[TopicPartition]]) -> None:
         """Let each member keep its previous partitions that exist and are still subscribed."""
         for member, member_id in enumerate(self._members):
             for partition in sorted(previous.get(member_id, ())):
                 topic_id, number = partition
                 if (
-                    topic_id in self._wants[member]
-                    and number < self._counts[topic_id]
-                    and partition not in self._taken
+                    topic_id in self._subscribed_topics[member]
+                    and number < self._partition_counts[topic_id]
+                    and partition not in self._kept_partitions
                 ):
-                    self._taken[partition] = None
-                    self._give(member, topic_id, number)
+                    self._kept_partitions[partition] = None
+                    self._assign_partition(member, topic_id, number)
 
-    def give_the_rest(self) -> None:
+    def assign_remaining(self) -> None:
         """Give each unassigned partition to the least loaded subscriber.
 
         Topics with the fewest subscribers are handled first.
         """
         for topic_id in sorted(self._subscribers, key=lambda t: (len(self._subscribers[t]), t)):
-            least = [(self._load[member], member) for member in self._subscribers[topic_id]]
+            least = [
+                (self._load_by_member[member], member) for member in self._subscribers[topic_id]
+            ]
             heapq.heapify(least)
-            for number in range(self._counts[topic_id]):
-                if TopicPartition(topic_id, PartitionNumber(number)) in self._taken:
+            for number in range(self._partition_counts[topic_id]):
+                if TopicPartition(topic_id, PartitionNumber(number)) in self._kept_partitions:
                     continue
                 load, member = least[0]
-                self._give(member, topic_id, number)
+                self._assign_partition(member, topic_id, number)
                 heapq.heapreplace(least, (load + 1, member))
 
     def balance(self) -> None:
@@ -92,9 +94,11 @@ class _Work:
         while moved:
             moved = False
             settled: dict[int, None] = {}
-            heaviest_first = sorted(range(len(self._load)), key=lambda m: (-self._load[m], m))
+            heaviest_first = sorted(
+                range(len(self._load_by_member)), key=lambda m: (-self._load_by_member[m], m)
+            )
             for member in heaviest_first:
-                while member not in settled and self._lighten(member, settled):
+                while member not in settled and self._shed_one_partition(member, settled):
                     moved = True
 
     def result(self) -> Assignment:
@@ -102,30 +106,30 @@ class _Work:
         return {
             member_id: tuple(
                 TopicPartition(topic_id, PartitionNumber(number))
-                for topic_id in sorted(self._held[member])
-                for number in sorted(self._held[member][topic_id])
+                for topic_id in sorted(self._partitions_by_member[member])
+                for number in sorted(self._partitions_by_member[member][topic_id])
             )
             for member, member_id in enumerate(self._members)
         }
 
-    def _give(self, member: int, topic_id: TopicId, number: int) -> None:
-        self._held[member].setdefault(topic_id, []).append(number)
-        self._load[member] += 1
+    def _assign_partition(self, member: int, topic_id: TopicId, number: int) -> None:
+        self._partitions_by_member[member].setdefault(topic_id, []).append(number)
+        self._load_by_member[member] += 1
 
-    def _lighten(self, start: int, settled: dict[int, None]) -> bool:
+    def _shed_one_partition(self, start: int, settled: dict[int, None]) -> bool:
         """Move one partition along the shortest chain to a member whose load is lower by 2 or more.
 
         If there is no such chain, return False and add to `settled` every visited member that is
         not more heavily loaded. A chain from such a member would also extend to a chain from `start`.
         """
-        goal = self._load[start] - 2
+        goal = self._load_by_member[start] - 2
         came_by: dict[int, tuple[int, TopicId]] = {}
         seen: dict[TopicId, None] = {}
         reached: dict[int, None] = {start: None}
         queue = deque([start])
         while queue:
             member = queue.popleft()
-            for topic_id, numbers in self._held[member].items():
+            for topic_id, numbers in self._partitions_by_member[member].items():
                 if topic_id in seen or not numbers:
                     continue
                 seen[topic_id] = None
@@ -134,21 +138,23 @@ class _Work:
                         continue
                     reached[other] = None
                     came_by[other] = (member, topic_id)
-                    if self._load[other] <= goal:
-                        self._pass_on(start, other, came_by)
+                    if self._load_by_member[other] <= goal:
+                        self._move_along_chain(start, other, came_by)
                         return True
                     queue.append(other)
         for member in reached:
-            if self._load[member] <= self._load[start]:
+            if self._load_by_member[member] <= self._load_by_member[start]:
                 settled[member] = None
         return False
 
-    def _pass_on(self, start: int, end: int, came_by: dict[int, tuple[int, TopicId]]) -> None:
-        self._load[start] -= 1
-        self._load[end] += 1
+    def _move_along_chain(
+        self, start: int, end: int, came_by: dict[int, tuple[int, TopicId]]
+    ) -> None:
+        self._load_by_member[start] -= 1
+        self._load_by_member[end] += 1
         receiver = end
         while receiver != start:
             giver, topic_id = came_by[receiver]
-            number = self._held[giver][topic_id].pop()
-            self._held[receiver].setdefault(topic_id, []).append(number)
+            number = self._partitions_by_member[giver][topic_id].pop()
+            self._partitions_by_member[receiver].setdefault(topic_id, []).append(number)
             receiver = giver

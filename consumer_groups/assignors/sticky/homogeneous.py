@@ -30,7 +30,7 @@ def assign_homogeneous(
     previous: Mapping[MemberId, Sequence[TopicPartition]],
 ) -> Assignment:
     """Return a balanced, sticky assignment of the topics in `counts` to `members`."""
-    held, taken = _still_held(members, counts, previous)
+    held, taken = _valid_previous_partitions(members, counts, previous)
     quota, larger = divmod(sum(counts.values()), len(members))
     by_size = sorted(members, key=lambda member_id: -len(held[member_id]))
     room: list[tuple[int, MemberId]] = []
@@ -38,11 +38,11 @@ def assign_homogeneous(
         mine = quota + (place < larger)
         surplus = len(held[member_id]) - mine
         if surplus > 0:
-            taken.difference_update(_give_up(held[member_id], surplus))
+            taken.difference_update(_release_surplus(held[member_id], surplus))
         elif surplus < 0:
             room.append((surplus, member_id))
     changed = dict.fromkeys(member_id for _, member_id in room)
-    _deal(held, room, counts, taken)
+    _deal_unassigned(held, room, counts, taken)
     result: Assignment = {}
     for member_id in members:
         mine_now = held[member_id]
@@ -52,7 +52,7 @@ def assign_homogeneous(
     return result
 
 
-def _still_held(
+def _valid_previous_partitions(
     members: Sequence[MemberId],
     counts: Mapping[TopicId, int],
     previous: Mapping[MemberId, Sequence[TopicPartition]],
@@ -73,7 +73,7 @@ def _still_held(
     return held, taken
 
 
-def _give_up(mine: list[TopicPartition], surplus: int) -> list[TopicPartition]:
+def _release_surplus(mine: list[TopicPartition], surplus: int) -> list[TopicPartition]:
     """Remove and return `surplus` partitions, each from the topic of which most are left."""
     of_topic: dict[TopicId, list[TopicPartition]] = {}
     for partition in mine:
@@ -89,7 +89,7 @@ def _give_up(mine: list[TopicPartition], surplus: int) -> list[TopicPartition]:
     return given_up
 
 
-def _deal(
+def _deal_unassigned(
     held: dict[MemberId, list[TopicPartition]],
     room: list[tuple[int, MemberId]],
     counts: Mapping[TopicId, int],

@@ -19,9 +19,9 @@ from streamlog.model.batch import BatchHeader, iterate_frames
 from streamlog.model.errors import StreamlogError
 from streamlog.model.kafka_records import records_of
 from streamlog.node.parts import NodeParts
-from streamlog.partitions.partition import Partition
+from streamlog.partitions.partition import LocalPartition
 from streamlog.storage.group.group_log import GroupLog
-from streamlog.storage.segments.orders import order_in
+from streamlog.storage.segments.orders import order_in_frame
 from streamlog.storage.segments.segment_logs import staging_directory
 
 TOPIC: Final = "table"
@@ -56,7 +56,7 @@ def _records(header: BatchHeader, frames: bytes, at: int) -> Iterator[Stored]:
             header.base_offset + record.offset_delta,
             record.key,
             record.value if record.HasField("value") else None,
-            header.max_timestamp_ms if header.append_time else created_ms,
+            header.max_timestamp_ms if header.has_append_time else created_ms,
             ((each.name, each.value) for each in record.headers),
         )
 
@@ -112,7 +112,7 @@ class CompactedReplicas:
             evidence.log.append(record)
             evidence.committed_s[record.offset] = now_s
             evidence.sent_s[record.offset] = self.sent_s[record.headers[0][1] or b""]
-        if (order := order_in(header, frame, 0)) is None:
+        if (order := order_in_frame(header, frame, 0)) is None:
             return
         self._ordered_ends.add((creation.partition, order.compact_below))
         for key in self.keys_to_erase:
@@ -120,7 +120,7 @@ class CompactedReplicas:
                 evidence.erasures.append(Erased(key, creation.offset_at(order.position), now_s))
                 self._erasure_positions[creation.partition].append(order.position)
 
-    def of(self, number: int) -> list[tuple[SimNode, NodeParts, Partition]]:
+    def of(self, number: int) -> list[tuple[SimNode, NodeParts, LocalPartition]]:
         """Return the replicas of a partition on all nodes that have a process."""
         found = []
         for node in self._cluster.running():
@@ -148,7 +148,7 @@ class CompactedReplicas:
             for group_id, group in sender.life.node.groups.items()
             if group.creation.topic_id == self.topic_id
             and (log := cast("GroupLog", group.log)).orders
-            and log.records.history.copies
+            and log.records.history.outgoing_copies
             for receiver in self._cluster.running()
             if receiver.life is not None and (other := receiver.life.node.groups.get(group_id))
             if _exists(
@@ -166,10 +166,10 @@ class CompactedReplicas:
         replicas = [partition for _, _, partition in self.of(number)]
         for log in (each.log for each in replicas if each.log.orders):
             records, manifest = log.records, log.records.history.manifest
-            is_partial = (number, manifest.compacted) not in self._ordered_ends
-            self._counts["key map full"] += is_partial and manifest.compacted > 0
+            is_partial = (number, manifest.compacted_below) not in self._ordered_ends
+            self._counts["key map full"] += is_partial and manifest.compacted_below > 0
             self._counts["history of several files"] += len(manifest.files) > 1
-            self._counts["replica behind required"] += not records.has_compacted_required
+            self._counts["replica behind required"] += not records.has_required_compaction
             self._counts["tombstones expired"] += records.last_order.tombstones_below > 0
         starts = (each.start for each in replicas if not each.log.needs_install)
         now_s, start = self._scheduler.now, max(starts, default=0)
@@ -197,8 +197,8 @@ class CompactedReplicas:
                 return f"{where} has {backlog}"
             if evidence.is_fully_compacted and evidence.log and self.is_recorded(number):
                 history, last = partition.log.records.history, evidence.log[-1].offset
-                if max(history.manifest.compacted, partition.start) <= last:
-                    return f"{where} is compacted to {history.manifest.compacted}, not past {last}"
+                if max(history.manifest.compacted_below, partition.start) <= last:
+                    return f"{where} is compacted to {history.manifest.compacted_below}, not past {last}"
                 if history.first_tombstone not in {None, last}:
                     return f"{where} has a tombstone at {history.first_tombstone}"
         return None
@@ -223,7 +223,7 @@ class CompactedReplicas:
         evidence.is_fully_compacted &= self.is_recorded(number)
         return None
 
-    async def _read_all(self, node: SimNode, partition: Partition) -> Read:
+    async def _read_all(self, node: SimNode, partition: LocalPartition) -> Read:
         began_s, start, end = self._scheduler.now, partition.start, partition.readable_end
         records: list[Stored] = []
         offset = start

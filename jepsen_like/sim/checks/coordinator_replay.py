@@ -14,7 +14,7 @@ from jepsen_like.sim.checks.group_rest import coordinators
 from jepsen_like.sim.cluster import SimCluster
 from replication.group import ReplicatedGroup
 from replication.types import GroupId, Position
-from streamlog.model.internal_topics import CONSUMER_OFFSETS
+from streamlog.model.internal_topics import CONSUMER_OFFSETS_TOPIC
 from streamlog.storage.entry_codec import BatchEntryCodec
 
 
@@ -60,7 +60,7 @@ class CoordinatorReplay:
             mine, theirs = self._machine.snapshot(fold.state), coordinator.state
             if self._machine.snapshot(theirs) != mine:
                 return (
-                    f"partition {group.creation.partition} of {CONSUMER_OFFSETS} at {fold.end} on"
+                    f"partition {group.creation.partition} of {CONSUMER_OFFSETS_TOPIC} at {fold.end} on"
                     f" node {node_id} has the state\n{theirs}\nand its log replays to\n{fold.state}"
                 )
         return None

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from consumer_groups.coordinator.queries import unowned
+from consumer_groups.coordinator.queries import unowned_partitions
 from consumer_groups.coordinator.state import Group
 from consumer_groups.types import GroupName, MemberId
 from jepsen_like.sim.clients.group_load import GroupLoad, MemberProcess
@@ -30,7 +30,7 @@ def leader_of(cluster: SimCluster, load: GroupLoad, name: str) -> GroupCoordinat
     leading = [
         each
         for _, each in coordinators(cluster)
-        if each.leads and each.group.creation.partition == number
+        if each.is_leading and each.group.creation.partition == number
     ]
     return max(leading, key=lambda each: each.term, default=None)
 
@@ -75,7 +75,7 @@ def _not_shared_out(living: list[MemberProcess], count: int) -> str | None:
 def _members_differ(group: Group, living: list[MemberProcess]) -> str | None:
     for each in living:
         member = group.members[MemberId(each.member_id)]
-        if not member.stable:
+        if not member.is_stable:
             return f"{each.member_id} waits for others, or they for it"
         owned = {int(p.partition): int(epoch) for p, epoch in member.owned.items()}
         if isinstance(each.member, KafkaMember):
@@ -96,7 +96,7 @@ def _members_differ(group: Group, living: list[MemberProcess]) -> str | None:
 
 
 def _not_owned(cluster: SimCluster, group: Group) -> str | None:
-    free = unowned(group)
+    free = unowned_partitions(group)
     if free:
         return f"nobody owns {sorted(int(p.partition) for p in free)}"
     counts = {view.name: view.partition_count for view in group.topics.values()}

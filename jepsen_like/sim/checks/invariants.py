@@ -29,7 +29,7 @@ from replication.errors import LogCorrupt, OffsetOutOfRange
 from replication.group import ReplicatedGroup
 from replication.raft.effects import Role
 from replication.types import GroupId, Membership, NodeId, Position, ReplicaId, Term
-from streamlog.model.batch import read_positions
+from streamlog.model.batch import read_size_and_positions
 from streamlog.storage.group.group_log import GroupLog
 
 READ_BYTES_MAX: Final = 1 << 24
@@ -92,27 +92,27 @@ class _GroupWatch:
             self.dirty = True
             self.process.dirty.append(self)
 
-    def role_changed(self, role: Role, term: Term, leader: NodeId | None) -> None:
+    def on_role_changed(self, role: Role, term: Term, leader: NodeId | None) -> None:
         self.roles.append((role, term))
         self._mark()
 
-    def leadership_established(self, term: Term) -> None:
+    def on_leadership_established(self, term: Term) -> None:
         self._mark()
 
-    def committed(self, end: Position) -> None:
+    def on_commit_advanced(self, end: Position) -> None:
         if end < self.commit_end:
             self.moved_back = (self.commit_end, end)
         self.commit_end = end
         self._mark()
 
-    def log_replaced(self) -> None:
+    def on_log_replaced(self) -> None:
         """Schedule a check. The log was replaced, but its committed bytes must be the same."""
         log = self.group.log
         if isinstance(log, GroupLog) and log.orders and log.records.history.files:
             self.histories_installed += 1
         self._mark()
 
-    def membership_changed(self, membership: Membership, committed: bool) -> None:
+    def on_membership_changed(self, membership: Membership, committed: bool) -> None:
         self._mark()
 
 
@@ -346,7 +346,7 @@ class Invariants:
         frames = self._read(watch, end)
         position = 0
         while position < len(frames):
-            length, base, frame_end = read_positions(frames, position)
+            length, base, frame_end = read_size_and_positions(frames, position)
             frame = memoryview(frames)[position : position + length]
             watch.checksum = zlib.crc32(frame, watch.checksum)
             watch.checked_end = Position(frame_end)

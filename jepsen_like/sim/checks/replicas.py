@@ -53,10 +53,8 @@ def _queues_behind(cluster: SimCluster) -> str | None:
             (parts.queues.coordinators, parts.queues.schedules, parts.transactions) if parts else ()
         )
         for each in (each for host in hosts for each in host.coordinators()):
-            if each.applied != each.group.commit_end:
-                return (
-                    f"a coordinator on node {node.node_id} has replayed only up to {each.applied}"
-                )
+            if each.applied_end != each.group.commit_end:
+                return f"a coordinator on node {node.node_id} has replayed only up to {each.applied_end}"
     return None
 
 
@@ -121,7 +119,7 @@ async def _read_all(group: ReplicatedGroup) -> tuple[tuple[int, str], ...]:
         frames = await log.read(position, end, READ_BYTES_MAX)
         for at, header in iterate_frames(frames):
             frame = memoryview(frames)[at : at + header.frame_bytes]
-            base, frame_end = header.positions()
+            base, frame_end = header.raft_positions()
             records.append((base, f"{zlib.crc32(frame):08x}"))
             position = type(end)(frame_end)
     return tuple(records)

@@ -15,9 +15,9 @@ from consumer_groups.coordinator.state import CoordinatorState, Group
 from consumer_groups.types import Epoch, MemberId, TopicPartition
 from replication.types import GroupId, Position
 from streamlog.cluster.metadata.state import MetadataState
-from streamlog.messaging.catalog.state import Stored as Catalog
-from streamlog.queues.core.state import State as QueuesState
-from streamlog.transactions.state import State as TransactionsState
+from streamlog.messaging.catalog.state import CatalogState as Catalog
+from streamlog.queues.core.state import QueueStates as QueuesState
+from streamlog.transactions.state import TransactionTable as TransactionsState
 
 STATES_KEPT: Final = 64
 """The number of recent states that are kept per state machine. Replicas are at most that far apart.

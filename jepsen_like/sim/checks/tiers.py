@@ -24,9 +24,9 @@ from streamlog.node.parts import NodeParts
 from streamlog.partitions.tiering import change, garbage, replica
 from streamlog.storage.group.group_log import GroupLog
 from streamlog.storage.sealed_file import DamagedFile
-from streamlog.storage.segments.orders import Order, committed_order
+from streamlog.storage.segments.orders import CleaningOrder, committed_order
 from streamlog.storage.tier import blocks, cache, folder
-from streamlog.storage.tier.formats import Catalog, catalog_name, decode_blocks
+from streamlog.storage.tier.formats import TierCatalog, catalog_name, decode_blocks
 
 OBSERVE_EVERY_S: Final = 0.05
 
@@ -36,11 +36,11 @@ def small_tiers() -> Iterator[None]:
     """Shrink sizes and waits, so that a short run has many objects, sweeps and copies."""
     with (
         patch.multiple(blocks, BLOCK_BYTES=3_000),
-        patch.multiple(change, OBJECT_BYTES=8_000, STEP_OBJECTS=3),
+        patch.multiple(change, OBJECT_BYTES=8_000, OBJECTS_PER_CHANGE_MAX=3),
         patch.multiple(replica, FOLLOWER_WAIT_MS=500),
-        patch.multiple(garbage, SWEEP_MS=2_000),
+        patch.multiple(garbage, SWEEP_INTERVAL_MS=2_000),
         patch.multiple(folder, REQUEST_TIMEOUT_S=1.5),
-        patch.multiple(cache, ROUND_S=0.3, FAILURE_S=0.1),
+        patch.multiple(cache, IDLE_CHECK_INTERVAL_S=0.3, FAILURE_CACHED_S=0.1),
     ):
         yield
 
@@ -52,7 +52,7 @@ class Tiers:
         self._scheduler, self._cluster, self._store = scheduler, cluster, store
         self.violations: dict[str, None] = {}
         self.counts: Counter[str] = store.counts
-        self._newest: dict[str, Order] = {}
+        self._newest: dict[str, CleaningOrder] = {}
         """The newest order with a tier that is known to be committed, by the partition's folder."""
         self._intact: set[str] = set()
         store.on_request, store.on_delete = self._note_commits, self._check
@@ -82,13 +82,15 @@ class Tiers:
         for path, parts, group in self._replicas():
             status, records = parts.data.tiering.status(group), cast("GroupLog", group.log).records
             # A reader's failure stays in the status for two minutes after that reader has left.
-            harmless = ("", read.why if (read := records.remote.failure) else "")
+            harmless = ("", read.reason if (read := records.tier_reader.failure) else "")
             if status and (
                 status.failure not in harmless or status.due_bytes or status.pending_erasures
             ):
                 return f"a replica of {path} has {status}"
-            if records.released < records.last_order.tier_end:
-                return f"a replica of {path} keeps the records from offset {records.released} on"
+            if records.released_below < records.last_order.tier_end:
+                return (
+                    f"a replica of {path} keeps the records from offset {records.released_below} on"
+                )
         self._check()
         needed = {name for path in self._newest for name in self._listed(path, expired=False)}
         left = (name for name in self._store.contents if "/partitions/" not in name)
@@ -100,7 +102,7 @@ class Tiers:
                 for group in parts.raft.groups.values():
                     orders, creation = cast("GroupLog", group.log).orders, group.creation
                     if orders and orders[-1].tier:
-                        root = parts.data.remote.store.root
+                        root = parts.data.remote_cache.store.root
                         yield f"{root}/{creation.topic_id}/{creation.partition}", parts, group
 
     def _observe(self) -> None:
@@ -118,7 +120,9 @@ class Tiers:
                 self.counts["erasure took several steps"] += order.tier.erasing_through > 0
                 self.counts["aborted records left out"] += order.tier.holes_end > 0
                 self.counts["history moved"] += 0 < order.tier.end <= log.records.history.end_offset
-                self.counts["copy leads a tier"] += log.generation > 0 and group.established
+                self.counts["copy leads a tier"] += (
+                    log.generation > 0 and group.is_established_leader
+                )
 
     def _check(self) -> None:
         self._note_commits()
@@ -138,7 +142,7 @@ class Tiers:
         assert order.tier is not None
         name = f"{path}/{catalog_name(order.tier.stamp)}"
         try:
-            catalog = Catalog.decode(order.tier.stamp, self._store.contents[name])
+            catalog = TierCatalog.decode(order.tier.stamp, self._store.contents[name])
         except (KeyError, DamagedFile):
             self.violations[f"catalog lost: {name}"] = None
             return []

@@ -22,7 +22,7 @@ from streamlog.model.batch import iterate_frames
 from streamlog.model.errors import StreamlogError
 from streamlog.model.kafka_records import records_of
 from streamlog.partitions import transactions as in_partitions
-from streamlog.partitions.partition import Partition
+from streamlog.partitions.partition import LocalPartition
 from streamlog.storage.segments.transactions import NO_TRANSACTIONS
 
 OBSERVE_EVERY_S: Final = 0.05
@@ -50,19 +50,19 @@ class TransactionReplicas:
             replicas.topic_id = self._cluster.topic_id(topic)
         self._observe()
 
-    def _all(self) -> Iterator[tuple[Place, SimNode, Partition]]:
+    def _all(self) -> Iterator[tuple[Place, SimNode, LocalPartition]]:
         for place in self._places:
             for node, _, partition in self._topics[place[0]].of(place[1]):
                 yield place, node, partition
 
-    def leaders(self) -> list[tuple[SimNode, Partition]]:
+    def leaders(self) -> list[tuple[SimNode, LocalPartition]]:
         """Return the replicas that lead."""
-        return [(node, partition) for _, node, partition in self._all() if partition.leads]
+        return [(node, partition) for _, node, partition in self._all() if partition.is_leader]
 
     def follows(self, node_id: int, place: Place) -> bool:
         """Return whether the node has a replica of the partition that does not lead."""
         replicas = self._topics[place[0]].of(place[1])
-        return any(node.node_id == node_id and not each.leads for node, _, each in replicas)
+        return any(node.node_id == node_id and not each.is_leader for node, _, each in replicas)
 
     def _observe(self) -> None:
         counts = self._counts
@@ -88,8 +88,8 @@ class TransactionReplicas:
                 continue
             if group.log.needs_install or group.commit_end != group.log.end.end:
                 return f"{where} has not caught up"
-            if partition.held_at is not None:
-                return f"{where} holds readers at offset {partition.held_at}"
+            if partition.open_transaction_offset is not None:
+                return f"{where} holds readers at offset {partition.open_transaction_offset}"
         return None
 
     def uncleaned(self) -> str | None:
@@ -106,7 +106,7 @@ class TransactionReplicas:
             ):
                 return f"{where} has {backlog}"
             # A follower's segments end elsewhere, so it may keep one that is partly in the store.
-            moved = -1 if partition.leads else partition.log.records.released or -1
+            moved = -1 if partition.is_leader else partition.log.records.released_below or -1
             count = sum(partition.creation.offset_at(end) > moved for end in table.aborted_ends())
             if count >= in_partitions.ABORTED_TO_CLEAN:
                 return f"{where} keeps {table.aborted_count} aborted transactions"
@@ -126,10 +126,10 @@ class TransactionReplicas:
                 return f"{place} on node {node.node_id} is unreadable: {error}"
         return None
 
-    async def _read_all(self, place: Place, node: SimNode, partition: Partition) -> Read:
+    async def _read_all(self, place: Place, node: SimNode, partition: LocalPartition) -> Read:
         start = offset = partition.start
         records: list[tuple[int, str]] = []
-        while partition.has_more(offset):
+        while partition.has_data_at(offset):
             frames = await partition.read(offset, READ_BYTES_MAX)
             for at, header in iterate_frames(frames):
                 if header.record_count and not header.control:

@@ -10,12 +10,12 @@ from jepsen_like.sim.clients.group_tap import GroupTap
 from jepsen_like.sim.ports.clock import SimClock
 from jepsen_like.sim.ports.network import SimChannel, SimNetwork
 from streamlog.client.connections.real_environment import environment_of
-from streamlog.client.transport import ClientStream, Environment
+from streamlog.client.transport import Environment, TransportStream
 from streamlog.protocols.native.records.connector import RemoteChannel
 
 
 class _Authorized:
-    """This `replication.ports.Channel` adds an authorization header to every call."""
+    """This `replication.ports.NetworkChannel` adds an authorization header to every call."""
 
     def __init__(self, channel: SimChannel, authorization: str) -> None:
         self.unary = partial(channel.unary, authorization=authorization)
@@ -33,7 +33,7 @@ class _ClientChannel:
         channel = RemoteChannel(_Authorized(self._channel, authorization))
         return await channel.unary(method, request, timeout_ms)
 
-    def stream(self, method: str, authorization: str = "") -> ClientStream:
+    def stream(self, method: str, authorization: str = "") -> TransportStream:
         stream = RemoteChannel(_Authorized(self._channel, authorization)).stream(method)
         return stream if self._tap is None else self._tap.tapped(method, stream)
 

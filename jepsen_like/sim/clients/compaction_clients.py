@@ -30,7 +30,7 @@ from jepsen_like.sim.kafka.producer import KafkaProducer
 from jepsen_like.sim.options import CLOCK_FAULTS
 from streamlog.client.errors import ClientError
 from streamlog.client.operate.admin import Admin
-from streamlog.client.operate.erasure_receipt import Receipt
+from streamlog.client.operate.erasure_receipt import ErasureReceipt
 from streamlog.client.produce.partition_queue import RecordMetadata
 from streamlog.client.produce.producer import Producer
 from streamlog.model.errors import Reason
@@ -310,7 +310,7 @@ class CompactionClients:
                     continue
                 if report.complete:
                     self.counts["erasure completed"] += 1
-                    for order in Receipt.decode(self._receipts.pop(0)).orders():
+                    for order in ErasureReceipt.decode(self._receipts.pop(0)).orders():
                         self.replicas.erased(order.partition, order.position)
                 elif self._is_calm and len(self._cluster.members()) < self._options.nodes:
                     return  # A retired node keeps its files.

@@ -10,7 +10,7 @@ from typing import Final, TypeVar
 from google.protobuf.message import Message
 
 from streamlog.client.errors import ClientError, ConnectionLost, from_transport
-from streamlog.client.transport import Channel, Environment, TransportError
+from streamlog.client.transport import Environment, TransportChannel, TransportError
 from streamlog.v1 import group_service_pb2 as pb
 
 SERVICE: Final = "/streamlog.v1.GroupService/"
@@ -28,9 +28,9 @@ class CoordinatorCalls:
         self, environment: Environment, addresses: Sequence[str], rng: random.Random
     ) -> None:
         self._environment, self._addresses, self._rng = environment, addresses, rng
-        self._channels: dict[str, Channel] = {}
+        self._channels: dict[str, TransportChannel] = {}
 
-    async def find(self, group: str) -> Channel:
+    async def find(self, group: str) -> TransportChannel:
         """Ask a random node for the coordinator, and return a channel to it. Raises ClientError."""
         address = self._rng.choice(self._addresses)
         found = await self._ask(
@@ -93,7 +93,7 @@ class CoordinatorCalls:
             raise from_transport(failure, address) from None
         return answer.FromString(data)
 
-    def _channel(self, address: str) -> Channel:
+    def _channel(self, address: str) -> TransportChannel:
         channel = self._channels.get(address)
         if channel is None:
             channel = self._environment.connector.connect(address)

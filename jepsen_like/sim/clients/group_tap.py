@@ -16,7 +16,7 @@ from typing import Final
 
 from jepsen_like.checkers.history import Operation
 from jepsen_like.sim.clients.recorder import Recorder
-from streamlog.client.transport import ClientStream, Clock, TransportError
+from streamlog.client.transport import ClientClock, TransportError, TransportStream
 from streamlog.v1 import group_service_pb2 as pb
 
 MEMBERSHIP: Final = "/streamlog.v1.GroupService/Membership"
@@ -49,7 +49,9 @@ class Part:
 class GroupTap:
     """A tap observes all Membership streams of one client process."""
 
-    def __init__(self, process: str, recorder: Recorder, clock: Clock, *, reads: bool) -> None:
+    def __init__(
+        self, process: str, recorder: Recorder, clock: ClientClock, *, reads: bool
+    ) -> None:
         """With `reads`, also record each grant as an `assign`, because the process reads from
         there.
         """
@@ -65,7 +67,7 @@ class GroupTap:
         self.part: Part | None = None
         """The part that joined most recently."""
 
-    def tapped(self, method: str, stream: ClientStream) -> ClientStream:
+    def tapped(self, method: str, stream: TransportStream) -> TransportStream:
         """Return the stream, wrapped for observation if it is a Membership stream."""
         return _TappedStream(self, stream) if method == MEMBERSHIP else stream
 
@@ -135,9 +137,9 @@ class GroupTap:
 
 
 class _TappedStream:
-    """This `streamlog.client.transport.ClientStream` reports its messages to a tap."""
+    """This `streamlog.client.transport.TransportStream` reports its messages to a tap."""
 
-    def __init__(self, tap: GroupTap, stream: ClientStream) -> None:
+    def __init__(self, tap: GroupTap, stream: TransportStream) -> None:
         self._tap, self._stream = tap, stream
         self._part: Part | None = None
         self._joined_ms: float | None = None

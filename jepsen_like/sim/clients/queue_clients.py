@@ -16,7 +16,7 @@ from jepsen_like.sim.cluster import SimCluster
 from replication.errors import ReplicationError
 from replication.group import ReplicatedGroup
 from streamlog.client import Client
-from streamlog.client.queues.queue import Received
+from streamlog.client.queues.queue import AsyncMessage
 from streamlog.queues.core.state import EARLY_LEASE
 
 MESSAGES_PER_RECORD: Final = 4
@@ -120,7 +120,7 @@ class QueueClients:
         trouble, drift = self._scenario.trouble, self._options.drift
         return process, QueueLoad(client, note, rng, trouble, drift, self._disturb)
 
-    def _disturb(self, message: Received) -> bool:
+    def _disturb(self, message: AsyncMessage) -> bool:
         is_early = message.receipt.endswith(EARLY_LEASE.to_bytes(8))
         may_strike = is_early and self._options.faults and not self._is_calm
         if not may_strike or self._rng.random() >= DEPOSE_AT_EARLY_LEASE:
@@ -135,7 +135,7 @@ class QueueClients:
         for node in self._cluster.running():
             if node.is_serving and node.life and (parts := node.life.node.parts):
                 for each in parts.queues.coordinators.coordinators():
-                    if each.leads:
+                    if each.is_leading:
                         node.life.loop.create_task(self._hand_over(each.group))
 
     async def _hand_over(self, group: ReplicatedGroup) -> None:

@@ -22,7 +22,7 @@ from jepsen_like.sim.clients.coordinator_calls import CoordinatorCalls
 from jepsen_like.sim.clients.group_member import PATTERN, TOPIC, Temper
 from jepsen_like.sim.clients.group_tap import MEMBERSHIP, GroupTap
 from streamlog.client.errors import ClientError, from_transport
-from streamlog.client.transport import ClientStream, TransportError
+from streamlog.client.transport import TransportError, TransportStream
 from streamlog.model.errors import Reason
 from streamlog.v1 import group_service_pb2 as pb
 
@@ -126,7 +126,7 @@ class RawMember:
 
     # One stream.
 
-    async def _take_part(self, stream: ClientStream) -> None:
+    async def _take_part(self, stream: TransportStream) -> None:
         self._ended = None
         reader: asyncio.Task[None] | None = None
         try:
@@ -157,7 +157,7 @@ class RawMember:
             member_epoch=self._epoch,
         )
 
-    async def _read(self, stream: ClientStream) -> None:
+    async def _read(self, stream: TransportStream) -> None:
         try:
             while (message := await stream.receive()) is not None:
                 response = pb.MemberResponse.FromString(message)
@@ -192,7 +192,7 @@ class RawMember:
             for each in assignment.revoking
         }
 
-    async def _act(self, stream: ClientStream, reader: asyncio.Task[None]) -> None:
+    async def _act(self, stream: TransportStream, reader: asyncio.Task[None]) -> None:
         interval_ms = self.temper.session_ms / HEARTBEATS_PER_SESSION
         next_ms = self._now_ms() + interval_ms
         while not reader.done():
@@ -221,7 +221,7 @@ class RawMember:
         part = self._tap.parts.get(self._member_id)
         return part is not None and part.unconfirmed_ms(self._now_ms()) < self.temper.session_ms
 
-    async def _heartbeat(self, stream: ClientStream) -> None:
+    async def _heartbeat(self, stream: TransportStream) -> None:
         self._sequence += 1
         await self._send(
             stream,
@@ -253,7 +253,7 @@ class RawMember:
             )
             held.position = end
 
-    async def _commit(self, stream: ClientStream) -> None:
+    async def _commit(self, stream: TransportStream) -> None:
         if self._rng.random() < 0.6:
             return
         due = [(n, h) for n, h in self._held.items() if h.position > h.committed]
@@ -265,13 +265,13 @@ class RawMember:
             await asyncio.sleep(self.temper.tick_ms * self._rng.random() / 1000)
         await self._send_commit(stream, epoch, offsets)
 
-    async def _commit_what_it_lost(self, stream: ClientStream) -> None:
+    async def _commit_what_it_lost(self, stream: TransportStream) -> None:
         former = self._rng.choice(self._former)
         offsets = self._offsets([(former.partition, former.position)])
         await self._send_commit(stream, former.epoch, offsets)
 
     async def _send_commit(
-        self, stream: ClientStream, epoch: int, offsets: list[pb.GroupOffset]
+        self, stream: TransportStream, epoch: int, offsets: list[pb.GroupOffset]
     ) -> None:
         if offsets and epoch:
             self._sequence += 1
@@ -282,7 +282,7 @@ class RawMember:
                 ),
             )
 
-    async def _give_up(self, stream: ClientStream) -> None:
+    async def _give_up(self, stream: TransportStream) -> None:
         """Commit the revoked partitions one last time, and acknowledge their revocation."""
         epoch, revoking = self._epoch, self._revoking
         for number, held in revoking.items():
@@ -301,7 +301,7 @@ class RawMember:
             ),
         )
 
-    async def _leave(self, stream: ClientStream, reader: asyncio.Task[None]) -> None:
+    async def _leave(self, stream: TransportStream, reader: asyncio.Task[None]) -> None:
         await self._send(stream, leave=pb.MemberLeave())
         await reader
         if self._ended is None or self._ended.reason == Reason.UNKNOWN_MEMBER.name:
@@ -314,7 +314,7 @@ class RawMember:
             for number, offset in positions
         ]
 
-    async def _send(self, stream: ClientStream, **request: Message) -> None:
+    async def _send(self, stream: TransportStream, **request: Message) -> None:
         message = pb.MemberRequest(**request)  # type: ignore[arg-type]
         await stream.send(message.SerializeToString())
 

@@ -137,7 +137,8 @@ class Replayers:
             self._counts["records replayed"] += len(got)
             self._counts["reader switched replica"] += served_by not in {node, NO_NODE}
             self._workload.witnessed["Kafka read on follower"] += any(
-                at.node_id == node and not each.leads for at, _, each in self._replicas.of(number)
+                at.node_id == node and not each.is_leader
+                for at, _, each in self._replicas.of(number)
             )
             if end <= offset:
                 self._workload.defects.append(f"a fetch from offset {offset} ends at {end}")

@@ -14,12 +14,12 @@ from streamlog.storage.journal.frame import (
     BLOCK_BYTES,
     MARK_FRAME_BYTES,
     FrameKind,
+    checksum_salt,
     decode_file_header,
     decode_frame,
     decode_mark,
     may_be_mark,
-    padded,
-    salt,
+    round_up_to_blocks,
 )
 
 JOURNAL = "journal/"
@@ -49,7 +49,7 @@ def proven_flushes(disk: SimDisk) -> list[FlushPlace]:
         header = decode_file_header(platter.read(0, BLOCK_BYTES))
         if header is None:
             continue
-        file_salt = salt(header.journal_id, header.sequence)
+        file_salt = checksum_salt(header.journal_id, header.sequence)
         at = BLOCK_BYTES
         while at + MARK_FRAME_BYTES <= len(platter):
             data = platter.read(at, MARK_FRAME_BYTES)
@@ -58,7 +58,7 @@ def proven_flushes(disk: SimDisk) -> list[FlushPlace]:
             if frame is None or mark is None:
                 at += BLOCK_BYTES
                 continue
-            end = at + padded(mark.flush_bytes)
+            end = at + round_up_to_blocks(mark.flush_bytes)
             found.append((FlushPlace(path, at, end), frame[0].lsn + mark.frame_count))
             durable_lsn = max(durable_lsn, mark.durable_lsn)
             at = end

@@ -11,7 +11,7 @@ from jepsen_like.sim.ports.clock import EPOCH_MS
 from jepsen_like.sim.ports.disk import UNLIMITED_BYTES
 from jepsen_like.sim.ports.scheduler import Scheduler
 from jepsen_like.sim.trace import Trace
-from streamlog.storage.disk_space import PATH as RESERVE
+from streamlog.storage.disk_space import RESERVE_PATH as RESERVE
 
 CLOCK_JUMP_MS_MAX: Final = 3_600_000.0
 STROBE_PAUSES_S: Final = (0.01, 0.05, 0.2)

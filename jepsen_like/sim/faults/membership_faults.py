@@ -1,7 +1,7 @@
 """These faults are operators' requests that arrive while other faults are active.
 
 They move partitions, drain nodes, put nodes into maintenance, and change the controllers and
-replication factors. Each request goes through some node's `Operations`, and may be refused or lost.
+replication factors. Each request goes through some node's `MetadataOperations`, and may be refused or lost.
 No request leaves a partition with fewer than three replicas, so one damaged node remains a
 minority. A fault counts when a node accepts its request.
 """
@@ -23,15 +23,20 @@ from jepsen_like.sim.trace import Trace
 from replication.types import NodeId
 from streamlog.cluster.metadata.records import Assignment
 from streamlog.cluster.metadata.state import MetadataState, NodeCondition
-from streamlog.cluster.operations import Operations
+from streamlog.cluster.operations import MetadataOperations
 from streamlog.model.errors import StreamlogError
-from streamlog.model.internal_topics import CONSUMER_OFFSETS, QUEUES, SCHEDULES, TRANSACTIONS
+from streamlog.model.internal_topics import (
+    CONSUMER_OFFSETS_TOPIC,
+    QUEUES_TOPIC,
+    SCHEDULES_TOPIC,
+    TRANSACTIONS_TOPIC,
+)
 
 CONTROLLERS: Final = 3
 COORDINATORS_SHARE: Final = 0.5
 
-Request = Callable[[Operations], Awaitable[object]]
-OperatorsWork = Callable[[Operations, MetadataState, list[NodeId]], Awaitable[bool]]
+Request = Callable[[MetadataOperations], Awaitable[object]]
+OperatorsWork = Callable[[MetadataOperations, MetadataState, list[NodeId]], Awaitable[bool]]
 
 
 class MembershipFaults:
@@ -73,15 +78,15 @@ class MembershipFaults:
         """Choose a topic to change, possibly an internal one. Return its name and partition count."""
         options = self._options
         if options.queues:
-            topic = rng.choice([QUEUES, SCHEDULES, queue.TOPIC, queue.DEAD_LETTERS])
+            topic = rng.choice([QUEUES_TOPIC, SCHEDULES_TOPIC, queue.TOPIC, queue.DEAD_LETTERS])
             return topic, options.group_partitions if topic.startswith("__") else options.partitions
         if options.transactions:
-            topic = rng.choice([TRANSACTIONS, CONSUMER_OFFSETS, *TRANSACTION_TOPICS])
+            topic = rng.choice([TRANSACTIONS_TOPIC, CONSUMER_OFFSETS_TOPIC, *TRANSACTION_TOPICS])
             return topic, options.group_partitions if topic.startswith("__") else options.partitions
         if options.compaction:
             return compacted_replicas.TOPIC, options.partitions
         if options.groups and rng.random() < COORDINATORS_SHARE:
-            return CONSUMER_OFFSETS, options.group_partitions
+            return CONSUMER_OFFSETS_TOPIC, options.group_partitions
         return TOPIC, options.partitions
 
     def _resize(self, rng: random.Random) -> Heal | None:
@@ -100,7 +105,7 @@ class MembershipFaults:
             rng,
             fault,
             f"{condition.name} {node_id}",
-            lambda to: to.set_condition(node_id, condition),
+            lambda to: to.set_node_condition(node_id, condition),
         )
         if asked is None:
             return None
@@ -110,7 +115,7 @@ class MembershipFaults:
                 rng,
                 None,
                 f"ACTIVE {node_id}",
-                lambda to: to.set_condition(node_id, NodeCondition.ACTIVE),
+                lambda to: to.set_node_condition(node_id, NodeCondition.ACTIVE),
             )
 
         return heal
@@ -151,7 +156,7 @@ class MembershipFaults:
         node: SimNode,
         fault: str | None,
         what: str,
-        operations: Operations,
+        operations: MetadataOperations,
         request: Request,
     ) -> None:
         try:
@@ -195,16 +200,16 @@ class MembershipFaults:
             return False
 
     async def _into_service(
-        self, operations: Operations, state: MetadataState, retired: list[NodeId]
+        self, operations: MetadataOperations, state: MetadataState, retired: list[NodeId]
     ) -> bool:
         for node in state.nodes.values():
             if node.condition is not NodeCondition.ACTIVE and node.node_id not in retired:
-                await operations.set_condition(node.node_id, NodeCondition.ACTIVE)
+                await operations.set_node_condition(node.node_id, NodeCondition.ACTIVE)
                 return False
         return True
 
     async def _bring_to_rest(
-        self, operations: Operations, state: MetadataState, retired: list[NodeId]
+        self, operations: MetadataOperations, state: MetadataState, retired: list[NodeId]
     ) -> bool:
         if not await self._into_service(operations, state, retired):
             return False
@@ -222,8 +227,8 @@ class MembershipFaults:
         return not stuck and not state.moving
 
 
-def _operations(node: SimNode) -> Operations | None:
-    """Return the node's `Operations`, or None if the node is not serving."""
+def _operations(node: SimNode) -> MetadataOperations | None:
+    """Return the node's `MetadataOperations`, or None if the node is not serving."""
     if not node.is_serving or node.life is None:
         return None
     parts = node.life.node.parts

@@ -37,10 +37,17 @@ from jepsen_like.sim.ports.scheduler import Scheduler
 from jepsen_like.sim.ports.volume import SECTOR_BYTES, Inode
 from jepsen_like.sim.trace import Trace
 from streamlog.storage.history.history import MANIFEST
-from streamlog.storage.segments.segment_file import INDEX, SEGMENT, STATE, TIME_INDEX
+from streamlog.storage.segments.segment_file import (
+    INDEX_SUFFIX,
+    SEGMENT_SUFFIX,
+    STATE_SUFFIX,
+    TIME_INDEX_SUFFIX,
+)
 
-INDEXES: Final = (f".{INDEX}", f".{TIME_INDEX}")
-SEGMENT_FILES: Final = tuple(f".{kind}" for kind in (SEGMENT, INDEX, TIME_INDEX, STATE))
+INDEXES: Final = (f".{INDEX_SUFFIX}", f".{TIME_INDEX_SUFFIX}")
+SEGMENT_FILES: Final = tuple(
+    f".{kind}" for kind in (SEGMENT_SUFFIX, INDEX_SUFFIX, TIME_INDEX_SUFFIX, STATE_SUFFIX)
+)
 """The files that a running node can rebuild, or repair from its peers."""
 CHECKPOINT: Final = ".checkpoint"
 SNAPSHOT: Final = ".snapshot"

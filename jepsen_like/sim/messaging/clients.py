@@ -14,7 +14,7 @@ from jepsen_like.sim.messaging.checks import missing, violations
 from jepsen_like.sim.messaging.connection import Connection, Load
 from jepsen_like.sim.messaging.remains import remains
 from jepsen_like.sim.messaging.stage import STEP_WITHIN_S, Stage, Until
-from streamlog.model.messaging.arguments import DELAYED_TYPE
+from streamlog.model.messaging.arguments import DELAYED_EXCHANGE_TYPE
 from streamlog.model.messaging.entries import EXCHANGE, QUEUE
 
 CONNECTIONS: Final = 3
@@ -91,7 +91,7 @@ class MessagingClients:
         await session.bind(seen.TO_LOG, EXCHANGE, seen.FANOUT, "")
         if self.load.has_delays:
             arguments: dict[str, Any] = {"x-delayed-type": "fanout"}
-            await session.declare_exchange(seen.DELAYED, DELAYED_TYPE, arguments=arguments)
+            await session.declare_exchange(seen.DELAYED, DELAYED_EXCHANGE_TYPE, arguments=arguments)
             await session.bind(seen.DELAYED, QUEUE, seen.FORWARDED, "")
         await connection.change(seen.STEADY_KEY, seen.TO_LOG, binds=True)
         await connection.declare(seen.PLAIN)

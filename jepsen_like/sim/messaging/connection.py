@@ -14,14 +14,19 @@ from jepsen_like.sim.messaging import evidence as seen
 from jepsen_like.sim.messaging.stage import Stage
 from jepsen_like.sim.options import SimOptions
 from jepsen_like.sim.trace import Trace
-from streamlog.messaging.session import Channel, Outcome, Session, Subscription
-from streamlog.messaging.waiting import is_temporary
+from streamlog.messaging.session import (
+    ChannelConsumer,
+    MessagingChannel,
+    MessagingSession,
+    SettleOutcome,
+)
+from streamlog.messaging.waiting import is_temporary_error
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.entries import QUEUE
 from streamlog.model.messaging.envelope import Envelope
 from streamlog.v1.record_pb2 import Record
 
-OUTCOMES: Final[list[Outcome]] = ["requeued", "rejected"]
+OUTCOMES: Final[list[SettleOutcome]] = ["requeued", "rejected"]
 STEPS: Final = 16
 """About how many calls a connection makes if it lasts for the whole load."""
 CHANGES_PER_KEY: Final = 4
@@ -50,8 +55,8 @@ class Load:
 class Connection:
     """A session with one channel, which publishes, consumes and changes definitions at random."""
 
-    session: Session
-    channel: Channel
+    session: MessagingSession
+    channel: MessagingChannel
 
     def __init__(self, load: Load, node: int, life: Life) -> None:
         assert life.node.parts is not None
@@ -64,7 +69,7 @@ class Connection:
         self._published: list[int] = []
         self._unsettled: dict[int, seen.Delivery] = {}
         self._unflushed: list[seen.Delivery] = []
-        self._served: set[Subscription] = set()
+        self._served: set[ChannelConsumer] = set()
         load.connections.append(self)
 
     def start(self, work: Callable[[], Awaitable[object]]) -> None:
@@ -80,8 +85,8 @@ class Connection:
 
     async def open(self) -> None:
         """Log in, and open the session and its channel."""
-        self.session = await self._load.stage.open(self._parts, self.failed)
-        self.channel, self.is_open = self.session.channel(self), True
+        self.session = await self._load.stage.open(self._parts, self.on_failed)
+        self.channel, self.is_open = self.session.open_channel(self), True
 
     def drop(self) -> None:
         """Cancel all calls and close the session, as an adapter does when its socket closes."""
@@ -112,7 +117,7 @@ class Connection:
             if not (queue.forward_to or queue.session or queue.name in consumed):
                 await self._tolerating(self.consume(queue.name))
         while starved := [each for each in self.channel.consumers if each not in self._served]:
-            await self.session.flow.until_may_publish()
+            await self.session.flow.wait_until_may_publish()
             for each in starved:
                 self._publish("", each.link.queue.name)
             await asyncio.sleep(0.1 + 0.3 * self._rng.random())
@@ -201,7 +206,7 @@ class Connection:
             self._publish(seen.DIRECT, key)
 
     async def _publish_some(self) -> None:
-        await self.session.flow.until_may_publish()
+        await self.session.flow.wait_until_may_publish()
         self._load.stage.provoke()
         routes = [(seen.DIRECT, seen.STEADY_KEY), (seen.DIRECT, self._load.changing[0])] * 2
         route = self._rng.choice(routes + [(seen.DELAYED, "")] * self._load.has_delays)
@@ -217,7 +222,7 @@ class Connection:
         envelope = Envelope(exchange, key, {"priority": priority}, headers)
         self.channel.publisher.publish(envelope, b"%d" % message)
 
-    def confirmed(self, numbers: range, refusal: StreamlogError | None) -> None:
+    def on_confirmed(self, numbers: range, refusal: StreamlogError | None) -> None:
         """Record a confirm. Only a full queue may refuse a message."""
         messages = [self._published[each - 1] for each in numbers]
         moment = self._note(f"has {messages} {refusal.reason.name if refusal else 'confirmed'}")
@@ -258,7 +263,7 @@ class Connection:
 
     def deliver(
         self,
-        consumer: Subscription,
+        consumer: ChannelConsumer,
         first: int,
         records: Sequence[Record],
         *,
@@ -293,14 +298,14 @@ class Connection:
 
     def _settle(self, numbers: Sequence[int]) -> None:
         for number in numbers if self.is_open else ():
-            outcome: Outcome = "acknowledged"
+            outcome: SettleOutcome = "acknowledged"
             if not self._load.stage.is_calm and self._rng.random() < 0.2:
                 is_last_stop = self._unsettled[number].queue == seen.FORWARDED
                 outcome = "requeued" if is_last_stop else self._rng.choice(OUTCOMES)
             self.channel.settle([number], outcome)
             self._settled(number, outcome)
 
-    def _settled(self, number: int, outcome: Outcome) -> None:
+    def _settled(self, number: int, outcome: SettleOutcome) -> None:
         delivery = self._unsettled.pop(number)
         self._note(f"has {outcome} {delivery.message} from {delivery.queue}")
         if outcome == "acknowledged":
@@ -315,24 +320,24 @@ class Connection:
             if each.queue_id == self._queue_id(each.queue):  # A deleted queue commits nothing.
                 each.committed = moment
 
-    def cancelled(self, consumer: Subscription) -> None:
+    def on_cancelled(self, consumer: ChannelConsumer) -> None:
         """Check that a consumer ends only with its queue."""
         self._load.counts["consumer cancelled"] += 1
         self._note(f"loses its consumer of {(name := consumer.link.queue.name)}")
         if name in seen.PERMANENT:
             self._load.defects.append(f"{self.name} lost {name}: {consumer.link.failure!r}")
 
-    def failed(self, error: StreamlogError) -> None:
+    def on_failed(self, error: StreamlogError) -> None:
         """Drop the connection, because the core has ended it."""
         self._load.counts["session ended"] += 1
-        if not is_temporary(error):
+        if not is_temporary_error(error):
             self._load.defects.append(f"{self.name} was closed: {error!r}")
         self.drop()
 
 
 def _origin(queue: str, record: Record) -> tuple[str, str]:
     """Return where a message was first stored, and the counter for the way that it has come."""
-    headers = Envelope.of(record).headers or {}
+    headers = Envelope.from_record(record).headers or {}
     if "x-first-death-queue" in headers:
         return str(headers["x-first-death-queue"]), f"dead, {headers['x-first-death-reason']!s}"
     if "x-delay" in headers:

@@ -15,10 +15,10 @@ from math import inf
 from typing import Final
 from unittest.mock import patch
 
-from streamlog.messaging.hosts.consumers import Attachment
-from streamlog.messaging.hosts.host import Host
+from streamlog.messaging.hosts.consumers import LinkAttachment
+from streamlog.messaging.hosts.host import QueueHost
+from streamlog.messaging.link_transport import Respond
 from streamlog.messaging.v1 import links_pb2 as pb
-from streamlog.messaging.wires import Respond
 from streamlog.model.messaging.names import TOPIC_PREFIX
 
 PLAIN: Final = "plain"
@@ -118,11 +118,13 @@ def stamping(evidence: Copies) -> Iterator[None]:
 
     A body that ends with enough spaces keeps its length.
     """
-    receive = Host.receive
-    copies: dict[tuple[Host, bytes], dict[int, Attachment]] = {}
-    ids: dict[tuple[Host, bytes], bytes] = {}
+    receive = QueueHost.handle_request
+    copies: dict[tuple[QueueHost, bytes], dict[int, LinkAttachment]] = {}
+    ids: dict[tuple[QueueHost, bytes], bytes] = {}
 
-    def stamp(host: Host, to: Attachment, send: Respond, response: pb.CarryResponse) -> None:
+    def stamp(
+        host: QueueHost, to: LinkAttachment, send: Respond, response: pb.CarryResponse
+    ) -> None:
         pairs = [zip(each.receipts, each.records, strict=True) for each in response.deliveries]
         for receipt, record in chain(*pairs):
             if not receipt.startswith(ids.setdefault((host, record.value), receipt[:-LEASE_BYTES])):
@@ -134,10 +136,10 @@ def stamping(evidence: Copies) -> Iterator[None]:
             record.value = (b"%d %d" % (int(record.value), sent)).ljust(len(record.value))
         send(response)
 
-    def tapped(host: Host, attachment: Attachment, request: pb.CarryRequest) -> None:
+    def tapped(host: QueueHost, attachment: LinkAttachment, request: pb.CarryRequest) -> None:
         if request.HasField("attach"):
             attachment.send = partial(stamp, host, attachment, attachment.send)
         receive(host, attachment, request)
 
-    with patch.object(Host, "receive", tapped):
+    with patch.object(QueueHost, "handle_request", tapped):
         yield

@@ -13,11 +13,11 @@ from jepsen_like.sim.cluster import Life, SimCluster
 from jepsen_like.sim.messaging import evidence as seen
 from replication.errors import ReplicationError
 from replication.group import ReplicatedGroup
-from replication.ports import ANONYMOUS, Call
-from streamlog.access.authenticator import Identity
+from replication.ports import ANONYMOUS, IncomingCall
+from streamlog.access.authenticator import AuthenticatedUser
 from streamlog.client import Client, ClientError, TopicExists
-from streamlog.messaging.session import Session
-from streamlog.model.access.rules import Rule
+from streamlog.messaging.session import MessagingSession
+from streamlog.model.access.rules import AccessRule
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.node.parts import NodeParts
 
@@ -86,14 +86,16 @@ class Stage:
         """Return the parts of each node that serves."""
         return [life.node.parts for _, life in self.serving() if life.node.parts]
 
-    async def open(self, parts: NodeParts, on_end: Callable[[StreamlogError], None]) -> Session:
+    async def open(
+        self, parts: NodeParts, on_end: Callable[[StreamlogError], None]
+    ) -> MessagingSession:
         """Log in and open a session. Call this on the node's event loop."""
-        call = Call("/Simulated/Connection", ANONYMOUS, "clients", "ipv4:127.0.0.1:1")
+        call = IncomingCall("/Simulated/Connection", ANONYMOUS, "clients", "ipv4:127.0.0.1:1")
         if self.options.closed:
-            login = parts.access.session(call)
-            login.logged_in(call, Identity(USER, "certificate"))
-            call = login.call(call.method, Rule(), "")
-        return await parts.messaging.open(call, "/", {}, on_end)
+            login = parts.access.create_session(call)
+            login.record_login(call, AuthenticatedUser(USER, "certificate"))
+            call = login.call_for_method(call.method, AccessRule(), "")
+        return await parts.messaging.open_session(call, "/", {}, on_end)
 
     def provoke(self) -> None:
         """Sometimes aim a fault at a request in flight, which the nemesis seldom hits."""
@@ -113,9 +115,11 @@ class Stage:
         self.trace.add("messenger", "moves leaders")
         for node in self._cluster.members():
             if node.is_serving and node.life and (parts := node.life.node.parts):
-                catalog, queues = parts.messaging.core.replicas, parts.queues.coordinators
-                led = [each.group for each in catalog.coordinators() if each.leads]
-                for group in led + [each.group for each in queues.coordinators() if each.leads]:
+                catalog, queues = parts.messaging.core.catalog_replicas, parts.queues.coordinators
+                led = [each.group for each in catalog.coordinators() if each.is_leading]
+                for group in led + [
+                    each.group for each in queues.coordinators() if each.is_leading
+                ]:
                     if self._rng.random() < 0.5:
                         node.life.loop.create_task(self._hand_over(group))
 

@@ -20,13 +20,13 @@ from jepsen_like.sim.mqtt.connection import Connection, Load, SessionState
 from jepsen_like.sim.mqtt.device import Device
 from jepsen_like.sim.mqtt.faults import HubFaults
 from jepsen_like.sim.mqtt.remains import remains, stragglers
-from streamlog.messaging.catalog.leader import SILENCE_S
-from streamlog.messaging.catalog.state import CatalogMachine, Stored
+from streamlog.messaging.catalog.leader import MEMBER_TIMEOUT_S
+from streamlog.messaging.catalog.state import CatalogMachine, CatalogState
 from streamlog.messaging.hub import chunks, retained, routes, spill
-from streamlog.messaging.hub.attachment import Attachment
-from streamlog.messaging.hub.directory import CENTRAL, Directory
-from streamlog.messaging.hub.uplink import Uplink
-from streamlog.messaging.session import Listener, Session
+from streamlog.messaging.hub.attachment import HubAttachment
+from streamlog.messaging.hub.directory import CENTRAL_HUB, HubDirectory
+from streamlog.messaging.hub.hub_client import HubClient
+from streamlog.messaging.session import ChannelListener, MessagingSession
 from streamlog.messaging.v1.hub_pb2 import TellRequest, TellResponse
 from streamlog.model.messaging.entries import QUEUE
 from streamlog.model.messaging.mqtt_topics import pattern_of_filter
@@ -47,7 +47,9 @@ class MqttClients:
         self.load = load = Load(stage, rng, workload.defects, login, evidence)
         faults = HubFaults(cluster, workload.fabric, load)
         stage.strikes += [stage.depose, stage.depose, faults.kill]
-        stage.strikes += [faults.strand] * (12 if stage.options.load_ms > 1_000 * SILENCE_S else 1)
+        stage.strikes += [faults.strand] * (
+            12 if stage.options.load_ms > 1_000 * MEMBER_TIMEOUT_S else 1
+        )
         for name in ("keeper", seen.SHARED):
             evidence.receivers[name] = seen.Receiver(rng.choice([1, 2, 2]))
         self._devices = [
@@ -66,21 +68,26 @@ class MqttClients:
         """
         restore, read = CatalogMachine.restore, spill.MailboxLog.read
 
-        spread, early = Directory.spread_if_due, iter(range(self._rng.choice([0, 0, 0, 2, 5, 9])))
+        spread, early = (
+            HubDirectory.create_hubs_if_due,
+            iter(range(self._rng.choice([0, 0, 0, 2, 5, 9]))),
+        )
 
-        async def spreading(directory: Directory) -> None:
+        async def spreading(directory: HubDirectory) -> None:
             if next(early, None) is None:
                 await spread(directory)
 
-        connect, insist = Attachment.connect, Uplink.insist
+        connect, insist = HubAttachment.connect, HubClient.forward_until_answered
 
-        async def connecting(to: Attachment, *arguments: Any, **options: Any) -> bool:
+        async def connecting(to: HubAttachment, *arguments: Any, **options: Any) -> bool:
             existed, counts = await connect(to, *arguments, **options), self.load.counts
-            counts["guest attached"] += to.guest is not None
-            counts["session kept after spreading"] += to.is_spread and to.home.hub == CENTRAL
+            counts["guest attached"] += to.guest_hub is not None
+            counts["session kept after spreading"] += (
+                to.is_spread and to.home_hub.hub == CENTRAL_HUB
+            )
             return existed
 
-        async def insisting(uplink: Uplink, request: TellRequest) -> TellResponse:
+        async def insisting(uplink: HubClient, request: TellRequest) -> TellResponse:
             self.load.counts["forwarded between hubs"] += len(request.operations)
             return await insist(uplink, request)
 
@@ -88,19 +95,24 @@ class MqttClients:
             self.load.counts["messages from the disk"] += len(found := await read(log, offsets))
             return found
 
-        def counted(machine: CatalogMachine, data: bytes) -> Stored:
+        def counted(machine: CatalogMachine, data: bytes) -> CatalogState:
             self.load.counts["rows from a snapshot"] += any((state := restore(machine, data)).rows)
             return state
 
         with (
-            patch.object(routes, "UNUSED_MS", 1_500),
-            patch.object(Directory, "spread_if_due", spreading),
+            patch.object(routes, "UNUSED_ROUTE_KEPT_MS", 1_500),
+            patch.object(HubDirectory, "create_hubs_if_due", spreading),
             patch.object(retained, "PAGE_BYTES", self._rng.choice([1, retained.PAGE_BYTES])),
-            patch.object(Attachment, "connect", connecting),
-            patch.object(Uplink, "insist", insisting),
+            patch.object(HubAttachment, "connect", connecting),
+            patch.object(HubClient, "forward_until_answered", insisting),
             patch.object(CatalogMachine, "restore", counted),
-            patch.multiple(spill, SPILL_BYTES=2_000, TIDY_S=0.7, GARBAGE_BYTES=-(1 << 40)),
-            patch.multiple(chunks, CHUNK_COPIES=4, CHUNK_BYTES=200, STEP_COPIES=16),
+            patch.multiple(
+                spill,
+                SPILL_THRESHOLD_BYTES=2_000,
+                TRIM_INTERVAL_S=0.7,
+                GARBAGE_ALLOWANCE_BYTES=-(1 << 40),
+            ),
+            patch.multiple(chunks, CHUNK_COPIES_MAX=4, CHUNK_BYTES_MAX=200, STEP_COPIES=16),
             patch.object(spill.MailboxLog, "read", reading),
         ):
             yield
@@ -175,7 +187,7 @@ class MqttClients:
 
     # The bound topic and the bound queue.
 
-    def _in_session(self, work: Callable[[Session], Awaitable[None]]) -> None:
+    def _in_session(self, work: Callable[[MessagingSession], Awaitable[None]]) -> None:
         async def run() -> None:
             session = await self.stage.open(self.stage.nodes()[0], lambda _: None)
             await work(session)
@@ -184,14 +196,14 @@ class MqttClients:
         _, life = self.stage.serving()[0]
         self._scheduler.complete(life.loop.create_task(run()), STEP_WITHIN_S)
 
-    async def _bind(self, session: Session) -> None:
+    async def _bind(self, session: MessagingSession) -> None:
         if PLAIN in self._bound:
             await session.declare_queue(PLAIN)
         for name in self._bound:
             await session.bind("amq.topic", QUEUE, name, pattern_of_filter(seen.STEADY))
 
-    async def _read_queue(self, session: Session) -> None:
-        channel, numbers = session.channel(Mock(Listener)), []
+    async def _read_queue(self, session: MessagingSession) -> None:
+        channel, numbers = session.open_channel(Mock(ChannelListener)), []
         while got := await channel.get(PLAIN):
             numbers.append(int(got.record.value or 0))
         self._found(PLAIN, numbers)

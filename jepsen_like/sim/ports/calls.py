@@ -20,8 +20,8 @@ from typing import Final, TypeVar
 from jepsen_like.sim.ports.fabric import Fabric, Listening, Pipe, Process
 from replication.errors import invariant
 from replication.ports import (
-    Call,
     CallFailed,
+    IncomingCall,
     PrincipalKind,
     Service,
     StatusCode,
@@ -200,7 +200,7 @@ class SimCall:
         self.connection = connection
         self.method = method
         self.unary = unary
-        self.call = Call(
+        self.call = IncomingCall(
             method,
             client.principal,
             connection.listener.name,

@@ -333,7 +333,7 @@ class SimDisk:
 
 
 class SimFile:
-    """This class implements `replication.ports.File` on a simulated disk."""
+    """This class implements `replication.ports.DiskFile` on a simulated disk."""
 
     def __init__(self, disk: SimDisk, path: str, inode: Inode, *, writable: bool) -> None:
         self._disk = disk

@@ -90,7 +90,7 @@ class SimNetwork:
 
 
 class SimListener:
-    """This class implements `replication.ports.Listener` for one simulated port."""
+    """This class implements `replication.ports.NetworkListener` for one simulated port."""
 
     def __init__(
         self, network: SimNetwork, port: int, services: Sequence[Service], name: str
@@ -136,7 +136,7 @@ class SimListener:
 
 
 class SimChannel:
-    """This class implements `replication.ports.Channel` on the simulated network.
+    """This class implements `replication.ports.NetworkChannel` on the simulated network.
 
     Invariant: `_waiting` holds callbacks only while an attempt to connect is in progress.
     """

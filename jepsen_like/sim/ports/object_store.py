@@ -74,7 +74,7 @@ class SimObjectStore:
 
         await self._request("delete", remove)
 
-    async def objects(self, folder: str) -> list[StoredObject]:
+    async def list_objects(self, folder: str) -> list[StoredObject]:
         def find() -> list[StoredObject]:
             names = sorted(name for name in self.contents if name.startswith(f"{folder}/"))
             return [StoredObject(name, len(self.contents[name]), 0) for name in names]

@@ -51,7 +51,9 @@ class AimedFaults:
         if node.life and (parts := node.life.node.parts):
             destinations = parts.messaging.core.destinations
             links = destinations._links.values()  # noqa: SLF001  # Nothing public shows this work.
-            is_busy = destinations.unstored.used or any(each.has_unconfirmed for each in links)
+            is_busy = destinations.unstored_bytes.used or any(
+                each.has_unconfirmed for each in links
+            )
             if is_busy and self._load.by_chance(8 * self._kill_rate):
                 self._scheduler.call_later(0.0, partial(self._kill, node))
 

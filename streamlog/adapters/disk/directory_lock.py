@@ -29,7 +29,7 @@ class DirectoryLock:
         self._descriptors: list[int] = []
         how = (fcntl.LOCK_SH if shared else fcntl.LOCK_EX) | fcntl.LOCK_NB
         try:
-            directory = self._opened(root, os.O_RDONLY | os.O_DIRECTORY)
+            directory = self._open_descriptor(root, os.O_RDONLY | os.O_DIRECTORY)
             try:
                 fcntl.flock(directory, how)
             except BlockingIOError:
@@ -37,13 +37,13 @@ class DirectoryLock:
             except OSError:
                 pass  # Some file systems, such as NFS, can lock only files.
             if not shared:
-                self._lock_file()
+                self._acquire_lock_file()
             else:
                 with suppress(FileNotFoundError):
-                    fcntl.flock(self._opened(root / LOCK_FILE, os.O_RDONLY), how)
+                    fcntl.flock(self._open_descriptor(root / LOCK_FILE, os.O_RDONLY), how)
         except BlockingIOError:
             self.release()
-            raise _taken(root) from None
+            raise _in_use_error(root) from None
         except BaseException:
             self.release()
             raise
@@ -62,37 +62,38 @@ class DirectoryLock:
             if os.path.samestat((self._root / LOCK_FILE).stat(), os.fstat(file)):
                 return
         try:
-            self._lock_file()
+            self._acquire_lock_file()
         except BlockingIOError:
             os.close(self._descriptors.pop())
-            raise _taken(self._root) from None
+            raise _in_use_error(self._root) from None
         self._descriptors.remove(file)
         os.close(file)
 
-    def _lock_file(self) -> None:
-        file = self._opened(self._root / LOCK_FILE, os.O_RDWR | os.O_CREAT)
+    def _acquire_lock_file(self) -> None:
+        file = self._open_descriptor(self._root / LOCK_FILE, os.O_RDWR | os.O_CREAT)
         fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
         os.ftruncate(file, 0)
         os.pwrite(file, f"{os.getpid()}\n".encode(), 0)
 
-    def _opened(self, path: Path, flags: int) -> int:
+    def _open_descriptor(self, path: Path, flags: int) -> int:
         descriptor = os.open(path, flags | os.O_CLOEXEC, 0o640)
         self._descriptors.append(descriptor)
         return descriptor
 
     def release(self) -> None:
-        descriptors, self._descriptors = self._descriptors, []
+        descriptors = self._descriptors
+        self._descriptors = []
         for descriptor in descriptors:
             os.close(descriptor)
 
 
-def _taken(root: Path) -> BlockingIOError:
-    holder = _holder(root)
+def _in_use_error(root: Path) -> BlockingIOError:
+    holder = _lock_holder_text(root)
     message = f"another process is using the data directory{holder and f' ({holder})'}"
     return BlockingIOError(errno.EAGAIN, message, str(root))
 
 
-def _holder(root: Path) -> str:
+def _lock_holder_text(root: Path) -> str:
     """Name the process in the lock file, or return "" if the file is missing or unreadable."""
     try:
         return f"process {int((root / LOCK_FILE).read_text()[:20])}"

@@ -17,13 +17,13 @@ from typing import TypeVar
 
 from streamlog.adapters.disk.directory_lock import DirectoryLock
 from streamlog.adapters.disk.file import RealFile
-from streamlog.adapters.disk.io_threads import DiskThreads, Job
-from streamlog.adapters.disk.reclaimer import Reclaimer
-from streamlog.adapters.disk.syscalls import FileCalls, platform_calls
-from streamlog.adapters.process import OUT_OF_DESCRIPTORS
+from streamlog.adapters.disk.io_threads import DiskJob, DiskThreads
+from streamlog.adapters.disk.reclaimer import SpaceReclaimer
+from streamlog.adapters.disk.syscalls import FileSyscalls, platform_syscalls
+from streamlog.adapters.process import OUT_OF_DESCRIPTORS_ERRNOS
 
 JOIN_TIMEOUT_SECONDS = 5.0
-LOCK_LOOK_SECONDS = 2.0
+LOCK_CHECK_INTERVAL_SECONDS = 2.0
 DESCRIPTOR_PAUSE_SECONDS = 0.1
 """The pause before an operation that found no free descriptor is retried."""
 
@@ -34,7 +34,7 @@ class RealDisk:
     """Implements `replication.ports.Disk` on a directory. Use it from one event loop, and close it."""
 
     def __init__(
-        self, root: Path, *, reserve_bytes: int = 0, calls: FileCalls | None = None
+        self, root: Path, *, reserve_bytes: int = 0, calls: FileSyscalls | None = None
     ) -> None:
         """Remember the directory, without touching it yet.
 
@@ -46,10 +46,10 @@ class RealDisk:
         """
         self._root = root
         self._reserve_bytes = reserve_bytes
-        self._calls = platform_calls() if calls is None else calls
+        self._syscalls = platform_syscalls() if calls is None else calls
         self._threads: DiskThreads | None = None
         self._lock: DirectoryLock | None = None
-        self._reclaimer = Reclaimer()
+        self._reclaimer = SpaceReclaimer()
         self.descriptor_waits = 0
         """How many times an operation has found no free descriptor."""
 
@@ -59,21 +59,21 @@ class RealDisk:
         flags = os.O_RDWR if writable else os.O_RDONLY
         if create:
             flags |= os.O_CREAT | os.O_EXCL
-        target = self._resolve(path)
+        target = self._resolve_path(path)
 
         async def attempt() -> int:
-            opening = self._submit(lambda: os.open(target, flags, 0o640))
+            opening = self._submit_job(lambda: os.open(target, flags, 0o640))
             try:
                 return await asyncio.shield(opening)
             except asyncio.CancelledError:
-                opening.add_done_callback(_close_unwanted)
+                opening.add_done_callback(_close_abandoned_descriptor)
                 raise
 
-        descriptor = await self._with_descriptor(attempt)
-        return RealFile(path, descriptor, self._calls, self._started(), journal=journal)
+        descriptor = await self._retry_until_descriptor_free(attempt)
+        return RealFile(path, descriptor, self._syscalls, self._ensure_threads(), journal=journal)
 
     async def list_directory(self, path: str) -> Sequence[str]:
-        target = self._resolve(path)
+        target = self._resolve_path(path)
 
         def work() -> list[str]:
             try:
@@ -81,22 +81,23 @@ class RealDisk:
             except FileNotFoundError:
                 return []
 
-        return await self._run(work)
+        return await self._run_on_thread(work)
 
     async def make_directory(self, path: str) -> None:
-        target = self._resolve(path)
-        await self._run(lambda: target.mkdir(parents=True, exist_ok=True))
+        target = self._resolve_path(path)
+        await self._run_on_thread(lambda: target.mkdir(parents=True, exist_ok=True))
 
     async def rename(self, source: str, target: str) -> None:
-        old, new = self._resolve(source), self._resolve(target)
-        await self._run(lambda: old.replace(new))
+        old = self._resolve_path(source)
+        new = self._resolve_path(target)
+        await self._run_on_thread(lambda: old.replace(new))
 
     async def remove(self, path: str) -> None:
-        target = self._resolve(path)
-        await self._run(lambda: self._reclaimer.remove(target))
+        target = self._resolve_path(path)
+        await self._run_on_thread(lambda: self._reclaimer.remove(target))
 
     async def remove_tree(self, path: str) -> None:
-        target = self._resolve(path)
+        target = self._resolve_path(path)
 
         def work() -> None:
             self._reclaimer.remove_large_files(target)
@@ -106,55 +107,57 @@ class RealDisk:
                 if target.exists():
                     raise
 
-        await self._run(work)
+        await self._run_on_thread(work)
 
     async def sync_directory(self, path: str) -> None:
-        target = self._resolve(path)
+        target = self._resolve_path(path)
 
         def work() -> None:
             descriptor = os.open(target, os.O_RDONLY | os.O_DIRECTORY)
             try:
-                self._calls.sync_directory(descriptor)
+                self._syscalls.sync_directory(descriptor)
             finally:
                 os.close(descriptor)
 
-        await self._run(work)
+        await self._run_on_thread(work)
 
     async def free_bytes(self) -> int:
         def work() -> int:
             space = os.statvfs(self._root)
             return max(0, space.f_bavail * space.f_frsize - self._reserve_bytes)
 
-        return await self._run(work)
+        return await self._run_on_thread(work)
 
     async def lock(self) -> None:
         if self._lock is None:
-            self._lock = await self._run(self._take_lock)
+            self._lock = await self._run_on_thread(self._take_lock)
 
-    async def lost_lock(self) -> OSError:
+    async def wait_for_lock_loss(self) -> OSError:
         """Wait until this process loses its lock on the directory, and return the cause."""
         while True:
-            await asyncio.sleep(LOCK_LOOK_SECONDS)
+            await asyncio.sleep(LOCK_CHECK_INTERVAL_SECONDS)
             if self._lock is not None:
                 try:
-                    await self._run(self._lock.renew)
+                    await self._run_on_thread(self._lock.renew)
                 except (BlockingIOError, FileNotFoundError) as error:
                     return error
 
     async def close(self) -> None:
         """Stop the threads after the submitted work, and release the lock."""
-        threads, self._threads = self._threads, None
+        threads = self._threads
+        self._threads = None
         if threads is not None:
-            for group in threads.all():
+            for group in threads.all_pools():
                 group.stop()
 
             def join() -> None:
-                for group in threads.all():
+                for group in threads.all_pools():
                     group.join(JOIN_TIMEOUT_SECONDS)
                 self._reclaimer.close(JOIN_TIMEOUT_SECONDS)
 
             await asyncio.to_thread(join)
-        lock, self._lock = self._lock, None
+        lock = self._lock
+        self._lock = None
         if lock is not None:
             lock.release()
 
@@ -162,25 +165,27 @@ class RealDisk:
         self._root.mkdir(parents=True, exist_ok=True)
         return DirectoryLock(self._root)
 
-    def _resolve(self, path: str) -> Path:
+    def _resolve_path(self, path: str) -> Path:
         if path.startswith("/") or ".." in path.split("/"):
             raise OSError(errno.EINVAL, "the path leaves the data directory", path)
         return self._root / path
 
-    def _started(self) -> DiskThreads:
+    def _ensure_threads(self) -> DiskThreads:
         if self._threads is None:
-            self._threads = DiskThreads.started(asyncio.get_running_loop())
+            self._threads = DiskThreads.start(asyncio.get_running_loop())
         return self._threads
 
-    def _submit(self, work: Callable[[], Result]) -> asyncio.Future[Result]:
+    def _submit_job(self, work: Callable[[], Result]) -> asyncio.Future[Result]:
         future: asyncio.Future[Result] = asyncio.get_running_loop().create_future()
-        self._started().housekeeping.submit(Job(work, future, _nothing))
+        self._ensure_threads().housekeeping.submit(DiskJob(work, future, _do_nothing))
         return future
 
-    async def _run(self, work: Callable[[], Result]) -> Result:
-        return await self._with_descriptor(lambda: self._submit(work))
+    async def _run_on_thread(self, work: Callable[[], Result]) -> Result:
+        return await self._retry_until_descriptor_free(lambda: self._submit_job(work))
 
-    async def _with_descriptor(self, attempt: Callable[[], Awaitable[Result]]) -> Result:
+    async def _retry_until_descriptor_free(
+        self, attempt: Callable[[], Awaitable[Result]]
+    ) -> Result:
         """Retry the attempt until a descriptor is free, and return its result.
 
         The wait happens on the event loop, because the threads are needed to close other files.
@@ -189,17 +194,17 @@ class RealDisk:
             try:
                 return await attempt()
             except OSError as error:
-                if error.errno not in OUT_OF_DESCRIPTORS:
+                if error.errno not in OUT_OF_DESCRIPTORS_ERRNOS:
                     raise
             self.descriptor_waits += 1
             await asyncio.sleep(DESCRIPTOR_PAUSE_SECONDS)
 
 
-def _nothing() -> None:
+def _do_nothing() -> None:
     """Do nothing when a directory operation finishes, since no other operation waits for it."""
 
 
-def _close_unwanted(opened: asyncio.Future[int]) -> None:
+def _close_abandoned_descriptor(opened: asyncio.Future[int]) -> None:
     """Close a file whose caller was cancelled while a thread was opening it."""
     if not opened.cancelled() and opened.exception() is None:
         os.close(opened.result())

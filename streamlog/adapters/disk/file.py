@@ -13,8 +13,8 @@ import os
 from collections.abc import Callable, Sequence
 from typing import Any, Final, cast
 
-from streamlog.adapters.disk.io_threads import DiskThreads, IoThreads, Job
-from streamlog.adapters.disk.syscalls import FileCalls, read_fully
+from streamlog.adapters.disk.io_threads import DiskJob, DiskThreads, IoThreadPool
+from streamlog.adapters.disk.syscalls import FileSyscalls, read_fully
 
 UNBOUNDED: Final = 1 << 63
 """The end of a range that extends to the end of the file, however large the file becomes."""
@@ -23,13 +23,16 @@ UNBOUNDED: Final = 1 << 63
 class _Operation:
     """An unfinished operation on a byte range of the file, and the later ones that wait for it."""
 
-    __slots__ = ("end", "followers", "job", "mutates", "start", "threads", "waiting_for")
+    __slots__ = ("blocker_count", "dependents", "end", "job", "mutates", "start", "threads")
 
-    def __init__(self, start: int, end: int, *, mutates: bool, threads: IoThreads) -> None:
-        self.start, self.end, self.mutates, self.threads = start, end, mutates, threads
-        self.followers: list[_Operation] = []
-        self.waiting_for = 0
-        self.job: Job | None = None
+    def __init__(self, start: int, end: int, *, mutates: bool, threads: IoThreadPool) -> None:
+        self.start = start
+        self.end = end
+        self.mutates = mutates
+        self.threads = threads
+        self.dependents: list[_Operation] = []
+        self.blocker_count = 0
+        self.job: DiskJob | None = None
 
     def conflicts_with(self, other: _Operation) -> bool:
         """Return whether the order matters: both mutate, or one mutates bytes that the other reads."""
@@ -41,24 +44,30 @@ class _Operation:
 
 
 class RealFile:
-    """Implements `replication.ports.File` on a file descriptor.
+    """Implements `replication.ports.DiskFile` on a file descriptor.
 
-    Invariant: `_pending` holds the unfinished operations in call order. An operation is submitted
+    Invariant: `_pending_operations` holds the unfinished operations in call order. An operation is submitted
     to a thread only when all earlier conflicting operations have finished.
     """
 
     def __init__(
-        self, path: str, descriptor: int, calls: FileCalls, threads: DiskThreads, *, journal: bool
+        self,
+        path: str,
+        descriptor: int,
+        calls: FileSyscalls,
+        threads: DiskThreads,
+        *,
+        journal: bool,
     ) -> None:
         self._loop = asyncio.get_running_loop()
         self._path = path
         self._descriptor = descriptor
-        self._calls = calls
+        self._syscalls = calls
         self._threads = threads
         self._durable_threads = threads.journal if journal else threads.writes
-        self._pending: list[_Operation] = []
-        self._closing: asyncio.Future[None] | None = None
-        self._failure: OSError | None = None
+        self._pending_operations: list[_Operation] = []
+        self._close_future: asyncio.Future[None] | None = None
+        self._flush_error: OSError | None = None
 
     @property
     def path(self) -> str:
@@ -67,107 +76,113 @@ class RealFile:
     def read_nowait(self, offset: int, length: int) -> bytes | None:
         self._check_open()
         end = offset + length
-        for operation in self._pending:
+        for operation in self._pending_operations:
             if operation.mutates and operation.start < end and offset < operation.end:
                 return None
-        return self._calls.read_at_hand(self._descriptor, offset, length)
+        return self._syscalls.read_cached(self._descriptor, offset, length)
 
     async def read(self, offset: int, length: int) -> bytes:
         def work() -> bytes:
             return read_fully(self._descriptor, offset, length)
 
         operation = _Operation(offset, offset + length, mutates=False, threads=self._threads.reads)
-        return cast("bytes", await self._start(operation, work))
+        return cast("bytes", await self._schedule_operation(operation, work))
 
     async def write(self, offset: int, buffers: Sequence[bytes]) -> None:
         def work() -> None:
-            self._check_sound()
-            self._calls.write(self._descriptor, buffers, offset)
+            self._check_no_flush_failed()
+            self._syscalls.write(self._descriptor, buffers, offset)
 
-        await self._mutate(offset, offset + _total(buffers), self._threads.writes, work)
+        await self._run_mutation(offset, offset + _total_bytes(buffers), self._threads.writes, work)
 
     async def write_durable(self, offset: int, buffers: Sequence[bytes]) -> None:
         def work() -> None:
-            self._check_sound()
+            self._check_no_flush_failed()
             try:
-                self._calls.write_durable(self._descriptor, buffers, offset)
+                self._syscalls.write_durable(self._descriptor, buffers, offset)
             except OSError as error:
-                self._failure = error
+                self._flush_error = error
                 raise
 
-        await self._mutate(offset, offset + _total(buffers), self._durable_threads, work)
+        await self._run_mutation(
+            offset, offset + _total_bytes(buffers), self._durable_threads, work
+        )
 
     async def sync(self) -> None:
         def work() -> None:
-            self._check_sound()
+            self._check_no_flush_failed()
             try:
-                self._calls.sync_data(self._descriptor)
+                self._syscalls.sync_data(self._descriptor)
             except OSError as error:
-                self._failure = error
+                self._flush_error = error
                 raise
 
-        await self._mutate(0, 0, self._threads.syncs, work)
+        await self._run_mutation(0, 0, self._threads.syncs, work)
 
     async def truncate(self, size: int) -> None:
         def work() -> None:
-            self._check_sound()
+            self._check_no_flush_failed()
             if size < os.fstat(self._descriptor).st_size:
                 os.ftruncate(self._descriptor, size)
             elif size:
-                self._calls.allocate(self._descriptor, size)
+                self._syscalls.allocate(self._descriptor, size)
 
-        await self._mutate(size, UNBOUNDED, self._threads.writes, work)
+        await self._run_mutation(size, UNBOUNDED, self._threads.writes, work)
 
     async def size(self) -> int:
         def work() -> int:
             return os.fstat(self._descriptor).st_size
 
         operation = _Operation(0, UNBOUNDED, mutates=False, threads=self._threads.reads)
-        return cast("int", await self._start(operation, work))
+        return cast("int", await self._schedule_operation(operation, work))
 
     async def close(self) -> None:
-        if self._closing is None:
+        if self._close_future is None:
             operation = _Operation(0, UNBOUNDED, mutates=True, threads=self._threads.housekeeping)
-            self._closing = self._start(operation, lambda: os.close(self._descriptor))
-        await asyncio.shield(self._closing)
+            self._close_future = self._schedule_operation(
+                operation, lambda: os.close(self._descriptor)
+            )
+        await asyncio.shield(self._close_future)
 
-    async def _mutate(
-        self, start: int, end: int, threads: IoThreads, work: Callable[[], None]
+    async def _run_mutation(
+        self, start: int, end: int, threads: IoThreadPool, work: Callable[[], None]
     ) -> None:
-        await self._start(_Operation(start, end, mutates=True, threads=threads), work)
+        await self._schedule_operation(_Operation(start, end, mutates=True, threads=threads), work)
 
-    def _start(self, operation: _Operation, work: Callable[[], object]) -> asyncio.Future[Any]:
+    def _schedule_operation(
+        self, operation: _Operation, work: Callable[[], object]
+    ) -> asyncio.Future[Any]:
         """Submit the operation as soon as all earlier conflicting operations have finished."""
         self._check_open()
         future: asyncio.Future[Any] = self._loop.create_future()
 
         def finished() -> None:
-            self._pending.remove(operation)
+            self._pending_operations.remove(operation)
             operation.job = None  # Break the cycle that would keep the buffers alive.
-            for follower in operation.followers:
-                follower.waiting_for -= 1
-                if follower.waiting_for == 0 and follower.job is not None:
+            for follower in operation.dependents:
+                follower.blocker_count -= 1
+                if follower.blocker_count == 0 and follower.job is not None:
                     follower.threads.submit(follower.job)
 
-        operation.job = Job(work, future, finished, droppable=not operation.mutates)
-        for earlier in self._pending:
+        operation.job = DiskJob(work, future, finished, is_skippable=not operation.mutates)
+        for earlier in self._pending_operations:
             if operation.conflicts_with(earlier):
-                earlier.followers.append(operation)
-                operation.waiting_for += 1
-        self._pending.append(operation)
-        if operation.waiting_for == 0:
+                earlier.dependents.append(operation)
+                operation.blocker_count += 1
+        self._pending_operations.append(operation)
+        if operation.blocker_count == 0:
             operation.threads.submit(operation.job)
         return future
 
     def _check_open(self) -> None:
-        if self._closing is not None:
+        if self._close_future is not None:
             raise OSError(errno.EBADF, "the file was closed", self._path)
 
-    def _check_sound(self) -> None:
+    def _check_no_flush_failed(self) -> None:
         """Raise if a flush has failed, because the kernel may then treat lost pages as clean."""
-        if self._failure is not None:
-            raise OSError(errno.EIO, f"an earlier flush failed: {self._failure}", self._path)
+        if self._flush_error is not None:
+            raise OSError(errno.EIO, f"an earlier flush failed: {self._flush_error}", self._path)
 
 
-def _total(buffers: Sequence[bytes]) -> int:
+def _total_bytes(buffers: Sequence[bytes]) -> int:
     return sum(map(len, buffers))

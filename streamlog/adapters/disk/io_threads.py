@@ -10,7 +10,7 @@ Each kind of work has its own threads:
 | reads | reads that miss the page cache | A cold read then delays only other cold reads. |
 | housekeeping | open, close, list, rename, remove, directories | Unlinking a large file is slow. |
 
-Threads return results through `Completions`, which wakes the loop once for all results that have
+Threads return results through `CompletionQueue`, which wakes the loop once for all results that have
 accumulated.
 
 The queues have no limit of their own, because each job has a caller that waits for it. If the
@@ -37,74 +37,74 @@ HOUSEKEEPING_THREADS = 2
 
 
 @dataclass(slots=True, eq=False)
-class Job:
+class DiskJob:
     """One blocking call and its outcome."""
 
     work: Callable[[], object]
     future: asyncio.Future[Any]
     """The future that receives the result or the exception, unless it was cancelled."""
-    finished: Callable[[], None]
+    on_finished: Callable[[], None]
     """A callback that runs on the loop after the work was done or skipped."""
-    droppable: bool = False
+    is_skippable: bool = False
     """Whether the work may be skipped if the future is cancelled before it starts."""
     result: object = None
     error: BaseException | None = None
 
 
-class Completions:
+class CompletionQueue:
     """Passes finished jobs from the threads to the event loop.
 
-    Invariant: if `_done` is not empty, a drain is running or scheduled. A thread appends its job
+    Invariant: if `_finished_jobs` is not empty, a drain is running or scheduled. A thread appends its job
     before it reads the flag, and the drain clears the flag before it takes jobs. So each job is
     either taken by a running drain or schedules the next one.
     """
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
-        self._done: deque[Job] = deque()
-        self._scheduled = False
+        self._finished_jobs: deque[DiskJob] = deque()
+        self._is_drain_scheduled = False
 
-    def post(self, job: Job) -> None:
+    def post(self, job: DiskJob) -> None:
         """Hand a finished job to the loop. Any thread may call this."""
-        self._done.append(job)
-        if not self._scheduled:
-            self._scheduled = True
+        self._finished_jobs.append(job)
+        if not self._is_drain_scheduled:
+            self._is_drain_scheduled = True
             try:
                 self._loop.call_soon_threadsafe(self._drain)
             except RuntimeError:
                 # The loop was closed during the work, so nobody waits for the result.
-                self._done.clear()
+                self._finished_jobs.clear()
 
     def _drain(self) -> None:
-        self._scheduled = False
-        while self._done:
-            job = self._done.popleft()
+        self._is_drain_scheduled = False
+        while self._finished_jobs:
+            job = self._finished_jobs.popleft()
             if not job.future.done():
                 if job.error is None:
                     job.future.set_result(job.result)
                 else:
                     job.future.set_exception(job.error)
-            job.finished()
+            job.on_finished()
 
 
-class IoThreads:
+class IoThreadPool:
     """A fixed number of threads that take jobs from one first-in, first-out queue.
 
     With one thread, jobs run in the order in which they were submitted.
     """
 
-    def __init__(self, name: str, count: int, completions: Completions) -> None:
-        self._queue: SimpleQueue[Job | None] = SimpleQueue()
+    def __init__(self, name: str, count: int, completions: CompletionQueue) -> None:
+        self._queue: SimpleQueue[DiskJob | None] = SimpleQueue()
         self._completions = completions
         self._threads = [
             # Daemons: a call that the disk never answers must not keep the process alive.
-            threading.Thread(target=self._run, name=f"{name}-{index}", daemon=True)
+            threading.Thread(target=self._run_jobs, name=f"{name}-{index}", daemon=True)
             for index in range(count)
         ]
         for thread in self._threads:
             thread.start()
 
-    def submit(self, job: Job) -> None:
+    def submit(self, job: DiskJob) -> None:
         self._queue.put(job)
 
     def stop(self) -> None:
@@ -117,9 +117,9 @@ class IoThreads:
         for thread in self._threads:
             thread.join(timeout_seconds)
 
-    def _run(self) -> None:
+    def _run_jobs(self) -> None:
         while (job := self._queue.get()) is not None:
-            if not (job.droppable and job.future.cancelled()):
+            if not (job.is_skippable and job.future.cancelled()):
                 try:
                     job.result = job.work()
                 except BaseException as error:  # It is raised in the caller.
@@ -133,23 +133,23 @@ class IoThreads:
 class DiskThreads:
     """The threads of one disk, by kind of work."""
 
-    journal: IoThreads
-    writes: IoThreads
-    syncs: IoThreads
-    reads: IoThreads
-    housekeeping: IoThreads
+    journal: IoThreadPool
+    writes: IoThreadPool
+    syncs: IoThreadPool
+    reads: IoThreadPool
+    housekeeping: IoThreadPool
 
     @classmethod
-    def started(cls, loop: asyncio.AbstractEventLoop) -> DiskThreads:
+    def start(cls, loop: asyncio.AbstractEventLoop) -> DiskThreads:
         """Start all threads. Their results are delivered on `loop`."""
-        done = Completions(loop)
+        done = CompletionQueue(loop)
         return cls(
-            journal=IoThreads("journal", 1, done),
-            writes=IoThreads("write", WRITE_THREADS, done),
-            syncs=IoThreads("sync", SYNC_THREADS, done),
-            reads=IoThreads("read", READ_THREADS, done),
-            housekeeping=IoThreads("housekeeping", HOUSEKEEPING_THREADS, done),
+            journal=IoThreadPool("journal", 1, done),
+            writes=IoThreadPool("write", WRITE_THREADS, done),
+            syncs=IoThreadPool("sync", SYNC_THREADS, done),
+            reads=IoThreadPool("read", READ_THREADS, done),
+            housekeeping=IoThreadPool("housekeeping", HOUSEKEEPING_THREADS, done),
         )
 
-    def all(self) -> tuple[IoThreads, ...]:
+    def all_pools(self) -> tuple[IoThreadPool, ...]:
         return (self.journal, self.writes, self.syncs, self.reads, self.housekeeping)

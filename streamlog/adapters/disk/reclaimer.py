@@ -23,7 +23,7 @@ from collections import deque
 from pathlib import Path
 from typing import Final
 
-STEP_BYTES: Final = 1 << 20
+TRUNCATE_STEP_BYTES: Final = 1 << 20
 PAUSE_SECONDS: Final = 0.005
 WAITING_FILES_MAX: Final = 16
 WAITING_BYTES_MAX: Final = 2 << 30
@@ -31,7 +31,7 @@ FREE_SPACE_FACTOR: Final = 10
 """Deleted files are freed gradually only while the free space is this many times their size."""
 
 
-class Reclaimer:
+class SpaceReclaimer:
     """Deletes files, and frees the space of large ones gradually on a background thread.
 
     A file that would exceed one of this module's limits is freed at once. Any thread may call the
@@ -40,7 +40,7 @@ class Reclaimer:
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
-        self._waiting: deque[tuple[int, int]] = deque()
+        self._waiting_files: deque[tuple[int, int]] = deque()
         """The descriptor and the size of each deleted file. The thread works on the first."""
         self._thread: threading.Thread | None = None
         self._closing = threading.Event()
@@ -51,7 +51,7 @@ class Reclaimer:
         is_kept = False
         try:
             path.unlink()
-            is_kept = descriptor is not None and self._keep(descriptor)
+            is_kept = descriptor is not None and self._try_enqueue(descriptor)
         finally:
             if descriptor is not None and not is_kept:
                 os.close(descriptor)
@@ -63,7 +63,7 @@ class Reclaimer:
         for parent, _, names in os.walk(directory):
             for path in (Path(parent, name) for name in names):
                 with contextlib.suppress(FileNotFoundError):
-                    if path.lstat().st_size > STEP_BYTES:
+                    if path.lstat().st_size > TRUNCATE_STEP_BYTES:
                         self.remove(path)
 
     def close(self, timeout_seconds: float) -> None:
@@ -72,7 +72,7 @@ class Reclaimer:
         if (thread := self._thread) is not None:
             thread.join(timeout_seconds)
 
-    def _keep(self, descriptor: int) -> bool:
+    def _try_enqueue(self, descriptor: int) -> bool:
         """Queue a deleted file for gradual freeing if the limits allow, and return whether it was."""
         try:
             status, disk = os.fstat(descriptor), os.fstatvfs(descriptor)
@@ -82,28 +82,32 @@ class Reclaimer:
             return False
         room_bytes = min(WAITING_BYTES_MAX, disk.f_bavail * disk.f_frsize // FREE_SPACE_FACTOR)
         with self._lock:
-            waiting_bytes = sum(size for _, size in self._waiting) + status.st_size
-            if len(self._waiting) >= WAITING_FILES_MAX or waiting_bytes > room_bytes:
+            waiting_bytes = sum(size for _, size in self._waiting_files) + status.st_size
+            if len(self._waiting_files) >= WAITING_FILES_MAX or waiting_bytes > room_bytes:
                 return False
-            self._waiting.append((descriptor, status.st_size))
-            if len(self._waiting) == 1:
-                self._thread = threading.Thread(target=self._run, name="reclaimer", daemon=True)
+            self._waiting_files.append((descriptor, status.st_size))
+            if len(self._waiting_files) == 1:
+                self._thread = threading.Thread(
+                    target=self._free_waiting_files, name="reclaimer", daemon=True
+                )
                 self._thread.start()
         return True
 
-    def _run(self) -> None:
+    def _free_waiting_files(self) -> None:
         """Free the waiting files in their order, and end when there are none."""
         while True:
-            descriptor, size = self._waiting[0]
+            descriptor, size = self._waiting_files[0]
             # The name is gone, so an error here loses nothing. Closing frees whatever is left.
             with contextlib.suppress(OSError):
-                while (size := size - STEP_BYTES) > 0 and not self._closing.wait(PAUSE_SECONDS):
+                while (size := size - TRUNCATE_STEP_BYTES) > 0 and not self._closing.wait(
+                    PAUSE_SECONDS
+                ):
                     os.ftruncate(descriptor, size)
             with contextlib.suppress(OSError):
                 os.close(descriptor)
             with self._lock:
-                self._waiting.popleft()
-                if not self._waiting:
+                self._waiting_files.popleft()
+                if not self._waiting_files:
                     return
 
 
@@ -111,7 +115,7 @@ def _open_if_large(path: Path) -> int | None:
     """Open a regular file that is larger than one step. Return None for any other, or on an error."""
     try:
         status = path.lstat()
-        if stat.S_ISREG(status.st_mode) and status.st_size > STEP_BYTES:
+        if stat.S_ISREG(status.st_mode) and status.st_size > TRUNCATE_STEP_BYTES:
             return os.open(path, os.O_WRONLY | os.O_NOFOLLOW)
     except OSError:
         pass

@@ -24,14 +24,14 @@ from typing import Protocol
 IOV_MAX = os.sysconf("SC_IOV_MAX")
 """The most buffers that one vectored call accepts (1,024 on Linux)."""
 
-_REFUSED = frozenset({errno.EOPNOTSUPP, errno.EINVAL, errno.ENOSYS})
+_UNSUPPORTED_ERRNOS = frozenset({errno.EOPNOTSUPP, errno.EINVAL, errno.ENOSYS})
 """The errors that mean that a call or a flag is not supported."""
 
 SCRATCH_BYTES = 1 << 20
 """The size of the reusable buffer for reads from the page cache."""
 
 
-class FileCalls(Protocol):
+class FileSyscalls(Protocol):
     """The platform's operations on a file descriptor. Every failure is an OSError."""
 
     def write(self, descriptor: int, buffers: Sequence[bytes], offset: int) -> None:
@@ -54,7 +54,7 @@ class FileCalls(Protocol):
         """Flush the directory's entries to the disk."""
         ...
 
-    def read_at_hand(self, descriptor: int, offset: int, length: int) -> bytes | None:
+    def read_cached(self, descriptor: int, offset: int, length: int) -> bytes | None:
         """Read from the page cache without blocking, or return None if some bytes are not cached.
 
         The result is shorter than `length` only at the end of the file.
@@ -75,7 +75,7 @@ def read_fully(descriptor: int, offset: int, length: int) -> bytes:
     return parts[0] if len(parts) == 1 else b"".join(parts)
 
 
-def gathered(buffers: Sequence[bytes]) -> Sequence[bytes]:
+def coalesce_buffers(buffers: Sequence[bytes]) -> Sequence[bytes]:
     """Return the same bytes in at most IOV_MAX non-empty buffers.
 
     If there are more buffers than that, they are small, and joining neighbours is cheaper than a
@@ -96,7 +96,7 @@ def _write_fully(descriptor: int, buffers: Sequence[bytes], offset: int, flags: 
     A write is short above 2 GiB, after a signal, or when the disk fills up. In the last case the
     next call raises the error.
     """
-    rest: Sequence[bytes | memoryview] = gathered(buffers)
+    rest: Sequence[bytes | memoryview] = coalesce_buffers(buffers)
     end = offset + sum(map(len, rest))
     while rest:
         if flags is None:
@@ -106,10 +106,12 @@ def _write_fully(descriptor: int, buffers: Sequence[bytes], offset: int, flags: 
         if written == 0:
             raise OSError(errno.EIO, "the disk took no bytes of a write")
         offset += written
-        rest = _after(rest, written) if offset < end else ()
+        rest = _unwritten_buffers(rest, written) if offset < end else ()
 
 
-def _after(buffers: Sequence[bytes | memoryview], written: int) -> list[bytes | memoryview]:
+def _unwritten_buffers(
+    buffers: Sequence[bytes | memoryview], written: int
+) -> list[bytes | memoryview]:
     """Return what remains of the buffers after their first `written` bytes."""
     for index, buffer in enumerate(buffers):
         if written < len(buffer):
@@ -125,8 +127,8 @@ def _write_zeros(descriptor: int, size: int) -> None:
         end += os.pwrite(descriptor, bytes(min(SCRATCH_BYTES, size - end)), end)
 
 
-class PortableCalls:
-    """Implements `FileCalls` for platforms other than Linux. It is slower, but equally safe."""
+class PortableSyscalls:
+    """Implements `FileSyscalls` for platforms other than Linux. It is slower, but equally safe."""
 
     def write(self, descriptor: int, buffers: Sequence[bytes], offset: int) -> None:
         _write_fully(descriptor, buffers, offset, None)
@@ -148,7 +150,7 @@ class PortableCalls:
     def sync_directory(self, descriptor: int) -> None:
         self.sync_data(descriptor)
 
-    def read_at_hand(self, descriptor: int, offset: int, length: int) -> bytes | None:
+    def read_cached(self, descriptor: int, offset: int, length: int) -> bytes | None:
         del descriptor, offset, length
         return None
 
@@ -156,28 +158,29 @@ class PortableCalls:
 if sys.platform == "linux":
 
     class LinuxCalls:
-        """Implements `FileCalls` with one system call per operation where possible.
+        """Implements `FileSyscalls` with one system call per operation where possible.
 
-        `read_at_hand` is not thread-safe, so call it only on the event loop's thread.
+        `read_cached` is not thread-safe, so call it only on the event loop's thread.
         """
 
         def __init__(self) -> None:
             self._scratch = bytearray(SCRATCH_BYTES)
             # A Python that was built against old headers, as conda-forge's is, lacks these flags.
-            self._nowait, self._dsync = hasattr(os, "RWF_NOWAIT"), hasattr(os, "RWF_DSYNC")
+            self._supports_nowait = hasattr(os, "RWF_NOWAIT")
+            self._supports_dsync = hasattr(os, "RWF_DSYNC")
 
         def write(self, descriptor: int, buffers: Sequence[bytes], offset: int) -> None:
             _write_fully(descriptor, buffers, offset, None)
 
         def write_durable(self, descriptor: int, buffers: Sequence[bytes], offset: int) -> None:
-            if self._dsync:
+            if self._supports_dsync:
                 try:
                     _write_fully(descriptor, buffers, offset, os.RWF_DSYNC)
                     return
                 except OSError as error:
-                    if error.errno not in _REFUSED:
+                    if error.errno not in _UNSUPPORTED_ERRNOS:
                         raise
-                    self._dsync = False  # The file system or sandbox refuses the flag.
+                    self._supports_dsync = False  # The file system or sandbox refuses the flag.
             _write_fully(descriptor, buffers, offset, None)
             os.fdatasync(descriptor)
 
@@ -185,7 +188,7 @@ if sys.platform == "linux":
             try:
                 os.posix_fallocate(descriptor, 0, size)
             except OSError as error:
-                if error.errno not in _REFUSED:
+                if error.errno not in _UNSUPPORTED_ERRNOS:
                     raise
                 _write_zeros(descriptor, size)  # The file system lacks fallocate.
 
@@ -195,8 +198,8 @@ if sys.platform == "linux":
         def sync_directory(self, descriptor: int) -> None:
             os.fsync(descriptor)
 
-        def read_at_hand(self, descriptor: int, offset: int, length: int) -> bytes | None:
-            if not self._nowait:
+        def read_cached(self, descriptor: int, offset: int, length: int) -> bytes | None:
+            if not self._supports_nowait:
                 return None
             # Reusing the buffer avoids zeroing a new one. Only the bytes read are copied out.
             scratch = self._scratch if length <= SCRATCH_BYTES else bytearray(length)
@@ -206,18 +209,18 @@ if sys.platform == "linux":
                 except BlockingIOError:
                     return None
                 except OSError as error:
-                    if error.errno not in _REFUSED:
+                    if error.errno not in _UNSUPPORTED_ERRNOS:
                         raise
                     # The file system lacks RWF_NOWAIT, so all further reads go to a thread.
-                    self._nowait = False
+                    self._supports_nowait = False
                     return None
                 if got < length and offset + got < os.fstat(descriptor).st_size:
                     return None
                 return bytes(view[:got])
 
 
-def platform_calls() -> FileCalls:
-    """Return the implementation of `FileCalls` for this platform."""
+def platform_syscalls() -> FileSyscalls:
+    """Return the implementation of `FileSyscalls` for this platform."""
     if sys.platform == "linux":
         return LinuxCalls()
-    return PortableCalls()
+    return PortableSyscalls()

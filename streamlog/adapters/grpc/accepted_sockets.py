@@ -24,38 +24,38 @@ from urllib.parse import unquote
 
 from streamlog.model.hosts import is_unspecified
 
-DESCRIPTORS: Final = "/proc/self/fd"
-SLICE_S: Final = 0.002
-_BYTES_RECEIVED: Final = struct.Struct("128xQ")
+DESCRIPTORS_DIRECTORY: Final = "/proc/self/fd"
+TIME_SLICE_S: Final = 0.002
+_TCP_INFO_BYTES_RECEIVED: Final = struct.Struct("128xQ")
 """`tcpi_bytes_received` in `struct tcp_info`, since Linux 4.1."""
-_RESET: Final = struct.pack("ii", 1, 0)
+_LINGER_RESET: Final = struct.pack("ii", 1, 0)
 """The SO_LINGER value that resets a connection. Without it, a writing client would wait for
 minutes.
 """
 
-Peer = tuple[str, int]
+PeerAddress = tuple[str, int]
 """The IP address and port of a client."""
 Item = TypeVar("Item")
 
 
-async def in_slices(items: Iterable[Item]) -> AsyncIterator[Item]:
+async def iterate_in_time_slices(items: Iterable[Item]) -> AsyncIterator[Item]:
     """Yield the items, and let other tasks run after each SLICE_S of work."""
     began_s = time.monotonic()
     for item in items:
         yield item
-        if time.monotonic() - began_s > SLICE_S:
+        if time.monotonic() - began_s > TIME_SLICE_S:
             await asyncio.sleep(0)
             began_s = time.monotonic()
 
 
 @lru_cache(maxsize=4_096)
-def peer_of(uri: str) -> Peer:
+def parse_grpc_peer(uri: str) -> PeerAddress:
     """Parse gRPC's name of a peer, such as "ipv4:127.0.0.1:80". Its "unknown" becomes ("", 0)."""
     host, _, port = unquote(uri).partition(":")[2].rpartition(":")
-    return _plain(host.strip("[]")), int(port or 0)
+    return _normalize_ip_address(host.strip("[]")), int(port or 0)
 
 
-def _plain(host: str) -> str:
+def _normalize_ip_address(host: str) -> str:
     return host.partition("%")[0].removeprefix("::ffff:")
 
 
@@ -66,23 +66,25 @@ class AcceptedSocket:
     descriptor: int
     identity: str
     """The target of the descriptor's link in /proc, in the form "socket:[INODE]"."""
-    peer: Peer
-    found_s: float = field(default_factory=time.monotonic)
+    peer: PeerAddress
+    first_seen_at_s: float = field(default_factory=time.monotonic)
     released_bytes: int = 0
     """How many of the received bytes are known to be no longer in memory."""
 
     def received_bytes(self) -> int:
         """Return the number of bytes received on the connection, or 0 if it is closed."""
-        with suppress(OSError, struct.error), _borrowed(self.descriptor) as seen:
-            info = seen.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _BYTES_RECEIVED.size)
-            if _identity(self.descriptor) == self.identity:
-                return int(_BYTES_RECEIVED.unpack(info)[0])
+        with suppress(OSError, struct.error), _borrow_socket(self.descriptor) as seen:
+            info = seen.getsockopt(
+                socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO_BYTES_RECEIVED.size
+            )
+            if _descriptor_identity(self.descriptor) == self.identity:
+                return int(_TCP_INFO_BYTES_RECEIVED.unpack(info)[0])
         return 0
 
     def shut_down(self) -> None:
         """Shut the connection down. To gRPC it looks as if the client had disconnected."""
         with suppress(OSError), self.duplicate() as same:
-            same.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET)
+            same.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _LINGER_RESET)
             same.shutdown(socket.SHUT_RDWR)
 
     @contextmanager
@@ -93,69 +95,76 @@ class AcceptedSocket:
         """
         duplicate = os.dup(self.descriptor)
         try:
-            if _identity(duplicate) != self.identity:
+            if _descriptor_identity(duplicate) != self.identity:
                 raise ConnectionAbortedError
-            with _borrowed(duplicate) as same:
+            with _borrow_socket(duplicate) as same:
                 yield same
         finally:
             os.close(duplicate)
 
 
-class AcceptedSockets:
+class AcceptedSocketFinder:
     """Finds the sockets that belong to one gRPC listener."""
 
     def __init__(self, hosts: Collection[str], port: int) -> None:
         """Watch the listener that is bound to `port` on the IP addresses in `hosts`."""
-        self._hosts = None if any(map(is_unspecified, hosts)) else set(map(_plain, hosts))
+        self._hosts = (
+            None if any(map(is_unspecified, hosts)) else set(map(_normalize_ip_address, hosts))
+        )
         self._port = port
-        self._seen: dict[str, AcceptedSocket | None] = {}
+        self._sockets_by_identity: dict[str, AcceptedSocket | None] = {}
 
-    async def find(self) -> list[AcceptedSocket]:
+    async def find_connections(self) -> list[AcceptedSocket]:
         """Return the listener's open connections, oldest first. Raises OSError.
 
         A connection is represented by the same object in every call.
         """
         seen: dict[str, AcceptedSocket | None] = {}
-        with os.scandir(DESCRIPTORS) as entries:
-            async for entry in in_slices(entries):
+        with os.scandir(DESCRIPTORS_DIRECTORY) as entries:
+            async for entry in iterate_in_time_slices(entries):
                 with suppress(OSError):  # Closed meanwhile, or not connected.
-                    identity = _identity(descriptor := int(entry.name))
-                    if identity in self._seen:
-                        seen[identity] = self._seen[identity]
+                    identity = _descriptor_identity(descriptor := int(entry.name))
+                    if identity in self._sockets_by_identity:
+                        seen[identity] = self._sockets_by_identity[identity]
                     elif identity.startswith("socket:"):
-                        found = self._accepted(descriptor, identity)
-                        if _identity(descriptor) == identity:
+                        found = self._as_accepted_socket(descriptor, identity)
+                        if _descriptor_identity(descriptor) == identity:
                             seen[identity] = found
-        self._seen = seen
-        return sorted(filter(None, seen.values()), key=lambda each: each.found_s)
+        self._sockets_by_identity = seen
+        return sorted(filter(None, seen.values()), key=lambda each: each.first_seen_at_s)
 
-    def listening(self) -> Iterator[socket.socket]:
+    def listening_sockets(self) -> Iterator[socket.socket]:
         """Yield the listening sockets, which gRPC owns and must not close during the iteration."""
-        with os.scandir(DESCRIPTORS) as entries:
+        with os.scandir(DESCRIPTORS_DIRECTORY) as entries:
             descriptors = [int(entry.name) for entry in entries]
         for descriptor in descriptors:
-            with suppress(OSError), _borrowed(descriptor) as seen:
-                if self._is_here(seen) and seen.getsockopt(socket.SOL_SOCKET, socket.SO_ACCEPTCONN):
+            with suppress(OSError), _borrow_socket(descriptor) as seen:
+                if self._belongs_to_listener(seen) and seen.getsockopt(
+                    socket.SOL_SOCKET, socket.SO_ACCEPTCONN
+                ):
                     yield seen
 
-    def _is_here(self, seen: socket.socket) -> bool:
+    def _belongs_to_listener(self, seen: socket.socket) -> bool:
         local = seen.getsockname()
-        return local[1:2] == (self._port,) and (not self._hosts or _plain(local[0]) in self._hosts)
+        return local[1:2] == (self._port,) and (
+            not self._hosts or _normalize_ip_address(local[0]) in self._hosts
+        )
 
-    def _accepted(self, descriptor: int, identity: str) -> AcceptedSocket | None:
-        with _borrowed(descriptor) as seen:
-            is_here, peer = self._is_here(seen), seen.getpeername()
+    def _as_accepted_socket(self, descriptor: int, identity: str) -> AcceptedSocket | None:
+        with _borrow_socket(descriptor) as seen:
+            is_here = self._belongs_to_listener(seen)
+            peer = seen.getpeername()
         if not is_here:
             return None
-        return AcceptedSocket(descriptor, identity, (_plain(peer[0]), peer[1]))
+        return AcceptedSocket(descriptor, identity, (_normalize_ip_address(peer[0]), peer[1]))
 
 
-def _identity(descriptor: int) -> str:
-    return os.readlink(f"{DESCRIPTORS}/{descriptor}")  # noqa: PTH115 - a Path costs more than the call
+def _descriptor_identity(descriptor: int) -> str:
+    return os.readlink(f"{DESCRIPTORS_DIRECTORY}/{descriptor}")  # noqa: PTH115 - a Path costs more than the call
 
 
 @contextmanager
-def _borrowed(descriptor: int) -> Iterator[socket.socket]:
+def _borrow_socket(descriptor: int) -> Iterator[socket.socket]:
     """Wrap a descriptor in a socket object for the block, without taking ownership of it."""
     # With AF_INET6, Python's address buffer is large enough for both families.
     seen = socket.socket(socket.AF_INET6, socket.SOCK_STREAM, 0, fileno=descriptor)

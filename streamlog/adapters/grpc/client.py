@@ -11,7 +11,7 @@ from replication.ports import CallFailed, StatusCode
 from streamlog.client.connections import grpc_transport
 
 
-async def ask(
+async def call_once(
     address: str, method: str, request: bytes, timeout_ms: float, ca: bytes | None = None
 ) -> bytes:
     """Make a unary call on a new connection, and return the response. Raises CallFailed.

@@ -42,50 +42,52 @@ from typing import Final
 
 from streamlog.adapters.grpc.accepted_sockets import (
     AcceptedSocket,
-    AcceptedSockets,
-    Peer,
-    in_slices,
-    peer_of,
+    AcceptedSocketFinder,
+    PeerAddress,
+    iterate_in_time_slices,
+    parse_grpc_peer,
 )
 from streamlog.adapters.grpc.options import CALLS_MAX
 from streamlog.cluster.calls import to_call_failed
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.model.log_limit import LogLimit
-from streamlog.model.shares import Shares, ceiling, limit_within
+from streamlog.model.log_limit import LogRateLimiter
+from streamlog.model.shares import SharedLimit, limit_for_hard_maximum, limit_with_reserve
 
 ANONYMOUS_BYTES_MAX: Final = 16 << 20
-CALL_BYTES: Final = 16 << 10
+BYTES_PER_OPEN_CALL: Final = 16 << 10
 """The memory that each open anonymous call is assumed to use.
 
 This limits anonymous calls to about a tenth of CALLS_MAX.
 """
-CALLS_WITH_LOGINS_MAX: Final = ceiling(CALLS_MAX) + ANONYMOUS_BYTES_MAX // CALL_BYTES
+CALLS_WITH_LOGINS_MAX: Final = (
+    limit_with_reserve(CALLS_MAX) + ANONYMOUS_BYTES_MAX // BYTES_PER_OPEN_CALL
+)
 """The most concurrent calls at a listener with logins, for users and anonymous callers together."""
 ANONYMOUS_IDLE_S: Final = 60.0
-SWEEP_S: Final = (1.0, 10.0)
+SWEEP_PAUSE_RANGE_S: Final = (1.0, 10.0)
 """The shortest and longest pause between sweeps. Within that range, sweeps take 1% of the time."""
-ACTIVE_SHARE: Final = 0.05
+ACTIVE_SWEEP_TIME_SHARE: Final = 0.05
 """The fraction of the event loop's time that sweeps may take while anonymous callers are active."""
-POLL_S: Final = 0.01
-GROWTH_BYTES: Final = 8 << 20
+ACTIVE_SWEEP_PAUSE_S_MIN: Final = 0.01
+SWEEP_AT_GROWTH_BYTES: Final = 8 << 20
 
 _LOG = logging.getLogger(__name__)
 
 
 @dataclass(slots=True)
-class Caller:
+class ConnectionCaller:
     """What is known about the client of one connection: its login and its recent calls."""
 
-    authenticated: bool = False
+    is_authenticated: bool = False
     anonymous_calls: int = 0
     """The number of open calls that have no known user."""
-    called_s: float = 0.0
-    succeeded_s: float = 0.0
+    last_call_at_s: float = 0.0
+    last_success_at_s: float = 0.0
     user: str = ""
     """The user who made the first call with valid credentials."""
 
 
-class ConnectionLimits:
+class GrpcConnectionLimiter:
     """Enforces the limits on the connections and calls of one gRPC listener."""
 
     def __init__(
@@ -102,160 +104,193 @@ class ConnectionLimits:
         A `per_address` of 0 means no limit. For `spared_ms`, a new connection is exempt from the limits
         on the number of connections.
         """
-        self._listener, self._logins = listener, logins
-        self._anonymous_max, self._per_address = connections_max // 2, per_address
-        self._user_connections_limit = limit_within(connections_max)
-        self._user_calls = Shares(CALLS_MAX)
-        self._spared_s = spared_ms / 1_000
-        self._callers: dict[Peer, Caller] = {}
+        self._listener_name = listener
+        self._requires_login = logins
+        self._anonymous_max = connections_max // 2
+        self._per_address_max = per_address
+        self._user_connections_limit = limit_for_hard_maximum(connections_max)
+        self._user_calls = SharedLimit(CALLS_MAX)
+        self._grace_period_s = spared_ms / 1_000
+        self._callers: dict[PeerAddress, ConnectionCaller] = {}
         self._anonymous_calls = 0
-        self._active = asyncio.Event()
-        self._log_limit = LogLimit(time.monotonic)
+        self._anonymous_activity = asyncio.Event()
+        self._log_limit = LogRateLimiter(time.monotonic)
 
-    def caller(self, peer: str) -> Caller:
+    def note_call(self, peer: str) -> ConnectionCaller:
         """Record that a call begins, and return the state of its connection.
 
         `peer` is gRPC's name for the client's address.
         """
-        if (caller := self._callers.get(key := peer_of(peer))) is None:
-            caller = self._callers[key] = Caller()
-        caller.called_s = time.monotonic()
+        if (caller := self._callers.get(key := parse_grpc_peer(peer))) is None:
+            caller = self._callers[key] = ConnectionCaller()
+        caller.last_call_at_s = time.monotonic()
         return caller
 
     @contextmanager
-    def anonymous_call(self, caller: Caller) -> Iterator[None]:
+    def count_anonymous_call(self, caller: ConnectionCaller) -> Iterator[None]:
         """Count a call as anonymous for the duration of the block."""
         caller.anonymous_calls += 1
         self._anonymous_calls += 1
-        self._active.set()
+        self._anonymous_activity.set()
         try:
             yield
-            caller.succeeded_s = time.monotonic()
+            caller.last_success_at_s = time.monotonic()
         finally:
             caller.anonymous_calls -= 1
             self._anonymous_calls -= 1
 
-    def user_call(self, user: str) -> AbstractContextManager[None]:
+    def count_user_call(self, user: str) -> AbstractContextManager[None]:
         """Return a context that counts a call of this user. Raises CallFailed if it has no room."""
         calls = self._user_calls
-        if not calls.fits(user):
-            why = f"{calls.used:,} calls are under way at this listener{calls.explain(user)}"
+        if not calls.may_take(user):
+            why = (
+                f"{calls.used:,} calls are under way at this listener{calls.explain_refusal(user)}"
+            )
             raise to_call_failed(StreamlogError(Reason.OVERLOADED, why, retry_after_ms=1_000))
         return calls.holding(user)
 
-    async def enforce(self, sockets: AcceptedSockets) -> None:
+    async def enforce(self, sockets: AcceptedSocketFinder) -> None:
         """Sweep the sockets until cancelled. Return immediately if no limit applies."""
-        least_s, longest_s = SWEEP_S
-        while self._logins or self._per_address:
-            began_s, used_s = time.monotonic(), time.thread_time()
+        least_s, longest_s = SWEEP_PAUSE_RANGE_S
+        while self._requires_login or self._per_address_max:
+            began_s = time.monotonic()
+            used_s = time.thread_time()
             try:
-                await self._sweep(await sockets.find(), began_s)
+                await self._close_excess_connections(await sockets.find_connections(), began_s)
                 cost_s = time.thread_time() - used_s
                 with suppress(TimeoutError):
                     async with asyncio.timeout(min(longest_s, max(least_s, 100 * cost_s))):
-                        await self._urgent(began_s + cost_s / ACTIVE_SHARE)
+                        await self._wait_for_urgent_sweep(
+                            began_s + cost_s / ACTIVE_SWEEP_TIME_SHARE
+                        )
             except OSError as error:
                 if self._log_limit.allows("", reason := str(error)):
                     _LOG.error("connection_limits_failed", extra={"reason": reason})
                 await asyncio.sleep(least_s)
 
-    async def _urgent(self, affordable_s: float) -> None:
+    async def _wait_for_urgent_sweep(self, affordable_s: float) -> None:
         """Wait until an early sweep is needed because anonymous callers are active.
 
         The wait ends once the monotonic time `affordable_s` has come, or sooner if memory grows.
         """
-        allowed_bytes = self._memory_bytes() + GROWTH_BYTES
+        allowed_bytes = self._memory_bytes() + SWEEP_AT_GROWTH_BYTES
         while True:
             if not self._anonymous_calls:
-                await self._active.wait()
-            self._active.clear()
-            await asyncio.sleep(POLL_S)
+                await self._anonymous_activity.wait()
+            self._anonymous_activity.clear()
+            await asyncio.sleep(ACTIVE_SWEEP_PAUSE_S_MIN)
             if time.monotonic() >= affordable_s or self._memory_bytes() > allowed_bytes:
                 return
 
     def _memory_bytes(self) -> int:
         resident_pages = int(Path("/proc/self/statm").read_bytes().split()[1])
-        return resident_pages * mmap.PAGESIZE + self._anonymous_calls * CALL_BYTES
+        return resident_pages * mmap.PAGESIZE + self._anonymous_calls * BYTES_PER_OPEN_CALL
 
-    async def _sweep(self, sockets: list[AcceptedSocket], began_s: float) -> None:
+    async def _close_excess_connections(
+        self, sockets: list[AcceptedSocket], began_s: float
+    ) -> None:
         peers = {each.peer for each in sockets}
         # Keep callers that arrived during the search, which may have missed their sockets.
         self._callers = {
             peer: caller
             for peer, caller in self._callers.items()
-            if peer in peers or caller.called_s >= began_s
+            if peer in peers or caller.last_call_at_s >= began_s
         }
-        silent = Caller(authenticated=not self._logins)
+        silent = ConnectionCaller(is_authenticated=not self._requires_login)
         left = {each: self._callers.get(each.peer, silent) for each in sockets}
 
         async def close(over: Iterable[AcceptedSocket], reason: str) -> None:
-            async for each in in_slices(list(over)):
+            async for each in iterate_in_time_slices(list(over)):
                 del left[each]
                 each.shut_down()
                 if self._log_limit.allows(host := each.peer[0], reason):
                     _LOG.warning(
                         "connection_closed",
-                        extra={"listener": self._listener, "peer": host, "reason": reason},
+                        extra={"listener": self._listener_name, "peer": host, "reason": reason},
                     )
 
-        too_large = _heaviest(await _held_bytes(left), ANONYMOUS_BYTES_MAX)
+        too_large = _heaviest_sockets_over_limit(
+            await _estimate_anonymous_bytes(left), ANONYMOUS_BYTES_MAX
+        )
         await close(too_large, "too many bytes or calls before a login")
-        await close(_idle(left, began_s - ANONYMOUS_IDLE_S), "no login in time")
-        left = {each: left[each] for each in left if each.found_s <= began_s - self._spared_s}
-        anonymous = {each: 1 for each, caller in left.items() if not caller.authenticated}
-        await close(_heaviest(anonymous, self._anonymous_max), "too many without a login")
-        over_share = _over_share(left, self._user_connections_limit)
+        await close(_idle_anonymous_sockets(left, began_s - ANONYMOUS_IDLE_S), "no login in time")
+        left = {
+            each: left[each]
+            for each in left
+            if each.first_seen_at_s <= began_s - self._grace_period_s
+        }
+        anonymous = {each: 1 for each, caller in left.items() if not caller.is_authenticated}
+        await close(
+            _heaviest_sockets_over_limit(anonymous, self._anonymous_max), "too many without a login"
+        )
+        over_share = _sockets_over_user_share(left, self._user_connections_limit)
         await close(over_share, "its user has used up its share of open.connections")
-        if self._per_address:
-            await close(_surplus(left, self._per_address), "over open.connections.per.address")
+        if self._per_address_max:
+            await close(
+                _sockets_over_address_limit(left, self._per_address_max),
+                "over open.connections.per.address",
+            )
 
 
-async def _held_bytes(callers: Mapping[AcceptedSocket, Caller]) -> dict[AcceptedSocket, int]:
+async def _estimate_anonymous_bytes(
+    callers: Mapping[AcceptedSocket, ConnectionCaller],
+) -> dict[AcceptedSocket, int]:
     """Estimate the memory that each anonymous connection uses.
 
     The estimate is the input since the connection last had no open call, plus a charge for each call.
     """
     held: dict[AcceptedSocket, int] = {}
-    async for each, caller in in_slices(callers.items()):
-        if not caller.authenticated and (received := each.received_bytes()):
-            held[each] = received - each.released_bytes + caller.anonymous_calls * CALL_BYTES
+    async for each, caller in iterate_in_time_slices(callers.items()):
+        if not caller.is_authenticated and (received := each.received_bytes()):
+            held[each] = (
+                received - each.released_bytes + caller.anonymous_calls * BYTES_PER_OPEN_CALL
+            )
             if not caller.anonymous_calls:
                 each.released_bytes = received
     return held
 
 
-def _idle(callers: Mapping[AcceptedSocket, Caller], since_s: float) -> Iterator[AcceptedSocket]:
+def _idle_anonymous_sockets(
+    callers: Mapping[AcceptedSocket, ConnectionCaller], since_s: float
+) -> Iterator[AcceptedSocket]:
     for each, caller in callers.items():
-        if not caller.authenticated and max(each.found_s, caller.succeeded_s) < since_s:
+        if (
+            not caller.is_authenticated
+            and max(each.first_seen_at_s, caller.last_success_at_s) < since_s
+        ):
             yield each
 
 
-def _surplus(
-    callers: Mapping[AcceptedSocket, Caller], per_address: int
+def _sockets_over_address_limit(
+    callers: Mapping[AcceptedSocket, ConnectionCaller], per_address: int
 ) -> Iterator[AcceptedSocket]:
     """Yield the connections beyond their address's limit. Authenticated ones are kept first."""
     counts: Counter[str] = Counter()
-    for each in sorted(callers, key=lambda each: not callers[each].authenticated):
+    for each in sorted(callers, key=lambda each: not callers[each].is_authenticated):
         counts[each.peer[0]] += 1
         if counts[each.peer[0]] > per_address:
             yield each
 
 
-def _over_share(callers: Mapping[AcceptedSocket, Caller], limit: int) -> Iterator[AcceptedSocket]:
+def _sockets_over_user_share(
+    callers: Mapping[AcceptedSocket, ConnectionCaller], limit: int
+) -> Iterator[AcceptedSocket]:
     """Yield the connections that exceeded their user's share when they arrived."""
     if len(callers) <= limit:
         return
-    shares = Shares(limit)
-    for each in sorted(callers, key=lambda each: each.found_s):
+    shares = SharedLimit(limit)
+    for each in sorted(callers, key=lambda each: each.first_seen_at_s):
         if not (user := callers[each].user):
             continue
-        if shares.fits(user):
+        if shares.may_take(user):
             shares.take(user)
         else:
             yield each
 
 
-def _heaviest(weights: Mapping[AcceptedSocket, int], limit: int) -> Iterator[AcceptedSocket]:
+def _heaviest_sockets_over_limit(
+    weights: Mapping[AcceptedSocket, int], limit: int
+) -> Iterator[AcceptedSocket]:
     """Yield connections to close until the remaining weights are within the limit.
 
     The address with the largest total weight comes first, and within it the heaviest connection.

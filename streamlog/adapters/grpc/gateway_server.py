@@ -19,11 +19,11 @@ import grpc.aio
 
 from replication.background import start_background
 from replication.ports import CallFailed
-from replication.tasks import end
-from streamlog.adapters.grpc.accepted_sockets import AcceptedSockets
-from streamlog.adapters.grpc.connection_limits import CALLS_WITH_LOGINS_MAX, ConnectionLimits
+from replication.tasks import cancel_and_wait
+from streamlog.adapters.grpc.accepted_sockets import AcceptedSocketFinder
+from streamlog.adapters.grpc.connection_limits import CALLS_WITH_LOGINS_MAX, GrpcConnectionLimiter
 from streamlog.adapters.grpc.options import CALLS_MAX, server_options
-from streamlog.adapters.grpc.server import probe, server_credentials, split_address
+from streamlog.adapters.grpc.server import probe_bind_address, server_credentials, split_address
 from streamlog.adapters.http.certificate import HttpsCertificate
 
 CONNECTIONS_MAX: Final = 5_000
@@ -33,20 +33,20 @@ REQUEST_BYTES_MAX: Final = 16 << 20
 It is above the handlers' own limits, so that most oversized requests get a handler's clearer error.
 """
 HANDSHAKE_TIMEOUT_MS: Final = 10_000
-STOP_S: Final = 2.0
+STOP_GRACE_S: Final = 2.0
 """How long open calls may continue after a stop. It is short because streams never end."""
 
 _Context = grpc.aio.ServicerContext[Any, Any]
-Admit = Callable[[_Context], Awaitable[str]]
+CallAuthenticator = Callable[[_Context], Awaitable[str]]
 """A function that authenticates a call. It returns the caller's principal, or aborts the call."""
 
 
 @asynccontextmanager
-async def serving(
+async def serving_grpc_gateway(
     handlers: Sequence[grpc.GenericRpcHandler],
     address: str,
     tls: tuple[Path, Path] | None,
-    admit: Admit,
+    admit: CallAuthenticator,
     connections_max: int,
 ) -> AsyncIterator[int]:
     """Serve for the duration of the block, and yield the port. `tls` is a certificate and its key.
@@ -55,13 +55,13 @@ async def serving(
         OSError: The address cannot be bound.
         CommandFailed: The certificate cannot be used.
     """
-    hosts = await probe(address, *split_address(address))
+    hosts = await probe_bind_address(address, *split_address(address))
     certificate = HttpsCertificate(*tls, for_grpc=True) if tls else None
     options = dict(server_options(REQUEST_BYTES_MAX, connections_max, HANDSHAKE_TIMEOUT_MS))
     # Other brokers' clients may compress their requests, and the handlers bound their responses.
     del options["grpc.compression_enabled_algorithms_bitset"]
     del options["grpc.max_send_message_length"]
-    limits = ConnectionLimits(
+    limits = GrpcConnectionLimiter(
         "gateway",
         logins=bool(tls),
         connections_max=connections_max,
@@ -69,7 +69,9 @@ async def serving(
         spared_ms=HANDSHAKE_TIMEOUT_MS,
     )
     server = grpc.aio.server(
-        handlers=[_Admitting(each, admit, limits) if tls else each for each in handlers],
+        handlers=[
+            _AuthenticatingHandler(each, admit, limits) if tls else each for each in handlers
+        ],
         options=list(options.items()),
         maximum_concurrent_rpcs=CALLS_WITH_LOGINS_MAX if tls else CALLS_MAX,
     )
@@ -77,55 +79,60 @@ async def serving(
         if certificate is None:
             port = server.add_insecure_port(address)
         else:
-            port = server.add_secure_port(address, server_credentials(lambda: certificate.pair))
+            port = server.add_secure_port(address, server_credentials(lambda: certificate.key_pair))
     except RuntimeError as error:
         raise OSError(errno.EADDRINUSE, "the address cannot be bound", address) from error
     async with AsyncExitStack() as stack:
         await server.start()
-        stack.push_async_callback(server.stop, STOP_S)
+        stack.push_async_callback(server.stop, STOP_GRACE_S)
         if certificate is not None:
             for work, name in (
                 (certificate.keep_current(), "reload of the certificate"),
-                (limits.enforce(AcceptedSockets(hosts, port)), "watch of connections"),
+                (limits.enforce(AcceptedSocketFinder(hosts, port)), "watch of connections"),
             ):
-                stack.push_async_callback(end, start_background(work, name))
+                stack.push_async_callback(cancel_and_wait, start_background(work, name))
         yield port
 
 
-class _Admitting(grpc.GenericRpcHandler):
+class _AuthenticatingHandler(grpc.GenericRpcHandler):
     """Wraps a gRPC handler so that each call is authenticated and counted against its user's share."""
 
     def __init__(
-        self, inner: grpc.GenericRpcHandler, admit: Admit, limits: ConnectionLimits
+        self, inner: grpc.GenericRpcHandler, admit: CallAuthenticator, limits: GrpcConnectionLimiter
     ) -> None:
-        self._inner, self._admit, self._limits = inner, admit, limits
+        self._inner = inner
+        self._authenticate = admit
+        self._limits = limits
 
     def service(self, handler_call_details: grpc.HandlerCallDetails) -> Any:
         if (method := self._inner.service(handler_call_details)) is None:
             return None
-        call = partial(self._call, method)
+        call = partial(self._authenticate_and_run, method)
         codecs = method.request_deserializer, method.response_serializer
         if method.response_streaming:
             return grpc.stream_stream_rpc_method_handler(call, *codecs)
         return grpc.stream_unary_rpc_method_handler(call, *codecs)
 
-    async def _call(self, method: Any, requests: object, context: _Context) -> object:
-        caller = self._limits.caller(context.peer())
-        if caller.authenticated:
-            user = await self._admit(context)
+    async def _authenticate_and_run(
+        self, method: Any, requests: object, context: _Context
+    ) -> object:
+        caller = self._limits.note_call(context.peer())
+        if caller.is_authenticated:
+            user = await self._authenticate(context)
         else:
-            with self._limits.anonymous_call(caller):
-                user = await self._admit(context)
-            caller.authenticated, caller.user = True, user
+            with self._limits.count_anonymous_call(caller):
+                user = await self._authenticate(context)
+            caller.is_authenticated = True
+            caller.user = user
         try:
-            counted = self._limits.user_call(user)
+            counted = self._limits.count_user_call(user)
         except CallFailed as refusal:
             await context.abort(grpc.StatusCode.RESOURCE_EXHAUSTED, refusal.message)
         with counted:
-            return await _run(method, requests, context)
+            return await _run_method(method, requests, context)
 
 
-async def _run(method: Any, requests: object, context: _Context) -> object:
+async def _run_method(method: Any, requests: object, context: _Context) -> object:
     """Run a method of any of gRPC's four kinds on a call that was accepted as a stream."""
     if method.request_streaming:
         result = (method.stream_stream or method.stream_unary)(requests, context)

@@ -27,28 +27,32 @@ from functools import partial
 from typing import Final
 from urllib.parse import unquote
 
-from streamlog.adapters.grpc.accepted_sockets import peer_of
-from streamlog.model.log_limit import LogLimit
+from streamlog.adapters.grpc.accepted_sockets import parse_grpc_peer
+from streamlog.model.log_limit import LogRateLimiter
 
-VERBOSITY: Final = "GRPC_VERBOSITY"
-STANDARD_ERROR: Final = 2
+VERBOSITY_VARIABLE: Final = "GRPC_VERBOSITY"
+STDERR_DESCRIPTOR: Final = 2
 LINE_CHARACTERS_MAX: Final = 1 << 16
 STOP_TIMEOUT_S: Final = 1.0
-FIRST_CALL_S: Final = 2.0
-_OF_GRPC = re.compile(r"[IWE]\d{4} |WARNING: All log messages before absl")
-_TRACE: Final = "=== Source Location Trace: ==="
+FIRST_CALL_PERIOD_S: Final = 2.0
+_GRPC_LOG_LINE = re.compile(r"[IWE]\d{4} |WARNING: All log messages before absl")
+_TRACE_MARKER: Final = "=== Source Location Trace: ==="
 _SOURCE_LOCATION = re.compile(r"\S+:\d+$")
-_HANDSHAKE = re.compile(r"\] Handshake failed with .*OPENSSL_internal:(\w+)(?:: (.{1,100}))?")
-_ABANDONED = re.compile(r"Handshake read failed.*endpoint_peer_address=ipv[46]:([^,} ]+):\d+")
+_HANDSHAKE_FAILED_LINE = re.compile(
+    r"\] Handshake failed with .*OPENSSL_internal:(\w+)(?:: (.{1,100}))?"
+)
+_HANDSHAKE_ABANDONED_LINE = re.compile(
+    r"Handshake read failed.*endpoint_peer_address=ipv[46]:([^,} ]+):\d+"
+)
 """Matches the log line for a client that disconnects during the handshake without an alert.
 
 That is the only sign of a gRPC client that does not trust the CA.
 """
-_ACCEPTED = re.compile(
+_HANDSHAKE_DONE_LINE = re.compile(
     r"error=OK .*auth_context=.*local_address=[^,]+:(\d+), .*peer_address=([^,]+), .*server_credentials="
 )
-_CONNECTED = re.compile(r"adding handshaker .* at index 0")
-_MEANINGS: Final = {
+_NEW_CONNECTION_LINE = re.compile(r"adding handshaker .* at index 0")
+_OPENSSL_ERROR_TEXTS: Final = {
     "WRONG_VERSION_NUMBER": "the other side speaks clear text",
     "HTTP_REQUEST": "the other side speaks clear text",
     "BAD_PACKET_LENGTH": "the client broke off; it may not trust the CA of tls.cert.file",
@@ -57,58 +61,60 @@ _MEANINGS: Final = {
 _LOG = logging.getLogger(__name__)
 
 
-class FirstCalls:
+class SilentConnectionDetector:
     """Finds connections that finish their handshake but make no call.
 
     Three threads use it. A peer is identified by gRPC's name for its address.
     """
 
     def __init__(self) -> None:
-        self._accepted: deque[dict[str, int]] = deque([{}, {}], maxlen=2)
+        self._accepted_by_period: deque[dict[str, int]] = deque([{}, {}], maxlen=2)
         # Keep an extra period on each side, as a call can arrive before its connection's log line.
-        self._called: deque[set[str]] = deque(maxlen=4)
+        self._callers_by_period: deque[set[str]] = deque(maxlen=4)
 
-    def accepted(self, peer: str, port: int) -> None:
+    def on_handshake_done(self, peer: str, port: int) -> None:
         """Record that a connection has finished its handshake, so a call should follow."""
-        self._accepted[-1][peer] = port
+        self._accepted_by_period[-1][peer] = port
 
-    def called(self, peer: str) -> None:
+    def on_call(self, peer: str) -> None:
         """Record a call from the peer. Calls before the first period are ignored."""
-        if self._called:
-            self._called[-1].add(peer)
+        if self._callers_by_period:
+            self._callers_by_period[-1].add(peer)
 
-    def next_period(self) -> list[tuple[str, int]]:
+    def start_next_period(self) -> list[tuple[str, int]]:
         """Start a new period, and return the host and port of each connection that was silent for one.
 
         Commands probe a port before they connect. A silent connection is therefore ignored if the
         next connection from the same host makes a call.
         """
-        self._called.append(set())
-        due, newer = (each.copy() for each in self._accepted)
-        self._accepted.append({})
-        silent, next_calls = [], dict[str, bool]()
+        self._callers_by_period.append(set())
+        due, newer = (each.copy() for each in self._accepted_by_period)
+        self._accepted_by_period.append({})
+        silent = []
+        next_calls = dict[str, bool]()
         for peer, port in reversed((due | newer).items()):
-            host, calls = peer_of(peer)[0], any(peer in each for each in self._called)
+            host = parse_grpc_peer(peer)[0]
+            calls = any(peer in each for each in self._callers_by_period)
             if peer in due and not (calls or next_calls.get(host)):
                 silent.append((host, port))
             next_calls[host] = calls
         return silent
 
 
-FIRST_CALLS: Final = FirstCalls()
+SILENT_CONNECTIONS: Final = SilentConnectionDetector()
 """The process's only detector of silent connections. It is global because standard error is global."""
 
 
-class Connections:
+class NewConnectionNotifier:
     """Notifies tasks on the event loop when gRPC accepts a new connection."""
 
     def __init__(self) -> None:
-        self.are_reported = False
+        self.is_active = False
         """Whether new connections are being reported, which is the case while gRPC's log is read."""
         self._wakers: list[Callable[[], object]] = []
 
     @contextmanager
-    def watched(self) -> Iterator[asyncio.Event]:
+    def subscribe(self) -> Iterator[asyncio.Event]:
         """Provide an event that each new connection sets."""
         connected = asyncio.Event()
         wake = partial(asyncio.get_running_loop().call_soon_threadsafe, connected.set)
@@ -118,64 +124,71 @@ class Connections:
         finally:
             self._wakers.remove(wake)
 
-    def report(self) -> None:
+    def notify_subscribers(self) -> None:
         """Set the event of every subscriber. The thread that reads gRPC's log calls this."""
         for wake in self._wakers.copy():
             with suppress(RuntimeError):  # The loop was closed a moment ago.
                 wake()
 
 
-CONNECTIONS: Final = Connections()
+NEW_CONNECTIONS: Final = NewConnectionNotifier()
 
 
 @contextmanager
-def handshake_failures_logged() -> Iterator[None]:
+def logging_handshake_failures() -> Iterator[None]:
     """Log failed handshakes within the block, which must begin before gRPC is first used.
 
     If the user has set GRPC_VERBOSITY, this does nothing, and gRPC's own lines appear instead.
     """
-    if os.environ.get(VERBOSITY, "NONE") != "NONE":
+    if os.environ.get(VERBOSITY_VARIABLE, "NONE") != "NONE":
         yield
         return
-    os.environ[VERBOSITY] = "INFO"
+    os.environ[VERBOSITY_VARIABLE] = "INFO"
     os.environ["GRPC_TRACE"] = "handshaker"
     source, sink = os.pipe()
     os.set_blocking(sink, False)  # Losing a line is better than blocking a gRPC thread.
     # This stays open for crash reports, because output in the pipe is lost in a crash.
-    output = os.fdopen(os.dup(STANDARD_ERROR), "w", 1, errors="backslashreplace", closefd=False)
+    output = os.fdopen(os.dup(STDERR_DESCRIPTOR), "w", 1, errors="backslashreplace", closefd=False)
     faulthandler.enable(output)
-    os.dup2(sink, STANDARD_ERROR)
+    os.dup2(sink, STDERR_DESCRIPTOR)
     os.close(sink)
-    reader = threading.Thread(target=_read, args=(source,), name="grpc-log", daemon=True)
+    reader = threading.Thread(target=_read_grpc_log, args=(source,), name="grpc-log", daemon=True)
     stopped = threading.Event()
     with redirect_stderr(output):
         reader.start()
-        threading.Thread(target=_watch, args=(stopped,), name="grpc-calls", daemon=True).start()
-        CONNECTIONS.are_reported = True
+        threading.Thread(
+            target=_log_silent_connections, args=(stopped,), name="grpc-calls", daemon=True
+        ).start()
+        NEW_CONNECTIONS.is_active = True
         try:
             yield
         finally:
-            CONNECTIONS.are_reported = False
+            NEW_CONNECTIONS.is_active = False
             stopped.set()
-            os.dup2(output.fileno(), STANDARD_ERROR)
+            os.dup2(output.fileno(), STDERR_DESCRIPTOR)
             reader.join(STOP_TIMEOUT_S)
 
 
-def _read(source: int) -> None:
-    limit, abandoned = LogLimit(time.monotonic), LogLimit(time.monotonic)
+def _read_grpc_log(source: int) -> None:
+    limit = LogRateLimiter(time.monotonic)
+    abandoned = LogRateLimiter(time.monotonic)
     with os.fdopen(source, errors="replace") as lines:
         for line in _without_traces(iter(partial(lines.readline, LINE_CHARACTERS_MAX), "")):
-            if not _OF_GRPC.match(line):
+            if not _GRPC_LOG_LINE.match(line):
                 if limit.allows("", ""):
                     _LOG.warning("native_output", extra={"line": line.strip()[:300]})
-            elif (failed := _HANDSHAKE.search(line)) and limit.allows("", _reason(failed)):
-                _LOG.warning("tls_handshake_failed", extra={"reason": _reason(failed)})
-            elif (left := _ABANDONED.search(line)) and abandoned.allows(left[1], ""):
+            elif (failed := _HANDSHAKE_FAILED_LINE.search(line)) and limit.allows(
+                "", _handshake_failure_text(failed)
+            ):
+                _LOG.warning(
+                    "tls_handshake_failed", extra={"reason": _handshake_failure_text(failed)}
+                )
+            elif (left := _HANDSHAKE_ABANDONED_LINE.search(line)) and abandoned.allows(left[1], ""):
                 _LOG.info("tls_handshake_abandoned", extra={"peer": unquote(left[1])})
-            elif accepted := _ACCEPTED.search(line):
-                FIRST_CALLS.accepted(accepted[2], int(accepted[1]))
-            elif _CONNECTED.search(line):
-                CONNECTIONS.report()
+            elif accepted := _HANDSHAKE_DONE_LINE.search(line):
+                SILENT_CONNECTIONS.on_handshake_done(accepted[2], int(accepted[1]))
+            elif _NEW_CONNECTION_LINE.search(line):
+                NEW_CONNECTIONS.notify_subscribers()
 
 
 def _without_traces(lines: Iterable[str]) -> Iterator[str]:
@@ -184,12 +197,14 @@ def _without_traces(lines: Iterable[str]) -> Iterator[str]:
     A trace cuts a line in two. The first part is yielded at once, because nothing announces a trace.
     If there is text after the trace, the whole line is yielded as well.
     """
-    start, in_trace = "", False
+    start = ""
+    in_trace = False
     for line in lines:
-        if line.startswith(_TRACE):
+        if line.startswith(_TRACE_MARKER):
             in_trace = True
-        elif not in_trace or _OF_GRPC.match(line):
-            start, in_trace = line, False
+        elif not in_trace or _GRPC_LOG_LINE.match(line):
+            start = line
+            in_trace = False
             yield line
         elif not _SOURCE_LOCATION.match(line):
             in_trace = False
@@ -197,19 +212,19 @@ def _without_traces(lines: Iterable[str]) -> Iterator[str]:
                 yield start.rstrip() + line
 
 
-def _watch(stopped: threading.Event) -> None:
-    limit = LogLimit(time.monotonic)
+def _log_silent_connections(stopped: threading.Event) -> None:
+    limit = LogRateLimiter(time.monotonic)
     while not stopped.is_set():
-        for host, port in FIRST_CALLS.next_period():
+        for host, port in SILENT_CONNECTIONS.start_next_period():
             if limit.allows(host, str(port)):
                 hint = "TLS at a clear-text listener, another protocol, or a probe of the port"
                 _LOG.info(
                     "connection_without_call", extra={"peer": host, "port": port, "hint": hint}
                 )
-        stopped.wait(FIRST_CALL_S)
+        stopped.wait(FIRST_CALL_PERIOD_S)
 
 
-def _reason(failed: re.Match[str]) -> str:
+def _handshake_failure_text(failed: re.Match[str]) -> str:
     code, detail = failed.groups()
-    reason = _MEANINGS.get(code, code.lower().replace("_", " "))
+    reason = _OPENSSL_ERROR_TEXTS.get(code, code.lower().replace("_", " "))
     return f"{reason}: {detail}" if detail and code == "CERTIFICATE_VERIFY_FAILED" else reason

@@ -30,24 +30,24 @@ METADATA_BYTES_MAX = 64 << 10
 KEEPALIVE_INTERVAL_MS = 10_000
 KEEPALIVE_TIMEOUT_MS = 5_000
 PING_INTERVAL_MIN_MS = 5_000
-IDENTITY_ONLY = 1
+NO_COMPRESSION_BITSET = 1
 """The bit set of compression algorithms that allows only uncompressed messages."""
 
-Options = tuple[tuple[str, int | str], ...]
+GrpcOptions = tuple[tuple[str, int | str], ...]
 
 
 def server_options(
     message_bytes_max: int,
     connections_max: int = CONNECTIONS_MAX,
     handshake_timeout_ms: int = HANDSHAKE_TIMEOUT_MS,
-) -> Options:
+) -> GrpcOptions:
     """Return the gRPC options for a server whose messages have at most `message_bytes_max` bytes."""
     return (
         ("grpc.max_receive_message_length", message_bytes_max + MESSAGE_SLACK_BYTES),
         ("grpc.max_send_message_length", message_bytes_max + MESSAGE_SLACK_BYTES),
         ("grpc.max_metadata_size", METADATA_BYTES_MAX),
         ("grpc.absolute_max_metadata_size", METADATA_BYTES_MAX + (8 << 10)),
-        ("grpc.compression_enabled_algorithms_bitset", IDENTITY_ONLY),
+        ("grpc.compression_enabled_algorithms_bitset", NO_COMPRESSION_BITSET),
         ("grpc.keepalive_time_ms", KEEPALIVE_INTERVAL_MS),
         ("grpc.keepalive_timeout_ms", KEEPALIVE_TIMEOUT_MS),
         ("grpc.keepalive_permit_without_calls", 1),

@@ -26,8 +26,8 @@ import grpc.aio
 from replication.background import start_background
 from replication.ports import (
     ANONYMOUS,
-    Call,
     CallFailed,
+    IncomingCall,
     Principal,
     PrincipalKind,
     ServerStream,
@@ -35,22 +35,22 @@ from replication.ports import (
     StatusCode,
     UnaryHandler,
 )
-from streamlog.adapters.grpc.accepted_sockets import AcceptedSockets
-from streamlog.adapters.grpc.connection_limits import CALLS_WITH_LOGINS_MAX, ConnectionLimits
-from streamlog.adapters.grpc.handshake_log import FIRST_CALLS
+from streamlog.adapters.grpc.accepted_sockets import AcceptedSocketFinder
+from streamlog.adapters.grpc.connection_limits import CALLS_WITH_LOGINS_MAX, GrpcConnectionLimiter
+from streamlog.adapters.grpc.handshake_log import SILENT_CONNECTIONS
 from streamlog.adapters.grpc.options import (
     CALLS_MAX,
     CONNECTIONS_MAX,
     HANDSHAKE_TIMEOUT_MS,
     server_options,
 )
-from streamlog.adapters.grpc.stray_kafka_clients import StrayKafkaClients
+from streamlog.adapters.grpc.stray_kafka_clients import StrayKafkaClientDetector
 from streamlog.adapters.tls.certificates import KeyPair, ListenerTls
 from streamlog.model import hosts
-from streamlog.model.settings.address import CLIENTS, GRPC, GRPC_MTLS
+from streamlog.model.settings.address import CLIENTS_LISTENER, GRPC, GRPC_MTLS
 
 DETAILS_KEY = "grpc-status-details-bin"
-MESSAGE_BYTES_MAX = 2_000
+STATUS_MESSAGE_BYTES_MAX = 2_000
 """The size at which a status message is truncated. In trailers, each non-ASCII byte counts as
 three.
 """
@@ -59,25 +59,25 @@ DETAILS_BYTES_MAX = 4_200
 trailers gRPC clients report the trailers' size instead of the error.
 """
 
-CUT = "…"
+TRUNCATION_MARK = "…"
 """The mark at the end of a truncated message."""
-_PLAIN = "".join(map(chr, range(0x20, 0x7F))).replace("%", "")
+_UNESCAPED_CHARACTERS = "".join(map(chr, range(0x20, 0x7F))).replace("%", "")
 _LOG = logging.getLogger(__name__)
-AGENT = "user-agent"
-AUTHORIZATION = "authorization"
-_LIBRARY = "grpc-"
-_CODES = {code.value[0]: code for code in grpc.StatusCode}
+USER_AGENT_KEY = "user-agent"
+AUTHORIZATION_KEY = "authorization"
+_GRPC_AGENT_PREFIX = "grpc-"
+_GRPC_STATUS_CODES = {code.value[0]: code for code in grpc.StatusCode}
 _Context = grpc.aio.ServicerContext[bytes, bytes]
 _Handler = Callable[[ServerStream], Awaitable[bytes | None]]
 """A handler that returns the response of a unary method, or None for a streaming method."""
 
 
 class GrpcListener:
-    """Implements `replication.ports.Listener` for a running gRPC server."""
+    """Implements `replication.ports.NetworkListener` for a running gRPC server."""
 
     def __init__(self, server: grpc.aio.Server, address: str, limiting: asyncio.Task[None]) -> None:
         self._server = server
-        self._limiting = limiting
+        self._limiter_task = limiting
         self._address = address
 
     @property
@@ -85,36 +85,36 @@ class GrpcListener:
         return self._address
 
     async def close(self, grace_ms: float) -> None:
-        self._limiting.cancel()
+        self._limiter_task.cancel()
         await self._server.stop(grace_ms / 1000)
-        await asyncio.wait([self._limiting])
+        await asyncio.wait([self._limiter_task])
 
 
 class _ServerStream:
     """Implements `replication.ports.ServerStream` on a gRPC call."""
 
-    def __init__(self, call: Call, context: _Context) -> None:
+    def __init__(self, call: IncomingCall, context: _Context) -> None:
         self.call = call
         self._context = context
-        self._headers: asyncio.Task[None] | None = None
+        self._headers_task: asyncio.Task[None] | None = None
 
     async def _send_headers(self) -> None:
         with suppress(grpc.aio.BaseError, asyncio.InvalidStateError):  # The write will fail too.
             await self._context.send_initial_metadata(())
 
-    async def finish_headers(self) -> None:
+    async def wait_for_headers(self) -> None:
         """Wait for the response's headers if they are being sent.
 
         gRPC would send them with the first message. If that write is cancelled, it sends them again
         with the call's status, which fails. A task that nobody cancels therefore sends them.
         """
-        if self._headers is not None and not self._headers.done():
-            await asyncio.shield(self._headers)
+        if self._headers_task is not None and not self._headers_task.done():
+            await asyncio.shield(self._headers_task)
 
     async def send(self, message: bytes) -> None:
-        if self._headers is None:
-            self._headers = asyncio.create_task(self._send_headers())
-        await self.finish_headers()
+        if self._headers_task is None:
+            self._headers_task = asyncio.create_task(self._send_headers())
+        await self.wait_for_headers()
         try:
             await self._context.write(message)
         except (grpc.aio.BaseError, asyncio.InvalidStateError) as error:
@@ -133,7 +133,7 @@ async def listen(
     services: Sequence[Service],
     message_bytes_max: int,
     connections_max: int = CONNECTIONS_MAX,
-    name: str = CLIENTS,
+    name: str = CLIENTS_LISTENER,
     *,
     protocol: str = GRPC,
     tls: Callable[[], ListenerTls] | None = None,
@@ -152,13 +152,13 @@ async def listen(
     mutual = protocol == GRPC_MTLS
     credentials = None if protocol == GRPC else server_credentials(tls, mutual=mutual)
     host, port = split_address(address)
-    hosts = await probe(address, host, port)
+    hosts = await probe_bind_address(address, host, port)
     logins = any(service.admit for service in services)
     server = grpc.aio.server(
         options=server_options(message_bytes_max, connections_max, handshake_timeout_ms),
         maximum_concurrent_rpcs=CALLS_WITH_LOGINS_MAX if logins else CALLS_MAX,
     )
-    limits = ConnectionLimits(
+    limits = GrpcConnectionLimiter(
         name,
         logins=logins,
         connections_max=connections_max,
@@ -166,7 +166,10 @@ async def listen(
         spared_ms=handshake_timeout_ms,
     )
     server.add_generic_rpc_handlers(
-        [_handlers(service, name, mutual, limits if logins else None) for service in services]
+        [
+            _build_service_handler(service, name, mutual, limits if logins else None)
+            for service in services
+        ]
     )
     try:
         if credentials is None:
@@ -176,10 +179,10 @@ async def listen(
     except RuntimeError as error:
         raise OSError(errno.EADDRINUSE, "the address cannot be bound", address) from error
     await server.start()
-    strays = StrayKafkaClients(name, AcceptedSockets(hosts, bound), kafka_addresses)
+    strays = StrayKafkaClientDetector(name, AcceptedSocketFinder(hosts, bound), kafka_addresses)
 
     async def watch_connections() -> None:
-        await asyncio.gather(limits.enforce(AcceptedSockets(hosts, bound)), strays.watch())
+        await asyncio.gather(limits.enforce(AcceptedSocketFinder(hosts, bound)), strays.watch())
 
     limiting = start_background(watch_connections(), "watch of connections")
     return GrpcListener(server, f"{address.rpartition(':')[0]}:{bound}", limiting)
@@ -202,7 +205,8 @@ def server_credentials(
 
     def renewed() -> Any:
         nonlocal held
-        before, held = held, tls()
+        before = held
+        held = tls()
         return None if held is before else configuration()
 
     return grpc.dynamic_ssl_server_credentials(configuration(), renewed, mutual)
@@ -216,7 +220,7 @@ def split_address(address: str) -> tuple[str, int]:
     return parts
 
 
-async def probe(address: str, host: str, port: int) -> list[str]:
+async def probe_bind_address(address: str, host: str, port: int) -> list[str]:
     """Test that the address can be bound, and return its IP addresses.
 
     On failure this raises an OSError with the cause, which gRPC itself would not report.
@@ -237,49 +241,54 @@ async def probe(address: str, host: str, port: int) -> list[str]:
     return [str(target[0]) for *_, target in found] + (["::1"] if host == "localhost" else [])
 
 
-def _handlers(
-    service: Service, listener: str, mutual: bool, limits: ConnectionLimits | None
+def _build_service_handler(
+    service: Service, listener: str, mutual: bool, limits: GrpcConnectionLimiter | None
 ) -> grpc.GenericRpcHandler:
     """Return gRPC's handlers for a service. `limits` is None unless callers must log in."""
 
     def admitted(handler: _Handler) -> _Handler:
-        return handler if limits is None else partial(_admitted, service, limits, handler)
+        return (
+            handler if limits is None else partial(_authenticate_and_run, service, limits, handler)
+        )
 
     methods: dict[str, Any] = {}
     for name in (*service.unary, *service.streams):
-        call_of = partial(_call_of, f"/{service.name}/{name}", listener, mutual)
+        call_of = partial(_call_from_context, f"/{service.name}/{name}", listener, mutual)
         if name in service.streams:
-            stream = _stream(call_of, admitted(service.streams[name]))
+            stream = _wrap_stream_handler(call_of, admitted(service.streams[name]))
             methods[name] = grpc.stream_stream_rpc_method_handler(stream)
         elif limits is not None:
-            stream = _stream(call_of, admitted(partial(answer_of, service.unary[name])))
+            stream = _wrap_stream_handler(
+                call_of, admitted(partial(run_unary_on_stream, service.unary[name]))
+            )
             methods[name] = grpc.stream_unary_rpc_method_handler(stream)
         else:
-            unary = _unary(call_of, service.unary[name])
+            unary = _wrap_unary_handler(call_of, service.unary[name])
             methods[name] = grpc.unary_unary_rpc_method_handler(unary)
     return grpc.method_handlers_generic_handler(service.name, methods)
 
 
-async def _admitted(
-    service: Service, limits: ConnectionLimits, handler: _Handler, stream: ServerStream
+async def _authenticate_and_run(
+    service: Service, limits: GrpcConnectionLimiter, handler: _Handler, stream: ServerStream
 ) -> bytes | None:
     """Authenticate the call, and run its handler within the connection limits.
 
     If the service has no `admit`, anybody may call it.
     """
-    caller = limits.caller(stream.call.peer)
-    if not caller.authenticated:
-        with limits.anonymous_call(caller):
+    caller = limits.note_call(stream.call.peer)
+    if not caller.is_authenticated:
+        with limits.count_anonymous_call(caller):
             if service.admit is None or not (user := await service.admit(stream.call)):
                 return await handler(stream)
-        caller.authenticated, caller.user = True, user
+        caller.is_authenticated = True
+        caller.user = user
     else:
         user = (await service.admit(stream.call) if service.admit else "") or caller.user
-    with limits.user_call(user):
+    with limits.count_user_call(user):
         return await handler(stream)
 
 
-async def answer_of(handler: UnaryHandler, stream: ServerStream) -> bytes:
+async def run_unary_on_stream(handler: UnaryHandler, stream: ServerStream) -> bytes:
     """Run a unary handler on the first message of a stream, and return its response."""
     request = await stream.receive()
     if request is None:
@@ -287,8 +296,8 @@ async def answer_of(handler: UnaryHandler, stream: ServerStream) -> bytes:
     return await handler(stream.call, request)
 
 
-def _unary(
-    call_of: Callable[[_Context], Call], handler: UnaryHandler
+def _wrap_unary_handler(
+    call_of: Callable[[_Context], IncomingCall], handler: UnaryHandler
 ) -> Callable[[bytes, _Context], Awaitable[bytes]]:
     async def call(request: bytes, context: _Context) -> bytes:
         known = call_of(context)
@@ -297,14 +306,14 @@ def _unary(
         except CallFailed as failure:
             answer = failure
         except Exception as error:
-            answer = _defect(known, error)
-        return await _end(context, answer)
+            answer = _log_internal_error(known, error)
+        return await _abort_call(context, answer)
 
     return call
 
 
-def _stream(
-    call_of: Callable[[_Context], Call], handler: _Handler
+def _wrap_stream_handler(
+    call_of: Callable[[_Context], IncomingCall], handler: _Handler
 ) -> Callable[[Any, _Context], Awaitable[bytes | None]]:
     async def call(_requests: object, context: _Context) -> bytes | None:
         stream = _ServerStream(call_of(context), context)
@@ -314,39 +323,43 @@ def _stream(
             # Copy it: gRPC keeps this frame in a cycle, and the traceback would retain the requests.
             answer = CallFailed(failure.code, failure.message, failure.details)
         except Exception as error:
-            answer = _defect(stream.call, error)
+            answer = _log_internal_error(stream.call, error)
         finally:
-            await stream.finish_headers()
-        return await _end(context, answer)
+            await stream.wait_for_headers()
+        return await _abort_call(context, answer)
 
     return call
 
 
-def _call_of(method: str, listener: str, mutual: bool, context: _Context) -> Call:
+def _call_from_context(method: str, listener: str, mutual: bool, context: _Context) -> IncomingCall:
     remaining_s = context.time_remaining()
     deadline_ms = None
     if remaining_s is not None:
         deadline_ms = (asyncio.get_running_loop().time() + remaining_s) * 1_000
     agent = authorization = ""
     for key, value in context.invocation_metadata() or ():
-        if key == AGENT:
+        if key == USER_AGENT_KEY:
             agent = str(value)
-        elif key == AUTHORIZATION:
+        elif key == AUTHORIZATION_KEY:
             authorization = str(value)
     # In the user agent, the application's name precedes that of its gRPC library.
-    client_id = "" if agent.startswith(_LIBRARY) else unquote(agent.partition(f" {_LIBRARY}")[0])
-    principal = _certified(context) if mutual else ANONYMOUS
-    FIRST_CALLS.called(peer := context.peer())
-    return Call(method, principal, listener, peer, client_id, deadline_ms, authorization)
+    client_id = (
+        ""
+        if agent.startswith(_GRPC_AGENT_PREFIX)
+        else unquote(agent.partition(f" {_GRPC_AGENT_PREFIX}")[0])
+    )
+    principal = _certificate_principal(context) if mutual else ANONYMOUS
+    SILENT_CONNECTIONS.on_call(peer := context.peer())
+    return IncomingCall(method, principal, listener, peer, client_id, deadline_ms, authorization)
 
 
-def _certified(context: _Context) -> Principal:
+def _certificate_principal(context: _Context) -> Principal:
     """Return the user that the client's certificate names."""
     name = b"".join(context.auth_context().get("x509_common_name", ())).decode(errors="replace")
     return Principal(PrincipalKind.USER, name) if name else ANONYMOUS
 
 
-def _defect(call: Call, error: Exception) -> CallFailed:
+def _log_internal_error(call: IncomingCall, error: Exception) -> CallFailed:
     _LOG.error(
         "call_failed_unexpectedly",
         exc_info=error,
@@ -355,18 +368,22 @@ def _defect(call: Call, error: Exception) -> CallFailed:
     return CallFailed(StatusCode.INTERNAL, "a defect of the node; see its log")
 
 
-async def _end(context: _Context, answer: CallFailed) -> NoReturn:
+async def _abort_call(context: _Context, answer: CallFailed) -> NoReturn:
     """End the call with a status. This raises the exception with which gRPC unwinds a handler."""
     trailers: tuple[tuple[str, bytes], ...] = ()
     if answer.details and len(answer.details) <= DETAILS_BYTES_MAX:
         trailers = ((DETAILS_KEY, answer.details),)
-    await context.abort(_CODES[answer.code], _cut(answer.message), trailing_metadata=trailers)
+    await context.abort(
+        _GRPC_STATUS_CODES[answer.code],
+        _truncate_status_message(answer.message),
+        trailing_metadata=trailers,
+    )
 
 
-def _cut(message: str) -> str:
+def _truncate_status_message(message: str) -> str:
     """Truncate the message so that it fits into the trailers."""
-    sent = quote(message, safe=_PLAIN)
-    if len(sent) <= MESSAGE_BYTES_MAX:
+    sent = quote(message, safe=_UNESCAPED_CHARACTERS)
+    if len(sent) <= STATUS_MESSAGE_BYTES_MAX:
         return message
-    whole = re.sub("%.?$", "", sent[: MESSAGE_BYTES_MAX - len(quote(CUT))])
-    return unquote(whole, errors="ignore") + CUT
+    whole = re.sub("%.?$", "", sent[: STATUS_MESSAGE_BYTES_MAX - len(quote(TRUNCATION_MARK))])
+    return unquote(whole, errors="ignore") + TRUNCATION_MARK

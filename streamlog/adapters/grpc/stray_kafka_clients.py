@@ -21,24 +21,32 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Final
 
-from streamlog.adapters.grpc.accepted_sockets import AcceptedSocket, AcceptedSockets, in_slices
-from streamlog.adapters.grpc.handshake_log import CONNECTIONS
-from streamlog.model.log_limit import LogLimit
+from streamlog.adapters.grpc.accepted_sockets import (
+    AcceptedSocket,
+    AcceptedSocketFinder,
+    iterate_in_time_slices,
+)
+from streamlog.adapters.grpc.handshake_log import NEW_CONNECTIONS
+from streamlog.model.log_limit import LogRateLimiter
 
-LOOK_AFTER_S: Final = (0.01, 0.1, 0.4, 1.5)
+SCAN_DELAYS_S: Final = (0.01, 0.1, 0.4, 1.5)
 """The pauses before each scan of the sockets after a new connection has arrived."""
-LOOK_SHARE: Final = 0.01
+SCAN_TIME_SHARE: Final = 0.01
 """The largest fraction of the event loop's time that scanning the sockets may take."""
 SILENT_S_MAX: Final = 1.5
 """How long a connection that has sent nothing is watched before its packet filter is removed."""
-API_VERSIONS, METADATA, SASL_HANDSHAKE = 18, 3, 17
-_SO_ATTACH_FILTER, _SO_DETACH_FILTER, _SO_MEMINFO = 26, 27, 55
-_DROPS: Final = struct.Struct("32xI")
+API_VERSIONS = 18
+METADATA = 3
+SASL_HANDSHAKE = 17
+_SO_ATTACH_FILTER = 26
+_SO_DETACH_FILTER = 27
+_SO_MEMINFO = 55
+_MEMINFO_DROPS: Final = struct.Struct("32xI")
 """`SK_MEMINFO_DROPS` in the answer to SO_MEMINFO."""
 
 # Operation, instructions to skip if true, instructions to skip if false, operand. The packet begins
 # with its TCP header. A load beyond its end would drop it, so the length is checked first.
-_FILTER: Final = (
+_BPF_PROGRAM: Final = (
     (0x30, 0, 0, 12),  # A = the byte with the header's length
     (0x54, 0, 0, 0xF0),  # A &= 0xF0
     (0x74, 0, 0, 2),  # A >>= 2
@@ -64,73 +72,82 @@ _FILTER: Final = (
 _LOG = logging.getLogger(__name__)
 
 
-class StrayKafkaClients:
+class StrayKafkaClientDetector:
     """Detects, logs and disconnects Kafka clients that connect to one gRPC listener."""
 
     def __init__(
-        self, listener: str, sockets: AcceptedSockets, kafka_addresses: Callable[[], Iterable[str]]
+        self,
+        listener: str,
+        sockets: AcceptedSocketFinder,
+        kafka_addresses: Callable[[], Iterable[str]],
     ) -> None:
-        self._listener, self._sockets, self._kafka_addresses = listener, sockets, kafka_addresses
-        self._decided: set[AcceptedSocket] = set()
-        self._log_limit = LogLimit(time.monotonic)
+        self._listener_name = listener
+        self._sockets = sockets
+        self._kafka_addresses = kafka_addresses
+        self._classified_sockets: set[AcceptedSocket] = set()
+        self._log_limit = LogRateLimiter(time.monotonic)
 
     async def watch(self) -> None:
         """Scan new connections for Kafka clients until cancelled.
 
         Return at once if gRPC's log is not being read, or if the packet filter cannot be attached.
         """
-        if not CONNECTIONS.are_reported:
+        if not NEW_CONNECTIONS.is_active:
             return
-        with CONNECTIONS.watched() as connected:
+        with NEW_CONNECTIONS.subscribe() as connected:
             try:
-                for listening in self._sockets.listening():
+                for listening in self._sockets.listening_sockets():
                     _attach_filter(listening)
             except OSError:
                 return
             while True:
                 await connected.wait()
                 connected.clear()
-                for pause_s in LOOK_AFTER_S:
+                for pause_s in SCAN_DELAYS_S:
                     await asyncio.sleep(pause_s)
                     used_s = time.thread_time()
                     with suppress(OSError):  # The process is out of descriptors.
-                        await self._look()
-                    await asyncio.sleep((time.thread_time() - used_s) / LOOK_SHARE)
+                        await self._scan_sockets()
+                    await asyncio.sleep((time.thread_time() - used_s) / SCAN_TIME_SHARE)
                     if connected.is_set():
                         break
 
-    async def _look(self) -> None:
-        found = await self._sockets.find()
-        self._decided.intersection_update(found)
-        async for each in in_slices(found):
-            if each not in self._decided:
+    async def _scan_sockets(self) -> None:
+        found = await self._sockets.find_connections()
+        self._classified_sockets.intersection_update(found)
+        async for each in iterate_in_time_slices(found):
+            if each not in self._classified_sockets:
                 with suppress(OSError, struct.error), each.duplicate() as same:
-                    self._decide(each, same)
+                    self._classify_socket(each, same)
 
-    def _decide(self, accepted: AcceptedSocket, same: socket.socket) -> None:
+    def _classify_socket(self, accepted: AcceptedSocket, same: socket.socket) -> None:
         """Close the connection if it is a Kafka client, or remove its filter if it clearly is not."""
-        (drops,) = _DROPS.unpack(same.getsockopt(socket.SOL_SOCKET, _SO_MEMINFO, _DROPS.size))
+        (drops,) = _MEMINFO_DROPS.unpack(
+            same.getsockopt(socket.SOL_SOCKET, _SO_MEMINFO, _MEMINFO_DROPS.size)
+        )
         has_received = accepted.received_bytes() > 0
         if drops and not has_received:
-            self._decided.add(accepted)
-            self._warn(accepted.peer[0], same.getsockname()[1])
+            self._classified_sockets.add(accepted)
+            self._log_stray_client(accepted.peer[0], same.getsockname()[1])
             accepted.shut_down()
-        elif has_received or time.monotonic() - accepted.found_s > SILENT_S_MAX:
-            self._decided.add(accepted)
+        elif has_received or time.monotonic() - accepted.first_seen_at_s > SILENT_S_MAX:
+            self._classified_sockets.add(accepted)
             same.setsockopt(socket.SOL_SOCKET, _SO_DETACH_FILTER, 0)
 
-    def _warn(self, host: str, port: int) -> None:
+    def _log_stray_client(self, host: str, port: int) -> None:
         if self._log_limit.allows(host, ""):
             hint = "this node has no listener for Kafka's clients: add one to the setting listeners"
             if addresses := ",".join(self._kafka_addresses()):
                 hint = f"this port speaks gRPC: set bootstrap.servers={addresses}"
             _LOG.warning(
                 "kafka_client_at_grpc_port",
-                extra={"listener": self._listener, "peer": host, "port": port, "hint": hint},
+                extra={"listener": self._listener_name, "peer": host, "port": port, "hint": hint},
             )
 
 
 def _attach_filter(listening: socket.socket) -> None:
-    code = ctypes.create_string_buffer(b"".join(struct.pack("HBBI", *each) for each in _FILTER))
-    program = struct.pack("HP", len(_FILTER), ctypes.addressof(code))
+    code = ctypes.create_string_buffer(
+        b"".join(struct.pack("HBBI", *each) for each in _BPF_PROGRAM)
+    )
+    program = struct.pack("HP", len(_BPF_PROGRAM), ctypes.addressof(code))
     listening.setsockopt(socket.SOL_SOCKET, _SO_ATTACH_FILTER, program)

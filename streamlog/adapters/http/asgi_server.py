@@ -16,21 +16,21 @@ from starlette.types import ASGIApp
 from uvicorn.protocols.http.h11_impl import H11Protocol
 
 from replication.background import start_background
-from replication.tasks import end
+from replication.tasks import cancel_and_wait
 from streamlog.adapters.http.certificate import HttpsCertificate
-from streamlog.model.shares import Shares
+from streamlog.model.shares import SharedLimit
 
-REQUEST_S: Final = 30.0
+REQUEST_TIMEOUT_S: Final = 30.0
 """The time that a client has to send a request or to read a response."""
 KEEP_ALIVE_S: Final = 65
 """How long an idle connection stays open. It exceeds the usual idle timeout of load balancers."""
-STOP_S: Final = 10
+STOP_GRACE_S: Final = 10
 
 
-class _Connection(H11Protocol):
+class _DeadlineConnection(H11Protocol):
     """An HTTP connection with deadlines, because uvicorn would wait forever for a request to end."""
 
-    shares: ClassVar[Shares]
+    shares: ClassVar[SharedLimit]
     """The open connections by address, so that one caller cannot take them all."""
     _deadline: asyncio.TimerHandle | None = None
 
@@ -38,34 +38,34 @@ class _Connection(H11Protocol):
         super().connection_made(transport)
         self._address = self.client[0] if self.client else ""
         self._idle_since = self.loop.time()
-        self._allow(REQUEST_S)
-        if not self.shares.fits(self._address):
-            self._make_room()
+        self._set_deadline(REQUEST_TIMEOUT_S)
+        if not self.shares.may_take(self._address):
+            self._close_longest_idle()
         self.shares.take(self._address)
 
     def on_response_complete(self) -> None:
         self._idle_since = self.loop.time()
-        self._allow(KEEP_ALIVE_S + REQUEST_S)
+        self._set_deadline(KEEP_ALIVE_S + REQUEST_TIMEOUT_S)
         super().on_response_complete()
 
     def connection_lost(self, exc: Exception | None) -> None:
         if self._deadline:
             self._deadline.cancel()
-        self.shares.give(self._address)
+        self.shares.release(self._address)
         super().connection_lost(exc)
 
-    def _allow(self, seconds: float) -> None:
+    def _set_deadline(self, seconds: float) -> None:
         if self._deadline:
             self._deadline.cancel()
-        self._deadline = self.loop.call_later(seconds, self._overdue)
+        self._deadline = self.loop.call_later(seconds, self._on_deadline)
 
-    def _make_room(self) -> None:
+    def _close_longest_idle(self) -> None:
         """Close the connection of this address that has been idle the longest.
 
         If all others are busy, that is this connection. Behind a proxy all users share one address, so
         one user's idle connections must not lock out the others.
         """
-        others = (each for each in self.connections if isinstance(each, _Connection))
+        others = (each for each in self.connections if isinstance(each, _DeadlineConnection))
         idle = (each for each in others if each.is_idle_from(self._address))
         min(idle, key=attrgetter("_idle_since"), default=self).transport.abort()
 
@@ -80,21 +80,21 @@ class _Connection(H11Protocol):
             cycle.more_body or cycle.response_complete or self.flow.write_paused
         )
 
-    def _overdue(self) -> None:
+    def _on_deadline(self) -> None:
         if self._is_being_served():
-            self._allow(REQUEST_S)  # It is the application's turn.
+            self._set_deadline(REQUEST_TIMEOUT_S)  # It is the application's turn.
         else:
             self.transport.abort()
 
 
-class _Server(uvicorn.Server):
+class _ServerWithoutSignals(uvicorn.Server):
     def capture_signals(self) -> Any:
         """Leave signals to the command that runs the server."""
         return nullcontext()
 
 
 @asynccontextmanager
-async def serving(
+async def serving_asgi(
     application: ASGIApp,
     listener: socket.socket,
     https: tuple[Path, Path] | None,
@@ -103,7 +103,7 @@ async def serving(
     """Serve for the duration of the block, and then finish the open requests. Raises CommandFailed."""
     config = uvicorn.Config(
         application,
-        http=type("Connection", (_Connection,), {"shares": Shares(connections_max)}),
+        http=type("Connection", (_DeadlineConnection,), {"shares": SharedLimit(connections_max)}),
         ws="none",
         lifespan="off",
         log_config=None,
@@ -112,7 +112,7 @@ async def serving(
         proxy_headers=False,
         server_header=False,
         timeout_keep_alive=KEEP_ALIVE_S,
-        timeout_graceful_shutdown=STOP_S,
+        timeout_graceful_shutdown=STOP_GRACE_S,
     )
     config.load()
     reloading = None
@@ -120,11 +120,11 @@ async def serving(
         certificate = HttpsCertificate(*https)
         config.ssl = certificate.context
         reloading = start_background(certificate.keep_current(), "reload of the certificate")
-    server = _Server(config)
+    server = _ServerWithoutSignals(config)
     running = asyncio.create_task(server.serve([listener]))
     try:
         yield
     finally:
         server.should_exit = True
-        await end(reloading)
+        await cancel_and_wait(reloading)
         await running

@@ -24,46 +24,47 @@ class HttpsCertificate:
         self._files = str(cert_file), str(key_file)
         self._load = partial(tls.load_https, *self._files, for_grpc=for_grpc)
         try:
-            self.pair, self._current = self._load()
+            self.key_pair, self._current_context = self._load()
         except StreamlogError as error:
             why = f"the HTTPS certificate cannot be used: {error.message}"
             raise CommandFailed(why, EXIT_USAGE) from None
-        self.context = self._current
+        self.context = self._current_context
         """The context to listen with. It switches each handshake to the current certificate."""
-        self.context.sni_callback = self._switch
-        self._refusal = ""
-        self._asked = asyncio.Event()
-        on_reload_signal(self._asked.set)
+        self.context.sni_callback = self._use_current_context
+        self._last_reload_error = ""
+        self._reload_requested = asyncio.Event()
+        on_reload_signal(self._reload_requested.set)
 
     async def keep_current(self) -> None:
         """Reload the files at intervals and on SIGHUP, until this is cancelled."""
         while True:
             with suppress(TimeoutError):
-                async with asyncio.timeout(tls.RELOAD_S):
-                    await self._asked.wait()
-                self._refusal = ""
-            self._asked.clear()
+                async with asyncio.timeout(tls.RELOAD_INTERVAL_S):
+                    await self._reload_requested.wait()
+                self._last_reload_error = ""
+            self._reload_requested.clear()
             await self._reload()
 
     async def _reload(self) -> None:
         try:
             pair, context = await asyncio.to_thread(self._load)
         except StreamlogError as error:
-            if error.message != self._refusal:
-                self._refusal = error.message
+            if error.message != self._last_reload_error:
+                self._last_reload_error = error.message
                 _print_note(f"{error.message}. The last good certificate stays in use.")
             return
-        self._refusal = ""
-        if pair != self.pair:
-            self.pair, self._current = pair, context
+        self._last_reload_error = ""
+        if pair != self.key_pair:
+            self.key_pair = pair
+            self._current_context = context
             _print_note(f"reloaded the certificate {self._files[0]}")
 
-    def _switch(self, connection: ssl.SSLObject | ssl.SSLSocket, *_: object) -> None:
+    def _use_current_context(self, connection: ssl.SSLObject | ssl.SSLSocket, *_: object) -> None:
         """Give a new connection the current certificate.
 
         OpenSSL calls this in every handshake, even if the client sends no server name.
         """
-        connection.context = self._current
+        connection.context = self._current_context
 
 
 def _print_note(text: str) -> None:

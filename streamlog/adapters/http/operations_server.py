@@ -31,23 +31,23 @@ from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from typing import Any, Final, Protocol
 
-from streamlog.adapters.process import OUT_OF_DESCRIPTORS
-from streamlog.adapters.tls.certificates import ListenerTls, reason_of
-from streamlog.model.log_limit import LogLimit
+from streamlog.adapters.process import OUT_OF_DESCRIPTORS_ERRNOS
+from streamlog.adapters.tls.certificates import ListenerTls, tls_error_text
+from streamlog.model.log_limit import LogRateLimiter
 
 CONNECTIONS_MAX: Final = 16
 REQUEST_BYTES_MAX: Final = 8 * 1024
-REQUEST_SECONDS: Final = 5.0
-LOOP_SECONDS: Final = 5.0
-RESPONSE_SECONDS: Final = 10.0
+REQUEST_TIMEOUT_SECONDS: Final = 5.0
+LOOP_TIMEOUT_SECONDS: Final = 5.0
+RESPONSE_TIMEOUT_SECONDS: Final = 10.0
 POLL_SECONDS: Final = 0.05
 """How often the listening thread checks whether it should stop."""
-METHODS: Final = ("GET", "HEAD")
+ALLOWED_METHODS: Final = ("GET", "HEAD")
 
 _LOG = logging.getLogger(__name__)
 
 
-class Answer(Protocol):
+class RenderableResponse(Protocol):
     """The response to an HTTP request."""
 
     @property
@@ -62,7 +62,7 @@ class Answer(Protocol):
         ...
 
 
-Ask = Callable[[str], Awaitable[Answer | None]]
+PathHandler = Callable[[str], Awaitable[RenderableResponse | None]]
 """A function that returns the response for a path, or None if the path is unknown.
 
 It runs on the event loop.
@@ -75,20 +75,20 @@ class OperationsServer:
     def __init__(
         self,
         address: tuple[str, int],
-        ask: Ask,
+        handle_path: PathHandler,
         *,
         tls: Callable[[], ListenerTls] | None = None,
-        handshake_timeout_ms: float = 1_000 * REQUEST_SECONDS,
+        handshake_timeout_ms: float = 1_000 * REQUEST_TIMEOUT_SECONDS,
     ) -> None:
         """Bind the address. Raises OSError with the errno of the bind.
 
         Args:
             address: The host and port. For port 0, the system chooses one.
-            ask: Called on the current event loop for each request.
+            handle_path: Called on the current event loop for each request.
             tls: Called for each connection to get the current certificates. None means clear text.
             handshake_timeout_ms: The time limit for a whole TLS handshake.
         """
-        self._server = _Server(address, ask, tls, handshake_timeout_ms)
+        self._server = _BoundedHttpServer(address, handle_path, tls, handshake_timeout_ms)
         self._thread = threading.Thread(
             target=self._server.serve_forever, args=(POLL_SECONDS,), name="operations", daemon=True
         )
@@ -109,7 +109,7 @@ class OperationsServer:
         self._server.server_close()
 
 
-class _Server(socketserver.ThreadingMixIn, HTTPServer):
+class _BoundedHttpServer(socketserver.ThreadingMixIn, HTTPServer):
     """A threaded HTTP server that runs at most CONNECTIONS_MAX handlers at once."""
 
     daemon_threads = True
@@ -119,15 +119,17 @@ class _Server(socketserver.ThreadingMixIn, HTTPServer):
     def __init__(
         self,
         address: tuple[str, int],
-        ask: Ask,
+        handle_path: PathHandler,
         tls: Callable[[], ListenerTls] | None,
         handshake_timeout_ms: float,
     ) -> None:
         self.address_family = socket.AF_INET6 if ":" in address[0] else socket.AF_INET
-        self.ask, self.loop = ask, asyncio.get_running_loop()
-        self._tls, self._handshake_timeout_ms = tls, handshake_timeout_ms
-        self._log_limit = LogLimit(time.monotonic)
-        self._free = threading.BoundedSemaphore(CONNECTIONS_MAX)
+        self.handle_path = handle_path
+        self.loop = asyncio.get_running_loop()
+        self._tls = tls
+        self._handshake_timeout_ms = handshake_timeout_ms
+        self._log_limit = LogRateLimiter(time.monotonic)
+        self._free_slots = threading.BoundedSemaphore(CONNECTIONS_MAX)
         super().__init__(address, _Handler)
 
     def server_bind(self) -> None:
@@ -139,25 +141,25 @@ class _Server(socketserver.ThreadingMixIn, HTTPServer):
         try:
             return super().get_request()
         except OSError as error:
-            if error.errno in OUT_OF_DESCRIPTORS:
+            if error.errno in OUT_OF_DESCRIPTORS_ERRNOS:
                 time.sleep(POLL_SECONDS)  # The client stays queued, so retrying would spin.
             raise
 
     def process_request(self, request: Any, client_address: Any) -> None:
-        if not self._free.acquire(blocking=False):
+        if not self._free_slots.acquire(blocking=False):
             self.shutdown_request(request)
             return
         try:
             super().process_request(request, client_address)
         except BaseException:
-            self._free.release()
+            self._free_slots.release()
             raise
 
     def process_request_thread(self, request: Any, client_address: Any) -> None:
         try:
             super().process_request_thread(request, client_address)
         finally:
-            self._free.release()
+            self._free_slots.release()
 
     def finish_request(self, request: Any, client_address: Any) -> None:
         if self._tls is not None:
@@ -167,7 +169,9 @@ class _Server(socketserver.ThreadingMixIn, HTTPServer):
             except ssl.SSLEOFError:
                 return  # A probe that only connects.
             except (ssl.SSLError, TimeoutError) as error:
-                if self._log_limit.allows(peer := client_address[0], reason := reason_of(error)):
+                if self._log_limit.allows(
+                    peer := client_address[0], reason := tls_error_text(error)
+                ):
                     _LOG.warning(
                         "operations_handshake_failed", extra={"peer": peer, "reason": reason}
                     )
@@ -182,44 +186,48 @@ class _Server(socketserver.ThreadingMixIn, HTTPServer):
         # A client that disconnects during a request is not a problem of the node.
         _LOG.debug("operations_client_lost", exc_info=True, extra={"peer": client_address[0]})
 
-    def answer(self, path: str) -> tuple[int, str, bytes] | None:
+    def get_response(self, path: str) -> tuple[int, str, bytes] | None:
         """Ask the event loop for the response, and wait at most LOOP_SECONDS."""
         abandoned = threading.Event()
-        asking = _asking(self.ask, path, abandoned)
+        asking = _handle_unless_abandoned(self.handle_path, path, abandoned)
         try:
-            asked = asyncio.run_coroutine_threadsafe(asking, self.loop)
+            future = asyncio.run_coroutine_threadsafe(asking, self.loop)
         except RuntimeError:
             asking.close()
-            return _failed("the node has ended")
+            return _unavailable_response("the node has ended")
         try:
-            answer = asked.result(LOOP_SECONDS)
+            answer = future.result(LOOP_TIMEOUT_SECONDS)
         except TimeoutError:
             abandoned.set()
-            asked.cancel()
-            return _failed(f"the event loop did not answer within {LOOP_SECONDS:g} s")
+            future.cancel()
+            return _unavailable_response(
+                f"the event loop did not answer within {LOOP_TIMEOUT_SECONDS:g} s"
+            )
         except CancelledError:
-            return _failed("the node has ended")
+            return _unavailable_response("the node has ended")
         except Exception:
             _LOG.exception("operations_request_failed", extra={"path": path})
-            return _failed("a defect of the node; see its log")
+            return _unavailable_response("a defect of the node; see its log")
         return None if answer is None else (answer.status, answer.content_type, answer.body())
 
 
-async def _asking(ask: Ask, path: str, abandoned: threading.Event) -> Answer | None:
+async def _handle_unless_abandoned(
+    handle_path: PathHandler, path: str, abandoned: threading.Event
+) -> RenderableResponse | None:
     """Handle the request unless it has timed out, so that a recovered loop skips missed probes."""
-    return None if abandoned.is_set() else await ask(path)
+    return None if abandoned.is_set() else await handle_path(path)
 
 
 class _Handler(BaseHTTPRequestHandler):
     """Handles one connection, which carries one request."""
 
-    server: _Server
+    server: _BoundedHttpServer
     protocol_version = "HTTP/1.0"
 
     def setup(self) -> None:
         super().setup()
         self.rfile.close()
-        bounded = _BoundedInput(self.connection, time.monotonic() + REQUEST_SECONDS)
+        bounded = _BoundedInput(self.connection, time.monotonic() + REQUEST_TIMEOUT_SECONDS)
         self.rfile = io.BufferedReader(bounded, REQUEST_BYTES_MAX)
 
     def finish(self) -> None:
@@ -233,11 +241,11 @@ class _Handler(BaseHTTPRequestHandler):
         """Parse the request, and respond with 405 to any method other than GET and HEAD."""
         if not super().parse_request():
             return False
-        if self.command not in METHODS:
-            self._send(
+        if self.command not in ALLOWED_METHODS:
+            self._send_response(
                 HTTPStatus.METHOD_NOT_ALLOWED,
                 "text/plain; charset=utf-8",
-                f"{self.command[:20]} is not allowed: {', '.join(METHODS)}\n".encode(),
+                f"{self.command[:20]} is not allowed: {', '.join(ALLOWED_METHODS)}\n".encode(),
                 allow=True,
             )
             return False
@@ -245,24 +253,26 @@ class _Handler(BaseHTTPRequestHandler):
 
     def do_GET(self) -> None:
         path = self.path.partition("?")[0]
-        answer = self.server.answer(path)
+        answer = self.server.get_response(path)
         if answer is None:
-            self._send(
+            self._send_response(
                 HTTPStatus.NOT_FOUND, "text/plain; charset=utf-8", b"there is no such path\n"
             )
         else:
-            self._send(*answer)
+            self._send_response(*answer)
 
     do_HEAD = do_GET  # noqa: N815 - the name that http.server calls
 
-    def _send(self, status: int, content_type: str, body: bytes, *, allow: bool = False) -> None:
-        self.connection.settimeout(RESPONSE_SECONDS)
+    def _send_response(
+        self, status: int, content_type: str, body: bytes, *, allow: bool = False
+    ) -> None:
+        self.connection.settimeout(RESPONSE_TIMEOUT_SECONDS)
         self.send_response(status)
         self.send_header("Content-Type", content_type)
         self.send_header("Content-Length", str(len(body)))
         self.send_header("Cache-Control", "no-store")
         if allow:
-            self.send_header("Allow", ", ".join(METHODS))
+            self.send_header("Allow", ", ".join(ALLOWED_METHODS))
         self.end_headers()
         if self.command != "HEAD":
             self.wfile.write(body)
@@ -279,23 +289,24 @@ class _BoundedInput(io.RawIOBase):
     """Reads from a socket until a deadline, and at most REQUEST_BYTES_MAX bytes."""
 
     def __init__(self, connection: socket.socket, deadline: float) -> None:
-        self._connection, self._deadline = connection, deadline
-        self._left = REQUEST_BYTES_MAX
+        self._connection = connection
+        self._deadline = deadline
+        self._remaining_bytes = REQUEST_BYTES_MAX
 
     def readable(self) -> bool:
         return True
 
     def readinto(self, buffer: Any) -> int:
         seconds = self._deadline - time.monotonic()
-        if seconds <= 0 or not self._left:
+        if seconds <= 0 or not self._remaining_bytes:
             raise TimeoutError("the request is too slow, or too large")
         self._connection.settimeout(seconds)
         with memoryview(buffer) as view:
-            count = self._connection.recv_into(view[: self._left])
-        self._left -= count
+            count = self._connection.recv_into(view[: self._remaining_bytes])
+        self._remaining_bytes -= count
         return count
 
 
-def _failed(reason: str) -> tuple[int, str, bytes]:
+def _unavailable_response(reason: str) -> tuple[int, str, bytes]:
     body = json.dumps({"healthy": False, "ready": False, "reasons": [reason]}) + "\n"
     return HTTPStatus.SERVICE_UNAVAILABLE, "application/json; charset=utf-8", body.encode()

@@ -14,16 +14,16 @@ from pathlib import Path
 from replication.background import start_background
 from streamlog.access.ports import AccessPorts
 from streamlog.adapters.identity.audit_file import AuditFile
-from streamlog.adapters.secret_file import read_password_file, unusable
+from streamlog.adapters.secret_file import read_password_file, unusable_file_error
 from streamlog.files.small_files import password_warning
-from streamlog.model.access.scram import MECHANISMS, SALT_BYTES, ScramCredential, derive
+from streamlog.model.access.scram import MECHANISMS, SALT_BYTES, ScramCredential, derive_credential
 from streamlog.model.settings.node import NodeConfig
 
 _LOG = logging.getLogger(__name__)
 
 
 @asynccontextmanager
-async def access_ports(config: NodeConfig) -> AsyncIterator[AccessPorts]:
+async def open_access_ports(config: NodeConfig) -> AsyncIterator[AccessPorts]:
     """Provide the node's `AccessPorts` while the block runs.
 
     Entering blocks the event loop, so enter before the node starts, and exit after it has stopped.
@@ -37,9 +37,11 @@ async def access_ports(config: NodeConfig) -> AsyncIterator[AccessPorts]:
     ports = AccessPorts()
     async with AsyncExitStack() as stack:
         if config.admin_password_file:
-            ports = replace(ports, admin_credentials=_credentials(config.admin_password_file))
+            ports = replace(
+                ports, admin_credentials=_load_admin_credentials(config.admin_password_file)
+            )
         if config.audit_file:
-            audit = _audit_file(config.audit_file)
+            audit = _open_audit_file(config.audit_file)
             stack.push_async_callback(asyncio.to_thread, audit.close)
             ports = replace(ports, audit=audit.write)
         if config.oidc_issuer:
@@ -66,16 +68,20 @@ def _forbid_core_dumps() -> None:
         Path("/proc/self/coredump_filter").write_bytes(b"0")
 
 
-def _credentials(path: str) -> tuple[ScramCredential, ...]:
+def _load_admin_credentials(path: str) -> tuple[ScramCredential, ...]:
     key = "admin.password.file"
     password = read_password_file(key, path)
     if warning := password_warning(password):
         _LOG.warning("password_file_suspicious", extra={"note": f"{key}: {path} {warning}"})
-    return tuple(derive(each, password, secrets.token_bytes(SALT_BYTES)) for each in MECHANISMS)
+    return tuple(
+        derive_credential(each, password, secrets.token_bytes(SALT_BYTES)) for each in MECHANISMS
+    )
 
 
-def _audit_file(path: str) -> AuditFile:
+def _open_audit_file(path: str) -> AuditFile:
     try:
         return AuditFile(Path(path))
     except OSError as error:
-        raise unusable("audit.file", path, f"cannot be written: {error.strerror}") from error
+        raise unusable_file_error(
+            "audit.file", path, f"cannot be written: {error.strerror}"
+        ) from error

@@ -30,7 +30,7 @@ from typing import BinaryIO, Final
 
 EVENTS_WAITING_MAX: Final = 10_000
 FILE_BYTES_MAX: Final = 100 << 20
-OLD_FILES: Final = 9
+ROTATED_FILES_KEPT: Final = 9
 WRITE_INTERVAL_S: Final = 0.2
 """Events within this interval share one write and fsync, and a crash may lose them."""
 WARNING_INTERVAL_S: Final = 60.0
@@ -48,65 +48,65 @@ class AuditFile:
     def __init__(self, path: Path) -> None:
         """Open the file, which blocks, and start the thread. Raises OSError."""
         self._path = path
-        self._file = _open(path)
-        self._waiting: queue.Queue[Mapping[str, object]] = queue.Queue(EVENTS_WAITING_MAX)
-        self._not_queued = self._not_written = self._reported_in_file = 0
-        self._warned_s = -math.inf
+        self._file = _open_for_append(path)
+        self._event_queue: queue.Queue[Mapping[str, object]] = queue.Queue(EVENTS_WAITING_MAX)
+        self._queue_drop_count = self._write_drop_count = self._drops_reported_in_file = 0
+        self._last_warned_at_s = -math.inf
         self._closing = threading.Event()
-        self._thread = threading.Thread(target=self._run, name="audit", daemon=True)
+        self._thread = threading.Thread(target=self._write_until_closed, name="audit", daemon=True)
         self._thread.start()
 
     def write(self, event: Mapping[str, object]) -> None:
         """Queue an event, or drop it if the queue is full. This implements `AccessPorts.audit`."""
         try:
-            self._waiting.put_nowait(event)
+            self._event_queue.put_nowait(event)
         except queue.Full:
-            self._not_queued += 1
-            self._warn("events arrive faster than they can be written")
+            self._queue_drop_count += 1
+            self._log_dropped_events("events arrive faster than they can be written")
 
     def close(self) -> None:
         """Write the queued events and stop. This blocks for at most STOP_TIMEOUT_S."""
         self._closing.set()
         self._thread.join(STOP_TIMEOUT_S)
-        if self._thread.is_alive() or self._dropped > self._reported_in_file:
-            self._not_queued += self._waiting.qsize()
-            self._warned_s = -math.inf
-            self._warn("the node is stopping, and the file cannot be written")
+        if self._thread.is_alive() or self._dropped_count > self._drops_reported_in_file:
+            self._queue_drop_count += self._event_queue.qsize()
+            self._last_warned_at_s = -math.inf
+            self._log_dropped_events("the node is stopping, and the file cannot be written")
 
     @property
-    def _dropped(self) -> int:
-        return self._not_queued + self._not_written
+    def _dropped_count(self) -> int:
+        return self._queue_drop_count + self._write_drop_count
 
-    def _warn(self, reason: str) -> None:
-        if time.monotonic() - self._warned_s >= WARNING_INTERVAL_S:
-            self._warned_s = time.monotonic()
+    def _log_dropped_events(self, reason: str) -> None:
+        if time.monotonic() - self._last_warned_at_s >= WARNING_INTERVAL_S:
+            self._last_warned_at_s = time.monotonic()
             _LOG.error(
                 "audit_events_dropped",
-                extra={"file": str(self._path), "dropped": self._dropped, "reason": reason},
+                extra={"file": str(self._path), "dropped": self._dropped_count, "reason": reason},
             )
 
-    def _run(self) -> None:
+    def _write_until_closed(self) -> None:
         while not self._closing.wait(WRITE_INTERVAL_S):
             self._flush()
         self._flush()
         self._file.close()
 
     def _flush(self) -> None:
-        events = [self._waiting.get() for _ in range(self._waiting.qsize())]
-        lines = list(map(_line, events))
-        if unreported := self._dropped - self._reported_in_file:
+        events = [self._event_queue.get() for _ in range(self._event_queue.qsize())]
+        lines = list(map(_json_line, events))
+        if unreported := self._dropped_count - self._drops_reported_in_file:
             now = datetime.now(UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
-            lines.append(_line({"time": now, "event": "events_dropped", "count": unreported}))
+            lines.append(_json_line({"time": now, "event": "events_dropped", "count": unreported}))
         try:
             if lines:
                 self._append(b"".join(lines))
-            self._reported_in_file += unreported
+            self._drops_reported_in_file += unreported
         except OSError as error:
-            self._not_written += len(events)
-            self._warn(str(error))
+            self._write_drop_count += len(events)
+            self._log_dropped_events(str(error))
 
     def _append(self, lines: bytes) -> None:
-        self._rotate(len(lines))
+        self._rotate_if_needed(len(lines))
         before = os.fstat(self._file.fileno())
         try:
             while lines:
@@ -118,27 +118,28 @@ class AuditFile:
                 self._file.truncate(before.st_size)
             raise
 
-    def _rotate(self, coming_bytes: int) -> None:
+    def _rotate_if_needed(self, coming_bytes: int) -> None:
         """Rotate the file if `coming_bytes` would not fit, and reopen it if it was renamed or deleted."""
         path = self._path
         # A link, such as /dev/stdout, is not ours to rename.
         is_own = path.is_file() and not path.is_symlink()
         if is_own and path.stat().st_size + coming_bytes > FILE_BYTES_MAX:
-            names = [path, *(Path(f"{path}.{age + 1}") for age in range(OLD_FILES))]
-            for age in reversed(range(OLD_FILES)):
+            names = [path, *(Path(f"{path}.{age + 1}") for age in range(ROTATED_FILES_KEPT))]
+            for age in reversed(range(ROTATED_FILES_KEPT)):
                 with suppress(FileNotFoundError):
                     names[age].replace(names[age + 1])
         if not (path.exists() and os.path.samestat(path.stat(), os.fstat(self._file.fileno()))):
-            old, self._file = self._file, _open(path)
+            old = self._file
+            self._file = _open_for_append(path)
             old.close()
 
 
-def _open(path: Path) -> BinaryIO:
+def _open_for_append(path: Path) -> BinaryIO:
     # A pipe without a reader must fail instead of blocking the node's start.
     descriptor = os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_NONBLOCK, 0o600)
     os.set_blocking(descriptor, True)
     return os.fdopen(descriptor, "wb", buffering=0)
 
 
-def _line(event: Mapping[str, object]) -> bytes:
+def _json_line(event: Mapping[str, object]) -> bytes:
     return json.dumps(dict(event), default=str).encode() + b"\n"

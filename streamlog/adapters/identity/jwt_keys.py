@@ -15,7 +15,7 @@ from typing import Any, Final
 
 import jwt
 
-from streamlog.access.ports import Claims, TokenExpired, TokenRefused
+from streamlog.access.ports import JwtClaims, TokenExpired, TokenRefused
 from streamlog.model.access.checks import is_role_name
 from streamlog.model.access.tokens import TOKEN_CHARACTERS_MAX
 from streamlog.model.settings.node import NodeConfig
@@ -30,19 +30,25 @@ ALGORITHMS: Final = {
 """The allowed algorithms, by the key's curve or type."""
 RSA_BITS: Final = range(2_048, 8_193)
 KEYS_MAX: Final = 100
-LEEWAY_MS: Final = 30_000
+CLOCK_LEEWAY_MS: Final = 30_000
 USER_CHARACTERS_MAX: Final = 250
-SECONDS_MAX: Final = 253_402_300_800
+CLAIM_TIME_SECONDS_MAX: Final = 253_402_300_800
 """The limit on times in claims, which is the start of the year 10000."""
 
-_ALLOWED: Final = tuple(name for names in ALGORITHMS.values() for name in names)
+_ALLOWED_ALGORITHMS: Final = tuple(name for names in ALGORITHMS.values() for name in names)
 _SCOPE_CLAIMS: Final = ("scope", "scp")
 """These claims are one string of names that are separated by spaces (RFC 8693 §4.2)."""
-_COMPACT = re.compile(r"[\w-]+\.[\w-]+\.[\w-]*", re.ASCII)
-_MALFORMED: Final = (jwt.PyJWTError, ValueError, TypeError, LookupError, RecursionError)
+_COMPACT_JWT_PATTERN = re.compile(r"[\w-]+\.[\w-]+\.[\w-]*", re.ASCII)
+_MALFORMED_INPUT_ERRORS: Final = (
+    jwt.PyJWTError,
+    ValueError,
+    TypeError,
+    LookupError,
+    RecursionError,
+)
 """The exceptions that PyJWT may raise for JSON of an unexpected shape."""
 
-Keys = Mapping[tuple[str | None, str], jwt.PyJWK]
+SigningKeys = Mapping[tuple[str | None, str], jwt.PyJWK]
 """Signing keys, by key id and algorithm."""
 
 
@@ -50,7 +56,7 @@ class UnknownKey(TokenRefused):
     """The token names an unknown key. The provider may have published it since the last fetch."""
 
 
-def json_object(document: bytes) -> dict[str, Any]:
+def parse_json_object(document: bytes) -> dict[str, Any]:
     """Parse a JSON object. Raises ValueError for anything else."""
     with suppress(ValueError, RecursionError):
         if isinstance(content := json.loads(document), dict):
@@ -58,9 +64,9 @@ def json_object(document: bytes) -> dict[str, Any]:
     raise ValueError("the answer is not a JSON object")
 
 
-def parse_keys(document: bytes) -> Keys:
+def parse_keys(document: bytes) -> SigningKeys:
     """Return the usable keys of a JWK set, and ignore the others (RFC 7517 §5). Raises ValueError."""
-    listed = json_object(document).get("keys")
+    listed = parse_json_object(document).get("keys")
     if not isinstance(listed, list) or len(listed) > KEYS_MAX:
         raise ValueError(f"the answer is not a JWK set of at most {KEYS_MAX} keys")
     keys: dict[tuple[str | None, str], jwt.PyJWK] = {}
@@ -68,7 +74,7 @@ def parse_keys(document: bytes) -> Keys:
         # A key with "d" has its private part published, so anybody could sign with it.
         if not isinstance(each, dict) or each.get("use", "sig") != "sig" or "d" in each:
             continue
-        with suppress(*_MALFORMED):
+        with suppress(*_MALFORMED_INPUT_ERRORS):
             for algorithm in ALGORITHMS[each.get("crv") or each["kty"]]:
                 if each.get("alg", algorithm) == algorithm:
                     key = jwt.PyJWK(each, algorithm)
@@ -80,13 +86,13 @@ def parse_keys(document: bytes) -> Keys:
 
 
 class JwtVerifier:
-    """Verifies JWTs according to the oidc.* settings. It trusts no key until `trust` is called."""
+    """Verifies JWTs according to the oidc.* settings. It trusts no key until `set_trusted_keys` is called."""
 
     def __init__(self, config: NodeConfig) -> None:
         self._config = config
-        self.keys: Keys = {}
+        self.keys: SigningKeys = {}
 
-    def trust(self, keys: Keys) -> None:
+    def set_trusted_keys(self, keys: SigningKeys) -> None:
         """Replace the trusted keys.
 
         An unchanged key stays the same object, because verified tokens check by identity that their
@@ -98,23 +104,27 @@ class JwtVerifier:
             for name, key in keys.items()
         }
 
-    def verify(self, token: str, now_ms: int) -> Claims:
+    def verify(self, token: str, now_ms: int) -> JwtClaims:
         """Verify the token and return its claims. Raises TokenRefused, and no other exception."""
-        name = _key_name(token)
+        name = _key_id_and_algorithm(token)
         if (key := self.keys.get(name)) is None:
             raise UnknownKey(f"{self._config.oidc_issuer} does not publish the token's key")
-        claims = self._signed_claims(token, key)
-        expires_at_ms = _time_ms(claims, "exp") + LEEWAY_MS
+        claims = self._decode_verified_claims(token, key)
+        expires_at_ms = _time_claim_ms(claims, "exp") + CLOCK_LEEWAY_MS
         if now_ms >= expires_at_ms:
             raise TokenExpired("the token has expired")
-        if now_ms < max(_time_ms(claims, "nbf"), _time_ms(claims, "iat")) - LEEWAY_MS:
+        if (
+            now_ms
+            < max(_time_claim_ms(claims, "nbf"), _time_claim_ms(claims, "iat")) - CLOCK_LEEWAY_MS
+        ):
             raise TokenRefused("the token is not valid yet: compare the clocks")
-        user = _user(claims, self._config.oidc_user_claim)
-        roles = _roles(claims, self._config.oidc_roles_claim)
-        return Claims(user, roles, expires_at_ms, lambda: self.keys.get(name) is key)
+        user = _user_from_claims(claims, self._config.oidc_user_claim)
+        roles = _roles_from_claims(claims, self._config.oidc_roles_claim)
+        return JwtClaims(user, roles, expires_at_ms, lambda: self.keys.get(name) is key)
 
-    def _signed_claims(self, token: str, key: jwt.PyJWK) -> dict[str, Any]:
-        issuer, audience = self._config.oidc_issuer, self._config.oidc_audience
+    def _decode_verified_claims(self, token: str, key: jwt.PyJWK) -> dict[str, Any]:
+        issuer = self._config.oidc_issuer
+        audience = self._config.oidc_audience
         needs_sub = self._config.oidc_user_claim == "sub"
         try:
             return jwt.decode(
@@ -140,29 +150,31 @@ class JwtVerifier:
             reason = f"the token's issuer is not {issuer} (oidc.issuer)"
         except jwt.InvalidAudienceError:
             reason = f"the token's audience is not {audience} (oidc.audience)"
-        except _MALFORMED:
+        except _MALFORMED_INPUT_ERRORS:
             reason = "the token's claims are malformed"
         raise TokenRefused(reason)
 
 
-def _key_name(token: str) -> tuple[str | None, str]:
-    if len(token) <= TOKEN_CHARACTERS_MAX and _COMPACT.fullmatch(token):
-        with suppress(*_MALFORMED):
+def _key_id_and_algorithm(token: str) -> tuple[str | None, str]:
+    if len(token) <= TOKEN_CHARACTERS_MAX and _COMPACT_JWT_PATTERN.fullmatch(token):
+        with suppress(*_MALFORMED_INPUT_ERRORS):
             header = jwt.get_unverified_header(token)
-            if header.get("alg") not in _ALLOWED:
-                raise TokenRefused(f"the token's algorithm is not one of {', '.join(_ALLOWED)}")
+            if header.get("alg") not in _ALLOWED_ALGORITHMS:
+                raise TokenRefused(
+                    f"the token's algorithm is not one of {', '.join(_ALLOWED_ALGORITHMS)}"
+                )
             return header.get("kid"), header["alg"]
     raise TokenRefused(f"the token is not a JWT of at most {TOKEN_CHARACTERS_MAX} characters")
 
 
-def _time_ms(claims: Mapping[str, Any], name: str) -> int:
+def _time_claim_ms(claims: Mapping[str, Any], name: str) -> int:
     seconds = claims.get(name, 0)
-    if type(seconds) not in {int, float} or not 0 <= seconds < SECONDS_MAX:
+    if type(seconds) not in {int, float} or not 0 <= seconds < CLAIM_TIME_SECONDS_MAX:
         raise TokenRefused(f"the claim {name} is not a time in seconds")
     return int(seconds * 1_000)
 
 
-def _claim(claims: Mapping[str, Any], name: str) -> object:
+def _find_claim(claims: Mapping[str, Any], name: str) -> object:
     """Return the claim with this name, or None.
 
     If no claim has the exact name, its dots are a path, as in Keycloak's `realm_access.roles`.
@@ -173,8 +185,8 @@ def _claim(claims: Mapping[str, Any], name: str) -> object:
     return found
 
 
-def _user(claims: Mapping[str, Any], name: str) -> str:
-    user = _claim(claims, name)
+def _user_from_claims(claims: Mapping[str, Any], name: str) -> str:
+    user = _find_claim(claims, name)
     if not (
         isinstance(user, str)
         and 0 < len(user) <= USER_CHARACTERS_MAX
@@ -191,8 +203,8 @@ def _user(claims: Mapping[str, Any], name: str) -> str:
     return user
 
 
-def _roles(claims: Mapping[str, Any], name: str) -> tuple[str, ...]:
-    if not name or (found := _claim(claims, name)) is None:
+def _roles_from_claims(claims: Mapping[str, Any], name: str) -> tuple[str, ...]:
+    if not name or (found := _find_claim(claims, name)) is None:
         return ()
     if name in _SCOPE_CLAIMS and isinstance(found, str):
         found = found.split()

@@ -25,26 +25,26 @@ from types import SimpleNamespace
 from typing import Final, cast
 from urllib.parse import urlsplit
 
-from streamlog.access.ports import Claims, KeysUnavailable
+from streamlog.access.ports import JwtClaims, KeysUnavailable
 from streamlog.adapters.identity.jwt_keys import (
     JwtVerifier,
-    Keys,
+    SigningKeys,
     UnknownKey,
-    json_object,
+    parse_json_object,
     parse_keys,
 )
-from streamlog.adapters.secret_file import read_file, unusable
-from streamlog.model.redaction import redacted_start
+from streamlog.adapters.secret_file import read_pem_file, unusable_file_error
+from streamlog.model.redaction import redact_and_truncate
 from streamlog.model.settings.node import NodeConfig
 from streamlog.model.settings.security import is_protected_url
 
-REFRESH_S: Final = 300.0
-RETRY_S: Final = 1.0
+REFRESH_INTERVAL_S: Final = 300.0
+FIRST_RETRY_PAUSE_S: Final = 1.0
 """The pause after a failed fetch. It doubles with each further failure, up to ASK_AGAIN_S."""
-ASK_AGAIN_S: Final = 30.0
+REFETCH_PAUSE_S: Final = 30.0
 """The shortest time between two fetches for unknown keys, and the longest pause after a failure."""
-KEEP_S: Final = 86_400.0
-FETCH_S: Final = 10.0
+STALE_KEYS_LIFETIME_S: Final = 86_400.0
+FETCH_TIMEOUT_S: Final = 10.0
 """The time limit for fetching one document, from the DNS lookup to the last byte."""
 TOKEN_WAIT_S: Final = 2.0
 RESPONSE_BYTES_MAX: Final = 1 << 20
@@ -60,82 +60,94 @@ class OidcProvider:
         """Read the CAs, which blocks. Raises StreamlogError(INVALID_CONFIG)."""
         self._config = config
         if config.oidc_ca_file:
-            read_file("oidc.ca.file", config.oidc_ca_file)  # It names a cause such as UTF-16.
+            read_pem_file("oidc.ca.file", config.oidc_ca_file)  # It names a cause such as UTF-16.
         try:
-            self._tls()
+            self._new_tls_context()
         except OSError as error:
             why = f"cannot be read as certificates in PEM: {error.strerror}"
-            raise unusable("oidc.ca.file", config.oidc_ca_file, why) from error
+            raise unusable_file_error("oidc.ca.file", config.oidc_ca_file, why) from error
         self._verifier = JwtVerifier(config)
-        self._failure = ""
+        self._fetch_error = ""
         """Why the last fetch failed, or "" if it succeeded."""
-        self._asked_s = self._fetched_s = -math.inf
-        self._wanted, self._attempted = asyncio.Event(), asyncio.Event()
+        self._refetch_requested_at_s = self._last_fetched_at_s = -math.inf
+        self._refetch_requested = asyncio.Event()
+        self._fetch_finished = asyncio.Event()
 
-    async def verify(self, token: str, now_ms: int) -> Claims:
+    async def verify(self, token: str, now_ms: int) -> JwtClaims:
         """Verify a token, and refetch the keys if its key is unknown (`AccessPorts.verify_jwt`)."""
         with suppress(UnknownKey):
             return self._verifier.verify(token, now_ms)
-        if self._attempted.is_set() and time.monotonic() - self._asked_s >= ASK_AGAIN_S:
-            self._asked_s = time.monotonic()
-            self._attempted.clear()
-            self._wanted.set()
-        if not await _happens(self._attempted, TOKEN_WAIT_S):
+        if (
+            self._fetch_finished.is_set()
+            and time.monotonic() - self._refetch_requested_at_s >= REFETCH_PAUSE_S
+        ):
+            self._refetch_requested_at_s = time.monotonic()
+            self._fetch_finished.clear()
+            self._refetch_requested.set()
+        if not await _wait_for_event(self._fetch_finished, TOKEN_WAIT_S):
             raise KeysUnavailable(f"the provider did not answer within {TOKEN_WAIT_S:g} s")
-        if self._failure:
-            raise KeysUnavailable(self._failure)
+        if self._fetch_error:
+            raise KeysUnavailable(self._fetch_error)
         return self._verifier.verify(token, now_ms)
 
     async def run(self) -> None:
         """Keep the keys current until cancelled."""
-        retry_s = RETRY_S
+        retry_s = FIRST_RETRY_PAUSE_S
         while True:
-            self._attempted.clear()
-            self._wanted.clear()
-            await self._refresh()
-            self._attempted.set()
-            await _happens(self._wanted, retry_s if self._failure else REFRESH_S)
-            retry_s = min(2 * retry_s, ASK_AGAIN_S) if self._failure else RETRY_S
+            self._fetch_finished.clear()
+            self._refetch_requested.clear()
+            await self._refresh_keys()
+            self._fetch_finished.set()
+            await _wait_for_event(
+                self._refetch_requested, retry_s if self._fetch_error else REFRESH_INTERVAL_S
+            )
+            retry_s = (
+                min(2 * retry_s, REFETCH_PAUSE_S) if self._fetch_error else FIRST_RETRY_PAUSE_S
+            )
 
-    async def _refresh(self) -> None:
+    async def _refresh_keys(self) -> None:
         config = self._config
         url = config.oidc_jwks_url or config.oidc_issuer.rstrip("/") + DISCOVERY_PATH
         try:
-            tls = await asyncio.to_thread(self._tls)
+            tls = await asyncio.to_thread(self._new_tls_context)
             if not config.oidc_jwks_url:
-                url = await asyncio.to_thread(_keys_url, await _get(url, tls), config.oidc_issuer)
-            keys = await asyncio.to_thread(parse_keys, await _get(url, tls))
+                url = await asyncio.to_thread(
+                    _keys_url, await _http_get(url, tls), config.oidc_issuer
+                )
+            keys = await asyncio.to_thread(parse_keys, await _http_get(url, tls))
         except TimeoutError:
-            self._failed(url, f"no complete answer within {FETCH_S:g} s")
+            self._on_fetch_failed(url, f"no complete answer within {FETCH_TIMEOUT_S:g} s")
         except Exception as error:  # Fetching and expiry must continue after any error.
-            self._failed(url, str(error) or type(error).__name__)
+            self._on_fetch_failed(url, str(error) or type(error).__name__)
         else:
-            self._fetched(url, keys)
+            self._on_keys_fetched(url, keys)
 
-    def _fetched(self, url: str, keys: Keys) -> None:
-        if keys and (self._failure or keys.keys() != self._verifier.keys.keys()):
+    def _on_keys_fetched(self, url: str, keys: SigningKeys) -> None:
+        if keys and (self._fetch_error or keys.keys() != self._verifier.keys.keys()):
             key_ids = sorted({str(key.key_id)[:100] for key in keys.values()})
             _LOG.info("oidc_keys_loaded", extra={"url": url, "key_ids": key_ids})
-        self._verifier.trust(keys)
-        self._failure, self._fetched_s = "", time.monotonic()
+        self._verifier.set_trusted_keys(keys)
+        self._fetch_error, self._last_fetched_at_s = "", time.monotonic()
         if not keys:
-            self._failed(url, "no signing key of RSA (2,048 to 8,192 bits), ECDSA or Ed25519")
+            self._on_fetch_failed(
+                url, "no signing key of RSA (2,048 to 8,192 bits), ECDSA or Ed25519"
+            )
 
-    def _failed(self, url: str, reason: str) -> None:
-        if time.monotonic() - self._fetched_s >= KEEP_S:
-            self._verifier.trust({})
-        self._failure = f"{redacted_start(url, 300)}: {redacted_start(reason, 300)}"
+    def _on_fetch_failed(self, url: str, reason: str) -> None:
+        if time.monotonic() - self._last_fetched_at_s >= STALE_KEYS_LIFETIME_S:
+            self._verifier.set_trusted_keys({})
+        self._fetch_error = f"{redact_and_truncate(url, 300)}: {redact_and_truncate(reason, 300)}"
         _LOG.warning(
             "oidc_keys_unavailable",
-            extra={"reason": self._failure, "last_keys_kept": bool(self._verifier.keys)},
+            extra={"reason": self._fetch_error, "last_keys_kept": bool(self._verifier.keys)},
         )
 
-    def _tls(self) -> ssl.SSLContext:
+    def _new_tls_context(self) -> ssl.SSLContext:
         """Create a TLS context. Each fetch gets a new one, so that it picks up a renewed CA."""
         return ssl.create_default_context(cafile=self._config.oidc_ca_file or None)
 
 
-async def _happens(event: asyncio.Event, within_s: float) -> bool:
+async def _wait_for_event(event: asyncio.Event, within_s: float) -> bool:
     """Wait up to `within_s` for the event, and return whether it was set."""
     with suppress(TimeoutError):
         async with asyncio.timeout(within_s):
@@ -148,7 +160,7 @@ def _keys_url(discovery: bytes, issuer: str) -> str:
 
     Raises ValueError if the document names another issuer, or the URL is not protected by TLS.
     """
-    content = json_object(discovery)
+    content = parse_json_object(discovery)
     if (named := content.get("issuer")) != issuer:
         raise ValueError(f"oidc.issuer is {issuer!r}, but the provider calls itself {named!r}")
     url = str(content.get("jwks_uri"))
@@ -157,7 +169,7 @@ def _keys_url(discovery: bytes, issuer: str) -> str:
     return url
 
 
-async def _get(url: str, tls: ssl.SSLContext) -> bytes:
+async def _http_get(url: str, tls: ssl.SSLContext) -> bytes:
     """Return the body of an HTTP GET. Raises OSError or ValueError."""
     parts = urlsplit(url)
     port, context = (HTTPS_PORT, tls) if parts.scheme == "https" else (HTTP_PORT, None)
@@ -167,7 +179,7 @@ async def _get(url: str, tls: ssl.SSLContext) -> bytes:
         f"GET {target} HTTP/1.1\r\nHost: {host}\r\nUser-Agent: streamlog\r\n"
         "Accept: application/json, */*\r\nAccept-Encoding: identity\r\nConnection: close\r\n\r\n"
     )
-    async with asyncio.timeout(FETCH_S):
+    async with asyncio.timeout(FETCH_TIMEOUT_S):
         reader, writer = await asyncio.open_connection(
             parts.hostname, parts.port or port, ssl=context
         )
@@ -175,14 +187,14 @@ async def _get(url: str, tls: ssl.SSLContext) -> bytes:
             writer.write(request.encode())
             await reader.readexactly(RESPONSE_BYTES_MAX + 1)
         except asyncio.IncompleteReadError as ended:
-            return await asyncio.to_thread(_body, ended.partial)
+            return await asyncio.to_thread(_parse_response_body, ended.partial)
         finally:
             if not writer.is_closing():
                 writer.transport.abort()
     raise ValueError(f"the answer has more than {RESPONSE_BYTES_MAX} bytes")
 
 
-def _body(received: bytes) -> bytes:
+def _parse_response_body(received: bytes) -> bytes:
     source = SimpleNamespace(makefile=lambda _: io.BytesIO(received))
     try:
         with HTTPResponse(cast("socket.socket", source)) as response:

@@ -30,35 +30,42 @@ class FolderStore:
     """
 
     def __init__(self, root: Path) -> None:
-        self._root, self.location = root, str(root)
+        self._root = root
+        self.location = str(root)
         # A network file system that hangs must not use up the threads that resolve host names.
         self._threads = ThreadPoolExecutor(THREADS, "streamlog-folder")
 
     async def put(self, name: str, content: bytes, *, exclusive: bool = False) -> None:
-        await self._run("write", name, partial(_write, content=content, exclusive=exclusive))
+        await self._run_on_thread(
+            "write", name, partial(_write_atomically, content=content, exclusive=exclusive)
+        )
 
     async def get(self, name: str, start: int = 0, length: int | None = None) -> bytes:
-        return await self._run("read", name, partial(_read, start=start, length=length))
+        return await self._run_on_thread(
+            "read", name, partial(_read_range, start=start, length=length)
+        )
 
     async def delete(self, name: str) -> None:
-        await self._run("delete", name, partial(Path.unlink, missing_ok=True))
+        await self._run_on_thread("delete", name, partial(Path.unlink, missing_ok=True))
 
-    async def objects(self, folder: str) -> list[StoredObject]:
-        return sorted(await self._run("list", folder, self._list))
+    async def list_objects(self, folder: str) -> list[StoredObject]:
+        return sorted(await self._run_on_thread("list", folder, self._list_recursively))
 
-    def _list(self, folder: Path) -> list[StoredObject]:
+    def _list_recursively(self, folder: Path) -> list[StoredObject]:
         found: list[StoredObject] = []
         with suppress(FileNotFoundError):
             for path in folder.iterdir():
                 if path.is_dir():
-                    found += self._list(path)
+                    found += self._list_recursively(path)
                     continue
                 with suppress(FileNotFoundError):
                     stat, name = path.stat(), str(path.relative_to(self._root))
                     found.append(StoredObject(name, stat.st_size, stat.st_mtime_ns // 1_000_000))
         return found
 
-    async def _run(self, verb: str, name: str, work: Callable[[Path], _ResultT]) -> _ResultT:
+    async def _run_on_thread(
+        self, verb: str, name: str, work: Callable[[Path], _ResultT]
+    ) -> _ResultT:
         try:
             return await asyncio.get_running_loop().run_in_executor(
                 self._threads, work, self._root / name
@@ -72,13 +79,13 @@ class FolderStore:
             raise kind(f"cannot {verb} {name} in {self.location}: {error.strerror}") from error
 
 
-def _read(path: Path, start: int, length: int | None) -> bytes:
+def _read_range(path: Path, start: int, length: int | None) -> bytes:
     with path.open("rb") as file:
         file.seek(start)
         return file.read(length)
 
 
-def _write(path: Path, content: bytes, *, exclusive: bool) -> None:
+def _write_atomically(path: Path, content: bytes, *, exclusive: bool) -> None:
     _make_folder(path.parent)
     descriptor, temporary = tempfile.mkstemp(prefix=f"{path.name}.", dir=path.parent)
     try:

@@ -18,7 +18,7 @@ import obstore.store
 from obstore.exceptions import AlreadyExistsError, BaseError
 
 from streamlog.adapters.object_stores.s3_variables import (
-    CA_BUNDLE,
+    CA_BUNDLE_VARIABLE,
     store_config,
     trusted_certificates,
 )
@@ -36,14 +36,14 @@ RETRIES: Final = 5
 EXIT_WAIT_S: Final = 30.0
 REQUEST_TIMEOUT: Final = timedelta(minutes=2)
 
-_LOCATION: Final = re.compile(r"s3://([\w.-]+)((?:/[\w=+-][\w.=+-]*)*)/?", re.ASCII)
-_CHECKSUM: Final = {"checksum_algorithm": "sha256"}
+_LOCATION_PATTERN: Final = re.compile(r"s3://([\w.-]+)((?:/[\w=+-][\w.=+-]*)*)/?", re.ASCII)
+_CHECKSUM_CONFIG: Final = {"checksum_algorithm": "sha256"}
 _TRANSIENT_STATUSES: Final = ("408", "429", "500", "502", "503", "504")
-_ADVICE: Final = {
+_ADVICE_BY_ERROR_CODE: Final = {
     "InvalidAccessKeyId": "; check AWS_ACCESS_KEY_ID",
     "SignatureDoesNotMatch": "; check AWS_SECRET_ACCESS_KEY",
     "NoSuchBucket": "; create the bucket first",
-    "InvalidCertificate": f"; if its CA is a private one, set {CA_BUNDLE} to that CA's certificate",
+    "InvalidCertificate": f"; if its CA is a private one, set {CA_BUNDLE_VARIABLE} to that CA's certificate",
 }
 
 
@@ -61,7 +61,7 @@ class S3Store:
 
     def __init__(self, location: str, environment: Mapping[str, str]) -> None:
         """Raise ValueError if the location or the AWS_* variables are not valid."""
-        if (found := _LOCATION.fullmatch(location)) is None:
+        if (found := _LOCATION_PATTERN.fullmatch(location)) is None:
             raise ValueError(
                 f"the location {redact_urls(location)!r} is not valid; write s3://BUCKET/PREFIX with"
                 " letters, digits, '.', '-' and '_', and give a server's address in AWS_ENDPOINT_URL"
@@ -75,60 +75,62 @@ class S3Store:
         }
         if certificates := trusted_certificates(environment):
             options["root_certificate"] = certificates
-        self._connect = partial(
+        self._create_store = partial(
             obstore.store.S3Store,
             found[1],
             prefix=found[2][1:] or None,
             client_options=options,
             retry_config={"max_retries": RETRIES},
         )
-        self._with_checksum: Any = _CHECKSUM | config
+        self._config_with_checksum: Any = _CHECKSUM_CONFIG | config
         try:
-            self._store = self._connect(
-                config=config if "endpoint" in config else self._with_checksum
+            self._store = self._create_store(
+                config=config if "endpoint" in config else self._config_with_checksum
             )
         except BaseError as error:
             raise ValueError(f"cannot use {location}: {str(error).splitlines()[0]}") from None
-        self._has_answered = False
+        self._has_ever_succeeded = False
         """Whether any request has succeeded.
 
         Until then, an unreachable server may be a mistyped address, so the error counts as permanent.
         """
-        self._lacks_conditions = False
+        self._lacks_conditional_writes = False
 
     async def put(self, name: str, content: bytes, *, exclusive: bool = False) -> None:
         used = self._store
         try:
-            await self._put(name, content, exclusive=exclusive)
+            await self._put_once(name, content, exclusive=exclusive)
         except _ChecksumRequired:
             if self._store is used:
                 if "checksum_algorithm" in used.config:
                     raise
                 # This loads the system's certificates, which takes too long for the event loop.
-                self._store = await asyncio.to_thread(self._connect, config=self._with_checksum)
-            await self._put(name, content, exclusive=exclusive)
+                self._store = await asyncio.to_thread(
+                    self._create_store, config=self._config_with_checksum
+                )
+            await self._put_once(name, content, exclusive=exclusive)
 
-    async def _put(self, name: str, content: bytes, *, exclusive: bool) -> None:
-        if exclusive and self._lacks_conditions:
+    async def _put_once(self, name: str, content: bytes, *, exclusive: bool) -> None:
+        if exclusive and self._lacks_conditional_writes:
             raise ExclusiveWriteUnsupported(f"{self._server} has no conditional writes")
-        with self._explaining("write", name, exclusive=exclusive):
+        with self._translating_errors("write", name, exclusive=exclusive):
             mode: Any = "create" if exclusive else "overwrite"
             await self._store.put_async(name, content, mode=mode, use_multipart=False)
 
     async def get(self, name: str, start: int = 0, length: int | None = None) -> bytes:
-        with self._explaining("read", name):
+        with self._translating_errors("read", name):
             if length:
                 return bytes(await self._store.get_range_async(name, start=start, length=length))
             whole = await (await self._store.get_async(name)).bytes_async()
             return bytes(whole)[start:][:length]
 
     async def delete(self, name: str) -> None:
-        with suppress(ObjectMissing), self._explaining("delete", name):
+        with suppress(ObjectMissing), self._translating_errors("delete", name):
             await self._store.delete_async(name)
 
-    async def objects(self, folder: str) -> list[StoredObject]:
+    async def list_objects(self, folder: str) -> list[StoredObject]:
         found: list[StoredObject] = []
-        with self._explaining("list", folder):
+        with self._translating_errors("list", folder):
             async for page in self._store.list(folder, chunk_size=1_000):
                 for each in page:
                     modified_at_ms = int(each["last_modified"].timestamp() * 1_000)
@@ -136,12 +138,16 @@ class S3Store:
         return sorted(found)
 
     @contextmanager
-    def _explaining(self, verb: str, name: str, *, exclusive: bool = False) -> Iterator[None]:
+    def _translating_errors(
+        self, verb: str, name: str, *, exclusive: bool = False
+    ) -> Iterator[None]:
         """Replace obstore's errors, which have dozens of lines, by the server's own explanation."""
         try:
             yield
         except (BaseError, OSError, NotImplementedError) as error:
-            text, code, is_transient = str(error), "", False
+            text = str(error)
+            code = ""
+            is_transient = False
             status = found[1] if (found := re.search(r"status code: (\d{3})", text)) else ""
             if answer := re.search(r"<Code>(.*?)</Code>\s*<Message>(.*?)\.?</Message>", text):
                 code = answer[1]
@@ -154,7 +160,7 @@ class S3Store:
             if status:
                 is_transient = status in _TRANSIENT_STATUSES or code == "RequestTimeout"
             elif "HttpError" in text:
-                is_transient = self._has_answered and code != "InvalidCertificate"
+                is_transient = self._has_ever_succeeded and code != "InvalidCertificate"
             kind = StoreUnavailable if is_transient else StoreFailed
             if isinstance(error, AlreadyExistsError):
                 kind = ObjectExists
@@ -163,10 +169,11 @@ class S3Store:
             elif status == "400" and re.search("(?i)content-md5|x-amz-checksum", why):
                 kind = _ChecksumRequired
             elif exclusive and (status == "501" or "NotImplemented" in text):
-                kind, self._lacks_conditions = ExclusiveWriteUnsupported, True
-            message = f"cannot {verb} {name} in {self.location}: {why}{_ADVICE.get(code, '')}"
+                kind = ExclusiveWriteUnsupported
+                self._lacks_conditional_writes = True
+            message = f"cannot {verb} {name} in {self.location}: {why}{_ADVICE_BY_ERROR_CODE.get(code, '')}"
             raise kind(redact_urls(message)) from None
-        self._has_answered = True
+        self._has_ever_succeeded = True
 
 
 @atexit.register

@@ -24,17 +24,17 @@ from replication.v1 import peer_service_pb2 as pb
 from streamlog.adapters.grpc.options import MESSAGE_SLACK_BYTES
 from streamlog.adapters.grpc.server import split_address
 from streamlog.adapters.peers import reuse
-from streamlog.adapters.peers.client_connection import GIVEN_UP, ClientConnection
-from streamlog.adapters.peers.endpoints import Endpoints
+from streamlog.adapters.peers.client_connection import CANCELLED_MESSAGE, ClientConnection
+from streamlog.adapters.peers.endpoints import PeerEndpointCache
 from streamlog.adapters.peers.trust import CertificateRefused, PeerTrust
-from streamlog.adapters.process import OUT_OF_DESCRIPTORS
-from streamlog.adapters.tls.certificates import PeerTls, reason_of
+from streamlog.adapters.process import OUT_OF_DESCRIPTORS_ERRNOS
+from streamlog.adapters.tls.certificates import PeerTls, tls_error_text
 
 CONNECT_TIMEOUT_MS: Final = 1_000
-TURN_TIMEOUT_MS: Final = 10_000
-"""The time limit for opening a TLS connection, including the wait for `Endpoints.turns`."""
+TLS_OPEN_TIMEOUT_MS: Final = 10_000
+"""The time limit for opening a TLS connection, including the wait for `PeerEndpointCache.connect_semaphore`."""
 NO_REUSE_MS: Final = 10_000
-"""After a node has refused `reuse.UNARY_CALLS`, each call gets its own connection for this long."""
+"""After a node has refused `reuse.UNARY_CALLS_METHOD`, each call gets its own connection for this long."""
 
 _LOG = logging.getLogger(__name__)
 T = TypeVar("T")
@@ -46,58 +46,58 @@ class PeerClientStream:
     def __init__(self, channel: PeerChannel, method: str) -> None:
         self._channel = channel
         self._method = method
-        self._call: ClientConnection | None = None
+        self._connection: ClientConnection | None = None
         self._failure: CallFailed | None = None
-        self.opening = asyncio.get_running_loop().create_task(self._open())
+        self.opening_task = asyncio.get_running_loop().create_task(self._open_connection())
         """The task that opens the connection. The channel owns it."""
 
     async def send(self, message: bytes) -> None:
-        call = self._call if self._call is not None else await self.opened()
+        call = self._connection if self._connection is not None else await self.wait_until_open()
         await call.send(message)
 
     async def receive(self) -> bytes | None:
-        call = self._call if self._call is not None else await self.opened()
+        call = self._connection if self._connection is not None else await self.wait_until_open()
         return await call.receive()
 
     def send_nowait(self, message: bytes) -> bool:
-        return self._call is not None and self._call.send_nowait(message)
+        return self._connection is not None and self._connection.send_nowait(message)
 
     async def receive_each(self, take: Callable[[bytes], T | None]) -> T | None:
-        call = self._call if self._call is not None else await self.opened()
+        call = self._connection if self._connection is not None else await self.wait_until_open()
         return await call.receive_each(take)
 
     async def done_sending(self) -> None:
-        call = self._call if self._call is not None else await self.opened()
+        call = self._connection if self._connection is not None else await self.wait_until_open()
         await call.done_sending()
 
     def cancel(self) -> None:
-        if self._call is not None:
-            self._call.cancel()
+        if self._connection is not None:
+            self._connection.cancel()
         elif self._failure is None:
-            self._failure = CallFailed(StatusCode.CANCELLED, GIVEN_UP)
-            self.opening.cancel()
+            self._failure = CallFailed(StatusCode.CANCELLED, CANCELLED_MESSAGE)
+            self.opening_task.cancel()
 
-    async def _open(self) -> None:
+    async def _open_connection(self) -> None:
         try:
-            call = await self._channel.open(self._method)
+            call = await self._channel.open_connection(self._method)
         except CallFailed as failure:
             self._failure = self._failure or failure
         except Exception as error:
             _LOG.exception("peer_stream_defect", extra={"method": self._method})
             self._failure = CallFailed(StatusCode.INTERNAL, f"a defect of this node: {error!r}")
         else:
-            self._call = call
+            self._connection = call
 
-    async def opened(self) -> ClientConnection:
+    async def wait_until_open(self) -> ClientConnection:
         """Wait for the connection to open, and return it. Raises CallFailed."""
-        if self._call is None and self._failure is None:
+        if self._connection is None and self._failure is None:
             try:
-                await asyncio.wait([self.opening])
+                await asyncio.wait([self.opening_task])
             except asyncio.CancelledError:
                 self.cancel()
                 raise
-        if self._call is not None:
-            return self._call
+        if self._connection is not None:
+            return self._connection
         failure = self._failure
         invariant(failure is not None, "a stream was neither opened nor refused")
         assert failure is not None
@@ -105,13 +105,13 @@ class PeerClientStream:
 
 
 class PeerChannel:
-    """Implements `replication.ports.Channel` for the calls to one node."""
+    """Implements `replication.ports.NetworkChannel` for the calls to one node."""
 
     def __init__(
         self,
         address: str,
         message_bytes_max: int,
-        endpoints: Endpoints,
+        endpoints: PeerEndpointCache,
         trust: PeerTrust,
         node_id: int | None,
     ) -> None:
@@ -119,31 +119,35 @@ class PeerChannel:
 
         With TLS, only the node `node_id` is accepted as the peer, or any node if `node_id` is None.
         """
-        self._address, self._trust, self._node_id = address, trust, node_id
+        self._address = address
+        self._trust = trust
+        self._node_id = node_id
         self._frame_bytes_max = message_bytes_max + MESSAGE_SLACK_BYTES
         self._endpoints = endpoints
-        self._streams: dict[PeerClientStream, None] = {}
+        self._opening_streams: dict[PeerClientStream, None] = {}
         """The streams that are still connecting."""
         self._connections: dict[ClientConnection, None] = {}
-        self._idle = reuse.IdleConnections()
+        self._idle_connections = reuse.IdleConnectionPool()
         self._no_reuse_until_s = 0.0
-        self._open = True
+        self._is_open = True
 
     async def unary(self, method: str, request: bytes, timeout_ms: float) -> bytes:
         """Make a unary call, on the connection of an earlier one if possible."""
         try:
             async with asyncio.timeout(timeout_ms / 1_000):
-                connection = await self._offer_on_idle(method) or await self._offer_on_new(method)
+                connection = await self._begin_on_idle_connection(
+                    method
+                ) or await self._begin_on_new_connection(method)
                 if connection is None:
                     return await self._call_as_stream(method, request)
-                return await self._finish(connection, request)
+                return await self._finish_unary_call(connection, request)
         except TimeoutError:
             reason = f"{self._address} did not answer {method} within {timeout_ms:.0f} ms"
             raise CallFailed(StatusCode.DEADLINE_EXCEEDED, reason) from None
 
-    async def _offer_on_idle(self, method: str) -> ClientConnection | None:
+    async def _begin_on_idle_connection(self, method: str) -> ClientConnection | None:
         """Return an idle connection on which the server has accepted the call, or None."""
-        connection = self._idle.take()
+        connection = self._idle_connections.take()
         if connection is None:
             return None
         accepted = False
@@ -151,15 +155,15 @@ class PeerChannel:
             if self._trust.allows_reuse(connection):
                 with suppress(CallFailed, TimeoutError):
                     async with asyncio.timeout(reuse.ACCEPT_TIMEOUT_MS / 1_000):
-                        await reuse.offer_call(connection, method)
+                        await reuse.begin_call(connection, method)
                     accepted = True
         finally:
             if not accepted:
-                connection.release()
-                self._idle.clear()  # The other idle connections are probably broken too.
+                connection.close_idle()
+                self._idle_connections.clear()  # The other idle connections are probably broken too.
         return connection if accepted else None
 
-    async def _offer_on_new(self, method: str) -> ClientConnection | None:
+    async def _begin_on_new_connection(self, method: str) -> ClientConnection | None:
         """Return a new connection on which the server has accepted the call. Raises CallFailed.
 
         The result is None if the server refuses reuse, as it does if it runs an older release or if
@@ -168,9 +172,9 @@ class PeerChannel:
         now_s = asyncio.get_running_loop().time()
         if now_s < self._no_reuse_until_s:
             return None
-        connection = await self.stream(reuse.UNARY_CALLS).opened()
+        connection = await self.stream(reuse.UNARY_CALLS_METHOD).wait_until_open()
         try:
-            await reuse.offer_call(connection, method)
+            await reuse.begin_call(connection, method)
         except CallFailed as failure:
             connection.cancel()
             if failure.code not in {StatusCode.UNIMPLEMENTED, StatusCode.PERMISSION_DENIED}:
@@ -179,15 +183,15 @@ class PeerChannel:
             return None
         return connection
 
-    async def _finish(self, connection: ClientConnection, request: bytes) -> bytes:
+    async def _finish_unary_call(self, connection: ClientConnection, request: bytes) -> bytes:
         """Complete an accepted call, and keep its connection for the next one."""
         try:
             answer = await reuse.finish_call(connection, request)
         except BaseException:
             connection.cancel()
             raise
-        if self._open:
-            self._idle.keep(connection)
+        if self._is_open:
+            self._idle_connections.keep(connection)
         if isinstance(answer, CallFailed):
             raise answer
         return answer
@@ -208,68 +212,70 @@ class PeerChannel:
             stream.cancel()
 
     def stream(self, method: str) -> PeerClientStream:
-        if not self._open:
+        if not self._is_open:
             raise CallFailed(StatusCode.CANCELLED, "the channel is closed")
         stream = PeerClientStream(self, method)
-        self._streams[stream] = None
-        stream.opening.add_done_callback(lambda _: self._streams.pop(stream, None))
+        self._opening_streams[stream] = None
+        stream.opening_task.add_done_callback(lambda _: self._opening_streams.pop(stream, None))
         return stream
 
     async def close(self) -> None:
-        self._open = False
-        self._idle.clear()
-        opening = list(self._streams)
+        self._is_open = False
+        self._idle_connections.clear()
+        opening = list(self._opening_streams)
         for stream in opening:
             stream.cancel()
         if opening:
-            await asyncio.wait([stream.opening for stream in opening])
+            await asyncio.wait([stream.opening_task for stream in opening])
         connections = list(self._connections)
         for connection in connections:
             connection.cancel()
         if connections:
             await asyncio.wait([connection.closed for connection in connections])
 
-    async def open(self, method: str) -> ClientConnection:
+    async def open_connection(self, method: str) -> ClientConnection:
         """Open a connection for one call. Raises CallFailed."""
         if self._trust.tls is None:
-            return await self._reach(method)
-        turns = self._endpoints.turns(self._address, self._node_id)
+            return await self._discover_and_connect(method)
+        turns = self._endpoints.connect_semaphore(self._address, self._node_id)
         try:
-            async with asyncio.timeout(TURN_TIMEOUT_MS / 1_000), turns:
-                return await self._reach(method)
+            async with asyncio.timeout(TLS_OPEN_TIMEOUT_MS / 1_000), turns:
+                return await self._discover_and_connect(method)
         except TimeoutError:
             reason = f"too many calls wait for a connection to {self._address}"
             raise CallFailed(StatusCode.UNAVAILABLE, reason) from None
 
-    async def _reach(self, method: str) -> ClientConnection:
+    async def _discover_and_connect(self, method: str) -> ClientConnection:
         """Connect to the cached peer endpoint, and discover the endpoint again if that fails."""
-        if any(connection.broken for connection in self._connections):
+        if any(connection.is_broken for connection in self._connections):
             # A caller that saw the failure may retry before that connection has closed.
             self._endpoints.forget(self._address)
-        known = self._endpoints.known.get(self._address)
+        known = self._endpoints.cached.get(self._address)
         if known is not None:
             with suppress(OSError):  # The node may have restarted on another port.
                 return await self._connect(known, method)
         try:
-            endpoint = await self._endpoints.find(self._address, CONNECT_TIMEOUT_MS)
+            endpoint = await self._endpoints.discover(self._address, CONNECT_TIMEOUT_MS)
         except CallFailed:
             # Try the last endpoint, so that a flooded client port cannot isolate the node.
-            last = self._endpoints.last.get(self._address)
+            last = self._endpoints.last_known.get(self._address)
             if known is None and last is not None and last.tls:
                 with suppress(OSError):
                     connection = await self._connect(last, method)
-                    self._endpoints.known[self._address] = last
+                    self._endpoints.cached[self._address] = last
                     return connection
             raise
         try:
             return await self._connect(endpoint, method)
         except ssl.SSLError as error:
-            reason = f"its certificate or handshake fails with peer.ca.file: {reason_of(error)}"
-            raise self._endpoints.refused(self._address, reason) from error
+            reason = (
+                f"its certificate or handshake fails with peer.ca.file: {tls_error_text(error)}"
+            )
+            raise self._endpoints.report_tls_refusal(self._address, reason) from error
         except OSError as error:
             reason = str(error) or "timeout"
-            if error.errno not in OUT_OF_DESCRIPTORS:
-                self._endpoints.unreachable(self._address, endpoint.port)
+            if error.errno not in OUT_OF_DESCRIPTORS_ERRNOS:
+                self._endpoints.mark_unreachable(self._address, endpoint.port)
                 _LOG.warning(
                     "peer_direct_unreachable",
                     extra={"peer": self._address, "port": endpoint.port, "reason": reason},
@@ -283,7 +289,7 @@ class PeerChannel:
     async def _connect(self, endpoint: pb.PeerEndpointResponse, method: str) -> ClientConnection:
         """Connect to the endpoint. On failure, forget the endpoint and raise OSError or CallFailed."""
         tls = self._tls_for(endpoint)
-        verify = None if tls is None else partial(self._verify, tls)
+        verify = None if tls is None else partial(self._verify_peer, tls)
         host, _ = split_address(self._address)
         connection = ClientConnection(
             self._address, endpoint.listener_id, method, self._frame_bytes_max, verify
@@ -291,14 +297,17 @@ class PeerChannel:
         try:
             async with asyncio.timeout(CONNECT_TIMEOUT_MS / 1_000):
                 await asyncio.get_running_loop().create_connection(
-                    lambda: connection, host, endpoint.port, ssl=None if tls is None else tls.client
+                    lambda: connection,
+                    host,
+                    endpoint.port,
+                    ssl=None if tls is None else tls.client_context,
                 )
         except BaseException:
             connection.cancel()
             self._endpoints.forget(self._address)
             raise
         self._connections[connection] = None
-        connection.closed.add_done_callback(lambda _: self._forget(connection))
+        connection.closed.add_done_callback(lambda _: self._on_connection_closed(connection))
         return connection
 
     def _tls_for(self, endpoint: pb.PeerEndpointResponse) -> PeerTls | None:
@@ -306,27 +315,31 @@ class PeerChannel:
 
         Raises CallFailed if the two nodes' peer.tls settings conflict.
         """
-        if self._trust.required and not endpoint.tls:
-            raise self._endpoints.refused(self._address, "peer.tls is off there and required here")
+        if self._trust.is_tls_required and not endpoint.tls:
+            raise self._endpoints.report_tls_refusal(
+                self._address, "peer.tls is off there and required here"
+            )
         if self._trust.tls is None and endpoint.tls_required:
-            raise self._endpoints.refused(self._address, "peer.tls is required there and off here")
+            raise self._endpoints.report_tls_refusal(
+                self._address, "peer.tls is required there and off here"
+            )
         return self._trust.tls if endpoint.tls else None
 
-    def _verify(
+    def _verify_peer(
         self, tls: PeerTls, connection: ClientConnection, transport: asyncio.BaseTransport
     ) -> None:
         try:
-            node_id = self._trust.identify(connection, transport, tls)
-            self._trust.check_member(node_id)
+            node_id = self._trust.identify_node(connection, transport, tls)
+            self._trust.check_not_removed(node_id)
         except CertificateRefused as error:
-            raise self._endpoints.refused(self._address, str(error)) from error
+            raise self._endpoints.report_tls_refusal(self._address, str(error)) from error
         if self._node_id not in {None, node_id}:
             reason = (
                 f"node {self._node_id} was called, and the certificate is that of node {node_id}"
             )
-            raise self._endpoints.refused(self._address, reason)
+            raise self._endpoints.report_tls_refusal(self._address, reason)
 
-    def _forget(self, connection: ClientConnection) -> None:
+    def _on_connection_closed(self, connection: ClientConnection) -> None:
         self._connections.pop(connection, None)
-        if connection.broken:
+        if connection.is_broken:
             self._endpoints.forget(self._address)

@@ -15,12 +15,12 @@ from streamlog.adapters.peers.frames import (
     MessageTooLarge,
     client_preface,
     frame_header,
-    read_end,
+    parse_end_payload,
     read_server_preface,
 )
 from streamlog.adapters.peers.protocol import PeerConnection
 
-GIVEN_UP: Final = "the call was given up here"
+CANCELLED_MESSAGE: Final = "the call was given up here"
 
 _LOG = logging.getLogger(__name__)
 T = TypeVar("T")
@@ -29,7 +29,7 @@ T = TypeVar("T")
 class ClientConnection(PeerConnection):
     """Implements `replication.ports.ClientStream` on a connection of its own."""
 
-    _GONE = "the server has ended the call"
+    _PEER_GONE_MESSAGE = "the server has ended the call"
 
     def __init__(
         self,
@@ -41,21 +41,21 @@ class ClientConnection(PeerConnection):
     ) -> None:
         """Prepare a call. With TLS, `verify` must raise CallFailed if the wrong node answers."""
         super().__init__(message_bytes_max)
-        self._verify = verify
+        self._verify_peer = verify
         self._address = address
         self._listener_id = listener_id
         self._method = method
-        self._half_closed = False
-        self.opened_s = self._loop.time()
+        self._is_half_closed = False
+        self.opened_at_s = self._loop.time()
 
     @property
-    def broken(self) -> bool:
+    def is_broken(self) -> bool:
         """Whether the connection failed for a reason other than the peer ending the call."""
-        return self._failure is not None and not self._no_more
+        return self._failure is not None and not self._peer_finished_sending
 
     async def send(self, message: bytes) -> None:
         """Send a message. Cancelling the send cancels the whole call."""
-        invariant(not self._half_closed, "a message after the half-close", method=self._method)
+        invariant(not self._is_half_closed, "a message after the half-close", method=self._method)
         try:
             await super().send(message)
         except asyncio.CancelledError:
@@ -81,17 +81,17 @@ class ClientConnection(PeerConnection):
     async def done_sending(self) -> None:
         if not self._closed_for_sending and self._failure is None:
             assert self._transport is not None
-            self._half_closed = self._closed_for_sending = True
+            self._is_half_closed = self._closed_for_sending = True
             self._transport.write(frame_header(FrameType.HALF_CLOSE, 0))
 
     def cancel(self) -> None:
-        self._discard()
-        self._fail(CallFailed(StatusCode.CANCELLED, GIVEN_UP))
+        self._discard_input()
+        self._fail_call(CallFailed(StatusCode.CANCELLED, CANCELLED_MESSAGE))
         self.abort()
 
-    def release(self) -> None:
-        """Close a connection that has no call in progress. That does not make it `broken`."""
-        self._no_more = self._no_more or self._failure is None
+    def close_idle(self) -> None:
+        """Close a connection that has no call in progress. That does not make it `is_broken`."""
+        self._peer_finished_sending = self._peer_finished_sending or self._failure is None
         self.cancel()
 
     # -- hooks -------------------------------------------------------------------------------
@@ -100,47 +100,47 @@ class ClientConnection(PeerConnection):
         super().connection_made(transport)
         assert self._transport is not None
         try:
-            if self._verify is not None:
-                self._verify(self, transport)
+            if self._verify_peer is not None:
+                self._verify_peer(self, transport)
         except CallFailed as failure:
-            self._fail(failure)
+            self._fail_call(failure)
         if self._failure is not None:
-            self._discard()
+            self._discard_input()
             self._loop.call_soon(self.abort)
         else:
             self._transport.write(client_preface(self._listener_id, self._method))
 
-    def _take_preface(self, data: bytes) -> int | None:
+    def _handle_preface(self, data: bytes) -> int | None:
         return read_server_preface(data)
 
-    def _take_control(self, kind: FrameType, payload: bytes) -> None:
+    def _handle_control_frame(self, kind: FrameType, payload: bytes) -> None:
         if kind is not FrameType.END:
             raise MalformedStream(f"an unexpected frame of type {kind.name}")
-        failure = read_end(payload)
-        self._no_more = self._closed_for_sending = True
+        failure = parse_end_payload(payload)
+        self._peer_finished_sending = self._closed_for_sending = True
         if failure is not None:
-            self._fail(failure)
+            self._fail_call(failure)
         self._wake_all()
         self.close_soon()
 
-    def _malformed(self, error: MalformedStream) -> None:
+    def _on_malformed_stream(self, error: MalformedStream) -> None:
         _LOG.warning(
             "peer_stream_malformed",
             extra={"peer": self._address, "method": self._method, "reason": str(error)},
         )
         too_large = isinstance(error, MessageTooLarge)
         code = StatusCode.RESOURCE_EXHAUSTED if too_large else StatusCode.UNAVAILABLE
-        self._discarding = True
-        self._fail(CallFailed(code, f"{self._address}: {error}"))
+        self._is_discarding_input = True
+        self._fail_call(CallFailed(code, f"{self._address}: {error}"))
         self.abort()
 
-    def _lost(self, error: Exception | None) -> None:
-        if not self._no_more:
+    def _on_connection_lost(self, error: Exception | None) -> None:
+        if not self._peer_finished_sending:
             reason = str(error) if error is not None else "it was closed"
-            if self._verify is not None and self._preface == b"":
+            if self._verify_peer is not None and self._preface == b"":
                 # In TLS 1.3 a client's handshake ends before its certificate is verified.
                 reason += "; if it refuses this certificate, its log says why (peer_tls_refused)"
-            self._fail(
+            self._fail_call(
                 CallFailed(
                     StatusCode.UNAVAILABLE, f"the connection to {self._address} broke: {reason}"
                 )

@@ -18,51 +18,56 @@ from google.protobuf.message import DecodeError
 
 from replication.ports import CallFailed, StatusCode
 from replication.v1 import peer_service_pb2 as pb
-from streamlog.adapters.grpc.client import ask
+from streamlog.adapters.grpc.client import call_once
 from streamlog.adapters.peers.frames import VERSION
-from streamlog.adapters.tls.certificates import Certificates
+from streamlog.adapters.tls.certificates import NodeCertificates
 from streamlog.model.hosts import PORT_MAX
-from streamlog.model.log_limit import LogLimit
+from streamlog.model.log_limit import LogRateLimiter
 from streamlog.model.settings.address import host_of
 
-SERVICE: Final = pb.DESCRIPTOR.services_by_name["PeerService"].full_name
-ENDPOINT: Final = "PeerEndpoint"
+PEER_SERVICE_NAME: Final = pb.DESCRIPTOR.services_by_name["PeerService"].full_name
+PEER_ENDPOINT_METHOD: Final = "PeerEndpoint"
 ENDPOINTS_MAX: Final = 1_000
 """The most endpoints that are cached. At the limit, the cache is cleared."""
-OPENING_MAX: Final = 8
+CONCURRENT_TLS_OPENS_MAX: Final = 8
 """The most TLS connections that are opened to a node at once. Hundreds at once would all time out.
 """
-_BAD_CERTIFICATE: Final = ("certificate_verify_failed", "verification", "not in peer certificate")
+_BAD_CERTIFICATE_PHRASES: Final = (
+    "certificate_verify_failed",
+    "verification",
+    "not in peer certificate",
+)
 """The phrases by which gRPC reports a bad certificate, since it has no status code for that."""
-_NO_TLS: Final = "WRONG_VERSION_NUMBER"
+_NO_TLS_ERROR: Final = "WRONG_VERSION_NUMBER"
 """The error of a port without TLS, whose text also mentions the verification of certificates."""
 
 _LOG = logging.getLogger(__name__)
 Value = TypeVar("Value")
 
 
-class Endpoints:
+class PeerEndpointCache:
     """Caches peer endpoints by the nodes' client addresses. All channels of a network share it."""
 
-    def __init__(self, certificates: Certificates, *, tls_first: bool) -> None:
+    def __init__(self, certificates: NodeCertificates, *, tls_first: bool) -> None:
         """Start with an empty cache. `tls_first` says whether to try TLS first at a new address."""
-        self._certificates, self._tls_first = certificates, tls_first
-        self.known: dict[str, pb.PeerEndpointResponse] = {}
-        self.last: dict[str, pb.PeerEndpointResponse] = {}
-        """The last known endpoints, including those that `forget` has removed from `known`."""
+        self._certificates = certificates
+        self._tls_first = tls_first
+        self.cached: dict[str, pb.PeerEndpointResponse] = {}
+        self.last_known: dict[str, pb.PeerEndpointResponse] = {}
+        """The last known endpoints, including those that `forget` has removed from `cached`."""
         self._speaks_tls: dict[str, bool] = {}
-        self._unreachable: dict[str, int] = {}
+        self._unreachable_ports: dict[str, int] = {}
         """The peer ports that could not be reached, by address.
 
         The next `PeerEndpoint` request to each node reports its port.
         """
-        self._turns = WeakValueDictionary[tuple[str, int | None], asyncio.Semaphore]()
-        self._log_limit = LogLimit(time.monotonic)
+        self._connect_semaphores = WeakValueDictionary[tuple[str, int | None], asyncio.Semaphore]()
+        self._log_limit = LogRateLimiter(time.monotonic)
 
-    async def find(self, address: str, timeout_ms: float) -> pb.PeerEndpointResponse:
+    async def discover(self, address: str, timeout_ms: float) -> pb.PeerEndpointResponse:
         """Ask the node for its endpoint, and cache it. Raises CallFailed."""
-        request = pb.PeerEndpointRequest(unreachable_port=self._unreachable.pop(address, 0))
-        answer = await self._ask(address, request.SerializeToString(), timeout_ms)
+        request = pb.PeerEndpointRequest(unreachable_port=self._unreachable_ports.pop(address, 0))
+        answer = await self._call_peer_endpoint(address, request.SerializeToString(), timeout_ms)
         try:
             endpoint = pb.PeerEndpointResponse.FromString(answer)
         except DecodeError as error:
@@ -73,33 +78,35 @@ class Endpoints:
                 f"{address} speaks version {endpoint.version} of the protocol between nodes, on port"
                 f" {endpoint.port}, and this node version {VERSION}: upgrade all nodes to one release",
             )
-        _remember(self.known, address, endpoint)
-        _remember(self.last, address, endpoint)
+        _put_bounded(self.cached, address, endpoint)
+        _put_bounded(self.last_known, address, endpoint)
         return endpoint
 
-    def turns(self, address: str, node_id: int | None) -> asyncio.Semaphore:
+    def connect_semaphore(self, address: str, node_id: int | None) -> asyncio.Semaphore:
         """Return the semaphore that limits concurrent connection attempts.
 
         Raft's calls name a node id, so they do not wait behind calls that are made for clients.
         """
-        return self._turns.setdefault((address, node_id), asyncio.Semaphore(OPENING_MAX))
+        return self._connect_semaphores.setdefault(
+            (address, node_id), asyncio.Semaphore(CONCURRENT_TLS_OPENS_MAX)
+        )
 
     def forget(self, address: str) -> None:
         """Drop the cached endpoint, because it may have changed."""
-        self.known.pop(address, None)
+        self.cached.pop(address, None)
 
-    def unreachable(self, address: str, port: int) -> None:
+    def mark_unreachable(self, address: str, port: int) -> None:
         """Record that the node's peer port could not be reached."""
-        _remember(self._unreachable, address, port)
+        _put_bounded(self._unreachable_ports, address, port)
 
-    def refused(self, address: str, reason: str) -> CallFailed:
+    def report_tls_refusal(self, address: str, reason: str) -> CallFailed:
         """Log that TLS prevents a connection to the node, and return the error for the caller."""
         self.forget(address)
         if self._log_limit.allows(address, reason):
             _LOG.warning("peer_tls_refused", extra={"peer": address, "reason": reason})
         return CallFailed(StatusCode.UNAVAILABLE, f"{address}: {reason}")
 
-    async def _ask(self, address: str, request: bytes, timeout_ms: float) -> bytes:
+    async def _call_peer_endpoint(self, address: str, request: bytes, timeout_ms: float) -> bytes:
         """Call `PeerEndpoint`, trying both clear text and TLS. Raises CallFailed."""
         own = self._certificates.listener
         first = self._speaks_tls.get(address, self._tls_first)
@@ -107,7 +114,9 @@ class Endpoints:
         for tls in (first, not first):
             ca = (own.ca if own else b"") if tls else None
             try:
-                answer = await ask(address, f"/{SERVICE}/{ENDPOINT}", request, timeout_ms, ca)
+                answer = await call_once(
+                    address, f"/{PEER_SERVICE_NAME}/{PEER_ENDPOINT_METHOD}", request, timeout_ms, ca
+                )
             except CallFailed as failure:
                 if failure.code is not StatusCode.UNAVAILABLE:
                     raise
@@ -119,27 +128,30 @@ class Endpoints:
                     raise
                 failures.append(failure)
             else:
-                _remember(self._speaks_tls, address, tls)
+                _put_bounded(self._speaks_tls, address, tls)
                 return answer
-        for said in (each.message.removeprefix(f"{address}: ") for each in failures):
-            if _NO_TLS not in said and any(words in said.lower() for words in _BAD_CERTIFICATE):
+        for error_text in (each.message.removeprefix(f"{address}: ") for each in failures):
+            if _NO_TLS_ERROR not in error_text and any(
+                words in error_text.lower() for words in _BAD_CERTIFICATE_PHRASES
+            ):
                 reason = (
                     "its certificate is not valid for that host, or not from a CA in tls.ca.file"
                 )
-                raise self.refused(address, f"{reason}: {said}")
+                raise self.report_tls_refusal(address, f"{reason}: {error_text}")
         raise failures[0]
 
 
 async def _has_one_ip_address(address: str) -> bool:
     """Return whether the host has one IP address. With several, gRPC reports only one's error."""
-    host, loop = host_of(address), asyncio.get_running_loop()
+    host = host_of(address)
+    loop = asyncio.get_running_loop()
     try:
         return len(await loop.getaddrinfo(host, None, type=socket.SOCK_STREAM)) == 1
     except OSError:
         return False
 
 
-def _remember(table: dict[str, Value], address: str, value: Value) -> None:
+def _put_bounded(table: dict[str, Value], address: str, value: Value) -> None:
     """Store a value by address, and clear the table first if it has ENDPOINTS_MAX entries."""
     if len(table) >= ENDPOINTS_MAX:
         table.clear()

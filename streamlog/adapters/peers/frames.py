@@ -48,11 +48,11 @@ MESSAGE_CHARACTERS_MAX = 2_000
 """The length at which a status message is truncated."""
 DETAILS_BYTES_MAX = 6_000
 """The size above which status details are omitted, as they are over gRPC."""
-_LISTENER = struct.Struct("<Q")
-_FRAME = struct.Struct("<IB")
-_STATUS = struct.Struct("<BH")
-_END_BYTES_MAX = _STATUS.size + 4 * MESSAGE_CHARACTERS_MAX + DETAILS_BYTES_MAX
-_GATHER_BELOW_BYTES = 4 << 10
+_LISTENER_ID = struct.Struct("<Q")
+_FRAME_HEADER = struct.Struct("<IB")
+_STATUS_HEADER = struct.Struct("<BH")
+_END_BYTES_MAX = _STATUS_HEADER.size + 4 * MESSAGE_CHARACTERS_MAX + DETAILS_BYTES_MAX
+_MERGE_BELOW_BYTES = 4 << 10
 """Smaller chunks are merged, so that a frame that arrives slowly does not cost an object per byte.
 """
 
@@ -71,7 +71,8 @@ class MessageTooLarge(MalformedStream):
     """A well-formed frame announces a message over the limit."""
 
     def __init__(self, length: int, limit: int) -> None:
-        self.length, self.limit = length, limit
+        self.length = length
+        self.limit = limit
         super().__init__(f"a message of {length} bytes is larger than max ({limit} bytes)")
 
 
@@ -88,7 +89,7 @@ def client_preface(listener_id: int, method: str) -> bytes:
     name = method.encode("ascii")
     if not 1 <= len(name) <= METHOD_BYTES_MAX:
         raise ValueError(f"method of {len(name)} bytes: 1 to {METHOD_BYTES_MAX} are allowed")
-    return SERVER_PREFACE + _LISTENER.pack(listener_id) + bytes([len(name)]) + name
+    return SERVER_PREFACE + _LISTENER_ID.pack(listener_id) + bytes([len(name)]) + name
 
 
 def read_client_preface(data: bytes) -> ClientPreface | None:
@@ -97,10 +98,10 @@ def read_client_preface(data: bytes) -> ClientPreface | None:
     Raises MalformedStream.
     """
     start = read_server_preface(data)
-    if start is None or len(data) <= start + _LISTENER.size:
+    if start is None or len(data) <= start + _LISTENER_ID.size:
         return None
-    (listener_id,) = _LISTENER.unpack_from(data, start)
-    start += _LISTENER.size
+    (listener_id,) = _LISTENER_ID.unpack_from(data, start)
+    start += _LISTENER_ID.size
     length = data[start]
     name = data[start + 1 : start + 1 + length]
     if length == 0 or not name.isascii():
@@ -123,16 +124,16 @@ def read_server_preface(data: bytes) -> int | None:
 
 def frame_header(kind: FrameType, length: int) -> bytes:
     """Return the header for a payload of `length` bytes."""
-    return _FRAME.pack(length, kind)
+    return _FRAME_HEADER.pack(length, kind)
 
 
 def end_payload(failure: CallFailed | None) -> bytes:
     """Encode the status of a failure, or of success if `failure` is None."""
     if failure is None:
-        return _STATUS.pack(StatusCode.OK, 0)
+        return _STATUS_HEADER.pack(StatusCode.OK, 0)
     text = failure.message[:MESSAGE_CHARACTERS_MAX].encode("utf-8", "replace")
     details = failure.details if len(failure.details) <= DETAILS_BYTES_MAX else b""
-    return _STATUS.pack(failure.code, len(text)) + text + details
+    return _STATUS_HEADER.pack(failure.code, len(text)) + text + details
 
 
 def end_frame(failure: CallFailed | None) -> bytes:
@@ -141,15 +142,15 @@ def end_frame(failure: CallFailed | None) -> bytes:
     return frame_header(FrameType.END, len(payload)) + payload
 
 
-def read_end(payload: bytes) -> CallFailed | None:
+def parse_end_payload(payload: bytes) -> CallFailed | None:
     """Return the failure in an END frame, or None for success. Raises MalformedStream."""
     try:
-        number, length = _STATUS.unpack_from(payload)
+        number, length = _STATUS_HEADER.unpack_from(payload)
         code = StatusCode(number)
-        text = payload[_STATUS.size : _STATUS.size + length]
+        text = payload[_STATUS_HEADER.size : _STATUS_HEADER.size + length]
         if len(text) < length:
             raise ValueError(f"{length} bytes of text are announced, {len(text)} are there")
-        failure = CallFailed(code, text.decode("utf-8"), payload[_STATUS.size + length :])
+        failure = CallFailed(code, text.decode("utf-8"), payload[_STATUS_HEADER.size + length :])
     except (struct.error, ValueError) as error:
         raise MalformedStream(f"status: {error}") from error
     return None if code is StatusCode.OK else failure
@@ -161,12 +162,12 @@ class FrameReader:
     def __init__(self, message_bytes_max: int) -> None:
         """Accept MESSAGE frames of up to `message_bytes_max` bytes."""
         self._message_bytes_max = message_bytes_max
-        self._start = b""
+        self._partial_header = b""
         """The received part of an incomplete header."""
         self._kind = FrameType.MESSAGE
         self._chunks: list[bytes | bytearray | memoryview] = []
         """The received parts of an incomplete payload."""
-        self._missing = 0
+        self._missing_bytes = 0
         """The number of bytes that the incomplete payload lacks, or 0 if there is none."""
 
     def feed(self, data: bytes) -> Iterator[tuple[FrameType, bytes]]:
@@ -178,42 +179,45 @@ class FrameReader:
             MessageTooLarge: The next message exceeds the limit.
             MalformedStream: The next frame is invalid.
         """
-        position, end = 0, len(data)
-        if self._missing:
-            if end < self._missing:
-                self._gather(data)
+        position = 0
+        end = len(data)
+        if self._missing_bytes:
+            if end < self._missing_bytes:
+                self._buffer_chunk(data)
                 return
-            position = self._missing
+            position = self._missing_bytes
             self._chunks.append(memoryview(data)[:position])
             payload = b"".join(self._chunks)
-            self._chunks, self._missing = [], 0
+            self._chunks = []
+            self._missing_bytes = 0
             yield self._kind, payload
-        elif self._start:
-            data = self._start + data
+        elif self._partial_header:
+            data = self._partial_header + data
             end = len(data)
-            self._start = b""
-        while end - position >= _FRAME.size:
-            length, number = _FRAME.unpack_from(data, position)
-            kind = self._checked(number, length)
-            position += _FRAME.size
+            self._partial_header = b""
+        while end - position >= _FRAME_HEADER.size:
+            length, number = _FRAME_HEADER.unpack_from(data, position)
+            kind = self._validate_frame_header(number, length)
+            position += _FRAME_HEADER.size
             if end - position < length:
-                self._kind, self._missing = kind, length
-                self._gather(memoryview(data)[position:])
+                self._kind = kind
+                self._missing_bytes = length
+                self._buffer_chunk(memoryview(data)[position:])
                 return
             yield kind, data[position : position + length]
             position += length
-        self._start = data[position:]
+        self._partial_header = data[position:]
 
-    def _gather(self, data: bytes | memoryview) -> None:
-        self._missing -= len(data)
-        if len(data) >= _GATHER_BELOW_BYTES:
+    def _buffer_chunk(self, data: bytes | memoryview) -> None:
+        self._missing_bytes -= len(data)
+        if len(data) >= _MERGE_BELOW_BYTES:
             self._chunks.append(data)
         elif self._chunks and isinstance(self._chunks[-1], bytearray):
             self._chunks[-1] += data
         else:
             self._chunks.append(bytearray(data))
 
-    def _checked(self, number: int, length: int) -> FrameType:
+    def _validate_frame_header(self, number: int, length: int) -> FrameType:
         match number:
             case FrameType.MESSAGE:
                 if length > self._message_bytes_max:

@@ -22,7 +22,7 @@ from typing import Any, ClassVar, Final, Generic, TypeVar, cast
 from replication.errors import invariant
 from replication.ports import CallFailed, StatusCode
 from streamlog.adapters.peers.frames import FrameReader, FrameType, MalformedStream, frame_header
-from streamlog.adapters.tcp.keepalive import keep_alive
+from streamlog.adapters.tcp.keepalive import enable_keepalive
 
 UNREAD_BYTES_MAX: Final = 1 << 20
 """Reading pauses when unread messages exceed this size. One more read may add to it."""
@@ -35,7 +35,7 @@ _JOIN_BELOW_BYTES: Final = 16 << 10
 """A smaller message is joined to its header. A larger one is written separately, to avoid a copy.
 """
 _KEEPALIVE_IDLE_S: Final = 10
-_UNACKNOWLEDGED_MS: Final = 60_000
+_TCP_USER_TIMEOUT_MS: Final = 60_000
 """A connection is broken if the other end accepts no data for this long (TCP_USER_TIMEOUT). Linux
 also applies it to a live peer that does not read, so it is far above the delay of a slow disk. It
 also determines how long keepalive probes may go unanswered.
@@ -46,11 +46,11 @@ T = TypeVar("T")
 
 
 @dataclass(slots=True)
-class _Taker(Generic[T]):
+class _WaitingReceiver(Generic[T]):
     """A `receive_each` call that is waiting. Once it is woken, it is passed no more messages."""
 
     take: Callable[[bytes], T | None]
-    woken: asyncio.Future[None]
+    wakeup: asyncio.Future[None]
     result: T | None = None
     error: Exception | None = None
 
@@ -58,7 +58,7 @@ class _Taker(Generic[T]):
 class PeerConnection(asyncio.Protocol):
     """The base class of both ends of a connection, which are a `ClientStream` and a `ServerStream`."""
 
-    _GONE: ClassVar[str]
+    _PEER_GONE_MESSAGE: ClassVar[str]
     """The error message for a `send` after the other end has ended the call."""
 
     def __init__(self, message_bytes_max: int) -> None:
@@ -70,20 +70,20 @@ class PeerConnection(asyncio.Protocol):
         """The name of the other end, for logs."""
         self._preface: bytes | None = b""
         """The received part of the other end's preface, or None once it is complete."""
-        self._frames = FrameReader(message_bytes_max)
-        self._unread: deque[bytes] = deque()
+        self._frame_reader = FrameReader(message_bytes_max)
+        self._unread_messages: deque[bytes] = deque()
         self._unread_bytes = 0
         self._reading_paused = False
         self._writing_paused = False
-        self._no_more = False
+        self._peer_finished_sending = False
         """Whether the other end has finished sending messages."""
         self._closed_for_sending = False
-        self._discarding = False
+        self._is_discarding_input = False
         """Whether further input is discarded."""
         self._failure: CallFailed | None = None
-        self._receiver: asyncio.Future[None] | None = None
-        self._sender: asyncio.Future[None] | None = None
-        self._taker: _Taker[Any] | None = None
+        self._receive_waiter: asyncio.Future[None] | None = None
+        self._send_waiter: asyncio.Future[None] | None = None
+        self._waiting_receiver: _WaitingReceiver[Any] | None = None
         self.closed: asyncio.Future[None] = self._loop.create_future()
         """A future that completes when the connection is closed."""
 
@@ -101,22 +101,22 @@ class PeerConnection(asyncio.Protocol):
 
     async def send(self, message: bytes) -> None:
         """Send a message. Raises CallFailed, with RESOURCE_EXHAUSTED if the message is too large."""
-        self._check_sending()
+        self._check_may_send()
         if len(message) > self._message_bytes_max:
             raise CallFailed(
                 StatusCode.RESOURCE_EXHAUSTED,
                 f"a message of {len(message)} bytes is larger than max"
                 f" ({self._message_bytes_max} bytes)",
             )
-        self._write(message)
+        self._write_message_frame(message)
         while self._writing_paused:
-            invariant(self._sender is None, "two senders on one stream")
-            self._sender = self._loop.create_future()
+            invariant(self._send_waiter is None, "two senders on one stream")
+            self._send_waiter = self._loop.create_future()
             try:
-                await self._sender
+                await self._send_waiter
             finally:
-                self._sender = None
-            self._check_sending()
+                self._send_waiter = None
+            self._check_may_send()
 
     def send_nowait(self, message: bytes) -> bool:
         """Send a message, or return False if `send` would wait or fail."""
@@ -127,7 +127,7 @@ class PeerConnection(asyncio.Protocol):
             or len(message) > min(self._message_bytes_max, UNSENT_BYTES_HIGH)
         ):
             return False
-        self._write(message)
+        self._write_message_frame(message)
         return True
 
     async def receive_each(self, take: Callable[[bytes], T | None]) -> T | None:
@@ -136,18 +136,18 @@ class PeerConnection(asyncio.Protocol):
         While nothing is unread, `data_received` calls `take` itself, and this task sleeps.
         """
         while True:
-            if self._unread or self._failure is not None or self._no_more:
+            if self._unread_messages or self._failure is not None or self._peer_finished_sending:
                 if (message := await self.receive()) is None:
                     return None
                 result = take(message)
             else:
-                invariant(self._receiver is None, "two receivers on one stream")
-                self._receiver = self._loop.create_future()
-                taker = self._taker = _Taker(take, self._receiver)
+                invariant(self._receive_waiter is None, "two receivers on one stream")
+                self._receive_waiter = self._loop.create_future()
+                taker = self._waiting_receiver = _WaitingReceiver(take, self._receive_waiter)
                 try:
-                    await self._receiver
+                    await self._receive_waiter
                 finally:
-                    self._receiver = self._taker = None
+                    self._receive_waiter = self._waiting_receiver = None
                 if taker.error is not None:
                     raise taker.error
                 result = taker.result
@@ -156,23 +156,23 @@ class PeerConnection(asyncio.Protocol):
 
     async def receive(self) -> bytes | None:
         """Return the next message, or None after the last one. Raises CallFailed."""
-        while not self._unread:
+        while not self._unread_messages:
             if self._failure is not None:
-                raise _again(self._failure)
-            if self._no_more:
+                raise _copy_failure(self._failure)
+            if self._peer_finished_sending:
                 return None
-            invariant(self._receiver is None, "two receivers on one stream")
-            self._receiver = self._loop.create_future()
+            invariant(self._receive_waiter is None, "two receivers on one stream")
+            self._receive_waiter = self._loop.create_future()
             try:
-                await self._receiver
+                await self._receive_waiter
             finally:
-                self._receiver = None
-        message = self._unread.popleft()
+                self._receive_waiter = None
+        message = self._unread_messages.popleft()
         self._unread_bytes -= len(message)
-        if self._reading_paused and not self._above(
+        if self._reading_paused and not self._has_more_unread_than(
             UNREAD_BYTES_MAX // 2, UNREAD_MESSAGES_MAX // 2
         ):
-            self._resume()
+            self._resume_reading()
         return message
 
     # -- what the loop calls -----------------------------------------------------------------
@@ -181,28 +181,30 @@ class PeerConnection(asyncio.Protocol):
         # uvloop's transports have the methods of asyncio.Transport, but do not inherit from it.
         self._transport = cast("asyncio.Transport", transport)
         self._transport.set_write_buffer_limits(UNSENT_BYTES_HIGH, UNSENT_BYTES_LOW)
-        _set_options(transport.get_extra_info("socket"))
+        _set_socket_options(transport.get_extra_info("socket"))
         if name := transport.get_extra_info("peername"):
-            self._host, self.peer = name[0], f"direct:{name[0]}:{name[1]}"
+            self._host = name[0]
+            self.peer = f"direct:{name[0]}:{name[1]}"
 
     def data_received(self, data: bytes) -> None:
-        if self._discarding:
+        if self._is_discarding_input:
             return
         assert self._transport is not None
         try:
             if self._preface is not None:
                 self._preface += data
-                taken = self._take_preface(self._preface)
+                taken = self._handle_preface(self._preface)
                 if taken is None:
                     return
-                data, self._preface = self._preface[taken:], None
-            for kind, payload in self._frames.feed(data):
-                if self._discarding:
+                data = self._preface[taken:]
+                self._preface = None
+            for kind, payload in self._frame_reader.feed(data):
+                if self._is_discarding_input:
                     return
-                self._take(kind, payload)
+                self._handle_frame(kind, payload)
         except MalformedStream as error:
-            self._malformed(error)
-        full = self._above(UNREAD_BYTES_MAX, UNREAD_MESSAGES_MAX)
+            self._on_malformed_stream(error)
+        full = self._has_more_unread_than(UNREAD_BYTES_MAX, UNREAD_MESSAGES_MAX)
         if full and not self._reading_paused and not self._transport.is_closing():
             self._reading_paused = True
             self._transport.pause_reading()
@@ -218,36 +220,36 @@ class PeerConnection(asyncio.Protocol):
 
     def resume_writing(self) -> None:
         self._writing_paused = False
-        _wake(self._sender)
+        _wake(self._send_waiter)
 
     def connection_lost(self, error: Exception | None) -> None:
         self._writing_paused = False
-        self._lost(error)
+        self._on_connection_lost(error)
         self._wake_all()
         if not self.closed.done():
             self.closed.set_result(None)
 
     # -- what the two ends do differently ----------------------------------------------------
 
-    def _take_preface(self, data: bytes) -> int | None:
+    def _handle_preface(self, data: bytes) -> int | None:
         """Return the preface's size, or None if it is incomplete. Raises MalformedStream."""
         raise NotImplementedError
 
-    def _take_control(self, kind: FrameType, payload: bytes) -> None:
+    def _handle_control_frame(self, kind: FrameType, payload: bytes) -> None:
         """Handle a frame other than MESSAGE. Raises MalformedStream."""
         raise NotImplementedError
 
-    def _malformed(self, error: MalformedStream) -> None:
+    def _on_malformed_stream(self, error: MalformedStream) -> None:
         """Log the other end's protocol violation, and end the connection."""
         raise NotImplementedError
 
-    def _lost(self, error: Exception | None) -> None:
+    def _on_connection_lost(self, error: Exception | None) -> None:
         """Handle the loss of the connection. `error` is the system's error, if there is one."""
         raise NotImplementedError
 
     # -- parts -------------------------------------------------------------------------------
 
-    def _write(self, message: bytes) -> None:
+    def _write_message_frame(self, message: bytes) -> None:
         assert self._transport is not None
         header = frame_header(FrameType.MESSAGE, len(message))
         if len(message) < _JOIN_BELOW_BYTES:
@@ -256,56 +258,56 @@ class PeerConnection(asyncio.Protocol):
             self._transport.write(header)
             self._transport.write(message)
 
-    def _take(self, kind: FrameType, payload: bytes) -> None:
+    def _handle_frame(self, kind: FrameType, payload: bytes) -> None:
         if kind is not FrameType.MESSAGE:
-            self._take_control(kind, payload)
-        elif self._no_more:
+            self._handle_control_frame(kind, payload)
+        elif self._peer_finished_sending:
             raise MalformedStream("a message after the last one")
-        elif (taker := self._taker) is not None and not taker.woken.done():
+        elif (taker := self._waiting_receiver) is not None and not taker.wakeup.done():
             try:
                 taker.result = taker.take(payload)
             except Exception as error:  # `receive_each` raises it.
                 taker.error = error
             if taker.result is not None or taker.error is not None:
-                _wake(taker.woken)
+                _wake(taker.wakeup)
         else:
-            self._unread.append(payload)
+            self._unread_messages.append(payload)
             self._unread_bytes += len(payload)
-            _wake(self._receiver)
+            _wake(self._receive_waiter)
 
-    def _above(self, bytes_max: int, messages_max: int) -> bool:
-        return self._unread_bytes > bytes_max or len(self._unread) > messages_max
+    def _has_more_unread_than(self, bytes_max: int, messages_max: int) -> bool:
+        return self._unread_bytes > bytes_max or len(self._unread_messages) > messages_max
 
-    def _resume(self) -> None:
+    def _resume_reading(self) -> None:
         if self._reading_paused and self._transport is not None:
             self._reading_paused = False
             if not self._transport.is_closing():
                 self._transport.resume_reading()
 
-    def _discard(self) -> None:
+    def _discard_input(self) -> None:
         """Discard the unread messages and all further input."""
-        self._discarding = True
-        self._unread.clear()
+        self._is_discarding_input = True
+        self._unread_messages.clear()
         self._unread_bytes = 0
 
-    def _fail(self, failure: CallFailed) -> None:
+    def _fail_call(self, failure: CallFailed) -> None:
         """Fail the call at this end. Only the first failure is kept."""
         if self._failure is None:
             self._failure = failure
         self._wake_all()
 
     def _wake_all(self) -> None:
-        _wake(self._receiver)
-        _wake(self._sender)
+        _wake(self._receive_waiter)
+        _wake(self._send_waiter)
 
-    def _check_sending(self) -> None:
+    def _check_may_send(self) -> None:
         if self._failure is not None:
-            raise _again(self._failure)
+            raise _copy_failure(self._failure)
         if self._closed_for_sending:
-            raise CallFailed(StatusCode.CANCELLED, self._GONE)
+            raise CallFailed(StatusCode.CANCELLED, self._PEER_GONE_MESSAGE)
 
 
-def _again(failure: CallFailed) -> CallFailed:
+def _copy_failure(failure: CallFailed) -> CallFailed:
     """Return a copy to raise, because raising one exception repeatedly would grow its traceback."""
     return CallFailed(failure.code, failure.message, failure.details)
 
@@ -315,8 +317,8 @@ def _wake(waiter: asyncio.Future[None] | None) -> None:
         waiter.set_result(None)
 
 
-def _set_options(connection: socket.socket) -> None:
+def _set_socket_options(connection: socket.socket) -> None:
     """Disable Nagle's algorithm, and enable keepalive to detect a vanished peer while idle."""
     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    keep_alive(connection, _KEEPALIVE_IDLE_S)
-    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, _UNACKNOWLEDGED_MS)
+    enable_keepalive(connection, _KEEPALIVE_IDLE_S)
+    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, _TCP_USER_TIMEOUT_MS)

@@ -1,6 +1,6 @@
 """Lets unary calls follow each other on one connection, which saves a TLS handshake for each.
 
-The connection carries one stream of the method `UNARY_CALLS`. Each call is this series of messages:
+The connection carries one stream of the method `UNARY_CALLS_METHOD`. Each call is this series of messages:
 
 | from | message |
 |---|---|
@@ -21,18 +21,18 @@ from typing import Final
 
 from replication.ports import CallFailed, StatusCode
 from streamlog.adapters.peers.client_connection import ClientConnection
-from streamlog.adapters.peers.frames import MalformedStream, read_end
+from streamlog.adapters.peers.frames import MalformedStream, parse_end_payload
 
-UNARY_CALLS: Final = "/streamlog.peers/UnaryCalls"
-IDLE_MAX: Final = 4
+UNARY_CALLS_METHOD: Final = "/streamlog.peers/UnaryCalls"
+IDLE_CONNECTIONS_MAX: Final = 4
 """A channel keeps at most this many idle connections."""
-REUSE_MS: Final = 60_000
+REUSE_LIFETIME_MS: Final = 60_000
 """How long after its opening a connection may be reused. A new one resolves the host again."""
 ACCEPT_TIMEOUT_MS: Final = 500
 """An idle connection counts as broken if the server does not accept a call within this time."""
 
 
-async def offer_call(connection: ClientConnection, method: str) -> None:
+async def begin_call(connection: ClientConnection, method: str) -> None:
     """Send a call's method, and wait until the server accepts the call.
 
     Raises CallFailed, in which case the handler has not run.
@@ -48,7 +48,7 @@ async def finish_call(connection: ClientConnection, request: bytes) -> bytes | C
     """
     await connection.send(request)
     try:
-        failure = read_end(await _next_message(connection))
+        failure = parse_end_payload(await _next_message(connection))
     except MalformedStream as error:
         raise CallFailed(StatusCode.UNAVAILABLE, f"{connection.peer}: {error}") from error
     return await _next_message(connection) if failure is None else failure
@@ -61,34 +61,36 @@ async def _next_message(connection: ClientConnection) -> bytes:
     return message
 
 
-class IdleConnections:
+class IdleConnectionPool:
     """A pool of one channel's connections that are waiting for their next unary call."""
 
     def __init__(self) -> None:
-        self._timers: dict[ClientConnection, asyncio.TimerHandle] = {}
+        self._expiry_timers: dict[ClientConnection, asyncio.TimerHandle] = {}
 
     def keep(self, connection: ClientConnection) -> None:
         """Keep a connection whose call has ended, or close it if it is too old or there is no room."""
         loop = asyncio.get_running_loop()
-        until_s = connection.opened_s + REUSE_MS / 1_000
-        if len(self._timers) < IDLE_MAX and loop.time() < until_s:
-            self._timers[connection] = loop.call_at(until_s, self._release, connection)
+        until_s = connection.opened_at_s + REUSE_LIFETIME_MS / 1_000
+        if len(self._expiry_timers) < IDLE_CONNECTIONS_MAX and loop.time() < until_s:
+            self._expiry_timers[connection] = loop.call_at(
+                until_s, self._close_connection, connection
+            )
         else:
-            connection.release()
+            connection.close_idle()
 
     def take(self) -> ClientConnection | None:
         """Remove and return the connection that was used last, or return None if there is none."""
-        if not self._timers:
+        if not self._expiry_timers:
             return None
-        connection, timer = self._timers.popitem()
+        connection, timer = self._expiry_timers.popitem()
         timer.cancel()
         return connection
 
     def clear(self) -> None:
         """Close all idle connections."""
-        for connection in list(self._timers):
-            self._release(connection)
+        for connection in list(self._expiry_timers):
+            self._close_connection(connection)
 
-    def _release(self, connection: ClientConnection) -> None:
-        self._timers.pop(connection).cancel()
-        connection.release()
+    def _close_connection(self, connection: ClientConnection) -> None:
+        self._expiry_timers.pop(connection).cancel()
+        connection.close_idle()

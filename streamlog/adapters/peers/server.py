@@ -26,8 +26,8 @@ from functools import partial
 from typing import Final
 
 from replication.ports import (
-    Call,
     CallFailed,
+    IncomingCall,
     Principal,
     PrincipalKind,
     ServerStream,
@@ -46,11 +46,11 @@ from streamlog.adapters.peers.frames import (
     read_client_preface,
 )
 from streamlog.adapters.peers.protocol import PeerConnection
-from streamlog.adapters.peers.reuse import REUSE_MS, UNARY_CALLS
-from streamlog.adapters.peers.trust import FOR_REMOVED_NODES, CertificateRefused, PeerTrust
+from streamlog.adapters.peers.reuse import REUSE_LIFETIME_MS, UNARY_CALLS_METHOD
+from streamlog.adapters.peers.trust import METHOD_FOR_REMOVED_NODES, CertificateRefused, PeerTrust
 from streamlog.adapters.tcp.acceptor import PeerAcceptor
 from streamlog.adapters.tls.certificates import PeerTls
-from streamlog.model.log_limit import LogLimit
+from streamlog.model.log_limit import LogRateLimiter
 
 STREAMS_MAX: Final = 1_000
 """The most connections per listener, including those without a preface. Further ones are refused.
@@ -59,11 +59,11 @@ PREFACE_TIMEOUT_MS: Final = 2_000
 LINGER_MS: Final = 5_000
 """How long an ended call waits for its client to close. It is extended while data is still leaving.
 """
-IDLE_TIMEOUT_MS: Final = 2 * REUSE_MS
+IDLE_TIMEOUT_MS: Final = 2 * REUSE_LIFETIME_MS
 """A connection is ended if it waits this long for its next unary call. Its client closes it sooner.
 """
-LISTENER: Final = "nodes"
-_CLOSE_MS: Final = 200
+PEER_LISTENER_NAME: Final = "nodes"
+_CLOSE_TIMEOUT_MS: Final = 200
 """How long a closing listener waits for the final statuses of its calls to be sent."""
 
 _LOG = logging.getLogger(__name__)
@@ -72,30 +72,31 @@ _LOG = logging.getLogger(__name__)
 class ServerConnection(PeerConnection):
     """The server's end of a connection. After the preface, it is a `replication.ports.ServerStream`."""
 
-    _GONE = "the client is gone"
+    _PEER_GONE_MESSAGE = "the client is gone"
 
-    def __init__(self, listener: NodeListener, tls: PeerTls | None) -> None:
+    def __init__(self, listener: PeerPortListener, tls: PeerTls | None) -> None:
         super().__init__(listener.message_bytes_max)
-        self._listener, self._tls = listener, tls
+        self._listener = listener
+        self._tls = tls
         self._node_id: int | None = None
         """The id in the caller's certificate."""
         self._timer: asyncio.TimerHandle | None = None
-        self._ending = False
-        self._idle = False
+        self._is_ending = False
+        self._is_idle = False
         """Whether the connection waits for its next unary call."""
-        self.task: asyncio.Task[None] | None = None
+        self.handler_task: asyncio.Task[None] | None = None
         """The task that runs the handler."""
-        self.call: Call
+        self.call: IncomingCall
         """The description of the call, which is set once the preface has arrived."""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
         if self._tls is not None:
             try:
-                self._node_id = self._listener.trust.identify(self, transport, self._tls)
+                self._node_id = self._listener.trust.identify_node(self, transport, self._tls)
             except CertificateRefused as error:
-                self._listener.acceptor.refused(self._host, str(error))
-                self._discarding = True
+                self._listener.acceptor.log_refusal(self._host, str(error))
+                self._is_discarding_input = True
                 self._loop.call_soon(self.abort)
                 return
         refusal = self._listener.admit(self)
@@ -105,27 +106,27 @@ class ServerConnection(PeerConnection):
                 _LOG.warning(
                     "peer_connection_refused", extra={"peer": self.peer, "reason": refusal.message}
                 )
-            self._ending = self._closed_for_sending = self._discarding = True
+            self._is_ending = self._closed_for_sending = self._is_discarding_input = True
             self._transport.write(SERVER_PREFACE + end_frame(refusal))
             self._loop.call_soon(self.close_soon)
             return
-        self._timer = self._loop.call_later(PREFACE_TIMEOUT_MS / 1_000, self._no_preface)
+        self._timer = self._loop.call_later(PREFACE_TIMEOUT_MS / 1_000, self._on_preface_timeout)
 
     def cancel(self) -> None:
         """Cancel the call, because this node is stopping."""
-        if self.task is None:
+        if self.handler_task is None:
             self.abort()
         else:
-            self.task.cancel()
+            self.handler_task.cancel()
 
     def end_if_idle(self) -> None:
         """End the connection if it waits for its next unary call."""
-        if self._idle:
+        if self._is_idle:
             self.cancel()
 
     # -- hooks -------------------------------------------------------------------------------
 
-    def _take_preface(self, data: bytes) -> int | None:
+    def _handle_preface(self, data: bytes) -> int | None:
         parsed = read_client_preface(data)
         if parsed is None:
             return None
@@ -136,48 +137,48 @@ class ServerConnection(PeerConnection):
         self._stop_timer()
         self._transport.write(SERVER_PREFACE)
         try:
-            if self._node_id is not None and method != FOR_REMOVED_NODES:
-                self._listener.trust.check_member(self._node_id)
+            if self._node_id is not None and method != METHOD_FOR_REMOVED_NODES:
+                self._listener.trust.check_not_removed(self._node_id)
         except CertificateRefused as error:
-            self._listener.acceptor.refused(self._host, str(error))
-            self._end(CallFailed(StatusCode.PERMISSION_DENIED, str(error)))
+            self._listener.acceptor.log_refusal(self._host, str(error))
+            self._end_call(CallFailed(StatusCode.PERMISSION_DENIED, str(error)))
             return taken
-        handlers = self._listener.handlers
-        handler = self._unary_calls if method == UNARY_CALLS else handlers.get(method)
+        handlers = self._listener.stream_handlers
+        handler = self._serve_unary_calls if method == UNARY_CALLS_METHOD else handlers.get(method)
         if handler is None:
-            self._end(CallFailed(StatusCode.UNIMPLEMENTED, f"there is no method {method}"))
+            self._end_call(CallFailed(StatusCode.UNIMPLEMENTED, f"there is no method {method}"))
         else:
             caller = Principal(PrincipalKind.NODE, str(self._node_id or ""))
-            self.call = Call(method, caller, LISTENER, self.peer)
-            self.task = self._loop.create_task(self._serve(handler))
+            self.call = IncomingCall(method, caller, PEER_LISTENER_NAME, self.peer)
+            self.handler_task = self._loop.create_task(self._run_handler(handler))
         return taken
 
-    def _take_control(self, kind: FrameType, payload: bytes) -> None:
-        if kind is not FrameType.HALF_CLOSE or self._no_more:
+    def _handle_control_frame(self, kind: FrameType, payload: bytes) -> None:
+        if kind is not FrameType.HALF_CLOSE or self._peer_finished_sending:
             raise MalformedStream(f"an unexpected frame of type {kind.name}")
-        self._no_more = True
+        self._peer_finished_sending = True
         self._wake_all()
 
-    def _malformed(self, error: MalformedStream) -> None:
+    def _on_malformed_stream(self, error: MalformedStream) -> None:
         if self._listener.log_limit.allows(self._host, str(error)):
             _LOG.warning("peer_stream_malformed", extra={"peer": self.peer, "reason": str(error)})
         if isinstance(error, MessageTooLarge):
             # This is a real peer with other settings, so send it the error.
             failure = CallFailed(StatusCode.RESOURCE_EXHAUSTED, str(error))
-            self._end(failure)
-            self._give_up(failure)
+            self._end_call(failure)
+            self._fail_and_cancel_handler(failure)
         else:
             self.abort()
 
-    def _lost(self, error: Exception | None) -> None:
+    def _on_connection_lost(self, error: Exception | None) -> None:
         self._stop_timer()
-        self._ending = True
-        self._give_up(CallFailed(StatusCode.CANCELLED, self._GONE))
-        self._listener.forget(self)
+        self._is_ending = True
+        self._fail_and_cancel_handler(CallFailed(StatusCode.CANCELLED, self._PEER_GONE_MESSAGE))
+        self._listener.remove_connection(self)
 
     # -- the life of a call ------------------------------------------------------------------
 
-    async def _serve(self, handler: StreamHandler) -> None:
+    async def _run_handler(self, handler: StreamHandler) -> None:
         answer: CallFailed | None = None
         try:
             await handler(self)
@@ -187,16 +188,16 @@ class ServerConnection(PeerConnection):
             # If this task itself was not cancelled, a cancellation leaked from the handler.
             task = asyncio.current_task()
             cancelled = task is not None and task.cancelling() > 0
-            answer = _STOPPING if cancelled else self._defect(error)
+            answer = _STOPPING_ERROR if cancelled else self._log_internal_error(error)
         except Exception as error:
-            answer = self._defect(error)
-        self._end(answer)
+            answer = self._log_internal_error(error)
+        self._end_call(answer)
 
-    async def _unary_calls(self, _stream: ServerStream) -> None:
+    async def _serve_unary_calls(self, _stream: ServerStream) -> None:
         """Serve one unary call after another, while the connection may be reused."""
-        method = await self._next_method()
+        method = await self._receive_next_method()
         while method is not None:
-            handler = self._listener.unary.get(method)
+            handler = self._listener.unary_handlers.get(method)
             if handler is None:
                 raise CallFailed(StatusCode.UNIMPLEMENTED, f"there is no unary method {method}")
             await self.send(b"")
@@ -215,66 +216,66 @@ class ServerConnection(PeerConnection):
             del request  # An idle connection must not hold large messages.
             if not self._listener.keeps_idle_connections:
                 return
-            method = await self._next_method()
+            method = await self._receive_next_method()
             if not self._listener.trust.allows_reuse(self):
                 return
 
-    async def _next_method(self) -> str | None:
+    async def _receive_next_method(self) -> str | None:
         """Wait for the method of the next unary call, and return None if none comes."""
-        self._idle = True
+        self._is_idle = True
         try:
             async with asyncio.timeout(IDLE_TIMEOUT_MS / 1_000):
                 name = await self.receive()
         except TimeoutError:
             return None
         finally:
-            self._idle = False
+            self._is_idle = False
         return None if name is None else name[:METHOD_BYTES_MAX].decode("ascii", "replace")
 
-    def _defect(self, error: BaseException) -> CallFailed:
+    def _log_internal_error(self, error: BaseException) -> CallFailed:
         method = self.call.method
         _LOG.error(
             "call_failed_unexpectedly", exc_info=error, extra={"method": method, "peer": self.peer}
         )
         return CallFailed(StatusCode.INTERNAL, "a defect of the node; see its log")
 
-    def _give_up(self, failure: CallFailed) -> None:
+    def _fail_and_cancel_handler(self, failure: CallFailed) -> None:
         """Fail the call, and cancel its handler."""
-        self._discard()
-        self._fail(failure)
-        if self.task is not None and not self.task.done():
-            self.task.cancel()
+        self._discard_input()
+        self._fail_call(failure)
+        if self.handler_task is not None and not self.handler_task.done():
+            self.handler_task.cancel()
 
-    def _end(self, answer: CallFailed | None) -> None:
+    def _end_call(self, answer: CallFailed | None) -> None:
         """Send the final status, and then wait for the client to close."""
-        if self._ending:
+        if self._is_ending:
             return
         assert self._transport is not None
-        self._ending = self._closed_for_sending = True
+        self._is_ending = self._closed_for_sending = True
         self._stop_timer()
-        self._discard()
+        self._discard_input()
         self._transport.write(end_frame(answer))
         self._wake_all()
-        self._resume()
-        self._linger()
+        self._resume_reading()
+        self._start_linger_timer()
 
-    def _linger(self) -> None:
+    def _start_linger_timer(self) -> None:
         assert self._transport is not None
         unsent = self._transport.get_write_buffer_size()
-        self._timer = self._loop.call_later(LINGER_MS / 1_000, self._lingered, unsent)
+        self._timer = self._loop.call_later(LINGER_MS / 1_000, self._on_linger_timeout, unsent)
 
-    def _lingered(self, unsent_before: int) -> None:
+    def _on_linger_timeout(self, unsent_before: int) -> None:
         assert self._transport is not None
         unsent = self._transport.get_write_buffer_size()
         if unsent < unsent_before:
-            self._linger()
+            self._start_linger_timer()
         elif unsent:
             self.abort()
         else:
             self.close_soon()
 
-    def _no_preface(self) -> None:
-        self._malformed(MalformedStream(f"no preface within {PREFACE_TIMEOUT_MS} ms"))
+    def _on_preface_timeout(self) -> None:
+        self._on_malformed_stream(MalformedStream(f"no preface within {PREFACE_TIMEOUT_MS} ms"))
 
     def _stop_timer(self) -> None:
         if self._timer is not None:
@@ -282,10 +283,10 @@ class ServerConnection(PeerConnection):
             self._timer = None
 
 
-_STOPPING: Final = CallFailed(StatusCode.UNAVAILABLE, "the node is stopping")
+_STOPPING_ERROR: Final = CallFailed(StatusCode.UNAVAILABLE, "the node is stopping")
 
 
-class NodeListener:
+class PeerPortListener:
     """Serves the peer port, and tracks the connections that have finished their handshake."""
 
     def __init__(
@@ -300,34 +301,35 @@ class NodeListener:
 
         `handlers` has all methods as streams, and `unary` has the unary ones again.
         """
-        self.handlers, self.unary = handlers, unary
+        self.stream_handlers = handlers
+        self.unary_handlers = unary
         self.message_bytes_max = message_bytes_max
         self.trust = trust
         self.acceptor = PeerAcceptor(trust, handshake_timeout_ms, partial(ServerConnection, self))
-        self.log_limit = LogLimit(time.monotonic)
+        self.log_limit = LogRateLimiter(time.monotonic)
         self.listener_id = secrets.randbits(64)
         """A random id that callers must send, because another process may have taken over the port.
         """
         self._connections: dict[ServerConnection, None] = {}
-        self._open = True
+        self._is_open = True
 
     @property
     def keeps_idle_connections(self) -> bool:
         """Whether a connection may wait for another call. Idle ones must leave room for streams."""
-        return self._open and len(self._connections) <= STREAMS_MAX // 2
+        return self._is_open and len(self._connections) <= STREAMS_MAX // 2
 
     def admit(self, connection: ServerConnection) -> CallFailed | None:
         """Register a new connection, or return the error if there is no room for it."""
-        if not self._open:
-            return _STOPPING
+        if not self._is_open:
+            return _STOPPING_ERROR
         if len(self._connections) >= STREAMS_MAX:
             return CallFailed(StatusCode.RESOURCE_EXHAUSTED, f"{STREAMS_MAX} streams are open")
         self._connections[connection] = None
         return None
 
-    def forget(self, connection: ServerConnection) -> None:
+    def remove_connection(self, connection: ServerConnection) -> None:
         """Remove a closed connection, once its handler has ended."""
-        task = connection.task
+        task = connection.handler_task
         if task is None or task.done():
             self._connections.pop(connection, None)
         else:
@@ -335,25 +337,29 @@ class NodeListener:
 
     async def close(self, grace_ms: float) -> None:
         """Stop accepting calls, cancel any that outlast `grace_ms`, and wait until all are closed."""
-        self._open = False
+        self._is_open = False
         await self.acceptor.close()
         for connection in list(self._connections):
             connection.end_if_idle()
-        await self._handlers_ended(grace_ms)
+        await self._wait_for_handlers(grace_ms)
         connections = list(self._connections)
         for connection in connections:
             connection.cancel()
-        await self._handlers_ended(None)
+        await self._wait_for_handlers(None)
         for connection in connections:
             connection.close_soon()
         if connections:
             closed = [connection.closed for connection in connections]
-            await asyncio.wait(closed, timeout=_CLOSE_MS / 1_000)
+            await asyncio.wait(closed, timeout=_CLOSE_TIMEOUT_MS / 1_000)
             for connection in connections:
                 connection.abort()
             await asyncio.wait(closed)
 
-    async def _handlers_ended(self, timeout_ms: float | None) -> None:
-        tasks = [c.task for c in self._connections if c.task is not None and not c.task.done()]
+    async def _wait_for_handlers(self, timeout_ms: float | None) -> None:
+        tasks = [
+            c.handler_task
+            for c in self._connections
+            if c.handler_task is not None and not c.handler_task.done()
+        ]
         if tasks:
             await asyncio.wait(tasks, timeout=None if timeout_ms is None else timeout_ms / 1_000)

@@ -1,6 +1,6 @@
 """Identifies the node at the other end of a TLS connection, and ends connections that lose trust.
 
-A handshake checks a certificate only once, but Raft's streams last for months. So `review` closes a
+A handshake checks a certificate only once, but Raft's streams last for months. So `close_untrusted_connections` closes a
 connection if either end's certificate has expired, if a CA was removed from peer.ca.file since the
 handshake, or if the node was removed from the cluster. Nodes that are still trusted reconnect.
 
@@ -18,10 +18,10 @@ from dataclasses import dataclass
 from typing import Final
 
 from streamlog.adapters.peers.protocol import PeerConnection
-from streamlog.adapters.tls.certificates import Certificates, PeerTls, node_named
-from streamlog.model.log_limit import LogLimit
+from streamlog.adapters.tls.certificates import NodeCertificates, PeerTls, node_id_in_uris
+from streamlog.model.log_limit import LogRateLimiter
 
-FOR_REMOVED_NODES: Final = "/streamlog.cluster.v1.ClusterService/DescribeNode"
+METHOD_FOR_REMOVED_NODES: Final = "/streamlog.cluster.v1.ClusterService/DescribeNode"
 """The only method that a removed node may call. It is read-only, and lets the node learn to stop.
 """
 _PEM_BEGINNING: Final = b"-----BEGIN"
@@ -34,7 +34,7 @@ class CertificateRefused(Exception):
 
 
 @dataclass(frozen=True, slots=True)
-class _Verified:
+class _VerifiedPeer:
     node_id: int
     expires_at_ms: int
     tls: PeerTls
@@ -44,20 +44,20 @@ class _Verified:
 class PeerTrust:
     """Tracks the identity of the nodes on a network's incoming and outgoing TLS connections."""
 
-    def __init__(self, certificates: Certificates, *, required: bool) -> None:
+    def __init__(self, certificates: NodeCertificates, *, required: bool) -> None:
         self._certificates = certificates
-        self.required = required
+        self.is_tls_required = required
         """Whether clear text is forbidden in both directions."""
         self.is_removed: Callable[[int], bool] = lambda _node_id: False
         """A callback that says whether a node id was removed. The owner of the metadata sets it."""
-        self._verified: dict[PeerConnection, _Verified] = {}
+        self._verified_peers: dict[PeerConnection, _VerifiedPeer] = {}
 
     @property
     def tls(self) -> PeerTls | None:
         """The certificates for the next handshake, or None if peer.tls is off."""
         return self._certificates.peer
 
-    def identify(
+    def identify_node(
         self, connection: PeerConnection, transport: asyncio.BaseTransport, tls: PeerTls
     ) -> int:
         """Return the id of the node that completed a TLS handshake, and start tracking the connection.
@@ -66,16 +66,16 @@ class PeerTrust:
         """
         certificate = transport.get_extra_info("peercert")
         names = certificate.get("subjectAltName", ())
-        node_id = node_named(name for kind, name in names if kind == "URI")
+        node_id = node_id_in_uris(name for kind, name in names if kind == "URI")
         if node_id is None:
             subject = ", ".join("=".join(part) for each in certificate["subject"] for part in each)
             raise CertificateRefused(f"the certificate of {subject!r} has no URI streamlog:node:N")
         ends_ms = min(tls.expires_at_ms, ssl.cert_time_to_seconds(certificate["notAfter"]) * 1_000)
-        self._verified[connection] = _Verified(node_id, ends_ms, tls)
-        connection.closed.add_done_callback(lambda _: self._verified.pop(connection))
+        self._verified_peers[connection] = _VerifiedPeer(node_id, ends_ms, tls)
+        connection.closed.add_done_callback(lambda _: self._verified_peers.pop(connection))
         return node_id
 
-    def check_member(self, node_id: int) -> None:
+    def check_not_removed(self, node_id: int) -> None:
         """Raise CertificateRefused if the node was removed. A removed node's id is never reused."""
         if self.is_removed(node_id):
             raise CertificateRefused(
@@ -85,23 +85,23 @@ class PeerTrust:
     def allows_reuse(self, connection: PeerConnection) -> bool:
         """Return whether a new call may use the connection instead of making a handshake.
 
-        It may not if this node has reloaded its certificates, or if `review` would close it.
+        It may not if this node has reloaded its certificates, or if `close_untrusted_connections` would close it.
         """
-        verified = self._verified.get(connection)
+        verified = self._verified_peers.get(connection)
         if verified is None:
             return not connection.closed.done()  # An open one uses clear text.
         try:
-            self._check(verified)
+            self._check_still_trusted(verified)
         except CertificateRefused:
             return False
         return verified.tls is self.tls
 
-    def review(self) -> None:
+    def close_untrusted_connections(self) -> None:
         """Close the connections whose handshake would no longer be accepted."""
-        limit = LogLimit(time.monotonic)
-        for connection, verified in list(self._verified.items()):
+        limit = LogRateLimiter(time.monotonic)
+        for connection, verified in list(self._verified_peers.items()):
             try:
-                self._check(verified)
+                self._check_still_trusted(verified)
             except CertificateRefused as error:
                 if limit.allows(str(verified.node_id), str(error)):
                     _LOG.info(
@@ -110,9 +110,9 @@ class PeerTrust:
                     )
                 connection.abort()
 
-    def _check(self, verified: _Verified) -> None:
+    def _check_still_trusted(self, verified: _VerifiedPeer) -> None:
         assert self.tls is not None
-        self.check_member(verified.node_id)
+        self.check_not_removed(verified.node_id)
         if time.time() * 1_000 > verified.expires_at_ms:
             raise CertificateRefused("a certificate of the connection has expired")
         if not all(ca in self.tls.ca for ca in verified.tls.ca.split(_PEM_BEGINNING)):

@@ -23,10 +23,10 @@ from ipaddress import ip_address
 from typing import Final, cast
 
 from streamlog.adapters.peers.trust import PeerTrust
-from streamlog.adapters.tls.certificates import PeerTls, reason_of
-from streamlog.model.log_limit import LogLimit
+from streamlog.adapters.tls.certificates import PeerTls, tls_error_text
+from streamlog.model.log_limit import LogRateLimiter
 from streamlog.model.proxy_header import HEADER_BYTES_MAX, ProxyHeader, parse_header
-from streamlog.model.settings.proxies import Network
+from streamlog.model.settings.proxies import IpNetwork
 from streamlog.serving.turns import oldest_of_busiest
 
 HANDSHAKES_MAX: Final = 256
@@ -34,13 +34,15 @@ HANDSHAKES_PER_ADDRESS_MAX: Final = 128
 _ACCEPTS_PER_TURN: Final = 8
 """The most connections accepted per turn of the loop. Each handshake takes about a millisecond."""
 _ACCEPT_PAUSE_S: Final = 0.1
-TLS_HANDSHAKE: Final = b"\x16"
+TLS_HANDSHAKE_FIRST_BYTE: Final = b"\x16"
 """The first byte of a TLS handshake (RFC 8446 §5.1)."""
 _BACKLOG: Final = 16_384
 """The kernel lowers this to net.core.somaxconn."""
 _PORT_ATTEMPTS: Final = 16
 
-_HUNG_UP: Final = "it hung up in the handshake; it may not trust this node's CA, or have timed out"
+_HUNG_UP_REASON: Final = (
+    "it hung up in the handshake; it may not trust this node's CA, or have timed out"
+)
 
 _LOG = logging.getLogger(__name__)
 
@@ -51,15 +53,16 @@ class Acceptor(ABC):
     Invariant: every accepted socket belongs to one of its tasks or to a transport, or is closed.
     """
 
-    def __init__(self, timeout_ms: int, proxies: Sequence[Network] = ()) -> None:
+    def __init__(self, timeout_ms: int, proxies: Sequence[IpNetwork] = ()) -> None:
         """Expect a PROXY header at the start of each connection that comes from `proxies`."""
-        self._timeout_ms, self._proxies = timeout_ms, proxies
+        self._handshake_timeout_ms = timeout_ms
+        self._proxy_networks = proxies
         self._loop = asyncio.get_running_loop()
-        self._sockets: list[socket.socket] = []
+        self._listening_sockets: list[socket.socket] = []
         self._tasks: set[asyncio.Task[None]] = set()
         self._handshakes: dict[asyncio.Task[None], str] = {}
         """The client's host for each handshake in progress, oldest first."""
-        self._log_limit = LogLimit(time.monotonic)
+        self._log_limit = LogRateLimiter(time.monotonic)
 
     async def bind(self, host: str, port: int) -> int:
         """Listen on every address of the host, and return the port.
@@ -68,18 +71,19 @@ class Acceptor(ABC):
         """
         address = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
         try:
-            self._sockets = await _bound(host, port)
+            self._listening_sockets = await _bind_all_addresses(host, port)
         except socket.gaierror as error:
             raise OSError(errno.EADDRNOTAVAIL, str(error.strerror), address) from error
         except OSError as error:
             raise OSError(error.errno, error.strerror, address) from error
-        for bound in self._sockets:
-            self._watch(bound)
-        return int(self._sockets[0].getsockname()[1])
+        for bound in self._listening_sockets:
+            self._start_accepting(bound)
+        return int(self._listening_sockets[0].getsockname()[1])
 
     async def close(self) -> None:
         """Release the port, and cancel the handshakes in progress."""
-        sockets, self._sockets = self._sockets, []
+        sockets = self._listening_sockets
+        self._listening_sockets = []
         for bound in sockets:
             self._loop.remove_reader(bound.fileno())
             bound.close()
@@ -89,24 +93,24 @@ class Acceptor(ABC):
             await asyncio.wait(self._tasks)
 
     @abstractmethod
-    def refused(self, host: str, reason: str) -> None:
+    def log_refusal(self, host: str, reason: str) -> None:
         """Log that a connection from this host was refused."""
 
     @abstractmethod
-    def _is_full(self, host: str) -> bool:
+    def _is_at_handshake_limit(self, host: str) -> bool:
         """Return whether a new connection from this host must evict a handshake."""
 
     @abstractmethod
-    async def _connect(
+    async def _establish_connection(
         self, accepted: socket.socket, host: str, port: int, deadline: asyncio.Timeout
     ) -> None:
         """Detach the socket and pass it to a transport, or leave it to be closed. Raises OSError."""
 
-    def _watch(self, bound: socket.socket) -> None:
-        if bound in self._sockets:
-            self._loop.add_reader(bound.fileno(), self._accept, bound)
+    def _start_accepting(self, bound: socket.socket) -> None:
+        if bound in self._listening_sockets:
+            self._loop.add_reader(bound.fileno(), self._accept_waiting_sockets, bound)
 
-    def _accept(self, bound: socket.socket) -> None:
+    def _accept_waiting_sockets(self, bound: socket.socket) -> None:
         for _ in range(_ACCEPTS_PER_TURN):
             try:
                 accepted, (host, port, *_) = bound.accept()
@@ -114,51 +118,53 @@ class Acceptor(ABC):
                 return
             except OSError:  # out of descriptors or memory; the socket stays readable
                 self._loop.remove_reader(bound.fileno())
-                self._loop.call_later(_ACCEPT_PAUSE_S, self._watch, bound)
+                self._loop.call_later(_ACCEPT_PAUSE_S, self._start_accepting, bound)
                 return
             accepted.setblocking(False)
-            self._make_room(host)
-            task = self._loop.create_task(self._shake_hands(accepted, host, port))
+            self._evict_handshake_if_full(host)
+            task = self._loop.create_task(self._run_handshake(accepted, host, port))
             self._tasks.add(task)
             self._handshakes[task] = host
-            task.add_done_callback(partial(self._handshake_ended, accepted))
+            task.add_done_callback(partial(self._on_handshake_ended, accepted))
 
-    def _make_room(self, host: str) -> None:
-        if self._is_full(host):
+    def _evict_handshake_if_full(self, host: str) -> None:
+        if self._is_at_handshake_limit(host):
             oldest = oldest_of_busiest(self._handshakes)
             oldest.cancel()
-            self.refused(self._handshakes.pop(oldest), "too many handshakes are under way")
+            self.log_refusal(self._handshakes.pop(oldest), "too many handshakes are under way")
 
-    def _handshake_ended(self, accepted: socket.socket, task: asyncio.Task[None]) -> None:
+    def _on_handshake_ended(self, accepted: socket.socket, task: asyncio.Task[None]) -> None:
         self._tasks.discard(task)
         self._handshakes.pop(task, None)
         accepted.close()
 
-    async def _shake_hands(self, accepted: socket.socket, host: str, port: int) -> None:
+    async def _run_handshake(self, accepted: socket.socket, host: str, port: int) -> None:
         try:
-            async with asyncio.timeout(self._timeout_ms / 1_000) as deadline:
+            async with asyncio.timeout(self._handshake_timeout_ms / 1_000) as deadline:
                 if self._is_proxy(host):
-                    if (header := await self._proxy_header(accepted, host)) is None:
+                    if (header := await self._read_proxy_header(accepted, host)) is None:
                         return
                     host, port = header.client or (host, port)
                     self._handshakes[cast("asyncio.Task[None]", asyncio.current_task())] = host
-                await self._connect(accepted, host, port, deadline)
+                await self._establish_connection(accepted, host, port, deadline)
         except TimeoutError:
-            self.refused(host, f"no handshake within {self._timeout_ms} ms (handshake.timeout.ms)")
+            self.log_refusal(
+                host, f"no handshake within {self._handshake_timeout_ms} ms (handshake.timeout.ms)"
+            )
         except ConnectionError:
-            self.refused(host, _HUNG_UP)
+            self.log_refusal(host, _HUNG_UP_REASON)
         except OSError as error:
-            self.refused(host, reason_of(error))
+            self.log_refusal(host, tls_error_text(error))
         except Exception:
             _LOG.exception("defect", extra={"peer": host})
 
     def _is_proxy(self, host: str) -> bool:
-        if not self._proxies:
+        if not self._proxy_networks:
             return False
         address = ip_address(host.removeprefix("::ffff:"))
-        return any(address in network for network in self._proxies)
+        return any(address in network for network in self._proxy_networks)
 
-    async def _proxy_header(self, accepted: socket.socket, host: str) -> ProxyHeader | None:
+    async def _read_proxy_header(self, accepted: socket.socket, host: str) -> ProxyHeader | None:
         """Consume exactly the PROXY header. Return None if the connection must be closed."""
         consumed = b""
         # A health check may connect and leave without a word, and that is not worth a log line.
@@ -167,7 +173,7 @@ class Acceptor(ABC):
                 try:
                     header = parse_header(consumed + waiting)
                 except ValueError as error:
-                    self.refused(host, f"{error}, and proxy.protocol lists its address")
+                    self.log_refusal(host, f"{error}, and proxy.protocol lists its address")
                     break
                 if header is not None:
                     accepted.recv(header.size_bytes - len(consumed))
@@ -197,40 +203,41 @@ class PeerAcceptor(Acceptor):
     ) -> None:
         """Use `protocol` to create each connection's handler, from its TLS or None for clear text."""
         super().__init__(timeout_ms)
-        self._trust, self._protocol = trust, protocol
+        self._trust = trust
+        self._protocol_factory = protocol
 
-    def refused(self, host: str, reason: str) -> None:
+    def log_refusal(self, host: str, reason: str) -> None:
         if self._log_limit.allows(host, reason):
             _LOG.warning("peer_tls_refused", extra={"peer": host, "reason": reason})
 
-    def _is_full(self, host: str) -> bool:
+    def _is_at_handshake_limit(self, host: str) -> bool:
         hosts = list(self._handshakes.values())
         return len(hosts) >= HANDSHAKES_MAX or hosts.count(host) >= HANDSHAKES_PER_ADDRESS_MAX
 
-    async def _connect(
+    async def _establish_connection(
         self, accepted: socket.socket, host: str, port: int, deadline: asyncio.Timeout
     ) -> None:
         del port, deadline  # A node's TLS handshake is never queued, so its deadline stays.
         first = None if self._trust.tls is None else await self._peek(accepted)
         if first == b"":
             return  # a probe of the port
-        tls = self._trust.tls if first == TLS_HANDSHAKE else None
-        if tls is None and self._trust.required:
-            self.refused(host, "it speaks clear text, and peer.tls is required")
+        tls = self._trust.tls if first == TLS_HANDSHAKE_FIRST_BYTE else None
+        if tls is None and self._trust.is_tls_required:
+            self.log_refusal(host, "it speaks clear text, and peer.tls is required")
             return
-        protocol = self._protocol(tls)
+        protocol = self._protocol_factory(tls)
         try:
             await self._loop.connect_accepted_socket(
                 lambda: protocol,
                 socket.socket(fileno=accepted.detach()),
-                ssl=None if tls is None else tls.server,
+                ssl=None if tls is None else tls.server_context,
             )
         except asyncio.CancelledError:
             protocol.connection_lost(None)  # uvloop closes the transport without this call.
             raise
 
 
-async def _bound(host: str, port: int) -> list[socket.socket]:
+async def _bind_all_addresses(host: str, port: int) -> list[socket.socket]:
     """Return a listening socket for each address of the host, all on the same port."""
     found = await asyncio.get_running_loop().getaddrinfo(
         host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
@@ -241,7 +248,7 @@ async def _bound(host: str, port: int) -> list[socket.socket]:
         try:
             for family, target in places:
                 chosen = sockets[0].getsockname()[1] if sockets else port
-                sockets.append(_socket(family, (target[0], chosen, *target[2:])))
+                sockets.append(_listening_socket(family, (target[0], chosen, *target[2:])))
             return sockets
         except OSError as error:
             for opened in sockets:
@@ -252,7 +259,7 @@ async def _bound(host: str, port: int) -> list[socket.socket]:
     raise AssertionError("the last attempt returns or raises")
 
 
-def _socket(family: int, target: tuple[object, ...]) -> socket.socket:
+def _listening_socket(family: int, target: tuple[object, ...]) -> socket.socket:
     bound = socket.socket(family, socket.SOCK_STREAM)
     try:
         bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)

@@ -8,7 +8,7 @@ from typing import Final
 PROBES: Final = 3
 
 
-def keep_alive(connection: socket.socket, idle_s: int) -> None:
+def enable_keepalive(connection: socket.socket, idle_s: int) -> None:
     """Probe the connection after `idle_s` of silence, and drop it after another `idle_s` unanswered."""
     connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, idle_s)

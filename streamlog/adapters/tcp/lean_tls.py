@@ -33,11 +33,13 @@ async def accept_tls(
         while True:
             try:
                 secured.do_handshake()
-                return _Transport(secured, protocol)
+                return _LeanTlsTransport(secured, protocol)
             except ssl.SSLWantReadError:
-                watch, unwatch = loop.add_reader, loop.remove_reader
+                watch = loop.add_reader
+                unwatch = loop.remove_reader
             except ssl.SSLWantWriteError:
-                watch, unwatch = loop.add_writer, loop.remove_writer
+                watch = loop.add_writer
+                unwatch = loop.remove_writer
             except ssl.SSLEOFError:
                 raise ConnectionAbortedError from None
             ready = asyncio.Event()
@@ -51,7 +53,7 @@ async def accept_tls(
         raise
 
 
-class _Transport(asyncio.Transport):
+class _LeanTlsTransport(asyncio.Transport):
     """A TLS transport in which OpenSSL reads and writes the socket directly.
 
     Invariant: the loop watches the socket for writing exactly while there is unsent output.
@@ -59,9 +61,11 @@ class _Transport(asyncio.Transport):
 
     def __init__(self, secured: ssl.SSLSocket, protocol: asyncio.Protocol) -> None:
         self._loop = asyncio.get_running_loop()
-        self._socket, self._protocol = secured, protocol
-        self._unsent, self._unsent_max = bytearray(), RECORD_BYTES
-        self._is_closing = self._is_behind = False
+        self._socket = secured
+        self._protocol = protocol
+        self._unsent = bytearray()
+        self._unsent_bytes_max = RECORD_BYTES
+        self._is_closing = self._is_writing_paused = False
         protocol.connection_made(self)
         self.resume_reading()
 
@@ -70,7 +74,7 @@ class _Transport(asyncio.Transport):
 
     def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None:
         del low  # Writing resumes when everything has been sent.
-        self._unsent_max = high or RECORD_BYTES
+        self._unsent_bytes_max = high or RECORD_BYTES
 
     def get_write_buffer_size(self) -> int:
         return len(self._unsent)
@@ -84,17 +88,17 @@ class _Transport(asyncio.Transport):
 
     def resume_reading(self) -> None:
         if not self._is_closing:
-            self._loop.add_reader(self._socket.fileno(), self._read)
+            self._loop.add_reader(self._socket.fileno(), self._on_readable)
 
     def write(self, data: bytes | bytearray | memoryview) -> None:
         if self._is_closing:
             return
         was_idle = not self._unsent
         self._unsent += data
-        if was_idle and not self._send() and self._unsent:
-            self._loop.add_writer(self._socket.fileno(), self._continue_writing)
-        if len(self._unsent) > self._unsent_max and not self._is_behind:
-            self._is_behind = True
+        if was_idle and not self._send_unsent() and self._unsent:
+            self._loop.add_writer(self._socket.fileno(), self._on_writable)
+        if len(self._unsent) > self._unsent_bytes_max and not self._is_writing_paused:
+            self._is_writing_paused = True
             self._protocol.pause_writing()
 
     def close(self) -> None:
@@ -115,8 +119,9 @@ class _Transport(asyncio.Transport):
             self._loop.call_soon(self._protocol.connection_lost, None)
             self._protocol = asyncio.Protocol()  # Without a cycle, both are freed immediately.
 
-    def _read(self) -> None:
-        data, end = bytearray(), None
+    def _on_readable(self) -> None:
+        data = bytearray()
+        end = None
         try:
             for _ in range(RECORDS_PER_TURN):
                 if not (record := self._socket.read(RECORD_BYTES)):
@@ -138,7 +143,7 @@ class _Transport(asyncio.Transport):
         if end is not None:
             end()
 
-    def _send(self) -> bool:
+    def _send_unsent(self) -> bool:
         """Send as much as the socket takes, and return whether that was everything."""
         try:
             while self._unsent:
@@ -150,11 +155,11 @@ class _Transport(asyncio.Transport):
             return False
         return True
 
-    def _continue_writing(self) -> None:
-        if self._send():
+    def _on_writable(self) -> None:
+        if self._send_unsent():
             self._loop.remove_writer(self._socket.fileno())
             if self._is_closing:
                 self.close()
-            elif self._is_behind:
-                self._is_behind = False
+            elif self._is_writing_paused:
+                self._is_writing_paused = False
                 self._protocol.resume_writing()

@@ -18,20 +18,24 @@ from typing import TYPE_CHECKING, Final
 
 from replication.ports import (
     ANONYMOUS,
-    Call,
+    IncomingCall,
     Principal,
     PrincipalKind,
     Service,
 )
 from replication.tasks import TaskOwner
 from streamlog.adapters.grpc.server import split_address
-from streamlog.adapters.tcp.acceptor import TLS_HANDSHAKE, Acceptor
-from streamlog.adapters.tcp.keepalive import keep_alive
+from streamlog.adapters.tcp.acceptor import TLS_HANDSHAKE_FIRST_BYTE, Acceptor
+from streamlog.adapters.tcp.keepalive import enable_keepalive
 from streamlog.adapters.tcp.lean_tls import accept_tls
 from streamlog.adapters.tcp.pool import LARGE_BEFORE_LOGIN_MAX, ConnectionPool
-from streamlog.adapters.tcp.streams import SMALL_BYTES, LengthPrefixedStream, SocketStream
+from streamlog.adapters.tcp.streams import (
+    ORDINARY_LOGIN_BYTES_MAX,
+    LengthPrefixedStream,
+    SocketStream,
+)
 from streamlog.adapters.tls.certificates import ListenerTls
-from streamlog.model.proxy_header import begins_header
+from streamlog.model.proxy_header import has_proxy_signature
 from streamlog.model.settings.address import KAFKA, MQTT, ListenerConfig
 from streamlog.model.settings.listener_protocols import PROTOCOLS
 from streamlog.model.settings.node import NodeConfig
@@ -46,16 +50,18 @@ MQTT_UNSENT_BYTES_MAX: Final = 16 << 10
 
 It is small, because one message may go to thousands of clients.
 """
-_ESTABLISHED: Final = b"\1"
+_TCP_ESTABLISHED: Final = b"\1"
 """The first byte of TCP_INFO while neither side has closed the connection."""
 _PEEKED_BYTES: Final = 16
-_UNLISTED_PROXY: Final = "it sent a PROXY header, and proxy.protocol does not list its address"
+_UNLISTED_PROXY_REASON: Final = (
+    "it sent a PROXY header, and proxy.protocol does not list its address"
+)
 
 _LOG = logging.getLogger(__name__)
 
 
 class TcpListener(Acceptor):
-    """Implements `replication.ports.Listener` for a service with a single streaming method."""
+    """Implements `replication.ports.NetworkListener` for a service with a single streaming method."""
 
     def __init__(
         self,
@@ -68,18 +74,23 @@ class TcpListener(Acceptor):
         """Prepare the listener. `tls` is called at each handshake to get the current certificates."""
         proxies = proxies_by_listener(config.proxy_protocol).get(listener.name, ())
         super().__init__(config.handshake_timeout_ms, proxies)
-        self._listener, self._services, self._tls = listener, services, tls
-        self._pool, self._handshakes = pool, pool.opening
+        self._listener_config = listener
+        self._services = services
+        self._tls = tls
+        self._pool = pool
+        self._handshakes = pool.pending_handshakes
         self._needs_login = config.authentication == "required"
         self._per_address_max = config.open_connections_per_address or pool.size
         self._keepalive_s = config.tcp_keepalive_ms // 1_000
-        self._hosts: Counter[str] = Counter()
-        self._serving = TaskOwner(
+        self._connections_by_host: Counter[str] = Counter()
+        self._connection_tasks = TaskOwner(
             lambda error: _LOG.error("defect", exc_info=error), handles_defects=True
         )
         self._protocol = PROTOCOLS[listener.protocol]
-        self._websocket = _websockets(listener, config) if self._protocol.websocket else None
-        self._is_lean = listener.api == MQTT
+        self._websocket_factory = (
+            _make_websocket_factory(listener, config) if self._protocol.websocket else None
+        )
+        self._uses_small_buffers = listener.api == MQTT
         """Whether small buffers matter more than throughput, as for a fleet of devices."""
         self.address = ""
 
@@ -90,73 +101,78 @@ class TcpListener(Acceptor):
     async def close(self, grace_ms: float = 0) -> None:
         """Refuse new connections, wait up to `grace_ms` for the open ones to end, and reset them."""
         await super().close()
-        await self._serving.wait(grace_ms / 1_000)
-        await self._serving.stop()
+        await self._connection_tasks.wait(grace_ms / 1_000)
+        await self._connection_tasks.stop()
 
-    def refused(self, host: str, reason: str) -> None:
+    def log_refusal(self, host: str, reason: str) -> None:
         if self._log_limit.allows(host, reason):
             _LOG.warning(
-                f"{self._listener.api}_connection_closed",
-                extra={"listener": self._listener.name, "peer": host, "reason": reason},
+                f"{self._listener_config.api}_connection_closed",
+                extra={"listener": self._listener_config.name, "peer": host, "reason": reason},
             )
 
-    def _is_full(self, host: str) -> bool:
+    def _is_at_handshake_limit(self, host: str) -> bool:
         del host
-        return len(self._handshakes) >= self._pool.opening_max
+        return len(self._handshakes) >= self._pool.pending_handshakes_max
 
-    async def _connect(
+    async def _establish_connection(
         self, accepted: socket.socket, host: str, port: int, deadline: asyncio.Timeout
     ) -> None:
         if not self._services or not self._has_room(host):
             return
         if not self._protocol.has_tls:
-            await self._open(accepted, host, port, None)
+            await self._open_stream(accepted, host, port, None)
             return
-        if (greeting := self._services[0].before_tls) and not self._websocket:
-            await self._loop.sock_sendall(accepted, greeting(self._listener.name))
-        if (first := await self._peek(accepted, _PEEKED_BYTES)).startswith(TLS_HANDSHAKE):
+        if (greeting := self._services[0].before_tls) and not self._websocket_factory:
+            await self._loop.sock_sendall(accepted, greeting(self._listener_config.name))
+        if (first := await self._peek(accepted, _PEEKED_BYTES)).startswith(
+            TLS_HANDSHAKE_FIRST_BYTE
+        ):
             await self._open_with_tls(accepted, host, port, deadline)
-        elif begins_header(first):
-            self.refused(host, _UNLISTED_PROXY)
+        elif has_proxy_signature(first):
+            self.log_refusal(host, _UNLISTED_PROXY_REASON)
         elif first:
-            self.refused(host, f"it speaks clear text: {self._tls_advice()}")
+            self.log_refusal(host, f"it speaks clear text: {self._tls_advice()}")
 
     async def _open_with_tls(
         self, accepted: socket.socket, host: str, port: int, deadline: asyncio.Timeout
     ) -> None:
         deadline.reschedule(None)  # The wait is not the client's fault.
-        await self._pool.tls_turns.take(host)
+        await self._pool.tls_handshake_slots.acquire(host)
         try:
-            async with self._pool.tls_starts:
+            async with self._pool.tls_start_semaphore:
                 await asyncio.sleep(0)
-            deadline.reschedule(self._loop.time() + self._timeout_ms / 1_000)
-            if accepted.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 1) != _ESTABLISHED:
+            deadline.reschedule(self._loop.time() + self._handshake_timeout_ms / 1_000)
+            if accepted.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 1) != _TCP_ESTABLISHED:
                 raise ConnectionAbortedError
             tls = self._tls()
-            await self._open(
-                accepted, host, port, tls.mutual if self._protocol.is_mutual else tls.context
+            await self._open_stream(
+                accepted,
+                host,
+                port,
+                tls.mutual_context if self._protocol.is_mutual else tls.context,
             )
         finally:
-            self._pool.tls_turns.give(host)
+            self._pool.tls_handshake_slots.release(host)
 
-    async def _open(
+    async def _open_stream(
         self, accepted: socket.socket, host: str, port: int, context: ssl.SSLContext | None
     ) -> None:
         accepted.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         if self._keepalive_s:
-            keep_alive(accepted, self._keepalive_s)
-        if self._is_lean:  # Otherwise the kernel holds megabytes for each slow client.
+            enable_keepalive(accepted, self._keepalive_s)
+        if self._uses_small_buffers:  # Otherwise the kernel holds megabytes for each slow client.
             accepted.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, MQTT_UNSENT_BYTES_MAX)
         peer = f"{_grpc_peer_name(host)}:{port}"
         # The stream is made first, because with TLS uvloop returns a protocol of its own.
-        stream = LengthPrefixedStream() if self._listener.api == KAFKA else SocketStream()
-        stream.on_proxy_header = partial(self.refused, host, _UNLISTED_PROXY)
+        stream = LengthPrefixedStream() if self._listener_config.api == KAFKA else SocketStream()
+        stream.on_proxy_header = partial(self.log_refusal, host, _UNLISTED_PROXY_REASON)
         layer = (
-            self._websocket(stream, refused=partial(self.refused, host))
-            if self._websocket
+            self._websocket_factory(stream, refused=partial(self.log_refusal, host))
+            if self._websocket_factory
             else None
         )
-        if context is not None and self._is_lean:
+        if context is not None and self._uses_small_buffers:
             transport = await accept_tls(accepted, context, layer or stream)
         else:
             transport, _ = await self._loop.connect_accepted_socket(
@@ -164,8 +180,8 @@ class TcpListener(Acceptor):
             )
         with ExitStack() as undo:
             undo.callback(transport.abort)
-            principal = _certified(transport)
-            if self._is_lean and not transport.is_closing():
+            principal = _certificate_principal(transport)
+            if self._uses_small_buffers and not transport.is_closing():
                 transport.set_write_buffer_limits(MQTT_UNSENT_BYTES_MAX)
             # Other connections may have arrived meanwhile.
             if (layer and not await layer.opened) or not self._has_room(host):
@@ -173,70 +189,74 @@ class TcpListener(Acceptor):
             undo.pop_all()
         (service,) = self._services
         ((method, handler),) = service.streams.items()
-        stream.call = Call(f"/{service.name}/{method}", principal, self._listener.name, peer)
-        stream.users = self._pool.users
-        task = self._serving.start(stream.serve(handler), peer)
+        stream.call = IncomingCall(
+            f"/{service.name}/{method}", principal, self._listener_config.name, peer
+        )
+        stream.user_shares = self._pool.user_shares
+        task = self._connection_tasks.start(stream.serve(handler), peer)
         assert task is not None  # `close` ends the handshakes first.
-        self._hosts[host] += 1
-        self._pool.open[self._listener.name] += 1
-        task.add_done_callback(partial(self._ended, transport, stream, host))
-        if self._needs_login and stream.received_bytes > SMALL_BYTES:
-            self._count_large(host, stream)
+        self._connections_by_host[host] += 1
+        self._pool.open_by_listener[self._listener_config.name] += 1
+        task.add_done_callback(partial(self._on_connection_ended, transport, stream, host))
+        if self._needs_login and stream.received_bytes > ORDINARY_LOGIN_BYTES_MAX:
+            self._track_large_before_login(host, stream)
         elif self._needs_login:
-            stream.on_large = partial(self._count_large, host)
+            stream.on_large_before_login = partial(self._track_large_before_login, host)
 
-    def _count_large(self, host: str, stream: SocketStream) -> None:
+    def _track_large_before_login(self, host: str, stream: SocketStream) -> None:
         """Track a connection that has sent much before logging in, and evict one if there are too many.
 
         This bounds the memory of the many connections that may be waiting for a password check.
         """
         pool = self._pool
-        if len(pool.large) >= LARGE_BEFORE_LOGIN_MAX:
-            pool.large = {each: at for each, at in pool.large.items() if not each.user}
-        if len(pool.large) >= LARGE_BEFORE_LOGIN_MAX:
-            oldest = oldest_of_busiest(pool.large)
-            self.refused(pool.large.pop(oldest), "too many bytes before a login")
+        if len(pool.large_before_login) >= LARGE_BEFORE_LOGIN_MAX:
+            pool.large_before_login = {
+                each: at for each, at in pool.large_before_login.items() if not each.user
+            }
+        if len(pool.large_before_login) >= LARGE_BEFORE_LOGIN_MAX:
+            oldest = oldest_of_busiest(pool.large_before_login)
+            self.log_refusal(pool.large_before_login.pop(oldest), "too many bytes before a login")
             oldest.abort()
-        pool.large[stream] = host
+        pool.large_before_login[stream] = host
 
     def _tls_advice(self) -> str:
-        if self._listener.api == KAFKA:
+        if self._listener_config.api == KAFKA:
             return "security.protocol must be SASL_SSL or SSL"
         return f"its URL must begin with {self._protocol.scheme}://"
 
     def _has_room(self, host: str) -> bool:
-        if not self._pool.has_room(self._listener.name):
-            self.refused(
+        if not self._pool.has_room(self._listener_config.name):
+            self.log_refusal(
                 host,
                 f"the listeners have used up their {self._pool.size} connections (open.connections)",
             )
-        elif (count := self._hosts[host]) >= self._per_address_max:
-            self.refused(host, f"it has {count} connections (open.connections.per.address)")
+        elif (count := self._connections_by_host[host]) >= self._per_address_max:
+            self.log_refusal(host, f"it has {count} connections (open.connections.per.address)")
         else:
             return True
         return False
 
-    def _ended(
+    def _on_connection_ended(
         self, transport: asyncio.Transport, stream: SocketStream, host: str, _: object
     ) -> None:
-        stream.on_large = None
-        self._pool.large.pop(stream, None)
-        self._pool.open[self._listener.name] -= 1
+        stream.on_large_before_login = None
+        self._pool.large_before_login.pop(stream, None)
+        self._pool.open_by_listener[self._listener_config.name] -= 1
         transport.abort()
-        self._hosts[host] -= 1
-        if not self._hosts[host]:
-            del self._hosts[host]
+        self._connections_by_host[host] -= 1
+        if not self._connections_by_host[host]:
+            del self._connections_by_host[host]
 
 
-def _websockets(listener: ListenerConfig, config: NodeConfig) -> partial[WebSocket]:
+def _make_websocket_factory(listener: ListenerConfig, config: NodeConfig) -> partial[WebSocket]:
     # Other nodes start without wsproto.
     from streamlog.adapters.tcp.websocket import WebSocket
-    from streamlog.adapters.tcp.websocket_upgrade import Upgrades
+    from streamlog.adapters.tcp.websocket_upgrade import WebSocketUpgrader
 
-    return partial(WebSocket, upgrades=Upgrades(listener, config))
+    return partial(WebSocket, upgrades=WebSocketUpgrader(listener, config))
 
 
-def _certified(transport: asyncio.Transport) -> Principal:
+def _certificate_principal(transport: asyncio.Transport) -> Principal:
     """Return the user that the client's certificate names."""
     subject = (transport.get_extra_info("peercert") or {}).get("subject", ())
     names = [value for part in subject for key, value in part if key == "commonName"]

@@ -12,8 +12,8 @@ from typing import Final, NamedTuple
 from streamlog.adapters.tcp.streams import SocketStream
 from streamlog.model.settings.address import GRPC, MQTT
 from streamlog.model.settings.node import NodeConfig
-from streamlog.model.shares import Shares, limit_within
-from streamlog.serving.turns import Turns
+from streamlog.model.shares import SharedLimit, limit_for_hard_maximum
+from streamlog.serving.turns import PerAddressSemaphore
 
 GRPC_DIVISOR: Final = 4
 """On a node that serves MQTT, the gRPC listeners get at most its connection limit divided by this."""
@@ -22,15 +22,15 @@ RESERVE_DIVISOR: Final = 10
 
 The reserve ensures that one busy listener cannot shut the others out.
 """
-OPENING_MAX: Final = 16_384
+PENDING_HANDSHAKES_MAX: Final = 16_384
 """The most accepted sockets whose handshake has not ended. While it waits, each needs only a task."""
-OPENING_MIN: Final = 16
+PENDING_HANDSHAKES_MIN: Final = 16
 TLS_HANDSHAKES_MAX: Final = 512
 TLS_HANDSHAKES_PER_ADDRESS_MAX: Final = 128
 TLS_STARTS_PER_TURN: Final = 4
 """The most handshakes that begin in one turn of the event loop, which Raft needs too."""
 LARGE_BEFORE_LOGIN_MAX: Final = 1_000
-"""The most connections that have sent more than `streams.SMALL_BYTES` and have not logged in."""
+"""The most connections that have sent more than `streams.ORDINARY_LOGIN_BYTES_MAX` and have not logged in."""
 
 
 class ListenerUsage(NamedTuple):
@@ -47,37 +47,48 @@ class ConnectionPool:
         """Divide `connections_max`, which is the limit of the whole node."""
         apis = [each.api for each in config.client_listeners]
         shares = max(len(apis), GRPC_DIVISOR * apis.count(GRPC) if MQTT in apis else 0)
-        self.grpc_share = max(1, connections_max // shares)
+        self.grpc_connections_max = max(1, connections_max // shares)
         """The most connections of each gRPC listener."""
-        self.size = connections_max - self.grpc_share * apis.count(GRPC)
-        self.open = {each.name: 0 for each in config.listeners if each.api != GRPC}
+        self.size = connections_max - self.grpc_connections_max * apis.count(GRPC)
+        self.open_by_listener = {each.name: 0 for each in config.listeners if each.api != GRPC}
         """The number of connections of each listener."""
-        self._reserve = self.size // (RESERVE_DIVISOR * max(1, len(self.open)))
-        self.users = Shares(limit_within(self.size))
-        self.opening: dict[asyncio.Task[None], str] = {}
+        self._reserved_per_listener = self.size // (
+            RESERVE_DIVISOR * max(1, len(self.open_by_listener))
+        )
+        self.user_shares = SharedLimit(limit_for_hard_maximum(self.size))
+        self.pending_handshakes: dict[asyncio.Task[None], str] = {}
         """The client's host for each socket whose handshake has not ended, oldest first."""
-        self.large: dict[SocketStream, str] = {}
+        self.large_before_login: dict[SocketStream, str] = {}
         """The client's host for each connection that has sent much without a login, oldest first."""
-        self.tls_turns = Turns(TLS_HANDSHAKES_MAX, TLS_HANDSHAKES_PER_ADDRESS_MAX)
-        self.tls_starts = asyncio.Semaphore(TLS_STARTS_PER_TURN)
+        self.tls_handshake_slots = PerAddressSemaphore(
+            TLS_HANDSHAKES_MAX, TLS_HANDSHAKES_PER_ADDRESS_MAX
+        )
+        self.tls_start_semaphore = asyncio.Semaphore(TLS_STARTS_PER_TURN)
 
     def has_room(self, listener: str) -> bool:
         """Return whether the listener may have one more connection."""
-        return self.open[listener] < self._limit_of(listener)
+        return self.open_by_listener[listener] < self._limit_of(listener)
 
-    def fullest(self) -> ListenerUsage:
+    def busiest_listener_usage(self) -> ListenerUsage:
         """Return the usage of the listener that has the most connections."""
-        if (name := max(self.open, key=self.open.__getitem__, default=None)) is None:
+        if (
+            name := max(self.open_by_listener, key=self.open_by_listener.__getitem__, default=None)
+        ) is None:
             return ListenerUsage(connections=0, limit=1)
-        return ListenerUsage(self.open[name], max(1, self._limit_of(name)))
+        return ListenerUsage(self.open_by_listener[name], max(1, self._limit_of(name)))
 
     def _limit_of(self, listener: str) -> int:
         others = (
-            max(count, self._reserve) for name, count in self.open.items() if name != listener
+            max(count, self._reserved_per_listener)
+            for name, count in self.open_by_listener.items()
+            if name != listener
         )
         return self.size - sum(others)
 
     @property
-    def opening_max(self) -> int:
-        """The most sockets that may be in `opening` now. They need descriptors too."""
-        return min(OPENING_MAX, max(OPENING_MIN, self.size - sum(self.open.values())))
+    def pending_handshakes_max(self) -> int:
+        """The most sockets that may be in `pending_handshakes` now. They need descriptors too."""
+        return min(
+            PENDING_HANDSHAKES_MAX,
+            max(PENDING_HANDSHAKES_MIN, self.size - sum(self.open_by_listener.values())),
+        )

@@ -10,19 +10,19 @@ import asyncio
 from collections.abc import Callable
 from typing import Final, cast
 
-from replication.ports import Call, CallFailed, StatusCode, StreamHandler
+from replication.ports import CallFailed, IncomingCall, StatusCode, StreamHandler
 from replication.wakeup import Wakeup
-from streamlog.model.proxy_header import begins_header
-from streamlog.model.shares import Shares
+from streamlog.model.proxy_header import has_proxy_signature
+from streamlog.model.shares import SharedLimit
 
 READ_AHEAD_BYTES: Final = 64 << 10
-SMALL_BYTES: Final = 4 << 10
+ORDINARY_LOGIN_BYTES_MAX: Final = 4 << 10
 """The most bytes that an ordinary login needs. Connections that send more before it are limited."""
 LINGER_S: Final = 5.0
 """How long to continue after one side has closed, to handle earlier requests (acks=0) or to send
 the last response.
 """
-_LENGTH_BYTES: Final = 4
+_LENGTH_PREFIX_BYTES: Final = 4
 _JOIN_BELOW_BYTES: Final = 256 << 10
 """A larger message is not joined to its length, because the copy costs more than a system call."""
 
@@ -31,79 +31,82 @@ class SocketStream(asyncio.Protocol):
     """Implements `replication.ports.ByteStream`, for protocols that find their own frames."""
 
     __slots__ = (
-        "_arrived",
-        "_caught_up",
-        "_serving",
+        "_data_arrived",
+        "_handler_timeout",
+        "_output_drained",
         "_transport",
-        "_wanted",
+        "_wanted_bytes",
         "buffer",
         "call",
         "is_closed",
         "is_paused",
-        "on_large",
+        "on_large_before_login",
         "on_proxy_header",
         "on_writable",
         "received_bytes",
         "user",
-        "users",
+        "user_shares",
     )
 
-    call: Call
-    users: Shares
+    call: IncomingCall
+    user_shares: SharedLimit
     """The node's connections, by user."""
 
     def __init__(self) -> None:
-        self.buffer, self._wanted = bytearray(), 0
-        self._arrived = Wakeup()
-        self._caught_up: asyncio.Event | None = None
+        self.buffer = bytearray()
+        self._wanted_bytes = 0
+        self._data_arrived = Wakeup()
+        self._output_drained: asyncio.Event | None = None
         """The event that is set when the unsent output has drained, or None while writing is not paused.
 
         It is created only when needed, because an event takes almost a kilobyte.
         """
         self.is_paused = False
         self.user = ""
-        self.is_closed, self.received_bytes = False, 0
+        self.is_closed = False
+        self.received_bytes = 0
         self.on_writable: Callable[[], None] | None = None
         self.on_proxy_header: Callable[[], None] | None = None
         """A callback for input that begins with a PROXY header, which also ends the connection."""
-        self.on_large: Callable[[SocketStream], None] | None = None
+        self.on_large_before_login: Callable[[SocketStream], None] | None = None
         """A callback that runs once if more than SMALL_BYTES arrive before the client has logged in."""
-        self._serving: asyncio.Timeout | None = None
+        self._handler_timeout: asyncio.Timeout | None = None
 
     async def serve(self, handler: StreamHandler) -> None:
         """Run the handler in this task, until both sides have closed or LINGER_S after one has."""
         serving = asyncio.timeout(LINGER_S if self.is_closed else None)
         try:
-            async with serving as self._serving:
+            async with serving as self._handler_timeout:
                 await handler(self)
                 self._transport.close()
-                self._linger()
+                self._start_linger_timer()
                 while not self.is_closed:
-                    await self._arrived.wait()
+                    await self._data_arrived.wait()
         except TimeoutError:
             if not serving.expired():
                 raise
         finally:
-            self._serving = self.on_writable = None
+            self._handler_timeout = self.on_writable = None
             if self.user:
-                self.users.give(self.user)
+                self.user_shares.release(self.user)
 
-    def _linger(self) -> None:
-        if self._serving is not None and self._serving.when() is None:
-            self._serving.reschedule(asyncio.get_running_loop().time() + LINGER_S)
+    def _start_linger_timer(self) -> None:
+        if self._handler_timeout is not None and self._handler_timeout.when() is None:
+            self._handler_timeout.reschedule(asyncio.get_running_loop().time() + LINGER_S)
 
     def abort(self) -> None:
         """Disconnect the client, and cancel the handler without letting it finish."""
         self._transport.abort()
-        if self._serving is not None and not self._serving.expired():
-            self._serving.reschedule(asyncio.get_running_loop().time())
+        if self._handler_timeout is not None and not self._handler_timeout.expired():
+            self._handler_timeout.reschedule(asyncio.get_running_loop().time())
 
     def claim(self, user: str) -> bool:
         if self.is_closed:  # The last requests may still be handled.
             return True
-        if self.users.fits(user):
-            self.user, self.on_large = user, None
-            self.users.take(user)
+        if self.user_shares.may_take(user):
+            self.user = user
+            self.on_large_before_login = None
+            self.user_shares.take(user)
         return bool(self.user)
 
     @property
@@ -113,12 +116,12 @@ class SocketStream(asyncio.Protocol):
     def write(self, data: bytes) -> bool:
         if not self._transport.is_closing():
             self._transport.write(data)
-        return self._caught_up is None
+        return self._output_drained is None
 
     async def send(self, message: bytes) -> None:
         self.write(message)
-        if self._caught_up is not None:
-            await self._caught_up.wait()
+        if self._output_drained is not None:
+            await self._output_drained.wait()
 
     async def receive(self) -> bytes | None:
         await self.fill(1)
@@ -127,12 +130,12 @@ class SocketStream(asyncio.Protocol):
         return piece or None
 
     async def fill(self, size: int) -> bool:
-        self._wanted = size
+        self._wanted_bytes = size
         while len(self.buffer) < size and not self.is_closed:
             if self.is_paused:
                 self.is_paused = False
                 self._transport.resume_reading()
-            await self._arrived.wait()
+            await self._data_arrived.wait()
         return len(self.buffer) >= size
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -140,29 +143,34 @@ class SocketStream(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         if self.on_proxy_header is not None:
-            refuse, self.on_proxy_header = self.on_proxy_header, None
-            if begins_header(data):
+            refuse = self.on_proxy_header
+            self.on_proxy_header = None
+            if has_proxy_signature(data):
                 refuse()
                 self._transport.abort()
                 return
         self.buffer += data
         self.received_bytes += len(data)
-        if self.on_large is not None and self.received_bytes > SMALL_BYTES:
-            on_large, self.on_large = self.on_large, None
+        if (
+            self.on_large_before_login is not None
+            and self.received_bytes > ORDINARY_LOGIN_BYTES_MAX
+        ):
+            on_large = self.on_large_before_login
+            self.on_large_before_login = None
             on_large(self)
-        if len(self.buffer) >= self._wanted:
-            self._arrived.notify()
-        if len(self.buffer) >= self._wanted + READ_AHEAD_BYTES and not self.is_paused:
+        if len(self.buffer) >= self._wanted_bytes:
+            self._data_arrived.notify()
+        if len(self.buffer) >= self._wanted_bytes + READ_AHEAD_BYTES and not self.is_paused:
             self.is_paused = True
             self._transport.pause_reading()
 
     def pause_writing(self) -> None:
-        self._caught_up = self._caught_up or asyncio.Event()
+        self._output_drained = self._output_drained or asyncio.Event()
 
     def _wake_senders(self) -> None:
-        if self._caught_up is not None:
-            self._caught_up.set()
-            self._caught_up = None
+        if self._output_drained is not None:
+            self._output_drained.set()
+            self._output_drained = None
 
     def resume_writing(self) -> None:
         self._wake_senders()
@@ -171,8 +179,8 @@ class SocketStream(asyncio.Protocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         self.is_closed = True
-        self._linger()
-        self._arrived.notify()
+        self._start_linger_timer()
+        self._data_arrived.notify()
         self._wake_senders()
 
 
@@ -181,35 +189,35 @@ class LengthPrefixedStream(SocketStream):
 
     async def peek(self, count: int) -> tuple[int, bytes] | None:
         buffer = self.buffer
-        if not await self.fill(_LENGTH_BYTES):
+        if not await self.fill(_LENGTH_PREFIX_BYTES):
             return None
-        size = int.from_bytes(buffer[:_LENGTH_BYTES])
-        stop = _LENGTH_BYTES + min(size, count)
+        size = int.from_bytes(buffer[:_LENGTH_PREFIX_BYTES])
+        stop = _LENGTH_PREFIX_BYTES + min(size, count)
         if len(buffer) < stop and not await self.fill(stop):
             return None
-        return size, bytes(buffer[_LENGTH_BYTES:stop])
+        return size, bytes(buffer[_LENGTH_PREFIX_BYTES:stop])
 
     async def receive(self) -> bytes:
-        stop = _LENGTH_BYTES + int.from_bytes(self.buffer[:_LENGTH_BYTES])
+        stop = _LENGTH_PREFIX_BYTES + int.from_bytes(self.buffer[:_LENGTH_PREFIX_BYTES])
         if len(self.buffer) < stop and not await self.fill(stop):
             raise CallFailed(StatusCode.CANCELLED, "the client is gone")
-        frame = bytes(memoryview(self.buffer)[_LENGTH_BYTES:stop])
+        frame = bytes(memoryview(self.buffer)[_LENGTH_PREFIX_BYTES:stop])
         del self.buffer[:stop]
-        self._wanted = 0
+        self._wanted_bytes = 0
         return frame
 
     async def send(self, message: bytes) -> None:
-        length = len(message).to_bytes(_LENGTH_BYTES)
+        length = len(message).to_bytes(_LENGTH_PREFIX_BYTES)
         for part in (length + message,) if len(message) < _JOIN_BELOW_BYTES else (length, message):
             if self._transport.is_closing():
                 return
             self._transport.write(part)
-        if self._caught_up is not None:
-            await self._caught_up.wait()
+        if self._output_drained is not None:
+            await self._output_drained.wait()
 
     def try_send(self, message: bytes) -> bool:
-        if self._caught_up is not None:
+        if self._output_drained is not None:
             return False
         if not self._transport.is_closing():
-            self._transport.write(len(message).to_bytes(_LENGTH_BYTES) + message)
+            self._transport.write(len(message).to_bytes(_LENGTH_PREFIX_BYTES) + message)
         return True

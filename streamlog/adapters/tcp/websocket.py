@@ -20,7 +20,7 @@ from wsproto.connection import Connection, ConnectionState, ConnectionType
 from wsproto.events import BytesMessage, CloseConnection, Event, Ping, TextMessage
 from wsproto.frame_protocol import CloseReason
 
-from streamlog.adapters.tcp.websocket_upgrade import UpgradeRefused, Upgrades
+from streamlog.adapters.tcp.websocket_upgrade import UpgradeRefused, WebSocketUpgrader
 
 FRAMES_PER_TURN: Final = 128
 """The most frames that a connection decodes before others get their turn. One read can have 40,000."""
@@ -30,33 +30,35 @@ class WebSocket(asyncio.Protocol, asyncio.Transport):
     """The server's side of one WebSocket connection."""
 
     def __init__(
-        self, stream: asyncio.Protocol, upgrades: Upgrades, refused: Callable[[str], None]
+        self, stream: asyncio.Protocol, upgrades: WebSocketUpgrader, refused: Callable[[str], None]
     ) -> None:
         """Pass the payload to `stream`, and report the client's faults to `refused`."""
-        self._stream, self._upgrades, self._refused = stream, upgrades, refused
+        self._stream = stream
+        self._upgrades = upgrades
+        self._log_refusal = refused
         self._loop = asyncio.get_running_loop()
         self.opened: asyncio.Future[bool] = self._loop.create_future()
         """A future that completes when the opening handshake ends, with whether it succeeded."""
-        self._request: bytearray | None = bytearray()
-        self._frames = Connection(ConnectionType.SERVER)
-        self._ping: Ping | None = None
+        self._upgrade_request: bytearray | None = bytearray()
+        self._frame_codec = Connection(ConnectionType.SERVER)
+        self._unanswered_ping: Ping | None = None
         """The latest unanswered ping. Earlier ones need no answer (RFC 6455 §5.5.3)."""
-        self._is_writable = self._is_wanted = self._is_reading = True
-        self._has_backlog = self._is_lost = self._has_ended = False
+        self._is_writable = self._is_input_wanted = self._is_reading = True
+        self._has_undecoded_frames = self._is_connection_lost = self._has_ended = False
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._socket = cast(asyncio.Transport, transport)
         self._stream.connection_made(self)
 
     def data_received(self, data: bytes) -> None:
-        if self._request is not None:
+        if self._upgrade_request is not None:
             if not self.is_closing():
-                self._request += data
-                self._upgrade(self._request)
+                self._upgrade_request += data
+                self._handle_upgrade_request(self._upgrade_request)
         elif not self._has_ended:
-            self._frames.receive_data(data)
-            if not self._has_backlog:
-                self._decode()
+            self._frame_codec.receive_data(data)
+            if not self._has_undecoded_frames:
+                self._decode_frames()
 
     def pause_writing(self) -> None:
         self._is_writable = False
@@ -69,108 +71,113 @@ class WebSocket(asyncio.Protocol, asyncio.Transport):
             self._stream.resume_writing()
 
     def connection_lost(self, exc: Exception | None) -> None:
-        self._is_lost = True
-        if not self._has_backlog:  # Otherwise the stream first gets what has arrived.
-            self._end()
+        self._is_connection_lost = True
+        if not self._has_undecoded_frames:  # Otherwise the stream first gets what has arrived.
+            self._end_stream()
 
     def write(self, data: bytes | bytearray | memoryview) -> None:
         message: Event = BytesMessage(payload := bytes(data))
-        if self._upgrades.rules.has_text:
+        if self._upgrades.rules.allows_text_messages:
             with suppress(UnicodeDecodeError):
                 message = TextMessage(payload.decode())
-        self._send(message)
+        self._send_event(message)
 
     def get_write_buffer_size(self) -> int:
         return self._socket.get_write_buffer_size()
 
     def pause_reading(self) -> None:
-        self._is_wanted = False
-        self._adjust_reading()
+        self._is_input_wanted = False
+        self._pause_or_resume_reading()
 
     def resume_reading(self) -> None:
-        self._is_wanted = True
-        self._adjust_reading()
+        self._is_input_wanted = True
+        self._pause_or_resume_reading()
 
     def is_closing(self) -> bool:
-        return self._has_ended or self._is_lost or self._socket.is_closing()
+        return self._has_ended or self._is_connection_lost or self._socket.is_closing()
 
     def close(self) -> None:
-        self._close(CloseConnection(CloseReason.NORMAL_CLOSURE))
+        self._send_close_frame(CloseConnection(CloseReason.NORMAL_CLOSURE))
 
     def abort(self) -> None:
         self._socket.abort()
 
-    def _upgrade(self, request: bytearray) -> None:
+    def _handle_upgrade_request(self, request: bytearray) -> None:
         try:
-            response = self._upgrades.answer(request)
+            response = self._upgrades.handle_request(request)
         except UpgradeRefused as refusal:
-            self._refused(str(refusal))
+            self._log_refusal(str(refusal))
             self._socket.write(refusal.response)
             self._socket.close()
             return
         if response is not None and not self.opened.done():
-            self._request = None
+            self._upgrade_request = None
             self._socket.write(response)
             self.opened.set_result(True)
             self.data_received(bytes(request))
 
-    def _decode(self) -> None:
-        events = self._frames.events()
-        self._has_backlog = True
+    def _decode_frames(self) -> None:
+        events = self._frame_codec.events()
+        self._has_undecoded_frames = True
         for _ in range(FRAMES_PER_TURN):
             if self._has_ended or (event := next(events, None)) is None:
-                self._has_backlog = False
+                self._has_undecoded_frames = False
                 break
-            self._handle(event)
-        if self._has_backlog:
-            self._loop.call_soon(self._decode)
-        elif self._is_lost:
-            self._end()
-        self._adjust_reading()
+            self._handle_event(event)
+        if self._has_undecoded_frames:
+            self._loop.call_soon(self._decode_frames)
+        elif self._is_connection_lost:
+            self._end_stream()
+        self._pause_or_resume_reading()
 
-    def _handle(self, event: Event) -> None:
+    def _handle_event(self, event: Event) -> None:
         match event:
             case BytesMessage():
                 self._stream.data_received(bytes(event.data))
-            case TextMessage() if self._upgrades.rules.has_text:
+            case TextMessage() if self._upgrades.rules.allows_text_messages:
                 self._stream.data_received(event.data.encode())
             case TextMessage():
-                self._fail(CloseReason.UNSUPPORTED_DATA, "messages must be binary, not text")
+                self._close_for_invalid_frame(
+                    CloseReason.UNSUPPORTED_DATA, "messages must be binary, not text"
+                )
             case Ping():
-                self._ping = event
+                self._unanswered_ping = event
                 self._answer_ping()
-            case CloseConnection() if self._frames.state is ConnectionState.OPEN:
-                self._fail(event.code, event.reason or "")  # This is how wsproto reports a fault.
+            case CloseConnection() if self._frame_codec.state is ConnectionState.OPEN:
+                self._close_for_invalid_frame(
+                    event.code, event.reason or ""
+                )  # This is how wsproto reports a fault.
             case CloseConnection():
-                self._close(event.response())
-                self._end()
+                self._send_close_frame(event.response())
+                self._end_stream()
 
     def _answer_ping(self) -> None:
-        if self._ping is not None and self._is_writable:
-            ping, self._ping = self._ping, None
-            self._send(ping.response())
+        if self._unanswered_ping is not None and self._is_writable:
+            ping = self._unanswered_ping
+            self._unanswered_ping = None
+            self._send_event(ping.response())
 
-    def _adjust_reading(self) -> None:
-        should_read = self._is_wanted and not self._has_backlog
+    def _pause_or_resume_reading(self) -> None:
+        should_read = self._is_input_wanted and not self._has_undecoded_frames
         if should_read != self._is_reading and not self.is_closing():
             self._is_reading = should_read
             (self._socket.resume_reading if should_read else self._socket.pause_reading)()
 
-    def _send(self, event: Event) -> None:
+    def _send_event(self, event: Event) -> None:
         if not self.is_closing():
-            self._socket.write(self._frames.send(event))
+            self._socket.write(self._frame_codec.send(event))
 
-    def _fail(self, code: int, why: str) -> None:
-        self._refused(f"it sent an invalid WebSocket frame: {why}")
-        self._close(CloseConnection(code, why))
-        self._end()
+    def _close_for_invalid_frame(self, code: int, why: str) -> None:
+        self._log_refusal(f"it sent an invalid WebSocket frame: {why}")
+        self._send_close_frame(CloseConnection(code, why))
+        self._end_stream()
 
-    def _close(self, event: CloseConnection) -> None:
+    def _send_close_frame(self, event: CloseConnection) -> None:
         if not self.is_closing():
-            self._send(event)
+            self._send_event(event)
             self._socket.close()
 
-    def _end(self) -> None:
+    def _end_stream(self) -> None:
         """Notify the stream that its input has ended, without waiting for the socket to drain."""
         if not self._has_ended:
             self._has_ended = True

@@ -31,7 +31,7 @@ from streamlog.model.settings.node import NodeConfig
 from streamlog.model.settings.origins import ANY_ORIGIN, parse_origin
 
 REQUEST_BYTES_MAX: Final = 16 << 10
-_END: Final = b"\r\n\r\n"
+_HEADERS_END: Final = b"\r\n\r\n"
 
 
 class UpgradeRefused(Exception):
@@ -48,7 +48,7 @@ class UpgradeRefused(Exception):
         ).encode() + body
 
 
-class Upgrades:
+class WebSocketUpgrader:
     """Validates and answers the WebSocket upgrade requests of one listener."""
 
     def __init__(self, listener: ListenerConfig, config: NodeConfig) -> None:
@@ -56,39 +56,40 @@ class Upgrades:
         assert protocol.websocket is not None
         self.rules = protocol.websocket
         listed = config.websocket_origins.split(",")
-        self._allows_any, self._origins = ANY_ORIGIN in listed, set(map(parse_origin, listed))
+        self._allows_any_origin = ANY_ORIGIN in listed
+        self._origins = set(map(parse_origin, listed))
         self._host = host_of(listener.advertised or listener.bind).lower()
-        self._is_protected = protocol.has_tls or config.authentication == "required"
+        self._has_tls_or_logins = protocol.has_tls or config.authentication == "required"
         self._advice = (
-            f"This port serves {protocol.api.clients} on WebSocket. Connect to"
+            f"This port serves {protocol.api.clients_label} on WebSocket. Connect to"
             f" {protocol.url('HOST:PORT')} with the subprotocol {self.rules.subprotocols[0]}."
         )
 
-    def answer(self, received: bytearray) -> bytes | None:
+    def handle_request(self, received: bytearray) -> bytes | None:
         """Remove the request from `received` and return the response, or None if it is incomplete.
 
         Raises UpgradeRefused.
         """
         if not received[:1].isupper():
             raise UpgradeRefused(HTTPStatus.BAD_REQUEST, f"The request is not HTTP. {self._advice}")
-        if (end := received.find(_END, 0, REQUEST_BYTES_MAX)) < 0:
+        if (end := received.find(_HEADERS_END, 0, REQUEST_BYTES_MAX)) < 0:
             if len(received) < REQUEST_BYTES_MAX:
                 return None
             why = f"The request has more than {REQUEST_BYTES_MAX} bytes."
             raise UpgradeRefused(HTTPStatus.REQUEST_HEADER_FIELDS_TOO_LARGE, why)
         handshake = WSConnection(ConnectionType.SERVER)
         try:
-            handshake.receive_data(bytes(received[: end + len(_END)]))
+            handshake.receive_data(bytes(received[: end + len(_HEADERS_END)]))
         except (RemoteProtocolError, UnicodeError) as error:
             why = str(error) if isinstance(error, RemoteProtocolError) else "A header is not valid"
             raise UpgradeRefused(HTTPStatus.UPGRADE_REQUIRED, f"{why}. {self._advice}") from None
-        del received[: end + len(_END)]
+        del received[: end + len(_HEADERS_END)]
         request = next(handshake.events())
         assert isinstance(request, Request)
         self._check_origin(request)
-        return handshake.send(AcceptConnection(self._subprotocol(request.subprotocols)))
+        return handshake.send(AcceptConnection(self._choose_subprotocol(request.subprotocols)))
 
-    def _subprotocol(self, offered: list[str]) -> str | None:
+    def _choose_subprotocol(self, offered: list[str]) -> str | None:
         chosen = next((each for each in self.rules.subprotocols if each in offered), None)
         if offered and chosen is None:
             why = f"The subprotocol {offered[0][:40]!r} is not supported. {self._advice}"
@@ -97,16 +98,16 @@ class Upgrades:
 
     def _check_origin(self, request: Request) -> None:
         for name, value in request.extra_headers:
-            if name == b"origin" and not self._allows(
+            if name == b"origin" and not self._is_origin_allowed(
                 text := value.decode("latin-1"), request.host
             ):
                 why = f"The origin {text[:100]!r} is not listed in the setting websocket.origins."
                 raise UpgradeRefused(HTTPStatus.FORBIDDEN, why)
 
-    def _allows(self, text: str, host: str) -> bool:
+    def _is_origin_allowed(self, text: str, host: str) -> bool:
         origin = parse_origin(text)
         is_local = origin is not None and is_loopback(origin.host)
-        if (self._allows_any or is_local) and not self._protocol.is_mutual:
+        if (self._allows_any_origin or is_local) and not self._protocol.is_mutual:
             return True
         if origin is None:
             return False
@@ -114,4 +115,4 @@ class Upgrades:
             return True
         target = parse_origin(f"{self._protocol.scheme}://{host}")
         is_own = target is not None and (origin.host, origin.port) == (target.host, target.port)
-        return is_own and (self._is_protected or is_known_host(host, (self._host,)))
+        return is_own and (self._has_tls_or_logins or is_known_host(host, (self._host,)))

@@ -6,7 +6,7 @@ import ssl
 from contextlib import suppress
 from typing import Protocol
 
-from streamlog.model.settings.address import CLEAR_TEXT, host_of
+from streamlog.model.settings.address import CLEAR_TEXT_PROTOCOLS, host_of
 from streamlog.model.settings.node import NodeConfig
 
 
@@ -22,18 +22,21 @@ class ServerTls(Protocol):
         """The context of a server that asks for no certificate."""
 
 
-def lost_hosts(config: NodeConfig, held: ServerTls, new: ServerTls) -> list[str]:
-    """Return the TLS listeners' hosts for which `held` is valid and `new` is not. This blocks."""
-    listeners = (each for each in config.client_listeners if each.protocol not in CLEAR_TEXT)
+def hosts_no_longer_covered(config: NodeConfig, current: ServerTls, new: ServerTls) -> list[str]:
+    """Return the TLS listeners' hosts for which `current` is valid and `new` is not. This blocks."""
+    listeners = (
+        each for each in config.client_listeners if each.protocol not in CLEAR_TEXT_PROTOCOLS
+    )
     hosts = sorted({host_of(each.advertised) for each in listeners})
-    return [host for host in hosts if _is_valid_for(held, host) and not _is_valid_for(new, host)]
+    return [host for host in hosts if _is_valid_for(current, host) and not _is_valid_for(new, host)]
 
 
 def _is_valid_for(tls: ServerTls, host: str) -> bool:
     """Try a handshake in memory, so that wildcards and IP addresses are matched as clients do it."""
     client = ssl.create_default_context(cadata=tls.chain.decode())
     client.verify_flags = ssl.VERIFY_X509_PARTIAL_CHAIN
-    up, down = ssl.MemoryBIO(), ssl.MemoryBIO()
+    up = ssl.MemoryBIO()
+    down = ssl.MemoryBIO()
     try:
         ends = [
             client.wrap_bio(down, up, server_hostname=host),

@@ -22,10 +22,15 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Final, TypeVar
 
-from streamlog.adapters.secret_file import check_pem, read_file, read_secret_file, unusable
-from streamlog.adapters.tls.certificate_hosts import lost_hosts
+from streamlog.adapters.secret_file import (
+    check_pem,
+    read_pem_file,
+    read_secret_file,
+    unusable_file_error,
+)
+from streamlog.adapters.tls.certificate_hosts import hosts_no_longer_covered
 from streamlog.model.errors import StreamlogError
-from streamlog.model.key_types import OWN_KEYS_TEXT
+from streamlog.model.key_types import ENDPOINT_KEY_TYPES_TEXT
 from streamlog.model.node_security import NodeSecurity
 from streamlog.model.settings.address import GRPC_MTLS
 from streamlog.model.settings.node import NodeConfig
@@ -33,22 +38,22 @@ from streamlog.model.settings.node import NodeConfig
 if TYPE_CHECKING:
     from cryptography import x509
 
-RELOAD_S: Final = 10.0
-REMINDER_S: Final = 3_600.0
+RELOAD_INTERVAL_S: Final = 10.0
+LOG_REMINDER_INTERVAL_S: Final = 3_600.0
 """The time between two log lines about the same problem."""
 RENEW_BEFORE_MS: Final = 30 * 86_400_000
-RENEW_BEFORE_SHARE: Final = 5
+RENEW_LIFETIME_DIVISOR: Final = 5
 """A short-lived certificate is due for renewal in the last fifth of its life. Renewal tools act
 earlier, in the last third.
 """
-_UNKNOWN_CA: Final = range(18, 22)
+_UNKNOWN_CA_CODES: Final = range(18, 22)
 """OpenSSL's four codes for an untrusted CA. Its own texts for them are confusing."""
 _NODE_URI: Final = re.compile(r"streamlog:node:([1-9][0-9]{0,9})")
-_LISTENER: Final = ("tls.cert.file", "tls.key.file", "tls.ca.file")
-_PEER: Final = ("peer.cert.file", "peer.key.file", "peer.ca.file")
-_HTTPS: Final = ("--https-cert-file", "--https-key-file", "")
+_LISTENER_FILE_SETTINGS: Final = ("tls.cert.file", "tls.key.file", "tls.ca.file")
+_PEER_FILE_SETTINGS: Final = ("peer.cert.file", "peer.key.file", "peer.ca.file")
+_HTTPS_FILE_OPTIONS: Final = ("--https-cert-file", "--https-key-file", "")
 """The settings or options that name the certificate, the key and the CAs of a set."""
-_ABOUT_THE_KEY: Final = re.compile("key too small|signature algorithm|shared cipher|curve")
+_KEY_TYPE_ERROR_PATTERN: Final = re.compile("key too small|signature algorithm|shared cipher|curve")
 
 _LOG = logging.getLogger(__name__)
 
@@ -66,7 +71,7 @@ class KeyPair:
     renew_at_ms: int
 
     @property
-    def is_due(self) -> bool:
+    def is_renewal_due(self) -> bool:
         """Whether the certificate should have been renewed by now."""
         return time.time() * 1_000 >= self.renew_at_ms
 
@@ -78,7 +83,7 @@ class ListenerTls(KeyPair):
     client_ca: bytes = field(repr=False)
     context: ssl.SSLContext = field(compare=False)
     """The server context that asks for no client certificate."""
-    mutual: ssl.SSLContext = field(compare=False)
+    mutual_context: ssl.SSLContext = field(compare=False)
     """The server context that requires a client certificate issued by `client_ca`."""
 
 
@@ -87,14 +92,14 @@ class PeerTls(KeyPair):
     """The certificates and contexts for mutual TLS 1.3 between nodes."""
 
     node_id: int
-    server: ssl.SSLContext = field(compare=False)
-    client: ssl.SSLContext = field(compare=False)
+    server_context: ssl.SSLContext = field(compare=False)
+    client_context: ssl.SSLContext = field(compare=False)
 
 
 Tls = TypeVar("Tls", ListenerTls, PeerTls)
 
 
-class Certificates:
+class NodeCertificates:
     """Holds a node's current certificates, which any thread may read.
 
     `peer` and `listener` are None if the settings do not enable that kind of TLS.
@@ -105,88 +110,92 @@ class Certificates:
         self._config = config
         self.peer = _load_own_peer_tls(config) if config.peer_tls != "off" else None
         self.listener = load_listener_tls(config) if config.tls_cert_file else None
-        self._asked = asyncio.Event()
-        self._refusals: dict[str, str] = {}
+        self._reload_requested = asyncio.Event()
+        self._reload_errors: dict[str, str] = {}
         """Why the files of each set cannot be used now, by the setting of its certificate."""
         self._last_logged: dict[tuple[str, str], tuple[str, float]] = {}
         """The last logged text and its time, by event and setting."""
 
-    def for_listeners(self) -> ListenerTls:
+    def listener_tls(self) -> ListenerTls:
         """Return the certificates for clients. They exist whenever a listener has TLS."""
         assert self.listener is not None
         return self.listener
 
     def describe(self) -> NodeSecurity:
         """Return the node's security settings and certificate expiry, for operators."""
-        held = [each for each in (self.peer, self.listener) if each is not None]
+        in_use = [each for each in (self.peer, self.listener) if each is not None]
         return NodeSecurity(
             self._config.peer_tls,
             self._config.authentication,
             {each.name: each.protocol for each in self._config.client_listeners},
-            min((each.expires_at_ms for each in held), default=0),
-            any(each.is_due for each in held),
-            "; ".join(self._refusals.values()),
+            min((each.expires_at_ms for each in in_use), default=0),
+            any(each.is_renewal_due for each in in_use),
+            "; ".join(self._reload_errors.values()),
         )
 
     def reload_soon(self) -> None:
         """Make `keep_current` reload now, and log known problems again."""
         self._last_logged.clear()
-        self._asked.set()
+        self._reload_requested.set()
 
-    async def keep_current(self, looked: Callable[[], None]) -> None:
-        """Reload periodically until cancelled, and call `looked` after each reload."""
+    async def keep_current(self, on_reloaded: Callable[[], None]) -> None:
+        """Reload periodically until cancelled, and call `on_reloaded` after each reload."""
         while True:
-            self._asked.clear()
+            self._reload_requested.clear()
             await self.reload()
-            looked()
+            on_reloaded()
             with suppress(TimeoutError):
-                async with asyncio.timeout(RELOAD_S):
-                    await self._asked.wait()
+                async with asyncio.timeout(RELOAD_INTERVAL_S):
+                    await self._reload_requested.wait()
 
     async def reload(self) -> None:
         """Switch to each set of files that has changed and is valid."""
         if self.peer is not None:
-            self.peer = await self._renewed("peer.cert.file", self.peer, _load_own_peer_tls)
+            self.peer = await self._reload_set("peer.cert.file", self.peer, _load_own_peer_tls)
         if self.listener is not None:
-            self.listener = await self._renewed("tls.cert.file", self.listener, self._next_listener)
+            self.listener = await self._reload_set(
+                "tls.cert.file", self.listener, self._load_next_listener_tls
+            )
 
-    def _next_listener(self, config: NodeConfig) -> ListenerTls:
+    def _load_next_listener_tls(self, config: NodeConfig) -> ListenerTls:
         """Load the certificates for clients, unless they omit an advertised host. This blocks."""
-        held, found = self.for_listeners(), load_listener_tls(config)
-        if found != held and (lost := lost_hosts(config, held, found)):
+        current = self.listener_tls()
+        found = load_listener_tls(config)
+        if found != current and (lost := hosts_no_longer_covered(config, current, found)):
             why = (
                 f"is not valid for the advertised host {' or '.join(lost)}, so clients would refuse"
                 " it. Issue a certificate that includes the host, or restart the node to use this one"
             )
-            raise unusable("tls.cert.file", config.tls_cert_file, why)
+            raise unusable_file_error("tls.cert.file", config.tls_cert_file, why)
         return found
 
-    async def _renewed(self, key: str, held: Tls, load: Callable[[NodeConfig], Tls]) -> Tls:
-        """Reload one set of certificate files, and return it, or `held` if the files are unusable."""
+    async def _reload_set(self, key: str, current: Tls, load: Callable[[NodeConfig], Tls]) -> Tls:
+        """Reload one set of certificate files, and return it, or `current` if the files are unusable."""
         try:
             found = await asyncio.to_thread(load, self._config)
-            self._refusals.pop(key, None)
+            self._reload_errors.pop(key, None)
         except StreamlogError as error:
-            found, self._refusals[key] = held, error.message
+            found = current
+            self._reload_errors[key] = error.message
             if self._should_log("refused", key, error.message):
                 _LOG.error("certificate_reload_failed", extra={"reason": error.message})
-        expires = _moment(found.expires_at_ms)
-        if found != held:
-            held = found
+        expires = _iso_time(found.expires_at_ms)
+        if found != current:
+            current = found
             _LOG.info("certificate_reloaded", extra={"setting": key, "expires": expires})
-        if held.is_due and self._should_log("expiring", key, expires):
+        if current.is_renewal_due and self._should_log("expiring", key, expires):
             _LOG.warning("certificate_expiring", extra={"setting": key, "expires": expires})
-        return held
+        return current
 
     def _should_log(self, event: str, key: str, text: str) -> bool:
         before, logged_s = self._last_logged.get((event, key), ("", 0.0))
-        if text == before and time.monotonic() - logged_s < REMINDER_S:
+        if text == before and time.monotonic() - logged_s < LOG_REMINDER_INTERVAL_S:
             return False
         self._last_logged[event, key] = text, time.monotonic()
         return True
 
 
-def node_named(uris: Iterable[str]) -> int | None:
+def node_id_in_uris(uris: Iterable[str]) -> int | None:
     """Return the node id in a certificate's URIs, or None unless they name exactly one node."""
     named = {int(match[1]) for uri in uris if (match := _NODE_URI.fullmatch(uri))}
     return named.pop() if len(named) == 1 else None
@@ -196,18 +205,21 @@ def load_listener_tls(config: NodeConfig) -> ListenerTls:
     """Load the files of the tls.* settings, which blocks. Raises StreamlogError(INVALID_CONFIG)."""
     from streamlog.adapters.tls.grpc_certificates import authority_problem, chain_problem
 
-    files = _Files(_LISTENER, config.tls_cert_file, config.tls_key_file, config.tls_ca_file)
+    files = _CertificateFiles(
+        _LISTENER_FILE_SETTINGS, config.tls_cert_file, config.tls_key_file, config.tls_ca_file
+    )
     if problem := chain_problem(files.chain, files.cas):
-        raise files.unusable(problem)
-    server = files.tried_server_context()
-    client_cas = _certificates("tls.client.ca.file", config.tls_client_ca_file)
+        raise files.unusable_error(problem)
+    server = files.build_tested_server_context()
+    client_cas = _read_certificates("tls.client.ca.file", config.tls_client_ca_file)
     if any(each.protocol == GRPC_MTLS for each in config.client_listeners):
         for problem in filter(None, map(authority_problem, client_cas)):
-            raise unusable("tls.client.ca.file", config.tls_client_ca_file, problem)
-    mutual = files.context(ssl.PROTOCOL_TLS_SERVER, client_cas)
-    mutual.verify_mode, mutual.num_tickets = ssl.CERT_REQUIRED, 0
+            raise unusable_file_error("tls.client.ca.file", config.tls_client_ca_file, problem)
+    mutual = files.build_context(ssl.PROTOCOL_TLS_SERVER, client_cas)
+    mutual.verify_mode = ssl.CERT_REQUIRED
+    mutual.num_tickets = 0
     mutual.options |= ssl.OP_NO_TICKET
-    return ListenerTls(*files.key_pair(), _pem(client_cas), server, mutual)
+    return ListenerTls(*files.key_pair_fields(), _to_pem(client_cas), server, mutual)
 
 
 def load_https(
@@ -217,13 +229,13 @@ def load_https(
 
     This blocks. Raises StreamlogError(INVALID_CONFIG).
     """
-    files = _Files(_HTTPS, cert_file, key_file, "")
+    files = _CertificateFiles(_HTTPS_FILE_OPTIONS, cert_file, key_file, "")
     if for_grpc:
         from streamlog.adapters.tls.grpc_certificates import chain_problem
 
         if problem := chain_problem(files.chain, files.cas):
-            raise files.unusable(problem)
-    return KeyPair(*files.key_pair()), files.tried_server_context()
+            raise files.unusable_error(problem)
+    return KeyPair(*files.key_pair_fields()), files.build_tested_server_context()
 
 
 def certificate_problems(config: NodeConfig) -> list[str]:
@@ -233,8 +245,8 @@ def certificate_problems(config: NodeConfig) -> list[str]:
     """
     problems = []
     for keys, load, is_used in (
-        (_PEER, _load_own_peer_tls, config.peer_tls != "off"),
-        ((*_LISTENER, "tls.client.ca.file"), load_listener_tls, config.tls_cert_file),
+        (_PEER_FILE_SETTINGS, _load_own_peer_tls, config.peer_tls != "off"),
+        ((*_LISTENER_FILE_SETTINGS, "tls.client.ca.file"), load_listener_tls, config.tls_cert_file),
     ):
         if is_used and all(_looks_like_pem(key, config[key]) for key in keys if config[key]):
             try:
@@ -257,34 +269,37 @@ def load_peer_tls(config: NodeConfig) -> PeerTls:
 
     This blocks. Raises StreamlogError(INVALID_CONFIG).
     """
-    files = _Files(_PEER, config.peer_cert_file, config.peer_key_file, config.peer_ca_file)
-    node_id = node_named(_uris(files.chain[0]))
+    files = _CertificateFiles(
+        _PEER_FILE_SETTINGS, config.peer_cert_file, config.peer_key_file, config.peer_ca_file
+    )
+    node_id = node_id_in_uris(_subject_alt_uris(files.chain[0]))
     if node_id is None:
-        raise files.unusable(
+        raise files.unusable_error(
             "is not the certificate of a node, which has one URI streamlog:node:N among its subject"
             " alternative names; `streamlog certs init` creates one"
         )
-    server, client = files.context(ssl.PROTOCOL_TLS_SERVER), files.context(ssl.PROTOCOL_TLS_CLIENT)
+    server = files.build_context(ssl.PROTOCOL_TLS_SERVER)
+    client = files.build_context(ssl.PROTOCOL_TLS_CLIENT)
     for context in (server, client):
         context.minimum_version = ssl.TLSVersion.TLSv1_3
         context.verify_mode = ssl.CERT_REQUIRED
     server.num_tickets = 0  # a resumed session shows no certificate that could have expired
     files.try_handshake(server, client)
-    return PeerTls(*files.key_pair(), node_id, server, client)
+    return PeerTls(*files.key_pair_fields(), node_id, server, client)
 
 
 def _load_own_peer_tls(config: NodeConfig) -> PeerTls:
     tls = load_peer_tls(config)
     if tls.node_id != config.node_id:
         why = f"is the certificate of node {tls.node_id}, and node.id is {config.node_id}"
-        raise unusable("peer.cert.file", config.peer_cert_file, why)
+        raise unusable_file_error("peer.cert.file", config.peer_cert_file, why)
     return tls
 
 
-def reason_of(error: OSError) -> str:
+def tls_error_text(error: OSError) -> str:
     """Return the cause of a TLS or system error in words, without OpenSSL's source locations."""
     if isinstance(error, ssl.SSLCertVerificationError):
-        unknown_ca = error.verify_code in _UNKNOWN_CA
+        unknown_ca = error.verify_code in _UNKNOWN_CA_CODES
         return (
             "the certificate is from a CA that is not trusted"
             if unknown_ca
@@ -295,7 +310,7 @@ def reason_of(error: OSError) -> str:
     return str(error)
 
 
-class _Files:
+class _CertificateFiles:
     """The contents of a certificate file, its key file and its CA file.
 
     Any method may raise StreamlogError(INVALID_CONFIG).
@@ -305,37 +320,43 @@ class _Files:
         self, settings: tuple[str, str, str], cert_file: str, key_file: str, ca_file: str
     ) -> None:
         self._cert_setting, key_setting, ca_setting = settings
-        self._cert_file, self._key_file, self._ca_file = cert_file, key_file, ca_file
-        self.chain = _certificates(self._cert_setting, cert_file)
+        self._cert_file = cert_file
+        self._key_file = key_file
+        self._ca_file = ca_file
+        self.chain = _read_certificates(self._cert_setting, cert_file)
         self._key = read_secret_file(key_setting, key_file)
-        self.cas = _certificates(ca_setting, ca_file)
+        self.cas = _read_certificates(ca_setting, ca_file)
         if b"PRIVATE KEY-----" not in self._key or b"ENCRYPTED" in self._key:
             why = "is not a private key in PEM without a passphrase; `openssl pkey` converts one"
-            raise unusable(key_setting, key_file, why)
+            raise unusable_file_error(key_setting, key_file, why)
         begins_ms, ends_ms = _validity_ms(self.chain[0])
         if time.time() * 1_000 > ends_ms:
-            raise self.unusable(f"expired at {_moment(ends_ms)}: `streamlog certs renew` renews it")
+            raise self.unusable_error(
+                f"expired at {_iso_time(ends_ms)}: `streamlog certs renew` renews it"
+            )
         if time.time() * 1_000 < begins_ms:
-            raise self.unusable(f"is not valid before {_moment(begins_ms)}: is the clock right?")
+            raise self.unusable_error(
+                f"is not valid before {_iso_time(begins_ms)}: is the clock right?"
+            )
 
-    def unusable(self, why: str) -> StreamlogError:
-        return unusable(self._cert_setting, self._cert_file, why)
+    def unusable_error(self, why: str) -> StreamlogError:
+        return unusable_file_error(self._cert_setting, self._cert_file, why)
 
-    def _refused_by_ssl(self, what: str, error: OSError) -> StreamlogError:
-        if _ABOUT_THE_KEY.search(reason := reason_of(error)):
-            reason += f"; the supported key types are {OWN_KEYS_TEXT}"
-        return self.unusable(f"{what}: {reason}")
+    def _ssl_refusal_error(self, what: str, error: OSError) -> StreamlogError:
+        if _KEY_TYPE_ERROR_PATTERN.search(reason := tls_error_text(error)):
+            reason += f"; the supported key types are {ENDPOINT_KEY_TYPES_TEXT}"
+        return self.unusable_error(f"{what}: {reason}")
 
-    def key_pair(self) -> tuple[bytes, bytes, bytes, int, int]:
+    def key_pair_fields(self) -> tuple[bytes, bytes, bytes, int, int]:
         """Return the fields of `KeyPair`, in order."""
         spans = [_validity_ms(each) for each in self.chain]
         if roots := [_validity_ms(ca) for ca in self.cas if ca.subject == self.chain[-1].issuer]:
             spans.append(max(roots, key=lambda span: span[1]))
         begins_ms, ends_ms = min(spans, key=lambda span: span[1])
-        ahead_ms = min(RENEW_BEFORE_MS, (ends_ms - begins_ms) // RENEW_BEFORE_SHARE)
-        return _pem(self.chain), self._key, _pem(self.cas), ends_ms, ends_ms - ahead_ms
+        ahead_ms = min(RENEW_BEFORE_MS, (ends_ms - begins_ms) // RENEW_LIFETIME_DIVISOR)
+        return _to_pem(self.chain), self._key, _to_pem(self.cas), ends_ms, ends_ms - ahead_ms
 
-    def context(self, side: int, cas: list[x509.Certificate] | None = None) -> ssl.SSLContext:
+    def build_context(self, side: int, cas: list[x509.Certificate] | None = None) -> ssl.SSLContext:
         cas = self.cas if cas is None else cas
         context = ssl.SSLContext(side)
         context.check_hostname = False
@@ -347,24 +368,27 @@ class _Files:
             # finds them changed. Without a password it would ask the terminal for one.
             context.load_cert_chain(self._cert_file, self._key_file, password=b"")
             if cas:
-                context.load_verify_locations(cadata=_pem(cas).decode())
+                context.load_verify_locations(cadata=_to_pem(cas).decode())
         except OSError as error:
             what = f"does not match the key in {self._key_file}"
-            if reason_of(error).endswith(("too small", "too weak")):
+            if tls_error_text(error).endswith(("too small", "too weak")):
                 what = "is too weak for TLS"
-            raise self._refused_by_ssl(what, error) from error
+            raise self._ssl_refusal_error(what, error) from error
         return context
 
-    def tried_server_context(self) -> ssl.SSLContext:
+    def build_tested_server_context(self) -> ssl.SSLContext:
         """Return the context of a server that asks for no certificate, after a trial handshake."""
-        server = self.context(ssl.PROTOCOL_TLS_SERVER)
+        server = self.build_context(ssl.PROTOCOL_TLS_SERVER)
         # Without CAs the trial trusts the certificate itself, which still checks its usages.
-        self.try_handshake(server, self.context(ssl.PROTOCOL_TLS_CLIENT, self.cas or self.chain))
+        self.try_handshake(
+            server, self.build_context(ssl.PROTOCOL_TLS_CLIENT, self.cas or self.chain)
+        )
         return server
 
     def try_handshake(self, server: ssl.SSLContext, client: ssl.SSLContext) -> None:
         """Run a handshake in memory, to find a wrong CA, an incomplete chain or a wrong key usage."""
-        up, down = ssl.MemoryBIO(), ssl.MemoryBIO()
+        up = ssl.MemoryBIO()
+        down = ssl.MemoryBIO()
         ends = [client.wrap_bio(down, up), server.wrap_bio(up, down, server_side=True)]
         try:
             for end in ends * 3:
@@ -372,26 +396,26 @@ class _Files:
                     end.do_handshake()
         except ssl.SSLError as error:
             trusting = f" with the CAs of {self._ca_file}" if self._ca_file else ""
-            raise self._refused_by_ssl(f"fails a handshake{trusting}", error) from error
+            raise self._ssl_refusal_error(f"fails a handshake{trusting}", error) from error
 
 
-def _certificates(key: str, path: str) -> list[x509.Certificate]:
+def _read_certificates(key: str, path: str) -> list[x509.Certificate]:
     from cryptography import x509
 
     if not path:
         return []
-    content = read_file(key, path)
+    content = read_pem_file(key, path)
     try:
         found = x509.load_pem_x509_certificates(content)
         for each in found:
             _ = each.subject, each.issuer, _validity_ms(each)  # they are parsed when first used
     except (ValueError, TypeError, KeyError, x509.InvalidVersion) as error:
         swapped = ": it holds a key; are the two swapped?" if b"PRIVATE KEY" in content else ""
-        raise unusable(key, path, f"is not a certificate in PEM{swapped}") from error
+        raise unusable_file_error(key, path, f"is not a certificate in PEM{swapped}") from error
     return found
 
 
-def _uris(certificate: x509.Certificate) -> list[str]:
+def _subject_alt_uris(certificate: x509.Certificate) -> list[str]:
     from cryptography import x509
 
     try:
@@ -406,16 +430,17 @@ def _uris(certificate: x509.Certificate) -> list[str]:
     return names.value.get_values_for_type(x509.UniformResourceIdentifier)
 
 
-def _pem(certificates: Iterable[x509.Certificate]) -> bytes:
+def _to_pem(certificates: Iterable[x509.Certificate]) -> bytes:
     from cryptography.hazmat.primitives.serialization import Encoding
 
     return b"".join(each.public_bytes(Encoding.PEM) for each in certificates)
 
 
 def _validity_ms(certificate: x509.Certificate) -> tuple[int, int]:
-    begins, ends = certificate.not_valid_before_utc, certificate.not_valid_after_utc
+    begins = certificate.not_valid_before_utc
+    ends = certificate.not_valid_after_utc
     return int(begins.timestamp()) * 1_000, int(ends.timestamp()) * 1_000
 
 
-def _moment(unix_ms: int) -> str:
+def _iso_time(unix_ms: int) -> str:
     return datetime.fromtimestamp(unix_ms // 1_000, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")

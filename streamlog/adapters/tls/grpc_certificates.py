@@ -16,7 +16,7 @@ from streamlog.model import key_types
 
 def chain_problem(chain: Sequence[x509.Certificate], cas: Sequence[x509.Certificate]) -> str:
     """Return why gRPC would refuse a certificate, its intermediates or their CAs, or else ""."""
-    if problem := key_types.own_key_problem(_der(chain[0])):
+    if problem := key_types.endpoint_key_problem(_to_der(chain[0])):
         return problem
     with suppress(
         x509.ExtensionNotFound, x509.DuplicateExtension, x509.UnsupportedGeneralNameType, ValueError
@@ -29,7 +29,7 @@ def chain_problem(chain: Sequence[x509.Certificate], cas: Sequence[x509.Certific
             return problem
     for each in chain:
         # Nobody verifies the signature of a root.
-        if each.issuer != each.subject and not key_types.has_supported_signature(_der(each)):
+        if each.issuer != each.subject and not key_types.has_supported_signature(_to_der(each)):
             return (
                 "is signed with an algorithm that the TLS library of gRPC cannot verify; the"
                 f" supported signatures are {key_types.SIGNATURES_TEXT}"
@@ -39,14 +39,14 @@ def chain_problem(chain: Sequence[x509.Certificate], cas: Sequence[x509.Certific
 
 def authority_problem(ca: x509.Certificate) -> str:
     """Return why gRPC would refuse the key of a CA, or else ""."""
-    if (found := key_types.key_type(_der(ca))) in key_types.ISSUER_KEYS:
+    if (found := key_types.key_type(_to_der(ca))) in key_types.ISSUER_KEY_TYPES:
         return ""
     return (
         f"depends on the CA {ca.subject.rfc4514_string()!r} with a key of the type {found}, which the"
         f" TLS library of gRPC cannot use; the supported key types of a CA are"
-        f" {key_types.ISSUER_KEYS_TEXT}"
+        f" {key_types.ISSUER_KEY_TYPES_TEXT}"
     )
 
 
-def _der(certificate: x509.Certificate) -> bytes:
+def _to_der(certificate: x509.Certificate) -> bytes:
     return certificate.public_bytes(Encoding.DER)

@@ -11,21 +11,25 @@ from streamlog.cli.completion import complete_groups, complete_topics
 from streamlog.cli.option_groups import OptionGroup
 from streamlog.model.access.entries import (
     ANY,
-    OPERATIONS,
+    OPERATIONS_BY_RESOURCE_TYPE,
     Acl,
     Operation,
     ResourceType,
     principal_of,
 )
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
-from streamlog.model.messaging.entities import dead_letter_queue, entity_name, is_dead_letter_queue
+from streamlog.model.messaging.entities import (
+    dead_letter_queue_name,
+    entity_name,
+    is_dead_letter_queue,
+)
 from streamlog.model.messaging.names import DEFAULT_VHOST, exchange_resource, stored_name
 
 Resource = tuple[ResourceType, str]
 
-_BY_WORD: Final = {each.name.lower().replace("_", "-"): each for each in Operation}
+_OPERATIONS_BY_NAME: Final = {each.name.lower().replace("_", "-"): each for each in Operation}
 
-Principal = Annotated[
+PrincipalArgument = Annotated[
     str,
     typer.Argument(metavar="PRINCIPAL", help="A user name, Role:NAME, or '*' for all users."),
 ]
@@ -106,7 +110,7 @@ class ResourceOptions(OptionGroup):
         bool, typer.Option("--cluster", help="The cluster itself: its nodes, users and ACLs.")
     ] = False
 
-    def resources(self, *, needed: bool = True, prefix: bool = False) -> list[Resource]:
+    def to_resources(self, *, needed: bool = True, prefix: bool = False) -> list[Resource]:
         """Return the named resources. `prefix` says whether the names are meant as prefixes.
 
         Raises CommandFailed if a name is invalid, or if resources are `needed` and there are none.
@@ -146,7 +150,7 @@ class ResourceOptions(OptionGroup):
                 " --topic mq.default.PREFIX for queues, and --exchange default/PREFIX for topics",
                 EXIT_USAGE,
             )
-        paths += [dead_letter_queue(each) for each in paths if not is_dead_letter_queue(each)]
+        paths += [dead_letter_queue_name(each) for each in paths if not is_dead_letter_queue(each)]
         return [
             *(
                 (ResourceType.TOPIC, stored_name(DEFAULT_VHOST, each))
@@ -171,7 +175,7 @@ class AclOptions(ResourceOptions):
         typer.Option(
             "--operation",
             metavar="NAMES",
-            help=f"Operations, separated by commas or repeated: {', '.join(_BY_WORD)}.",
+            help=f"Operations, separated by commas or repeated: {', '.join(_OPERATIONS_BY_NAME)}.",
         ),
     ] = None
     producer: Annotated[
@@ -181,13 +185,15 @@ class AclOptions(ResourceOptions):
         bool, typer.Option("--consumer", help="Shorthand for --operation read.")
     ] = False
 
-    def acls(self, principal: str, *, deny: bool) -> list[Acl]:
+    def to_acls(self, principal: str, *, deny: bool) -> list[Acl]:
         """Return an ACL for each operation on each resource that supports it.
 
         Raises CommandFailed if an operation or a resource would be left without an ACL.
         """
-        resources = self.resources(prefix=self.prefix)
-        operations = [_operation(word) for each in self.words or () for word in each.split(",")]
+        resources = self.to_resources(prefix=self.prefix)
+        operations = [
+            _parse_operation(word) for each in self.words or () for word in each.split(",")
+        ]
         if self.producer:
             operations.append(Operation.WRITE)
         if self.consumer:
@@ -201,14 +207,17 @@ class AclOptions(ResourceOptions):
             Acl(who, operation, kind, name, self.prefix and name != ANY, deny)
             for kind, name in resources
             for operation in operations
-            if operation in (Operation.ALL, *OPERATIONS[kind])
+            if operation in (Operation.ALL, *OPERATIONS_BY_RESOURCE_TYPE[kind])
         ]
-        kinds, used = {acl.resource_type for acl in acls}, {acl.operation for acl in acls}
+        kinds = {acl.resource_type for acl in acls}
+        used = {acl.operation for acl in acls}
         for kind, _ in resources:
             for operation in operations:
                 if kind not in kinds or operation not in used:
                     allowed = ", ".join(
-                        word for word in _BY_WORD if _BY_WORD[word] in OPERATIONS[kind]
+                        word
+                        for word in _OPERATIONS_BY_NAME
+                        if _OPERATIONS_BY_NAME[word] in OPERATIONS_BY_RESOURCE_TYPE[kind]
                     )
                     raise CommandFailed(
                         f"{kind.with_article} has no operation {operation.name.lower()}; "
@@ -218,10 +227,10 @@ class AclOptions(ResourceOptions):
         return acls
 
 
-def _operation(word: str) -> Operation:
-    operation = _BY_WORD.get(word.strip().lower().replace("_", "-"))
+def _parse_operation(word: str) -> Operation:
+    operation = _OPERATIONS_BY_NAME.get(word.strip().lower().replace("_", "-"))
     if operation is None:
         raise CommandFailed(
-            f"--operation is {word!r}; use one of {', '.join(_BY_WORD)}", EXIT_USAGE
+            f"--operation is {word!r}; use one of {', '.join(_OPERATIONS_BY_NAME)}", EXIT_USAGE
         )
     return operation

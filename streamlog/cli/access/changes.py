@@ -9,39 +9,39 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from streamlog.cli.access.new_secret import NewSecret
-from streamlog.cli.access.rows import KINDS, row_of
+from streamlog.cli.access.rows import ENTRY_KIND_NAMES, access_entry_row
 from streamlog.cli.confirm import confirm
-from streamlog.cli.output import Output, echo, say
-from streamlog.cli.remote import admin_of, run
-from streamlog.cli.target import Target
+from streamlog.cli.output import OutputFormat, echo, print_result
+from streamlog.cli.remote import new_admin_client, run_command
+from streamlog.cli.target import TargetCluster
 from streamlog.model.access.entries import AccessEntry
 from streamlog.model.command_failure import CommandFailed
 
 if TYPE_CHECKING:
     from streamlog.client import AccessChange, Admin
 
-Alter = Callable[["Admin", bool], Awaitable["AccessChange"]]
+AccessAlteration = Callable[["Admin", bool], Awaitable["AccessChange"]]
 """A function that applies a change, or only validates it if its second argument is True."""
 
-Force = Annotated[
+ForceFlag = Annotated[
     bool,
     typer.Option("--force", help="Make the change even if it leaves you unable to manage access."),
 ]
 
 
-def altering(
+def fixed_alteration(
     *, put: Sequence[AccessEntry] = (), remove: Sequence[AccessEntry] = (), force: bool = False
-) -> Alter:
-    """Return an `Alter` that adds and removes a fixed set of entries."""
+) -> AccessAlteration:
+    """Return an `AccessAlteration` that adds and removes a fixed set of entries."""
     return lambda admin, only: admin.alter_access(
         put=put, remove=remove, force=force, validate_only=only
     )
 
 
-def change(
-    target: Target,
-    alter: Alter,
-    output: Output,
+def apply_access_change(
+    target: TargetCluster,
+    alter: AccessAlteration,
+    output: OutputFormat,
     *,
     dry_run: bool,
     yes: bool = True,
@@ -55,14 +55,14 @@ def change(
     from streamlog.client import ClientError
 
     async def work() -> AccessChange:
-        async with admin_of(target) as admin:
+        async with new_admin_client(target) as admin:
             if dry_run:
                 return await alter(admin, True)
             if not yes:
-                echo("\n".join(_lines(await alter(admin, True), done=False)), err=True)
+                echo("\n".join(_change_lines(await alter(admin, True), done=False)), err=True)
                 await confirm(f"apply these changes at {target.bootstrap}?", yes=False)
             try:
-                with secret.kept() if secret else nullcontext():
+                with secret.preserve_on_failure() if secret else nullcontext():
                     return await alter(admin, False)
             except ClientError as error:
                 if error.indefinite:
@@ -71,26 +71,33 @@ def change(
                     ) from error
                 raise
 
-    _report(run(work(), target), {} if dry_run or not secret else secret.shown, dry_run, output)
+    _print_change(
+        run_command(work(), target),
+        {} if dry_run or not secret else secret.output_fields,
+        dry_run,
+        output,
+    )
 
 
-def _report(made: AccessChange, secret: dict[str, str], dry_run: bool, output: Output) -> None:
-    lines = _lines(made, done=not dry_run)
+def _print_change(
+    access_change: AccessChange, secret: dict[str, str], dry_run: bool, output: OutputFormat
+) -> None:
+    lines = _change_lines(access_change, done=not dry_run)
     lines += [f"{name.replace('_', ' ')}: {value}" for name, value in secret.items()]
     content = {
-        "added": _rows(made.added),
-        "removed": _rows(made.removed),
-        "unconfirmed_nodes": made.unconfirmed_node_ids,
+        "added": _entry_rows(access_change.added),
+        "removed": _entry_rows(access_change.removed),
+        "unconfirmed_nodes": access_change.unconfirmed_node_ids,
         "dry_run": dry_run,
         **secret,
     }
-    say("\n".join(lines), content, output)
-    warn_of_unconfirmed(made)
+    print_result("\n".join(lines), content, output)
+    warn_of_unconfirmed(access_change)
 
 
-def warn_of_unconfirmed(made: AccessChange) -> None:
+def warn_of_unconfirmed(access_change: AccessChange) -> None:
     """Print a warning for each node that may still use the old rules."""
-    for node in made.unconfirmed_node_ids:
+    for node in access_change.unconfirmed_node_ids:
         echo(
             f"warning: node {node} has not confirmed the change; if that node is running "
             "but cut off, it uses the old rules until it catches up (see 'streamlog "
@@ -99,13 +106,15 @@ def warn_of_unconfirmed(made: AccessChange) -> None:
         )
 
 
-def _rows(entries: Sequence[AccessEntry]) -> list[dict[str, Any]]:
-    return [{"kind": KINDS[type(entry)], **row_of(entry)} for entry in entries]
+def _entry_rows(entries: Sequence[AccessEntry]) -> list[dict[str, Any]]:
+    return [{"kind": ENTRY_KIND_NAMES[type(entry)], **access_entry_row(entry)} for entry in entries]
 
 
-def _lines(made: AccessChange, *, done: bool) -> list[str]:
+def _change_lines(access_change: AccessChange, *, done: bool) -> list[str]:
     """Return one line of text for each added, removed or changed entry. `done` is False in a preview."""
-    added, removed = (dict.fromkeys(map(str, each)) for each in (made.added, made.removed))
+    added, removed = (
+        dict.fromkeys(map(str, each)) for each in (access_change.added, access_change.removed)
+    )
     remove, add, alter = (
         ("removed", "added", "changed") if done else ("would remove", "would add", "would change")
     )

@@ -8,23 +8,31 @@ from typing import TYPE_CHECKING, Annotated, Final
 import typer
 
 from streamlog.cli.access.acl_options import ResourceOptions
-from streamlog.cli.access.rows import names_cell, row_of
-from streamlog.cli.command import Command, Group
-from streamlog.cli.output import Cell, Output, OutputOption, note, say, show, table
-from streamlog.model.access.entries import USER
+from streamlog.cli.access.rows import access_entry_row, names_cell
+from streamlog.cli.command import CliCommand, CommandGroup
+from streamlog.cli.output import (
+    Cell,
+    OutputFormat,
+    OutputOption,
+    format_table,
+    print_note,
+    print_result,
+    print_rows,
+)
+from streamlog.model.access.entries import USER_PREFIX
 from streamlog.model.command_failure import CommandFailed
 
 if TYPE_CHECKING:
     from streamlog.client import Admin
 
-_NOT_ENFORCED: Final = {
+_UNENFORCED_MODE_NOTES: Final = {
     "off": "everybody may do everything",
     "optional": "clients that do not log in may do everything",
 }
 """The authentication modes in which ACLs do not restrict every client, each with what it allows."""
 
 
-async def check(
+async def check_access(
     admin: Admin,
     user: Annotated[
         str,
@@ -37,7 +45,7 @@ async def check(
     ] = "",
     *,
     options: ResourceOptions,
-    output: OutputOption = Output.TABLE,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Show who may do what with a resource, and why.
 
@@ -45,12 +53,12 @@ async def check(
     """
     from streamlog.client import ClientError
 
-    resources = options.resources()
+    resources = options.to_resources()
     try:
         decisions = [
             (kind, name, each)
             for kind, name in resources
-            for each in await admin.check_access(kind, name, user=user.removeprefix(USER))
+            for each in await admin.check_access(kind, name, user=user.removeprefix(USER_PREFIX))
         ]
     except ClientError as error:
         if error.reason not in ("AUTHENTICATION_FAILED", "AUTHENTICATION_REQUIRED"):
@@ -66,31 +74,31 @@ async def check(
             "principal": each.principal,
             "operation": each.operation.name,
             "allowed": each.allowed,
-            "acl": Cell(each.acl and row_of(each.acl), str(each.acl or "none allows it")),
+            "acl": Cell(each.acl and access_entry_row(each.acl), str(each.acl or "none allows it")),
         }
         for kind, name, each in decisions
     ]
-    show(rows, output, none="no ACL allows anybody anything there")
+    print_rows(rows, output, none="no ACL allows anybody anything there")
     mode = (await admin.who_am_i()).authentication
-    if mode in _NOT_ENFORCED:
-        note(f"authentication is {mode}: {_NOT_ENFORCED[mode]}")
+    if mode in _UNENFORCED_MODE_NOTES:
+        print_note(f"authentication is {mode}: {_UNENFORCED_MODE_NOTES[mode]}")
 
 
-async def whoami(admin: Admin, output: OutputOption = Output.TABLE) -> None:
+async def whoami(admin: Admin, output: OutputOption = OutputFormat.TABLE) -> None:
     """Show the identity that you are logged in with."""
     identity = await admin.who_am_i()
     row = {**asdict(identity), "roles": names_cell(list(identity.roles))}
-    say(table([row]), row, output)
+    print_result(format_table([row]), row, output)
 
 
-COMMANDS = Group(
+COMMANDS = CommandGroup(
     "access",
     "Check permissions and show your identity.",
-    Command(
+    CliCommand(
         "check",
-        check,
+        check_access,
         "streamlog access check --user alice --topic orders",
         "streamlog access check --cluster",
     ),
-    Command("whoami", whoami, "streamlog access whoami"),
+    CliCommand("whoami", whoami, "streamlog access whoami"),
 )

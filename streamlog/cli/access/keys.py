@@ -10,15 +10,15 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from streamlog.cli.access.changes import altering, change
-from streamlog.cli.access.new_secret import NewSecret, SaveTo
-from streamlog.cli.access.rows import only, row_of
-from streamlog.cli.access.users import UserName
-from streamlog.cli.command import Command, Group
-from streamlog.cli.options import DryRun, Yes
-from streamlog.cli.output import Output, OutputOption, show
-from streamlog.cli.target import Target
-from streamlog.model.access.entries import API_KEY_RANDOM_BYTES, KEY_ID, ApiKey, new_api_key
+from streamlog.cli.access.changes import apply_access_change, fixed_alteration
+from streamlog.cli.access.new_secret import NewSecret, SaveToOption
+from streamlog.cli.access.rows import access_entry_row, entries_of_type
+from streamlog.cli.access.users import UserArgument
+from streamlog.cli.command import CliCommand, CommandGroup
+from streamlog.cli.options import DryRunFlag, YesFlag
+from streamlog.cli.output import OutputFormat, OutputOption, print_rows
+from streamlog.cli.target import TargetCluster
+from streamlog.model.access.entries import API_KEY_RANDOM_BYTES, KEY_ID_PATTERN, ApiKey, new_api_key
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.settings.quantity import parse_quantity
 
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 LIFETIME_MS_MAX: Final = 36_500 * 86_400_000
 
 
-def _lifetime_ms(text: str) -> int:
+def _parse_lifetime_ms(text: str) -> int:
     lifetime_ms = None if text.isdigit() else parse_quantity(text, "ms")
     if lifetime_ms is None or not 1_000 <= lifetime_ms <= LIFETIME_MS_MAX:
         raise typer.BadParameter(
@@ -37,14 +37,14 @@ def _lifetime_ms(text: str) -> int:
     return lifetime_ms
 
 
-def create(
-    target: Target,
-    name: UserName,
+def create_key(
+    target: TargetCluster,
+    name: UserArgument,
     expires_in: Annotated[
         int | None,
         typer.Option(
             metavar="TIME",
-            parser=_lifetime_ms,
+            parser=_parse_lifetime_ms,
             help="How long the key is valid, such as 12h or 90d. Default: forever.",
         ),
     ] = None,
@@ -59,9 +59,9 @@ def create(
             " node's disk or a backup can then log in to Service Bus as this key.",
         ),
     ] = False,
-    save_to: SaveTo = None,
-    dry_run: DryRun = False,
-    output: OutputOption = Output.TABLE,
+    save_to: SaveToOption = None,
+    dry_run: DryRunFlag = False,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Create an API key with the permissions of a user.
 
@@ -70,9 +70,9 @@ def create(
     key, token = new_api_key(name, secrets.token_bytes(API_KEY_RANDOM_BYTES))
     until_ms = time.time_ns() // 1_000_000 + expires_in if expires_in else 0
     key = replace(key, expires_at_ms=until_ms, description=description, shared_access=shared_access)
-    change(
+    apply_access_change(
         target,
-        altering(put=[key]),
+        fixed_alteration(put=[key]),
         output,
         dry_run=dry_run,
         secret=NewSecret("token", token, save_to),
@@ -87,37 +87,41 @@ async def list_keys(
     name: Annotated[
         str | None, typer.Argument(metavar="[USER]", help="List only this user's keys.")
     ] = None,
-    output: OutputOption = Output.TABLE,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """List API keys."""
-    keys = only(ApiKey, await admin.describe_access())
-    rows = [row_of(key) for key in keys if name in (None, key.user)]
-    show(rows, output, none=f"no API keys; make one: streamlog key create {name or 'USER'}")
+    keys = entries_of_type(ApiKey, await admin.describe_access())
+    rows = [access_entry_row(key) for key in keys if name in (None, key.user)]
+    print_rows(rows, output, none=f"no API keys; make one: streamlog key create {name or 'USER'}")
 
 
-def delete(
-    target: Target,
+def delete_keys(
+    target: TargetCluster,
     ids: Annotated[
         list[str],
         typer.Argument(metavar="KEY...", help="Key ids, as shown by 'streamlog key list'."),
     ],
-    yes: Yes = False,
-    dry_run: DryRun = False,
-    output: OutputOption = Output.TABLE,
+    yes: YesFlag = False,
+    dry_run: DryRunFlag = False,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Revoke API keys and end the streams that use them."""
-    if not all(re.fullmatch(KEY_ID, each) for each in ids):
+    if not all(re.fullmatch(KEY_ID_PATTERN, each) for each in ids):
         # The value may be a whole token, so it is neither printed nor sent.
         raise CommandFailed(
             "a key id has 16 hexadecimal digits; it is the ID in slk_ID_SECRET", EXIT_USAGE
         )
-    change(target, altering(remove=list(map(ApiKey, ids))), output, dry_run=dry_run, yes=yes)
+    apply_access_change(
+        target, fixed_alteration(remove=list(map(ApiKey, ids))), output, dry_run=dry_run, yes=yes
+    )
 
 
-COMMANDS = Group(
+COMMANDS = CommandGroup(
     "key",
     "Manage API keys, the tokens that programs log in with.",
-    Command("create", create, "streamlog key create shop --expires-in 90d --save-to shop.key"),
-    Command("list", list_keys, "streamlog key list", "streamlog key list shop -o json"),
-    Command("delete", delete, "streamlog key delete 3f9c2a7d51e08b64"),
+    CliCommand(
+        "create", create_key, "streamlog key create shop --expires-in 90d --save-to shop.key"
+    ),
+    CliCommand("list", list_keys, "streamlog key list", "streamlog key list shop -o json"),
+    CliCommand("delete", delete_keys, "streamlog key delete 3f9c2a7d51e08b64"),
 )

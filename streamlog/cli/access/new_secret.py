@@ -16,7 +16,7 @@ import typer
 
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 
-SaveTo = Annotated[
+SaveToOption = Annotated[
     Path | None,
     typer.Option(
         metavar="FILE",
@@ -38,12 +38,12 @@ class NewSecret:
             raise CommandFailed(f"--save-to {self.file} exists; name a new file", EXIT_USAGE)
 
     @property
-    def shown(self) -> dict[str, str]:
+    def output_fields(self) -> dict[str, str]:
         """The output fields that hold the secret, or the name of its file."""
         return {f"{self.name}_file": str(self.file)} if self.file else {self.name: self.value}
 
     @contextmanager
-    def kept(self) -> Iterator[None]:
+    def preserve_on_failure(self) -> Iterator[None]:
         """Wrap the call that activates the secret, so that a failure cannot lose the secret.
 
         The file is written first, and is deleted again only if the change was certainly refused.
@@ -52,7 +52,7 @@ class NewSecret:
         from streamlog.client import ClientError
 
         if self.file:
-            self._write(self.file)
+            self._write_file(self.file)
         try:
             yield
         except BaseException as error:
@@ -64,7 +64,7 @@ class NewSecret:
                 self.file.unlink(missing_ok=True)
             raise
 
-    def _write(self, path: Path) -> None:
+    def _write_file(self, path: Path) -> None:
         try:
             with os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w") as file:
                 print(self.value, file=file, flush=True)

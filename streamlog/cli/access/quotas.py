@@ -6,12 +6,12 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 
-from streamlog.cli.access.changes import altering, change
-from streamlog.cli.access.rows import only, row_of
-from streamlog.cli.command import Command, Group
-from streamlog.cli.options import RATE_MAX, DryRun, number_option
-from streamlog.cli.output import Output, OutputOption, show
-from streamlog.cli.target import Target
+from streamlog.cli.access.changes import apply_access_change, fixed_alteration
+from streamlog.cli.access.rows import access_entry_row, entries_of_type
+from streamlog.cli.command import CliCommand, CommandGroup
+from streamlog.cli.options import RATE_MAX, DryRunFlag, number_option
+from streamlog.cli.output import OutputFormat, OutputOption, print_rows
+from streamlog.cli.target import TargetCluster
 from streamlog.model.access.entries import Quota
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.settings.quantity import parse_quantity
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 BYTES_PER_SECOND_MAX: Final = 1 << 40
 
-_User = Annotated[
+_UserArgument = Annotated[
     str,
     typer.Argument(
         metavar="USER", help="A user name, or '*' for every user without a quota of its own."
@@ -29,32 +29,34 @@ _User = Annotated[
 ]
 
 
-def _bytes_per_second(text: str) -> int:
+def _parse_bytes_per_second(text: str) -> int:
     rate = parse_quantity(text, "bytes/s")
     if rate is None or not 0 <= rate <= BYTES_PER_SECOND_MAX:
         raise typer.BadParameter(f"{text!r} is not a size from 0 to 1TiB, such as 500KB or 10MiB")
     return rate
 
 
-def _size(meaning: str) -> Any:
-    return typer.Option(metavar="SIZE", parser=_bytes_per_second, help=meaning)
+def _byte_rate_option(meaning: str) -> Any:
+    return typer.Option(metavar="SIZE", parser=_parse_bytes_per_second, help=meaning)
 
 
-def _number(meaning: str) -> Any:
+def _count_rate_option(meaning: str) -> Any:
     return number_option(low=0, high=RATE_MAX, meaning=meaning)
 
 
 def set_quota(
-    target: Target,
-    name: _User,
+    target: TargetCluster,
+    name: _UserArgument,
     produce: Annotated[
-        int | None, _size("Bytes per second that the user may write, such as 10MiB.")
+        int | None, _byte_rate_option("Bytes per second that the user may write, such as 10MiB.")
     ] = None,
-    fetch: Annotated[int | None, _size("Bytes per second that the user may read.")] = None,
-    calls: Annotated[int | None, _number("Calls per second.")] = None,
-    changes: Annotated[int | None, _number("Metadata changes per second.")] = None,
-    dry_run: DryRun = False,
-    output: OutputOption = Output.TABLE,
+    fetch: Annotated[
+        int | None, _byte_rate_option("Bytes per second that the user may read.")
+    ] = None,
+    calls: Annotated[int | None, _count_rate_option("Calls per second.")] = None,
+    changes: Annotated[int | None, _count_rate_option("Metadata changes per second.")] = None,
+    dry_run: DryRunFlag = False,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Set a user's rate limits on each node.
 
@@ -66,36 +68,41 @@ def set_quota(
         raise CommandFailed("name a rate: --produce, --fetch, --calls or --changes", EXIT_USAGE)
 
     async def alter(admin: Admin, dry: bool) -> AccessChange:
-        quotas = {each.user: each for each in only(Quota, await admin.describe_access())}
+        quotas = {each.user: each for each in entries_of_type(Quota, await admin.describe_access())}
         before = quotas.get(name, Quota(name)).rates.values()
         rates = (old if new is None else new for old, new in zip(before, wanted, strict=True))
         return await admin.alter_access(put=[Quota(name, *rates)], validate_only=dry)
 
-    change(target, alter, output, dry_run=dry_run)
+    apply_access_change(target, alter, output, dry_run=dry_run)
 
 
-async def list_quotas(admin: Admin, output: OutputOption = Output.TABLE) -> None:
+async def list_quotas(admin: Admin, output: OutputOption = OutputFormat.TABLE) -> None:
     """List quotas."""
-    rows = [row_of(quota) for quota in only(Quota, await admin.describe_access())]
-    show(rows, output, none="no quotas; 'streamlog quota set' makes one")
+    rows = [
+        access_entry_row(quota) for quota in entries_of_type(Quota, await admin.describe_access())
+    ]
+    print_rows(rows, output, none="no quotas; 'streamlog quota set' makes one")
 
 
-def delete(
-    target: Target, name: _User, dry_run: DryRun = False, output: OutputOption = Output.TABLE
+def delete_quota(
+    target: TargetCluster,
+    name: _UserArgument,
+    dry_run: DryRunFlag = False,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Delete a user's quota, so that the quota of '*' applies."""
-    change(target, altering(remove=[Quota(name)]), output, dry_run=dry_run)
+    apply_access_change(target, fixed_alteration(remove=[Quota(name)]), output, dry_run=dry_run)
 
 
-COMMANDS = Group(
+COMMANDS = CommandGroup(
     "quota",
     "Manage the rate limits of users.",
-    Command(
+    CliCommand(
         "set",
         set_quota,
         "streamlog quota set shop --produce 10MiB --fetch 50MiB",
         "streamlog quota set '*' --changes 5",
     ),
-    Command("list", list_quotas, "streamlog quota list"),
-    Command("delete", delete, "streamlog quota delete shop"),
+    CliCommand("list", list_quotas, "streamlog quota list"),
+    CliCommand("delete", delete_quota, "streamlog quota delete shop"),
 )

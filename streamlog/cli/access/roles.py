@@ -6,21 +6,21 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from streamlog.cli.access.changes import Force, altering, change
-from streamlog.cli.access.rows import names_cell, only
-from streamlog.cli.command import Command, Group
-from streamlog.cli.names import hint
-from streamlog.cli.options import DryRun, Yes
-from streamlog.cli.output import Output, OutputOption, show
-from streamlog.cli.target import Target
-from streamlog.model.access.entries import ROLE, AccessEntry, Acl, RoleMember
+from streamlog.cli.access.changes import ForceFlag, apply_access_change, fixed_alteration
+from streamlog.cli.access.rows import entries_of_type, names_cell
+from streamlog.cli.command import CliCommand, CommandGroup
+from streamlog.cli.names import unknown_name_hint
+from streamlog.cli.options import DryRunFlag, YesFlag
+from streamlog.cli.output import OutputFormat, OutputOption, print_rows
+from streamlog.cli.target import TargetCluster
+from streamlog.model.access.entries import ROLE_PREFIX, AccessEntry, Acl, RoleMember
 from streamlog.model.command_failure import CommandFailed
 
 if TYPE_CHECKING:
     from streamlog.client import AccessChange, Admin
 
-_Role = Annotated[str, typer.Argument(metavar="ROLE", help="Name of the role.")]
-_Users = Annotated[
+_RoleArgument = Annotated[str, typer.Argument(metavar="ROLE", help="Name of the role.")]
+_UsersArgument = Annotated[
     list[str],
     typer.Argument(
         metavar="USER...",
@@ -29,80 +29,84 @@ _Users = Annotated[
 ]
 
 
-async def _roles(admin: Admin) -> dict[str, list[AccessEntry]]:
+async def _fetch_entries_by_role(admin: Admin) -> dict[str, list[AccessEntry]]:
     """Return the members and ACLs of each role."""
     roles: dict[str, list[AccessEntry]] = {}
     for entry in await admin.describe_access():
         if isinstance(entry, RoleMember):
             roles.setdefault(entry.role, []).append(entry)
-        elif isinstance(entry, Acl) and entry.principal.startswith(ROLE):
-            roles.setdefault(entry.principal.removeprefix(ROLE), []).append(entry)
+        elif isinstance(entry, Acl) and entry.principal.startswith(ROLE_PREFIX):
+            roles.setdefault(entry.principal.removeprefix(ROLE_PREFIX), []).append(entry)
     return roles
 
 
-async def list_roles(admin: Admin, output: OutputOption = Output.TABLE) -> None:
+async def list_roles(admin: Admin, output: OutputOption = OutputFormat.TABLE) -> None:
     """List roles and their members."""
     rows = [
         {
             "role": role,
-            "acls": len(only(Acl, entries)),
-            "members": names_cell([member.user for member in only(RoleMember, entries)]),
+            "acls": len(entries_of_type(Acl, entries)),
+            "members": names_cell([member.user for member in entries_of_type(RoleMember, entries)]),
         }
-        for role, entries in sorted((await _roles(admin)).items())
+        for role, entries in sorted((await _fetch_entries_by_role(admin)).items())
     ]
-    show(rows, output, none="no roles; make one: streamlog role assign ROLE USER")
+    print_rows(rows, output, none="no roles; make one: streamlog role assign ROLE USER")
 
 
-def assign(
-    target: Target,
-    role: _Role,
-    users: _Users,
-    force: Force = False,
-    dry_run: DryRun = False,
-    output: OutputOption = Output.TABLE,
+def assign_role(
+    target: TargetCluster,
+    role: _RoleArgument,
+    users: _UsersArgument,
+    force: ForceFlag = False,
+    dry_run: DryRunFlag = False,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Give users a role, creating the role if necessary."""
     members = [RoleMember(role, user) for user in users]
-    change(target, altering(put=members, force=force), output, dry_run=dry_run)
+    apply_access_change(target, fixed_alteration(put=members, force=force), output, dry_run=dry_run)
 
 
-def unassign(
-    target: Target,
-    role: _Role,
-    users: _Users,
-    force: Force = False,
-    dry_run: DryRun = False,
-    output: OutputOption = Output.TABLE,
+def unassign_role(
+    target: TargetCluster,
+    role: _RoleArgument,
+    users: _UsersArgument,
+    force: ForceFlag = False,
+    dry_run: DryRunFlag = False,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Remove a role from users."""
     members = [RoleMember(role, user) for user in users]
-    change(target, altering(remove=members, force=force), output, dry_run=dry_run)
+    apply_access_change(
+        target, fixed_alteration(remove=members, force=force), output, dry_run=dry_run
+    )
 
 
-def delete(
-    target: Target,
-    role: _Role,
-    force: Force = False,
-    yes: Yes = False,
-    dry_run: DryRun = False,
-    output: OutputOption = Output.TABLE,
+def delete_role(
+    target: TargetCluster,
+    role: _RoleArgument,
+    force: ForceFlag = False,
+    yes: YesFlag = False,
+    dry_run: DryRunFlag = False,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Remove a role from all users, and delete its ACLs."""
 
     async def alter(admin: Admin, dry: bool) -> AccessChange:
-        roles = await _roles(admin)
+        roles = await _fetch_entries_by_role(admin)
         if role not in roles:
-            raise CommandFailed(f"there is no role {role!r}; {hint('role', role, list(roles))}")
+            raise CommandFailed(
+                f"there is no role {role!r}; {unknown_name_hint('role', role, list(roles))}"
+            )
         return await admin.alter_access(remove=roles[role], force=force, validate_only=dry)
 
-    change(target, alter, output, dry_run=dry_run, yes=yes)
+    apply_access_change(target, alter, output, dry_run=dry_run, yes=yes)
 
 
-COMMANDS = Group(
+COMMANDS = CommandGroup(
     "role",
     "Manage roles, which let users share ACLs.",
-    Command("list", list_roles, "streamlog role list"),
-    Command("assign", assign, "streamlog role assign analysts alice bob"),
-    Command("unassign", unassign, "streamlog role unassign analysts bob"),
-    Command("delete", delete, "streamlog role delete analysts --dry-run"),
+    CliCommand("list", list_roles, "streamlog role list"),
+    CliCommand("assign", assign_role, "streamlog role assign analysts alice bob"),
+    CliCommand("unassign", unassign_role, "streamlog role unassign analysts bob"),
+    CliCommand("delete", delete_role, "streamlog role delete analysts --dry-run"),
 )

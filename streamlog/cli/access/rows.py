@@ -7,15 +7,21 @@ from typing import Any, Final, TypeVar, assert_never
 
 from streamlog.cli.output import Cell
 from streamlog.model.access.entries import AccessEntry, Acl, ApiKey, Quota, RoleMember, User
-from streamlog.model.settings.quantity import quantity_text
+from streamlog.model.settings.quantity import format_quantity
 
 EntryT = TypeVar("EntryT")
 
-KINDS: Final = {User: "user", ApiKey: "key", RoleMember: "role", Acl: "acl", Quota: "quota"}
+ENTRY_KIND_NAMES: Final = {
+    User: "user",
+    ApiKey: "key",
+    RoleMember: "role",
+    Acl: "acl",
+    Quota: "quota",
+}
 """The name of the command that manages each kind of entry."""
 
 
-def only(kind: type[EntryT], entries: Iterable[AccessEntry]) -> list[EntryT]:
+def entries_of_type(kind: type[EntryT], entries: Iterable[AccessEntry]) -> list[EntryT]:
     """Return the entries of one kind."""
     return [entry for entry in entries if isinstance(entry, kind)]
 
@@ -25,7 +31,7 @@ def names_cell(names: list[str]) -> Cell:
     return Cell(names, names or None)
 
 
-def row_of(entry: AccessEntry) -> dict[str, Any]:
+def access_entry_row(entry: AccessEntry) -> dict[str, Any]:
     """Return the row for an entry, without its secrets."""
     match entry:
         case User():
@@ -57,5 +63,5 @@ def row_of(entry: AccessEntry) -> dict[str, Any]:
 
 
 def _rate_cell(name: str, rate: int) -> Cell:
-    text = quantity_text(rate, "bytes" if "bytes" in name else "")
+    text = format_quantity(rate, "bytes" if "bytes" in name else "")
     return Cell(rate, text if rate else "unlimited")

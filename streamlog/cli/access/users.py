@@ -12,21 +12,28 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from streamlog.cli.access.changes import Force, altering, change
-from streamlog.cli.access.new_secret import NewSecret, SaveTo
-from streamlog.cli.access.rows import names_cell, only, row_of
-from streamlog.cli.command import Command, Group
-from streamlog.cli.names import hint
+from streamlog.cli.access.changes import ForceFlag, apply_access_change, fixed_alteration
+from streamlog.cli.access.new_secret import NewSecret, SaveToOption
+from streamlog.cli.access.rows import access_entry_row, entries_of_type, names_cell
+from streamlog.cli.command import CliCommand, CommandGroup
+from streamlog.cli.names import unknown_name_hint
 from streamlog.cli.option_groups import OptionGroup
-from streamlog.cli.options import DryRun, Yes
-from streamlog.cli.output import Output, OutputOption, counted, say, show, table
+from streamlog.cli.options import DryRunFlag, YesFlag
+from streamlog.cli.output import (
+    OutputFormat,
+    OutputOption,
+    format_count,
+    format_table,
+    print_result,
+    print_rows,
+)
 from streamlog.cli.security import ask_password
-from streamlog.cli.target import Target
+from streamlog.cli.target import TargetCluster
 from streamlog.model.access.entries import (
     ANY,
-    OIDC,
-    ROLE,
-    USER,
+    OIDC_PREFIX,
+    ROLE_PREFIX,
+    USER_PREFIX,
     Acl,
     ApiKey,
     Quota,
@@ -39,16 +46,16 @@ if TYPE_CHECKING:
     from streamlog.client import AccessChange, Admin
 
 PASSWORD_BYTES: Final = 16
-LIST_QUEUES_S: Final = 3
+LIST_QUEUES_TIMEOUT_S: Final = 3
 
-UserName = Annotated[str, typer.Argument(metavar="USER", help="Name of the user.")]
+UserArgument = Annotated[str, typer.Argument(metavar="USER", help="Name of the user.")]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PasswordOptions(OptionGroup):
     """The options that say where a user's new password comes from. They exclude each other."""
 
-    save_to: SaveTo = None
+    save_to: SaveToOption = None
     from_file: Annotated[
         Path | None,
         typer.Option("--new-password-file", metavar="FILE", help="Read the password from a file."),
@@ -65,8 +72,8 @@ class PasswordOptions(OptionGroup):
     ] = False
 
 
-def create(
-    target: Target,
+def create_user(
+    target: TargetCluster,
     name: Annotated[
         str, typer.Argument(metavar="USER", help="1 to 128 characters of [a-zA-Z0-9._@-].")
     ],
@@ -76,15 +83,15 @@ def create(
     ] = None,
     *,
     password_options: PasswordOptions,
-    dry_run: DryRun = False,
-    output: OutputOption = Output.TABLE,
+    dry_run: DryRunFlag = False,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Create a user, by default with a generated password.
 
     The user has no permissions until an ACL grants them to the user or to one of its roles.
     """
-    password, secret = _password(name, password_options)
-    change(
+    password, secret = _obtain_password(name, password_options)
+    apply_access_change(
         target,
         lambda admin, dry: admin.create_user(name, password, roles=roles or (), validate_only=dry),
         output,
@@ -94,19 +101,19 @@ def create(
 
 
 def set_password(
-    target: Target,
-    name: UserName,
+    target: TargetCluster,
+    name: UserArgument,
     password_options: PasswordOptions,
-    yes: Yes = False,
-    dry_run: DryRun = False,
-    output: OutputOption = Output.TABLE,
+    yes: YesFlag = False,
+    dry_run: DryRunFlag = False,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Replace a user's password, by default with a generated one.
 
     Sessions and streams that were opened with the old password end. API keys remain valid.
     """
-    password, secret = _password(name, password_options)
-    change(
+    password, secret = _obtain_password(name, password_options)
+    apply_access_change(
         target,
         lambda admin, dry: admin.set_password(name, password, validate_only=dry),
         output,
@@ -116,7 +123,7 @@ def set_password(
     )
 
 
-def _password(name: str, options: PasswordOptions) -> tuple[str | None, NewSecret | None]:
+def _obtain_password(name: str, options: PasswordOptions) -> tuple[str | None, NewSecret | None]:
     """Return the password, and a `NewSecret` if it was generated. Raises CommandFailed."""
     from streamlog.client.connections.credential_files import read_password
     from streamlog.client.security import checked_password
@@ -146,47 +153,59 @@ def _password(name: str, options: PasswordOptions) -> tuple[str | None, NewSecre
     return generated, NewSecret("password", generated, options.save_to)
 
 
-async def list_users(admin: Admin, output: OutputOption = Output.TABLE) -> None:
+async def list_users(admin: Admin, output: OutputOption = OutputFormat.TABLE) -> None:
     """List users."""
     entries = await admin.describe_access()
-    keys = Counter(key.user for key in only(ApiKey, entries))
+    keys = Counter(key.user for key in entries_of_type(ApiKey, entries))
     roles: dict[str, list[str]] = {}
-    for member in only(RoleMember, entries):
+    for member in entries_of_type(RoleMember, entries):
         roles.setdefault(member.user, []).append(member.role)
     rows = [
-        {**row_of(user), "keys": keys[user.name], "roles": names_cell(roles.get(user.name, []))}
-        for user in only(User, entries)
+        {
+            **access_entry_row(user),
+            "keys": keys[user.name],
+            "roles": names_cell(roles.get(user.name, [])),
+        }
+        for user in entries_of_type(User, entries)
     ]
-    show(rows, output, none="no users; make one: streamlog user create NAME")
+    print_rows(rows, output, none="no users; make one: streamlog user create NAME")
 
 
-async def describe(admin: Admin, name: UserName, output: OutputOption = Output.TABLE) -> None:
+async def describe_user(
+    admin: Admin, name: UserArgument, output: OutputOption = OutputFormat.TABLE
+) -> None:
     """Show a user's roles, API keys, ACLs and quota.
 
     The ACLs include those of the user's roles and those that apply to all users.
     """
     entries = await admin.describe_access()
-    users = {user.name: user for user in only(User, entries)}
-    if name not in users and not name.startswith(OIDC):
-        raise CommandFailed(f"there is no user {name!r}; {hint('user', name, list(users))}")
-    roles = [member.role for member in only(RoleMember, entries) if member.user == name]
-    principals = {USER + name, USER + ANY, *(ROLE + role for role in roles)}
-    own = {**row_of(users.get(name, User(name))), "roles": names_cell(roles)}
-    keys = [row_of(key) for key in only(ApiKey, entries) if key.user == name]
-    acls = [row_of(acl) for acl in only(Acl, entries) if acl.principal in principals]
-    quotas = {quota.user: row_of(quota) for quota in only(Quota, entries)}
+    users = {user.name: user for user in entries_of_type(User, entries)}
+    if name not in users and not name.startswith(OIDC_PREFIX):
+        raise CommandFailed(
+            f"there is no user {name!r}; {unknown_name_hint('user', name, list(users))}"
+        )
+    roles = [member.role for member in entries_of_type(RoleMember, entries) if member.user == name]
+    principals = {USER_PREFIX + name, USER_PREFIX + ANY, *(ROLE_PREFIX + role for role in roles)}
+    own = {**access_entry_row(users.get(name, User(name))), "roles": names_cell(roles)}
+    keys = [access_entry_row(key) for key in entries_of_type(ApiKey, entries) if key.user == name]
+    acls = [
+        access_entry_row(acl)
+        for acl in entries_of_type(Acl, entries)
+        if acl.principal in principals
+    ]
+    quotas = {quota.user: access_entry_row(quota) for quota in entries_of_type(Quota, entries)}
     quota = quotas.get(name, quotas.get(ANY))
-    tables = [table(rows) for rows in ([own], keys, acls, [quota] if quota else []) if rows]
-    say("\n\n".join(tables), {**own, "keys": keys, "acls": acls, "quota": quota}, output)
+    tables = [format_table(rows) for rows in ([own], keys, acls, [quota] if quota else []) if rows]
+    print_result("\n\n".join(tables), {**own, "keys": keys, "acls": acls, "quota": quota}, output)
 
 
-def delete(
-    target: Target,
-    name: UserName,
-    force: Force = False,
-    yes: Yes = False,
-    dry_run: DryRun = False,
-    output: OutputOption = Output.TABLE,
+def delete_user(
+    target: TargetCluster,
+    name: UserArgument,
+    force: ForceFlag = False,
+    yes: YesFlag = False,
+    dry_run: DryRunFlag = False,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Delete a user with its API keys, roles, ACLs and quota.
 
@@ -194,7 +213,7 @@ def delete(
     messages are no longer delivered. Its MQTT sessions, and its subscriptions and delayed messages
     in STOMP and JMS, are deleted.
     """
-    remove = altering(remove=[User(name)], force=force)
+    remove = fixed_alteration(remove=[User(name)], force=force)
 
     async def warn_and_remove(admin: Admin, validate_only: bool) -> AccessChange:
         if validate_only or yes:  # Otherwise the warning came before the question.
@@ -202,7 +221,7 @@ def delete(
             await _warn_of_lost_messages(admin, name)
         return await remove(admin, validate_only)
 
-    change(target, warn_and_remove, output, dry_run=dry_run, yes=yes)
+    apply_access_change(target, warn_and_remove, output, dry_run=dry_run, yes=yes)
 
 
 async def _warn_of_owned_queues(admin: Admin, user: str) -> None:
@@ -213,7 +232,7 @@ async def _warn_of_owned_queues(admin: Admin, user: str) -> None:
     from streamlog.client import ClientError
 
     with suppress(ClientError, TimeoutError):
-        async with asyncio.timeout(LIST_QUEUES_S):
+        async with asyncio.timeout(LIST_QUEUES_TIMEOUT_S):
             owned = [each.name for each in await admin.list_queues() if each.owner == user]
         for queue in owned:
             typer.echo(
@@ -229,30 +248,30 @@ async def _warn_of_lost_messages(admin: Admin, user: str) -> None:
     The lookup has a short timeout and its errors are ignored, so that it cannot block the deletion.
     """
     from streamlog.client import ClientError
-    from streamlog.model.messaging.names import own_queue_name
+    from streamlog.model.messaging.names import user_queue_name
 
-    prefix = own_queue_name(user, "durable", "")
+    prefix = user_queue_name(user, "durable", "")
     with suppress(ClientError, TimeoutError):
-        async with asyncio.timeout(LIST_QUEUES_S):
+        async with asyncio.timeout(LIST_QUEUES_TIMEOUT_S):
             queues = sum(e.name.startswith(prefix) for e in await admin.list_messaging_queues())
             sessions = sum(e.state != "shared" for e in await admin.list_mqtt_sessions(user=user))
         for count, what in ((queues, "durable subscription"), (sessions, "MQTT session")):
             if count:
-                lost = f"{counted(count, what)}, with any waiting messages"
+                lost = f"{format_count(count, what)}, with any waiting messages"
                 typer.echo(f"warning: deleting {user} also deletes {lost}", err=True)
 
 
-COMMANDS = Group(
+COMMANDS = CommandGroup(
     "user",
     "Manage users and their passwords.",
-    Command(
+    CliCommand(
         "create",
-        create,
+        create_user,
         "streamlog user create alice --role analysts",
         "streamlog user create shop --save-to shop.password",
     ),
-    Command("list", list_users, "streamlog user list"),
-    Command("describe", describe, "streamlog user describe alice"),
-    Command("password", set_password, "streamlog user password alice --prompt"),
-    Command("delete", delete, "streamlog user delete alice --dry-run"),
+    CliCommand("list", list_users, "streamlog user list"),
+    CliCommand("describe", describe_user, "streamlog user describe alice"),
+    CliCommand("password", set_password, "streamlog user password alice --prompt"),
+    CliCommand("delete", delete_user, "streamlog user delete alice --dry-run"),
 )

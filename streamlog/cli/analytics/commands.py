@@ -9,23 +9,30 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from streamlog.cli.command import Command
+from streamlog.cli.command import CliCommand
 from streamlog.cli.completion import complete_topics
-from streamlog.cli.options import Partitions
-from streamlog.cli.output import Output, OutputOption, counted, note, say, size_text
-from streamlog.cli.progress import Progress, StatusLine
+from streamlog.cli.options import PartitionsOption
+from streamlog.cli.output import (
+    OutputFormat,
+    OutputOption,
+    format_count,
+    format_size,
+    print_note,
+    print_result,
+)
+from streamlog.cli.progress import ProgressDisplay, StatusLine
 from streamlog.cli.records.positions import parse_range
-from streamlog.cli.remote import client_of, run
-from streamlog.cli.target import Target
+from streamlog.cli.remote import new_command_client, run_command
+from streamlog.cli.target import TargetCluster
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
-from streamlog.model.places import PLACES, TopicChoice
+from streamlog.model.position_specs import POSITION_FORMS_HELP, PartitionSelection
 from streamlog.tools.reporting import Reporter
 
 if TYPE_CHECKING:
-    from streamlog.tools.analytics.source import Source
+    from streamlog.tools.analytics.source import AnalyticsSource
 
 
-class FileFormat(StrEnum):
+class ExportFormat(StrEnum):
     """The file formats of an export."""
 
     PARQUET = "parquet"
@@ -43,26 +50,26 @@ class ResultFormat(StrEnum):
     JSON = "json"
 
 
-_SUFFIXES: Final = {
-    ".parquet": FileFormat.PARQUET,
-    ".csv": FileFormat.CSV,
-    ".jsonl": FileFormat.JSONL,
-    ".ndjson": FileFormat.JSONL,
+_FORMATS_BY_SUFFIX: Final = {
+    ".parquet": ExportFormat.PARQUET,
+    ".csv": ExportFormat.CSV,
+    ".jsonl": ExportFormat.JSONL,
+    ".ndjson": ExportFormat.JSONL,
 }
-_RAW_CSV: Final = (
+_RAW_CSV_HELP: Final = (
     "csv puts a ' before text that a spreadsheet would treat as a formula, and raw-csv does not."
 )
 
-From = Annotated[
+FromOption = Annotated[
     str,
     typer.Option(
         "--from",
         metavar="PLACE",
-        help=f"Where to start: {PLACES}. Add a colon and a second position to set where to "
+        help=f"Where to start: {POSITION_FORMS_HELP}. Add a colon and a second position to set where to "
         "stop, as in 100:200 or -2h:-1h. Otherwise reading stops at the current end.",
     ),
 ]
-Values = Annotated[
+ValuesOption = Annotated[
     str,
     typer.Option(
         "--values",
@@ -75,7 +82,7 @@ Values = Annotated[
         "schemas are noticed and used.",
     ),
 ]
-KeepInvalid = Annotated[
+KeepInvalidFlag = Annotated[
     bool,
     typer.Option(
         "--keep-invalid",
@@ -93,24 +100,25 @@ def export(
     ],
     to: Annotated[Path, typer.Option("--to", metavar="FILE", help="The file to write.")],
     file_format: Annotated[
-        FileFormat | None,
+        ExportFormat | None,
         typer.Option(
-            "--format", help=f"The file format. Default: chosen by the file's extension. {_RAW_CSV}"
+            "--format",
+            help=f"The file format. Default: chosen by the file's extension. {_RAW_CSV_HELP}",
         ),
     ] = None,
-    start: From = "start",
-    partitions: Partitions = None,
-    value_form: Values = "bytes",
-    keep_invalid: KeepInvalid = False,
+    start: FromOption = "start",
+    partitions: PartitionsOption = None,
+    value_form: ValuesOption = "bytes",
+    keep_invalid: KeepInvalidFlag = False,
     overwrite: Annotated[
         bool, typer.Option("--overwrite", help="Replace the file if it exists.")
     ] = False,
     start_over: Annotated[
         bool, typer.Option("--start-over", help="Discard an unfinished export to this file.")
     ] = False,
-    output: OutputOption = Output.TABLE,
+    output: OutputOption = OutputFormat.TABLE,
     *,
-    target: Target,
+    target: TargetCluster,
 ) -> None:
     """Export topics to a Parquet, CSV or JSON Lines file.
 
@@ -118,18 +126,19 @@ def export(
     FILE.streamlog-partial. If the export is interrupted, run the same command to resume it. The
     file contains each record once.
     """
-    file_format = file_format or _SUFFIXES.get(to.suffix.lower())
+    file_format = file_format or _FORMATS_BY_SUFFIX.get(to.suffix.lower())
     if file_format is None:
         raise CommandFailed(
-            f"--to {to} has no known extension ({', '.join(_SUFFIXES)}); give --format", EXIT_USAGE
+            f"--to {to} has no known extension ({', '.join(_FORMATS_BY_SUFFIX)}); give --format",
+            EXIT_USAGE,
         )
-    _require("arrow", "pyarrow")
+    _require_packages("arrow", "pyarrow")
     from streamlog.tools.analytics.export import export_topics
     from streamlog.tools.analytics.partial_export import partial_export
 
-    source = _source(target, start, value_form, keep_invalid)
+    source = _build_source(target, start, value_form, keep_invalid)
     numbers = tuple(sorted(set(partitions or ()))) or None
-    choices = [TopicChoice(name, numbers) for name in sorted(set(topics))]
+    choices = [PartitionSelection(name, numbers) for name in sorted(set(topics))]
     request = " ".join(
         [
             *(choice.topic for choice in choices),
@@ -138,14 +147,16 @@ def export(
             *(["--keep-invalid"] if keep_invalid else []),
         ]
     )
-    with partial_export(to, request, note, overwrite=overwrite, start_over=start_over) as partial:
+    with partial_export(
+        to, request, print_note, overwrite=overwrite, start_over=start_over
+    ) as partial:
         work = export_topics(
-            source, choices, file_format, partial, chooses_form=_is_default(context)
+            source, choices, file_format, partial, chooses_form=_is_values_option_omitted(context)
         )
-        records = run(work, target)
+        records = run_command(work, target)
     size_bytes = to.stat().st_size
-    say(
-        f"exported {counted(records, 'record')} to {to} ({size_text(size_bytes)})",
+    print_result(
+        f"exported {format_count(records, 'record')} to {to} ({format_size(size_bytes)})",
         {"file": str(to), "records": records, "size_bytes": size_bytes},
         output,
     )
@@ -154,17 +165,19 @@ def export(
 def query(
     context: typer.Context,
     sql: Annotated[str, typer.Argument(metavar="SQL", help="The query, in DuckDB's dialect.")],
-    start: From = "start",
-    value_form: Values = "json",
-    keep_invalid: KeepInvalid = False,
+    start: FromOption = "start",
+    value_form: ValuesOption = "json",
+    keep_invalid: KeepInvalidFlag = False,
     output: Annotated[
         ResultFormat,
         typer.Option(
-            "--output", "-o", help=f"Print a table, CSV, or one JSON object per line. {_RAW_CSV}"
+            "--output",
+            "-o",
+            help=f"Print a table, CSV, or one JSON object per line. {_RAW_CSV_HELP}",
         ),
     ] = ResultFormat.TABLE,
     *,
-    target: Target,
+    target: TargetCluster,
 ) -> None:
     """Run SQL over topics.
 
@@ -175,31 +188,38 @@ def query(
     Records are streamed through DuckDB on this machine. A WHERE clause does not reduce how much is
     read, so use --from for that.
     """
-    _require("query", "pyarrow", "duckdb")
+    _require_packages("query", "pyarrow", "duckdb")
     from streamlog.cli.analytics.results import print_rows
     from streamlog.tools.analytics.query import run_query
 
-    source = _source(target, start, "schema" if _is_default(context) else value_form, keep_invalid)
-    run(run_query(source, sql, output, functools.partial(print_rows, output=output)), target)
+    source = _build_source(
+        target, start, "schema" if _is_values_option_omitted(context) else value_form, keep_invalid
+    )
+    run_command(
+        run_query(source, sql, output, functools.partial(print_rows, output=output)), target
+    )
 
 
-def _is_default(context: typer.Context) -> bool:
+def _is_values_option_omitted(context: typer.Context) -> bool:
     """Return whether the user left out `--values`."""
     origin = context.get_parameter_source("value_form")
     return origin is not None and origin.name == "DEFAULT"
 
 
-def _source(target: Target, start: str, value_form: str, keep_invalid: bool) -> Source:
-    """Return the `Source` that reads the records which `--from` and `--values` select."""
-    from streamlog.cli.analytics.value_forms import parse_values
-    from streamlog.tools.analytics.source import Source
+def _build_source(
+    target: TargetCluster, start: str, value_form: str, keep_invalid: bool
+) -> AnalyticsSource:
+    """Return the `AnalyticsSource` that reads the records which `--from` and `--values` select."""
+    from streamlog.cli.analytics.value_forms import parse_values_option
+    from streamlog.tools.analytics.source import AnalyticsSource
 
-    span, values = parse_range("--from", start), parse_values(value_form)
-    reporter = Reporter(note, StatusLine, Progress)
-    return Source(lambda: client_of(target), span, values, keep_invalid, reporter)
+    span = parse_range("--from", start)
+    values = parse_values_option(value_form)
+    reporter = Reporter(print_note, StatusLine, ProgressDisplay)
+    return AnalyticsSource(lambda: new_command_client(target), span, values, keep_invalid, reporter)
 
 
-def _require(extra: str, *packages: str) -> None:
+def _require_packages(extra: str, *packages: str) -> None:
     """Raise CommandFailed with the install command if a package of an optional extra is missing."""
     from streamlog.client.extras import require_extra
 
@@ -209,7 +229,7 @@ def _require(extra: str, *packages: str) -> None:
         raise CommandFailed(str(error)) from None
 
 
-EXPORT: Final = Command(
+EXPORT: Final = CliCommand(
     "export",
     export,
     "streamlog export orders --to orders.parquet",
@@ -217,7 +237,7 @@ EXPORT: Final = Command(
     "streamlog export orders payments --to january.jsonl --from 2026-01-01:2026-02-01",
     "streamlog export orders --to orders.parquet --values protobuf:shop.binpb:shop.Order",
 )
-QUERY: Final = Command(
+QUERY: Final = CliCommand(
     "query",
     query,
     "streamlog query 'show tables'",

@@ -9,8 +9,8 @@ import sys
 from collections.abc import Sequence
 
 from streamlog.cli.escaping import printable_lines
-from streamlog.cli.output import aligned
-from streamlog.model.csv_escaping import csv_cell
+from streamlog.cli.output import align_columns
+from streamlog.model.csv_escaping import escape_csv_cell
 
 
 def print_rows(
@@ -20,20 +20,20 @@ def print_rows(
     text = io.StringIO()
     lines = [names, *rows] if is_first else rows
     if output == "json":
-        keys = _keys(names)
+        keys = _unique_json_keys(names)
         for row in rows:
             pairs = [f"{key}:{cell or 'null'}" for key, cell in zip(keys, row, strict=True)]
             # A cell of the type JSON keeps the line breaks between its tokens.
             text.write(f"{{{','.join(pairs)}}}".replace("\n", " ") + "\n")
     elif output == "csv":
-        csv.writer(text).writerows(map(csv_cell, line) for line in lines)
+        csv.writer(text).writerows(map(escape_csv_cell, line) for line in lines)
     elif output == "raw-csv":
         csv.writer(text).writerows(lines)
     elif names[-1] == "explain_value":  # The value is a drawing of the query plan.
         text.writelines(f"{row[-1]}\n" for row in rows)
     else:
         cells = (["-" if cell is None else cell for cell in line] for line in lines)
-        text.write(aligned(zip(*cells, strict=True)) + "\n")
+        text.write(align_columns(zip(*cells, strict=True)) + "\n")
     printed = text.getvalue()
     if sys.stdout.isatty():
         printed = printable_lines(printed.replace("\r\n", "\n"))
@@ -41,11 +41,12 @@ def print_rows(
     sys.stdout.flush()
 
 
-def _keys(names: Sequence[str]) -> list[str]:
+def _unique_json_keys(names: Sequence[str]) -> list[str]:
     """Return a unique, quoted JSON key for each column, because JSON parsers drop duplicate keys."""
     unique: list[str] = []
     for name in names:
-        key, number = name, 0
+        key = name
+        number = 0
         while key in unique or (number and key in names):
             number += 1
             key = f"{name}_{number}"

@@ -13,9 +13,9 @@ from google.protobuf.message_factory import GetMessageClass
 
 from streamlog.client.arrow.values import Values
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
-from streamlog.model.text import first_of
+from streamlog.model.text import join_first_few
 
-_TYPES: Final = {
+_ARROW_TYPES: Final = {
     "string": pa.string(),
     "int64": pa.int64(),
     "uint64": pa.uint64(),
@@ -25,28 +25,28 @@ _TYPES: Final = {
 }
 
 
-def parse_values(text: str) -> Values:
+def parse_values_option(text: str) -> Values:
     """Parse `--values` into a form's name, an Arrow schema or a protobuf class. Raises CommandFailed."""
     form, _, rest = text.partition(":")
     if text in ("bytes", "json", "schema"):
         return text
     if form == "json":
-        return pa.schema(map(_field, rest.split(",")))
+        return pa.schema(map(_parse_field, rest.split(",")))
     if form == "protobuf" and ":" in rest:
-        return _message(*rest.rsplit(":", 1))
-    raise _wrong(
+        return _load_protobuf_message(*rest.rsplit(":", 1))
+    raise _usage_error(
         f"{text!r} is unknown; use bytes, json, schema, json:NAME=TYPE,... or protobuf:FILE:MESSAGE"
     )
 
 
-def _field(text: str) -> pa.Field:
+def _parse_field(text: str) -> pa.Field:
     name, _, kind = map(str.strip, text.rpartition("="))
-    if not name or kind not in _TYPES:
-        raise _wrong(f"{text!r} is not NAME=TYPE; types are {', '.join(_TYPES)}")
-    return pa.field(name, _TYPES[kind])
+    if not name or kind not in _ARROW_TYPES:
+        raise _usage_error(f"{text!r} is not NAME=TYPE; types are {', '.join(_ARROW_TYPES)}")
+    return pa.field(name, _ARROW_TYPES[kind])
 
 
-def _message(path: str, name: str) -> type[Message]:
+def _load_protobuf_message(path: str, name: str) -> type[Message]:
     """Load a protobuf message class from a descriptor set file. Raises CommandFailed."""
     pool = DescriptorPool()
     try:
@@ -54,7 +54,7 @@ def _message(path: str, name: str) -> type[Message]:
         for file in files:
             pool.Add(file)
     except (OSError, DecodeError, TypeError) as error:
-        raise _wrong(
+        raise _usage_error(
             f"{path} is not a descriptor set ({error}); 'protoc --include_imports -o "
             "FILE' writes one"
         ) from None
@@ -62,8 +62,10 @@ def _message(path: str, name: str) -> type[Message]:
         return GetMessageClass(pool.FindMessageTypeByName(name))
     except KeyError:
         names = [f"{f.package}.{m.name}".lstrip(".") for f in files[::-1] for m in f.message_type]
-        raise _wrong(f"{path} has no message {name!r}; it has {first_of(names)}") from None
+        raise _usage_error(
+            f"{path} has no message {name!r}; it has {join_first_few(names)}"
+        ) from None
 
 
-def _wrong(problem: str) -> CommandFailed:
+def _usage_error(problem: str) -> CommandFailed:
     return CommandFailed(f"--values: {problem}", EXIT_USAGE)

@@ -11,30 +11,36 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from streamlog.cli.backup.session import Excluded, Location, calls_to, repository_at, shown
+from streamlog.cli.backup.session import (
+    ExcludeOption,
+    LocationArgument,
+    connect_for_backup,
+    open_repository,
+    showing_progress,
+)
 from streamlog.cli.output import (
-    Output,
+    OutputFormat,
     OutputOption,
-    counted,
     echo,
+    format_count,
+    format_size,
     json_line,
-    note,
-    size_text,
+    print_note,
     time_text,
 )
-from streamlog.cli.remote import run
-from streamlog.cli.target import Target
+from streamlog.cli.remote import run_command
+from streamlog.cli.target import TargetCluster
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.settings.quantity import parse_quantity
-from streamlog.tools.backup.tally import Tally
+from streamlog.tools.backup.progress import BackupProgress
 
 if TYPE_CHECKING:
-    from streamlog.tools.backup.saving import Saved
+    from streamlog.tools.backup.saving import SavedBackup
 
-INTERVAL_MS: Final = 5_000
+DEFAULT_INTERVAL_MS: Final = 5_000
 
 
-def _duration_ms(text: str) -> int:
+def _parse_duration_ms(text: str) -> int:
     """Parse a duration of at least one second that has a unit.
 
     A bare number is refused, because `--keep 30` would otherwise remove nearly every backup.
@@ -47,19 +53,19 @@ def _duration_ms(text: str) -> int:
     return duration_ms
 
 
-def create(
-    target: Target,
-    location: Location,
+def create_backup(
+    target: TargetCluster,
+    location: LocationArgument,
     keep_ms: Annotated[
         int | None,
         typer.Option(
             "--keep",
             metavar="DURATION",
-            parser=_duration_ms,
+            parser=_parse_duration_ms,
             help="Afterwards, remove the backups that are older than this, such as 30d. Default: keep them all.",
         ),
     ] = None,
-    excluded: Excluded = None,
+    excluded: ExcludeOption = None,
     full: Annotated[
         bool,
         typer.Option(
@@ -77,11 +83,11 @@ def create(
         typer.Option(
             "--interval",
             metavar="DURATION",
-            parser=_duration_ms,
+            parser=_parse_duration_ms,
             help="The time between the backups of --follow. Default: 5s.",
         ),
     ] = None,
-    output: OutputOption = Output.TABLE,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Back up the cluster while it runs.
 
@@ -92,45 +98,49 @@ def create(
     For S3, set AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_REGION. For another server that is
     compatible with S3, also set AWS_ENDPOINT_URL.
     """
-    from streamlog.tools.backup.following import follow
-    from streamlog.tools.backup.housekeeping import Catalog, locked
-    from streamlog.tools.backup.saving import Saver
+    from streamlog.tools.backup.following import back_up_continuously
+    from streamlog.tools.backup.housekeeping import BackupCatalog, lock_location
+    from streamlog.tools.backup.saving import BackupSaver
 
     if interval_ms is not None and not follows:
         raise CommandFailed("--interval needs --follow", EXIT_USAGE)
-    holder, report = f"process {os.getpid()} on {socket.gethostname()}", partial(_report, output)
+    holder = f"process {os.getpid()} on {socket.gethostname()}"
+    report = partial(_print_backup_result, output)
 
     async def work() -> None:
-        tally, catalog = Tally(), Catalog(repository)
+        tally = BackupProgress()
+        catalog = BackupCatalog(repository)
         async with (
-            calls_to(target) as calls,
-            locked(repository.store, secrets.token_hex(8), holder, note),
+            connect_for_backup(target) as calls,
+            lock_location(repository.store, secrets.token_hex(8), holder, print_note),
         ):
-            saver = Saver(calls, repository, excluded or (), tally, cache(note))
-            async with shown(tally, lambda: calls.trouble):
+            saver = BackupSaver(calls, repository, excluded or (), tally, cache(print_note))
+            async with showing_progress(tally, lambda: calls.retry_cause):
                 saved = await saver.save(full=full)
             report(saved)
             if removed := await catalog.prune(keep_ms):
-                note(f"removed {counted(len(removed), 'older backup')}")
+                print_note(f"removed {format_count(len(removed), 'older backup')}")
             if follows:
-                await follow(saver, catalog, (interval_ms or INTERVAL_MS) / 1_000, keep_ms, report)
+                await back_up_continuously(
+                    saver, catalog, (interval_ms or DEFAULT_INTERVAL_MS) / 1_000, keep_ms, report
+                )
 
-    with repository_at(location) as repository:
-        run(work(), target)
+    with open_repository(location) as repository:
+        run_command(work(), target)
 
 
-def _report(output: Output, result: Saved | Exception) -> None:
-    from streamlog.tools.backup.housekeeping import Summary
+def _print_backup_result(output: OutputFormat, result: SavedBackup | Exception) -> None:
+    from streamlog.tools.backup.housekeeping import BackupSummary
 
     if isinstance(result, Exception):
-        note(f"the backup is falling behind, and will be tried again: {result}")
+        print_note(f"the backup is falling behind, and will be tried again: {result}")
         return
-    summary = Summary.of(result.manifest)
-    if output is Output.JSON:
+    summary = BackupSummary.of(result.manifest)
+    if output is OutputFormat.JSON:
         echo(json_line({**asdict(summary), "written_bytes": result.written_bytes}))
     else:
         echo(
             f"backup {summary.backup} has the cluster as of {time_text(summary.taken_at_ms)}:"
-            f" {counted(summary.topics, 'topic')}, {counted(summary.records, 'record', grouped=True)},"
-            f" {size_text(summary.size_bytes)} ({size_text(result.written_bytes)} written now)"
+            f" {format_count(summary.topics, 'topic')}, {format_count(summary.records, 'record', grouped=True)},"
+            f" {format_size(summary.size_bytes)} ({format_size(result.written_bytes)} written now)"
         )

@@ -8,21 +8,35 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from streamlog.cli.backup.session import Excluded, Location, Number, calls_to, repository_at, shown
-from streamlog.cli.options import DryRun, replicas_option
-from streamlog.cli.output import Output, OutputOption, counted, note, say, time_text
-from streamlog.cli.remote import run
-from streamlog.cli.target import Target
-from streamlog.cli.topics.change import parse_pairs
+from streamlog.cli.backup.session import (
+    BackupNumberOption,
+    ExcludeOption,
+    LocationArgument,
+    connect_for_backup,
+    open_repository,
+    showing_progress,
+)
+from streamlog.cli.options import DryRunFlag, replicas_option
+from streamlog.cli.output import (
+    OutputFormat,
+    OutputOption,
+    format_count,
+    print_note,
+    print_result,
+    time_text,
+)
+from streamlog.cli.remote import run_command
+from streamlog.cli.target import TargetCluster
+from streamlog.cli.topics.change import parse_setting_pairs
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.settings.topic import RESTORE_SETTINGS, TOPIC_SETTINGS
-from streamlog.tools.backup.tally import Tally
+from streamlog.tools.backup.progress import BackupProgress
 
 if TYPE_CHECKING:
-    from streamlog.tools.backup.plan import Plan
+    from streamlog.tools.backup.plan import RestorePlan
 
 
-class Kind(StrEnum):
+class RestorableState(StrEnum):
     """The kinds of state that a restore can apply besides the records and settings of topics."""
 
     GROUPS = "groups"
@@ -34,13 +48,20 @@ class Kind(StrEnum):
     ERASURES = "erasures"
 
 
-_OF_TOPICS: Final = frozenset({Kind.GROUPS, Kind.QUEUES, Kind.SCHEDULED, Kind.MESSAGING})
+_TOPIC_BOUND_STATES: Final = frozenset(
+    {
+        RestorableState.GROUPS,
+        RestorableState.QUEUES,
+        RestorableState.SCHEDULED,
+        RestorableState.MESSAGING,
+    }
+)
 
 
-def restore(
-    target: Target,
-    location: Location,
-    number: Number = None,
+def restore_backup(
+    target: TargetCluster,
+    location: LocationArgument,
+    number: BackupNumberOption = None,
     topics: Annotated[
         list[str] | None,
         typer.Option(
@@ -49,7 +70,7 @@ def restore(
             help="Restore only the topics with this name or shell pattern. You can repeat it.",
         ),
     ] = None,
-    excluded: Excluded = None,
+    excluded: ExcludeOption = None,
     new_name: Annotated[
         str | None,
         typer.Option(
@@ -59,7 +80,7 @@ def restore(
         ),
     ] = None,
     added: Annotated[
-        list[Kind] | None,
+        list[RestorableState] | None,
         typer.Option(
             "--with",
             metavar="KIND",
@@ -67,7 +88,7 @@ def restore(
         ),
     ] = None,
     omitted: Annotated[
-        list[Kind] | None,
+        list[RestorableState] | None,
         typer.Option(
             "--without",
             metavar="KIND",
@@ -99,8 +120,8 @@ def restore(
             "--verify/--no-verify", help="Read the whole backup once before changing anything."
         ),
     ] = True,
-    dry_run: DryRun = False,
-    output: OutputOption = Output.TABLE,
+    dry_run: DryRunFlag = False,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Restore a whole cluster, or some topics, from a backup.
 
@@ -110,95 +131,104 @@ def restore(
     A restore only adds to the cluster, and refuses to begin if a topic or a queue exists already. The
     topics refuse producers until it has finished. If it is interrupted, run it again.
     """
-    from streamlog.tools.backup.housekeeping import held
-    from streamlog.tools.backup.plan import Choice
-    from streamlog.tools.backup.repository import Damaged
+    from streamlog.tools.backup.housekeeping import hold_backup
+    from streamlog.tools.backup.plan import RestoreOptions
+    from streamlog.tools.backup.repository import BackupDamaged
     from streamlog.tools.backup.restoring import Restorer
 
-    kinds = _kinds(bool(topics), new_name, set(added or ()), set(omitted or ()))
-    chosen = parse_pairs(settings or [], TOPIC_SETTINGS)
+    kinds = _states_to_restore(bool(topics), new_name, set(added or ()), set(omitted or ()))
+    chosen = parse_setting_pairs(settings or [], TOPIC_SETTINGS)
     for key in chosen.keys() & RESTORE_SETTINGS:
         raise CommandFailed(f"--set cannot change {key}, which the restore itself sets", EXIT_USAGE)
-    choice = Choice(
+    choice = RestoreOptions(
         topics or (),
         excluded or (),
         new_name or "",
-        sorted(kinds - {Kind.ERASURES}),
+        sorted(kinds - {RestorableState.ERASURES}),
         replication_factor,
         keep_retention,
         chosen,
-        ignores_schemas=Kind.SCHEMAS in (omitted or ()),
+        ignores_schemas=RestorableState.SCHEMAS in (omitted or ()),
     )
 
     async def work() -> None:
-        tally, store = Tally(), repository.store
-        async with calls_to(target) as calls:
+        tally = BackupProgress()
+        store = repository.store
+        async with connect_for_backup(target) as calls:
             restorer = Restorer(calls, repository, tally)
             try:
-                manifest = await repository.choose(number)
+                manifest = await repository.choose_manifest(number)
                 async with (
-                    held(store, manifest.number, secrets.token_hex(8)),
-                    shown(tally, lambda: calls.trouble),
+                    hold_backup(store, manifest.number, secrets.token_hex(8)),
+                    showing_progress(tally, lambda: calls.retry_cause),
                 ):
                     plan = await restorer.prepare(
-                        manifest, choice, verify=verify, erase=Kind.ERASURES in kinds
+                        manifest, choice, verify=verify, erase=RestorableState.ERASURES in kinds
                     )
-            except Damaged as error:
+            except BackupDamaged as error:
                 advice = "choose another backup with --backup, or leave that out with --exclude or --without"
                 raise CommandFailed(f"nothing was restored, because {error}; {advice}") from None
             for each in ["continuing an interrupted restore"] * plan.is_resumed + plan.notes:
-                note(each)
+                print_note(each)
             if not dry_run:
                 try:
                     async with (
-                        held(store, manifest.number, "restore", until_success=True),
-                        shown(tally, lambda: calls.trouble),
+                        hold_backup(store, manifest.number, "restore", until_success=True),
+                        showing_progress(tally, lambda: calls.retry_cause),
                     ):
                         await restorer.run(plan)
-                except Damaged as error:
+                except BackupDamaged as error:
                     advice = "put the object back and repeat the command, or delete the unfinished topics and choose another --backup"
                     raise CommandFailed(
                         f"the restore is not finished, because {error}; {advice}"
                     ) from None
                 except BaseException:
-                    note(
+                    print_note(
                         f"the restore is not finished; to continue it, run the same command with --backup {manifest.number}"
                     )
                     raise
-        _report(plan, restorer.erased_records, output, dry_run=dry_run)
+        _print_restore_summary(plan, restorer.erased_records, output, dry_run=dry_run)
 
-    with repository_at(location) as repository:
-        run(work(), target)
+    with open_repository(location) as repository:
+        run_command(work(), target)
 
 
-def _kinds(
-    has_topics: bool, new_name: str | None, added: set[Kind], omitted: set[Kind]
-) -> set[Kind]:
+def _states_to_restore(
+    has_topics: bool,
+    new_name: str | None,
+    added: set[RestorableState],
+    omitted: set[RestorableState],
+) -> set[RestorableState]:
     """Return the kinds of state that `--topic`, `--as`, `--with` and `--without` select together."""
     if both := added & omitted:
         raise CommandFailed(f"{min(both)} is given to both --with and --without", EXIT_USAGE)
     if new_name is None:
-        usual = {*_OF_TOPICS, Kind.ERASURES} if has_topics else set(Kind)
+        usual = (
+            {*_TOPIC_BOUND_STATES, RestorableState.ERASURES} if has_topics else set(RestorableState)
+        )
         return (usual | added) - omitted
     if not (new_name and has_topics):
         raise CommandFailed("--as needs a name, and the --topic that gets it", EXIT_USAGE)
-    if bound := added & _OF_TOPICS:
+    if bound := added & _TOPIC_BOUND_STATES:
         raise CommandFailed(
             f"--with {min(bound)} cannot be used with --as, because that state belongs to the old name",
             EXIT_USAGE,
         )
-    return ({Kind.ERASURES} | added) - omitted
+    return ({RestorableState.ERASURES} | added) - omitted
 
 
-def _report(plan: Plan, erased: int, output: Output, *, dry_run: bool) -> None:
+def _print_restore_summary(
+    plan: RestorePlan, erased: int, output: OutputFormat, *, dry_run: bool
+) -> None:
     from streamlog.messaging.catalog.state import decode_entry
     from streamlog.messaging.v1.catalog_pb2 import Entry
-    from streamlog.model.messaging.entries import Queue
+    from streamlog.model.messaging.entries import CatalogQueue
 
-    manifest, state = plan.manifest, plan.state
+    manifest = plan.manifest
+    state = plan.state
     entries = [Entry.FromString(each).WhichOneof("kind") for each in state.messaging]
     # Users know the queue that feeds an exchange from a topic as a binding.
-    stored = [each for each in map(decode_entry, state.messaging) if isinstance(each, Queue)]
+    stored = [each for each in map(decode_entry, state.messaging) if isinstance(each, CatalogQueue)]
     sources = sum(bool(each.source_topic) for each in stored)
     queues = {each.head.name for each in state.queues} | {each.stored_name for each in stored}
     partitions = (each for topic in plan.topics for each in topic.saved.partitions)
@@ -220,7 +250,7 @@ def _report(plan: Plan, erased: int, output: Output, *, dry_run: bool) -> None:
         "quota": sum(each.HasField("quota") for each in state.access),
     }
     listed = ", ".join(
-        counted(count, noun, grouped=True) for noun, count in counts.items() if count
+        format_count(count, noun, grouped=True) for noun, count in counts.items() if count
     )
     if not listed and any(each.copies for each in state.hub):
         listed = "any waiting MQTT messages that an interrupted restore had left out"
@@ -231,7 +261,7 @@ def _report(plan: Plan, erased: int, output: Output, *, dry_run: bool) -> None:
     if dry_run:
         text += "; that includes any records of erased keys, which are left out"
     elif erased:
-        text += f"; left out {counted(erased, 'record', grouped=True)} of erased keys"
+        text += f"; left out {format_count(erased, 'record', grouped=True)} of erased keys"
     content = {
         "backup": manifest.number,
         "taken_at_ms": manifest.taken_at_ms,
@@ -239,4 +269,4 @@ def _report(plan: Plan, erased: int, output: Output, *, dry_run: bool) -> None:
         **{f"{noun.lower().replace(' ', '_')}s": count for noun, count in counts.items()},
         "erased_records": erased,
     }
-    say(text, content, output)
+    print_result(text, content, output)

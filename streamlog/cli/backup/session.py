@@ -13,30 +13,30 @@ from typing import TYPE_CHECKING, Annotated, Final
 import typer
 
 from streamlog.cli.options import number_option
-from streamlog.cli.output import note, size_text
-from streamlog.cli.progress import PAUSE_S, StatusLine
-from streamlog.cli.remote import client_of
-from streamlog.cli.target import Target
+from streamlog.cli.output import format_size, print_note
+from streamlog.cli.progress import REFRESH_INTERVAL_S, StatusLine
+from streamlog.cli.remote import new_command_client
+from streamlog.cli.target import TargetCluster
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.object_store import StoreFailed
-from streamlog.tools.backup.tally import Tally
+from streamlog.tools.backup.progress import BackupProgress
 
 if TYPE_CHECKING:
-    from streamlog.tools.backup.calls import Calls
-    from streamlog.tools.backup.repository import Repository
+    from streamlog.tools.backup.calls import BackupClient
+    from streamlog.tools.backup.repository import BackupRepository
 
-PATIENCE_MS: Final = 60_000
+RETRY_TIMEOUT_MS: Final = 60_000
 """How long one call is retried. A backup should outlast an election or the restart of a node."""
-REPORT_S: Final = 10.0
+REPORT_INTERVAL_S: Final = 10.0
 """How often progress is printed when there is no terminal."""
 
-Location = Annotated[
+LocationArgument = Annotated[
     str, typer.Argument(metavar="LOCATION", help="A folder, or s3://BUCKET/PREFIX.")
 ]
-Number = Annotated[
+BackupNumberOption = Annotated[
     int | None, number_option("--backup", meaning="The number of the backup. Default: the newest.")
 ]
-Excluded = Annotated[
+ExcludeOption = Annotated[
     list[str] | None,
     typer.Option(
         "--exclude",
@@ -47,36 +47,36 @@ Excluded = Annotated[
 
 
 @contextmanager
-def repository_at(location: str) -> Iterator[Repository]:
+def open_repository(location: str) -> Iterator[BackupRepository]:
     """Open a backup location, and turn the failures of its store into CommandFailed."""
     from streamlog.adapters.object_stores.location import open_store
-    from streamlog.tools.backup.patient_store import PatientStore
-    from streamlog.tools.backup.repository import Repository
+    from streamlog.tools.backup.repository import BackupRepository
+    from streamlog.tools.backup.retrying_store import RetryingStore
 
     try:
         store = open_store(location, os.environ)
     except ValueError as error:
         raise CommandFailed(str(error), EXIT_USAGE) from None
     try:
-        yield Repository(PatientStore(store, note))
+        yield BackupRepository(RetryingStore(store, print_note))
     except StoreFailed as error:
         raise CommandFailed(str(error)) from None
 
 
 @asynccontextmanager
-async def calls_to(target: Target) -> AsyncIterator[Calls]:
+async def connect_for_backup(target: TargetCluster) -> AsyncIterator[BackupClient]:
     """Connect to the cluster with the long timeouts of a backup, and add advice to its errors."""
     from streamlog.client import ClientError
     from streamlog.client.connections.cluster_metadata import ClusterMetadata
     from streamlog.model.errors import UNIMPLEMENTED
-    from streamlog.tools.backup.calls import Calls
+    from streamlog.tools.backup.calls import BackupClient
 
-    async with client_of(
-        target, request_timeout_ms=PATIENCE_MS // 2, total_timeout_ms=PATIENCE_MS
+    async with new_command_client(
+        target, request_timeout_ms=RETRY_TIMEOUT_MS // 2, total_timeout_ms=RETRY_TIMEOUT_MS
     ) as client:
         metadata = ClusterMetadata(**client.settings)
         try:
-            yield Calls(metadata)
+            yield BackupClient(metadata)
         except ClientError as error:
             if error.code == UNIMPLEMENTED:
                 raise CommandFailed(
@@ -91,29 +91,33 @@ async def calls_to(target: Target) -> AsyncIterator[Calls]:
 
 
 @asynccontextmanager
-async def shown(tally: Tally, trouble: Callable[[], object] = lambda: None) -> AsyncIterator[None]:
+async def showing_progress(
+    tally: BackupProgress, trouble: Callable[[], object] = lambda: None
+) -> AsyncIterator[None]:
     """Show the progress in `tally` while the block runs.
 
     `trouble` returns why the work is stalled, or None.
     """
 
-    async def tick(status: StatusLine) -> None:
+    async def refresh_forever(status: StatusLine) -> None:
         reported_s = time.monotonic()
         while True:
-            await asyncio.sleep(PAUSE_S)
+            await asyncio.sleep(REFRESH_INTERVAL_S)
             line = tally.phase
             if tally.total:
                 records = f"{tally.records:,} records, " if tally.records else ""
-                line += f": {tally.done / tally.total:.0%}, {records}{size_text(tally.size_bytes)}"
+                line += (
+                    f": {tally.done / tally.total:.0%}, {records}{format_size(tally.size_bytes)}"
+                )
             if (why := trouble()) is not None:
                 line += f"; waiting, because of {why}"
             status.show(line)
-            if not sys.stderr.isatty() and time.monotonic() - reported_s >= REPORT_S:
-                note(line)
+            if not sys.stderr.isatty() and time.monotonic() - reported_s >= REPORT_INTERVAL_S:
+                print_note(line)
                 reported_s = time.monotonic()
 
     with StatusLine() as status:
-        ticking = asyncio.create_task(tick(status))
+        ticking = asyncio.create_task(refresh_forever(status))
         try:
             yield
         finally:

@@ -6,16 +6,16 @@ from typing import Annotated, Any
 
 import typer
 
-from streamlog.cli.command import Command, Group
+from streamlog.cli.command import CliCommand, CommandGroup
 from streamlog.cli.completion import complete_topics
 from streamlog.cli.options import PARTITIONS_MAX, RATE_MAX, number_option
-from streamlog.cli.output import Output, OutputOption, say, size_text, table
-from streamlog.cli.progress import Progress
-from streamlog.cli.records.produce import Compression, CompressionOption
-from streamlog.cli.remote import admin_of, policy, run
-from streamlog.cli.target import Target
-from streamlog.tools.bench.latency import Latencies
-from streamlog.tools.bench.load import Limits, consume_load, produce_load
+from streamlog.cli.output import OutputFormat, OutputOption, format_size, format_table, print_result
+from streamlog.cli.progress import ProgressDisplay
+from streamlog.cli.records.produce import CompressionChoice, CompressionOption
+from streamlog.cli.remote import command_call_policy, new_admin_client, run_command
+from streamlog.cli.target import TargetCluster
+from streamlog.tools.bench.latency import LatencyHistogram
+from streamlog.tools.bench.load import RunLimits, consume_load, produce_load
 
 SECONDS_DEFAULT = 10
 SECONDS_MAX = 86_400
@@ -23,26 +23,26 @@ RECORDS_MAX = 10**12
 RECORD_BYTES_MAX = 1_000_000
 PERCENTILES = {"p50": 0.50, "p95": 0.95, "p99": 0.99, "max": 1.0}
 
-Topic = Annotated[
+TopicOption = Annotated[
     str,
     typer.Option(
         "--topic", "-t", metavar="TOPIC", help="Name of the topic.", autocompletion=complete_topics
     ),
 ]
-Seconds = Annotated[
+SecondsOption = Annotated[
     int | None,
     number_option("--seconds", high=SECONDS_MAX, meaning="Stop after this many seconds."),
 ]
-Records = Annotated[
+RecordsOption = Annotated[
     int | None,
     number_option("--records", "-n", high=RECORDS_MAX, meaning="Stop after this many records."),
 ]
 
 
 def bench_produce(
-    topic: Topic,
-    records: Records = None,
-    seconds: Seconds = None,
+    topic: TopicOption,
+    records: RecordsOption = None,
+    seconds: SecondsOption = None,
     record_bytes: Annotated[
         int,
         number_option(
@@ -58,7 +58,7 @@ def bench_produce(
             meaning="Send at most this many records per second, evenly spaced. Default: no limit.",
         ),
     ] = None,
-    compression: CompressionOption = Compression.ZSTD,
+    compression: CompressionOption = CompressionChoice.ZSTD,
     acks_latency: Annotated[
         bool,
         typer.Option(
@@ -76,30 +76,32 @@ def bench_produce(
             meaning="Create the topic with this many partitions if it does not exist.",
         ),
     ] = None,
-    output: OutputOption = Output.TABLE,
+    output: OutputOption = OutputFormat.TABLE,
     *,
-    target: Target,
+    target: TargetCluster,
 ) -> None:
     """Write records and report the throughput.
 
     The records stay in the topic. Without --records or --seconds, the command runs for 10 seconds.
     The measurement ends when the last record is acknowledged.
     """
-    limits = Limits(records, SECONDS_DEFAULT if records is None and seconds is None else seconds)
-    latencies = Latencies() if acks_latency else None
+    limits = RunLimits(records, SECONDS_DEFAULT if records is None and seconds is None else seconds)
+    latencies = LatencyHistogram() if acks_latency else None
 
     async def work() -> dict[str, Any]:
         from streamlog.client import Producer, TopicExists
 
         if create is not None:
-            async with admin_of(target) as admin:
+            async with new_admin_client(target) as admin:
                 try:
                     await admin.create_topic(topic, partitions=create)
                 except TopicExists:
                     typer.echo(f"note: {topic} exists already", err=True)
-        progress = Progress(total=records)
+        progress = ProgressDisplay(total=records)
         async with (
-            Producer(**target.connection(), compression=compression, policy=policy()) as producer,
+            Producer(
+                **target.client_arguments(), compression=compression, policy=command_call_policy()
+            ) as producer,
             progress,
         ):
             progress.trouble = lambda: producer.last_error
@@ -112,7 +114,7 @@ def bench_produce(
                 rate=rate,
                 latencies=latencies,
             )
-            result = _result(progress, progress.seconds)
+            result = _throughput_result(progress, progress.seconds)
             result["sent_bytes"] = producer.sent_bytes
         if latencies is not None:
             result["acks_latency_ms"] = {
@@ -120,19 +122,19 @@ def bench_produce(
             }
         return result
 
-    _show(run(work(), target), output)
+    _print_result(run_command(work(), target), output)
 
 
 def bench_consume(
-    topic: Topic,
-    records: Records = None,
-    seconds: Seconds = None,
+    topic: TopicOption,
+    records: RecordsOption = None,
+    seconds: SecondsOption = None,
     follow: Annotated[
         bool, typer.Option("--follow", help="Wait for new records at the end instead of stopping.")
     ] = False,
-    output: OutputOption = Output.TABLE,
+    output: OutputOption = OutputFormat.TABLE,
     *,
-    target: Target,
+    target: TargetCluster,
 ) -> None:
     """Read a topic from its start and report the throughput.
 
@@ -143,25 +145,28 @@ def bench_consume(
     async def work() -> dict[str, Any]:
         from streamlog.client import Consumer
 
-        progress = Progress(total=records)
-        async with Consumer(**target.connection(), policy=policy()) as consumer, progress:
-            limits = Limits(records, seconds)
+        progress = ProgressDisplay(total=records)
+        async with (
+            Consumer(**target.client_arguments(), policy=command_call_policy()) as consumer,
+            progress,
+        ):
+            limits = RunLimits(records, seconds)
             first_s, last_s = await consume_load(consumer, topic, progress, limits, follow=follow)
-        result = _result(progress, last_s)
+        result = _throughput_result(progress, last_s)
         if first_s is not None:
             result["first_record_ms"] = round(first_s * 1_000, 3)
         return result
 
-    result = run(work(), target)
-    if result["records"] or output is Output.JSON:
-        _show(result, output)
+    result = run_command(work(), target)
+    if result["records"] or output is OutputFormat.JSON:
+        _print_result(result, output)
     else:
         typer.echo(
             f"{topic} holds no records; 'streamlog bench produce --topic {topic}' writes some"
         )
 
 
-def _result(progress: Progress, seconds: float) -> dict[str, Any]:
+def _throughput_result(progress: ProgressDisplay, seconds: float) -> dict[str, Any]:
     span_s = max(seconds, 1e-9)
     return {
         "records": progress.records,
@@ -172,35 +177,35 @@ def _result(progress: Progress, seconds: float) -> dict[str, Any]:
     }
 
 
-def _show(result: dict[str, Any], output: Output) -> None:
+def _print_result(result: dict[str, Any], output: OutputFormat) -> None:
     measures = {
         "records": f"{result['records']:,}",
         "seconds": f"{result['seconds']:.3f}",
         "records/s": f"{result['records_per_second']:,}",
-        "bytes": size_text(result["bytes"]),
-        "bytes/s": f"{size_text(result['bytes_per_second'])}/s",
+        "bytes": format_size(result["bytes"]),
+        "bytes/s": f"{format_size(result['bytes_per_second'])}/s",
     }
     if "sent_bytes" in result:
-        measures["sent, compressed"] = size_text(result["sent_bytes"])
+        measures["sent, compressed"] = format_size(result["sent_bytes"])
     if "first_record_ms" in result:
         measures["first record"] = f"{result['first_record_ms']:.1f} ms"
     for name, latency_ms in result.get("acks_latency_ms", {}).items():
         measures[f"ack latency {name}"] = f"{latency_ms:.2f} ms"
     rows = [{"measure": name, "value": value} for name, value in measures.items()]
-    say(table(rows), result, output)
+    print_result(format_table(rows), result, output)
 
 
-BENCH = Group(
+BENCH = CommandGroup(
     "bench",
     "Measure produce and consume throughput.",
-    Command(
+    CliCommand(
         "produce",
         bench_produce,
         "streamlog bench produce --topic load --create 6",
         "streamlog bench produce --topic load --records 1000000 --record-bytes 100",
         "streamlog bench produce --topic load --rate 5000 --seconds 30 --acks-latency -o json",
     ),
-    Command(
+    CliCommand(
         "consume",
         bench_consume,
         "streamlog bench consume --topic load",

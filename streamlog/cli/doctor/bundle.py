@@ -10,16 +10,23 @@ from typing import Annotated, Any
 
 import typer
 
-from streamlog.cli.doctor.report import WIDTH_MAX, report
-from streamlog.cli.output import Output, OutputOption, counted, say, size_text, time_text
+from streamlog.cli.doctor.report import WIDTH_MAX, format_findings
+from streamlog.cli.output import (
+    OutputFormat,
+    OutputOption,
+    format_count,
+    format_size,
+    print_result,
+    time_text,
+)
 from streamlog.cli.progress import StatusLine
-from streamlog.cli.remote import run
-from streamlog.cli.target import Target
+from streamlog.cli.remote import run_command
+from streamlog.cli.target import TargetCluster
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 
 
-def bundle(
-    target: Target,
+def write_debug_bundle(
+    target: TargetCluster,
     to: Annotated[
         Path | None,
         typer.Option(
@@ -40,7 +47,7 @@ def bundle(
             help="Include the settings in this node configuration file; may be repeated.",
         ),
     ] = None,
-    output: OutputOption = Output.TABLE,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Collect diagnostics in a ZIP file, without secrets.
 
@@ -60,22 +67,22 @@ def bundle(
     for number, path in enumerate(logs or (), 1):
         parts[f"logs/{number}-{path.name}"] = debug_bundle.log_tail(path)
     for number, path in enumerate(configs or (), 1):
-        parts[f"settings/{number}-{path.stem}.json"] = debug_bundle.settings_in(path)
+        parts[f"settings/{number}-{path.stem}.json"] = debug_bundle.read_redacted_settings(path)
 
     async def collect() -> dict[str, Any]:
-        text = partial(report, where=target.bootstrap, width=WIDTH_MAX, colored=False)
-        return await debug_bundle.collect(target.connection(), now, text)
+        text = partial(format_findings, where=target.bootstrap, width=WIDTH_MAX, colored=False)
+        return await debug_bundle.collect_bundle(target.client_arguments(), now, text)
 
     with StatusLine() as status:
         status.show(f"looking at {target.bootstrap} ...")
-        parts = run(collect(), target, reach=False) | parts
-    content = debug_bundle.zipped(parts)
-    files.write(to, content, files.PRIVATE)
+        parts = run_command(collect(), target, reach=False) | parts
+    content = debug_bundle.zip_bundle(parts)
+    files.write_atomically(to, content, files.PRIVATE_MODE)
     gaps = parts["manifest.json"]["not_collected"]
-    lines = [f"wrote {to} ({size_text(len(content))}); look through it before you send it"]
+    lines = [f"wrote {to} ({format_size(len(content))}); look through it before you send it"]
     if gaps:
         lines.append(
-            f"{counted(len(gaps), 'question')} got no answer; the first, about {gaps[0]['subject']}:"
+            f"{format_count(len(gaps), 'question')} got no answer; the first, about {gaps[0]['subject']}:"
             f" {gaps[0]['detail']}"
         )
     if not logs:
@@ -86,4 +93,4 @@ def bundle(
         "parts": list(parts),
         "not_collected": gaps,
     }
-    say("\n".join(lines), summary, output)
+    print_result("\n".join(lines), summary, output)

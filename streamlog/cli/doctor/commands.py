@@ -4,21 +4,21 @@ from __future__ import annotations
 
 from typing import Final
 
-from streamlog.cli.command import Command, Group
+from streamlog.cli.command import CliCommand, CommandGroup
 from streamlog.cli.doctor import bundle, report
 
-DOCTOR: Final = Command(
+DOCTOR: Final = CliCommand(
     "doctor",
-    report.doctor,
+    report.run_doctor,
     "streamlog doctor",
     "streamlog doctor --fail-on critical -o json",
 )
-DEBUG: Final = Group(
+DEBUG: Final = CommandGroup(
     "debug",
     "Collect diagnostics for a bug report.",
-    Command(
+    CliCommand(
         "bundle",
-        bundle.bundle,
+        bundle.write_debug_bundle,
         "streamlog debug bundle",
         "streamlog debug bundle --to report.zip --log node-1.log --config node.toml",
     ),

@@ -15,10 +15,10 @@ from typing import Annotated, Any, Final
 import typer
 
 from streamlog.cli.escaping import printable
-from streamlog.cli.output import Output, OutputOption, show_json
+from streamlog.cli.output import OutputFormat, OutputOption, print_json
 from streamlog.cli.progress import StatusLine
-from streamlog.cli.remote import run
-from streamlog.cli.target import BOOTSTRAP_VARIABLE, PROFILE_VARIABLE, Target
+from streamlog.cli.remote import run_command
+from streamlog.cli.target import BOOTSTRAP_VARIABLE, PROFILE_VARIABLE, TargetCluster
 from streamlog.model.command_failure import EXIT_FAILED
 from streamlog.tools.doctor import Finding, Severity, diagnose
 
@@ -28,13 +28,13 @@ _INDENT: Final = " " * 10
 _MENTIONED_COMMAND: Final = re.compile(r"(?<=[ (])(?=streamlog [a-z])")
 
 
-def doctor(
+def run_doctor(
     context: typer.Context,
-    target: Target,
+    target: TargetCluster,
     fail_on: Annotated[
         Severity, typer.Option(help="Exit with code 1 if a finding has at least this severity.")
     ] = Severity.WARNING,
-    output: OutputOption = Output.TABLE,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Find problems in a cluster and explain how to fix them.
 
@@ -46,31 +46,31 @@ def doctor(
     """
     from streamlog.client import Client
 
-    async def look() -> list[Finding]:
-        async with Client(**target.connection()) as client:
+    async def collect_findings() -> list[Finding]:
+        async with Client(**target.client_arguments()) as client:
             return await diagnose(client)
 
     with StatusLine() as status:
         status.show(f"looking at {target.bootstrap} ...")
-        findings = run(look(), target, reach=False)
+        findings = run_command(collect_findings(), target, reach=False)
     # A command that is copied must go to this cluster, not to the default one.
     variables = "".join(
         f"{variable}={shlex.quote(context.params[option])} "
         for option, variable in (("bootstrap", BOOTSTRAP_VARIABLE), ("profile", PROFILE_VARIABLE))
         if context.params[option]
     )
-    findings = [_addressed(each, variables) for each in findings]
-    if output is Output.JSON:
-        show_json([asdict(each) for each in findings])
+    findings = [_with_cluster_variables(each, variables) for each in findings]
+    if output is OutputFormat.JSON:
+        print_json([asdict(each) for each in findings])
     else:
         columns = shutil.get_terminal_size().columns if sys.stdout.isatty() else WIDTH_MAX
         where = f"{target.bootstrap} (from {target.source})"
-        typer.echo(report(findings, where, min(columns, WIDTH_MAX), colored=True))
+        typer.echo(format_findings(findings, where, min(columns, WIDTH_MAX), colored=True))
     if any(each.severity.is_at_least(fail_on) for each in findings):
         raise typer.Exit(EXIT_FAILED)
 
 
-def _addressed(finding: Finding, variables: str) -> Finding:
+def _with_cluster_variables(finding: Finding, variables: str) -> Finding:
     """Prefix each command in a finding with the environment variables that select this cluster."""
     return replace(
         finding,
@@ -79,7 +79,7 @@ def _addressed(finding: Finding, variables: str) -> Finding:
     )
 
 
-def report(findings: Sequence[Finding], where: str, width: int, *, colored: bool) -> str:
+def format_findings(findings: Sequence[Finding], where: str, width: int, *, colored: bool) -> str:
     """Format one paragraph per finding, and a summary. Commands are not wrapped, for copying."""
     wrapper = textwrap.TextWrapper(
         max(width - len(_INDENT), 30), break_long_words=False, break_on_hyphens=False

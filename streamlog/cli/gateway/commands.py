@@ -10,16 +10,22 @@ from typing import Annotated
 
 import typer
 
-from streamlog.cli.command import Command, Group
+from streamlog.cli.command import CliCommand, CommandGroup
 from streamlog.cli.gateway import pubsub
-from streamlog.cli.http_endpoint import Bind, CertFile, Endpoint, KeyFile, lacking_extra
-from streamlog.cli.remote import run
-from streamlog.cli.target import Target
+from streamlog.cli.http_endpoint import (
+    BindOption,
+    CertFileOption,
+    HttpEndpoint,
+    KeyFileOption,
+    missing_extra_hint,
+)
+from streamlog.cli.remote import run_command
+from streamlog.cli.target import TargetCluster
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 
 
-def sqs(
-    bind: Bind = "127.0.0.1:9324",
+def run_sqs_gateway(
+    bind: BindOption = "127.0.0.1:9324",
     keys_file: Annotated[
         Path | None,
         typer.Option(
@@ -43,10 +49,10 @@ def sqs(
             "--insecure", help="Allow --no-signatures even when --bind is not a loopback address."
         ),
     ] = False,
-    https_cert_file: CertFile = None,
-    https_key_file: KeyFile = None,
+    https_cert_file: CertFileOption = None,
+    https_key_file: KeyFileOption = None,
     *,
-    target: Target,
+    target: TargetCluster,
 ) -> None:
     """Serve the Amazon SQS and SNS APIs.
 
@@ -57,7 +63,7 @@ def sqs(
         raise CommandFailed(
             "give --keys-file FILE or, for development, --no-signatures", EXIT_USAGE
         )
-    endpoint = Endpoint.of(bind, https_cert_file, https_key_file)
+    endpoint = HttpEndpoint.from_options(bind, https_cert_file, https_key_file)
     if no_signatures and endpoint.is_exposed and not insecure:
         raise CommandFailed(
             f"with --no-signatures, any client of {bind} could read and delete every queue;"
@@ -66,20 +72,20 @@ def sqs(
         )
     if keys_file and target.node_certs_dir:
         raise CommandFailed("--node-certs-dir would give every key a node's rights", EXIT_USAGE)
-    if lacking := lacking_extra("sqs"):
+    if lacking := missing_extra_hint("sqs"):
         raise CommandFailed(lacking)
-    run(_serve(endpoint, keys_file, target), target)
+    run_command(_serve_sqs(endpoint, keys_file, target), target)
 
 
-async def _serve(endpoint: Endpoint, keys_file: Path | None, target: Target) -> None:
-    from streamlog.adapters.http.asgi_server import serving
+async def _serve_sqs(endpoint: HttpEndpoint, keys_file: Path | None, target: TargetCluster) -> None:
+    from streamlog.adapters.http.asgi_server import serving_asgi
     from streamlog.adapters.process import TooFewDescriptors, reserve_descriptors
     from streamlog.client import Client, Security
-    from streamlog.gateways.sqs.application import CONNECTIONS_MAX, Application
-    from streamlog.gateways.sqs.keys import Keys
+    from streamlog.gateways.sqs.application import CONNECTIONS_MAX, SqsApplication
+    from streamlog.gateways.sqs.keys import GatewayKeys
 
     def connect(key: str | None) -> Client:
-        connection = target.connection()
+        connection = target.client_arguments()
         if key:
             own = target.security or Security()
             connection["security"] = replace(
@@ -92,13 +98,14 @@ async def _serve(endpoint: Endpoint, keys_file: Path | None, target: Target) -> 
     except TooFewDescriptors as error:
         raise CommandFailed(f"{error.needed} open files must be allowed; see ulimit -n") from None
     async with (
-        aclosing(Keys(keys_file, connect)) as keys,
-        aclosing(Application(keys, connections_max)) as gateway,
+        aclosing(GatewayKeys(keys_file, connect)) as keys,
+        aclosing(SqsApplication(keys, connections_max)) as gateway,
     ):
-        await keys.try_cluster()
+        await keys.check_cluster_access()
         with endpoint.listen() as listener:
-            url, checked = endpoint.url(listener), "checked" if keys_file else "not checked"
-            async with serving(gateway, listener, endpoint.https, connections_max):
+            url = endpoint.url(listener)
+            checked = "checked" if keys_file else "not checked"
+            async with serving_asgi(gateway, listener, endpoint.https, connections_max):
                 typer.echo(
                     f"SQS and SNS at {url} for the cluster at {target.bootstrap}; signatures are {checked}\n"
                     f"try: aws --endpoint-url {url} sqs create-queue --queue-name orders"
@@ -109,18 +116,18 @@ async def _serve(endpoint: Endpoint, keys_file: Path | None, target: Target) -> 
                     gateway.stopping.set()
 
 
-GATEWAY = Group(
+GATEWAY = CommandGroup(
     "gateway",
     "Serve the protocols of other brokers.",
-    Command(
+    CliCommand(
         "sqs",
-        sqs,
+        run_sqs_gateway,
         "streamlog gateway sqs --no-signatures",
         "streamlog gateway sqs --bind 0.0.0.0:9324 --keys-file sqs.keys",
     ),
-    Command(
+    CliCommand(
         "pubsub",
-        pubsub.serve,
+        pubsub.run_pubsub_gateway,
         "streamlog gateway pubsub",
         "streamlog gateway pubsub --project my-project --bind 127.0.0.1:8681",
     ),

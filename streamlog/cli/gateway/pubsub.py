@@ -12,20 +12,26 @@ from typing import TYPE_CHECKING, Annotated, Final
 import typer
 
 from streamlog.cli import security
-from streamlog.cli.http_endpoint import Bind, CertFile, ClusterWithoutLogin, Endpoint, KeyFile
-from streamlog.cli.output import note
-from streamlog.cli.remote import policy
+from streamlog.cli.http_endpoint import (
+    BindOption,
+    CertFileOption,
+    ClusterWithoutLogin,
+    HttpEndpoint,
+    KeyFileOption,
+)
+from streamlog.cli.output import print_note
+from streamlog.cli.remote import command_call_policy
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 
 if TYPE_CHECKING:
     from streamlog.client import Security
 
-PORT: Final = 8085
-PROJECT: Final = "local"
+DEFAULT_PORT: Final = 8085
+DEFAULT_PROJECT: Final = "local"
 
 
-def serve(
-    bind: Bind = f"127.0.0.1:{PORT}",
+def run_pubsub_gateway(
+    bind: BindOption = f"127.0.0.1:{DEFAULT_PORT}",
     project: Annotated[
         str,
         typer.Option(
@@ -33,9 +39,9 @@ def serve(
             help="The project whose topics and subscriptions keep their plain names in the cluster."
             " Other projects get a prefix. Give all gateways of a cluster the same value.",
         ),
-    ] = PROJECT,
-    https_cert_file: CertFile = None,
-    https_key_file: KeyFile = None,
+    ] = DEFAULT_PROJECT,
+    https_cert_file: CertFileOption = None,
+    https_key_file: KeyFileOption = None,
     shared_token_file: Annotated[
         Path | None,
         typer.Option(
@@ -55,32 +61,36 @@ def serve(
     """
     from streamlog.adapters import process
 
-    endpoint = Endpoint.of(bind, https_cert_file, https_key_file)
+    endpoint = HttpEndpoint.from_options(bind, https_cert_file, https_key_file)
     addresses, trust = cluster.addresses_and_trust()
-    if problem := _problem(endpoint, project, trust, shares_token=bool(shared_token_file)):
+    if problem := _find_option_problem(
+        endpoint, project, trust, shares_token=bool(shared_token_file)
+    ):
         raise CommandFailed(problem, EXIT_USAGE)
     require_pubsub()
     if shared_token_file:
         trust = replace(trust, token_file=shared_token_file)
     elif trust.uses_tls and not endpoint.https:
-        note(
+        print_note(
             "clients cannot log in without TLS, so a secured cluster will refuse their calls;"
             " give --https-cert-file or --shared-token-file"
         )
 
     async def main() -> None:
-        stop = process.stop_signal()
+        stop = process.stop_event_for_signals()
         async with serving_pubsub(endpoint, addresses, trust, project) as address:
             typer.echo(
-                f"{pubsub_line(address, has_tls=bool(endpoint.https))}\n"
+                f"{pubsub_connection_hint(address, has_tls=bool(endpoint.https))}\n"
                 f"  project {project} of the cluster at {addresses}\nCtrl-C stops it."
             )
             await stop.wait()
 
-    process.run(main)
+    process.run_event_loop(main)
 
 
-def _problem(endpoint: Endpoint, project: str, trust: Security, *, shares_token: bool) -> str:
+def _find_option_problem(
+    endpoint: HttpEndpoint, project: str, trust: Security, *, shares_token: bool
+) -> str:
     """Return why the combination of options is invalid, or "" if it is valid."""
     if not re.fullmatch("[A-Za-z0-9_.:-]{1,100}", project):
         return f"--project {project!r} is not the id of a project, such as my-project"
@@ -107,7 +117,7 @@ def require_pubsub() -> None:
         raise CommandFailed(str(error)) from None
 
 
-def pubsub_line(address: str, *, has_tls: bool) -> str:
+def pubsub_connection_hint(address: str, *, has_tls: bool) -> str:
     """Return the line that tells users how their clients find the gateway."""
     if has_tls:
         return f"Google Pub/Sub: api_endpoint={address}  (with TLS, and an API key or a JWT)"
@@ -116,41 +126,48 @@ def pubsub_line(address: str, *, has_tls: bool) -> str:
 
 @asynccontextmanager
 async def serving_pubsub(
-    endpoint: Endpoint, bootstrap: str, trust: Security, project: str = PROJECT
+    endpoint: HttpEndpoint, bootstrap: str, trust: Security, project: str = DEFAULT_PROJECT
 ) -> AsyncIterator[str]:
     """Serve the Pub/Sub API while the block runs, and yield its host:port. Raises CommandFailed.
 
     A login in `trust` is used only if the endpoint has no TLS.
     """
     from replication.background import start_background
-    from replication.tasks import end
-    from streamlog.adapters.grpc.gateway_server import CONNECTIONS_MAX, serving
+    from replication.tasks import cancel_and_wait
+    from streamlog.adapters.grpc.gateway_server import CONNECTIONS_MAX, serving_grpc_gateway
     from streamlog.adapters.process import TooFewDescriptors, reserve_descriptors
     from streamlog.client import Client, Security
-    from streamlog.gateways.pubsub.logins import Clients
-    from streamlog.gateways.pubsub.service import handlers
+    from streamlog.gateways.pubsub.logins import PubSubClients
+    from streamlog.gateways.pubsub.service import grpc_handlers
 
     def connect(token: str | None) -> Client:
         login = trust if token is None else Security(ca_file=trust.ca_file, tls=True, token=token)
-        return Client(bootstrap, client_id="pubsub-gateway", policy=policy(), security=login)
+        return Client(
+            bootstrap, client_id="pubsub-gateway", policy=command_call_policy(), security=login
+        )
 
     try:
         connections_max = min(CONNECTIONS_MAX, reserve_descriptors(open_files=0))
-        clients = Clients(connect, logins=bool(endpoint.https))
+        clients = PubSubClients(connect, logins=bool(endpoint.https))
     except TooFewDescriptors as error:
         raise CommandFailed(f"{error.needed} open files must be allowed; see ulimit -n") from None
     except ValueError as error:
-        why = security.with_flags(str(error)).replace("--token-file", "--shared-token-file")
+        why = security.with_flag_names(str(error)).replace("--token-file", "--shared-token-file")
         raise CommandFailed(why, EXIT_USAGE) from None
     host = f"[{endpoint.host}]" if ":" in endpoint.host else endpoint.host
     async with AsyncExitStack() as stack:
         stack.push_async_callback(clients.aclose)
-        stack.push_async_callback(end, start_background(clients.log.flush_forever(), "log"))
-        methods, address = handlers(clients, project), f"{host}:{endpoint.port}"
+        stack.push_async_callback(
+            cancel_and_wait, start_background(clients.log.flush_forever(), "log")
+        )
+        methods = grpc_handlers(clients, project)
+        address = f"{host}:{endpoint.port}"
         try:
             port = await stack.enter_async_context(
-                serving(methods, address, endpoint.https, clients.user_of, connections_max)
+                serving_grpc_gateway(
+                    methods, address, endpoint.https, clients.user_of, connections_max
+                )
             )
         except OSError as error:
-            raise endpoint.cannot_listen(error) from None
+            raise endpoint.listen_failure(error) from None
         yield f"{host}:{port}"

@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from streamlog.cli.command import Command, Group
-from streamlog.cli.groups.delete import delete, delete_offsets
-from streamlog.cli.groups.describe import describe, list_groups
-from streamlog.cli.groups.reset import reset
+from streamlog.cli.command import CliCommand, CommandGroup
+from streamlog.cli.groups.delete import delete_group, delete_offsets
+from streamlog.cli.groups.describe import describe_group, list_groups
+from streamlog.cli.groups.reset import reset_offsets
 
-GROUP = Group(
+GROUP = CommandGroup(
     "group",
     "Inspect, reset and delete consumer groups.",
-    Command(
+    CliCommand(
         "list",
         list_groups,
         "streamlog group list",
@@ -18,18 +18,18 @@ GROUP = Group(
         "streamlog group list --lag --watch",
         "streamlog group list -o json",
     ),
-    Command(
+    CliCommand(
         "describe",
-        describe,
+        describe_group,
         "streamlog group describe billing",
         "streamlog group describe billing --watch",
         "streamlog group describe billing -o json",
         "streamlog group describe billing -o csv",
         "streamlog group describe billing --watch --interval 10 -o json",
     ),
-    Command(
+    CliCommand(
         "reset",
-        reset,
+        reset_offsets,
         "streamlog group reset billing --to earliest",
         "streamlog group reset billing --topic orders --to 2026-01-31T00:00Z --yes",
         "streamlog group reset billing --topic orders:0,3 --to 120000 --yes",
@@ -39,13 +39,13 @@ GROUP = Group(
         "streamlog group describe billing -o csv |"
         " streamlog group reset billing-2 --from-file - --create --yes",
     ),
-    Command(
+    CliCommand(
         "delete",
-        delete,
+        delete_group,
         "streamlog group delete billing --dry-run",
         "streamlog group delete billing --yes",
     ),
-    Command(
+    CliCommand(
         "delete-offsets",
         delete_offsets,
         "streamlog group delete-offsets billing --topic old-orders --yes",

@@ -4,29 +4,29 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from streamlog.cli.completion import GroupName
+from streamlog.cli.completion import GroupArgument
 from streamlog.cli.confirm import confirm
-from streamlog.cli.operators.waiting import advised
-from streamlog.cli.options import DryRun, Yes
-from streamlog.cli.output import Output, OutputOption, counted, say
-from streamlog.cli.places import Topics, parse_topics
-from streamlog.cli.target import Target
+from streamlog.cli.operators.waiting import with_error_advice
+from streamlog.cli.options import DryRunFlag, YesFlag
+from streamlog.cli.output import OutputFormat, OutputOption, format_count, print_result
+from streamlog.cli.places import TopicPartitionsOption, parse_topics
+from streamlog.cli.target import TargetCluster
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
-from streamlog.tools.records.selection import pairs_of
+from streamlog.tools.records.selection import selected_partitions
 
 if TYPE_CHECKING:
     from streamlog.client import Admin
 
-STOP_MEMBERS: Final = "stop its members first ('streamlog group describe' names them)"
+STOP_MEMBERS_ADVICE: Final = "stop its members first ('streamlog group describe' names them)"
 
 
-async def delete(
+async def delete_group(
     admin: Admin,
-    target: Target,
-    group: GroupName,
-    dry_run: DryRun = False,
-    yes: Yes = False,
-    output: OutputOption = Output.TABLE,
+    target: TargetCluster,
+    group: GroupArgument,
+    dry_run: DryRunFlag = False,
+    yes: YesFlag = False,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Delete a consumer group that has no members.
 
@@ -35,16 +35,18 @@ async def delete(
     """
     found = await admin.describe_group(group, lag=False)
     if found.members:
-        members = counted(len(found.members), "member")
-        raise CommandFailed(f"{group} has {members}; {STOP_MEMBERS}")
+        members = format_count(len(found.members), "member")
+        raise CommandFailed(f"{group} has {members}; {STOP_MEMBERS_ADVICE}")
     count = sum(each.committed is not None for each in found.partitions)
     if not dry_run:
-        offsets = counted(count, "committed offset")
+        offsets = format_count(count, "committed offset")
         await confirm(f"delete group {group} with {offsets} at {target.bootstrap}?", yes=yes)
-        with advised():  # GROUP_NOT_EMPTY says whether a new member or a transaction is the cause.
+        with (
+            with_error_advice()
+        ):  # GROUP_NOT_EMPTY says whether a new member or a transaction is the cause.
             count = await admin.delete_group(group)
-    say(
-        f"{'would delete' if dry_run else 'deleted'} {group}: {counted(count, 'committed offset')}",
+    print_result(
+        f"{'would delete' if dry_run else 'deleted'} {group}: {format_count(count, 'committed offset')}",
         {"group": group, "positions": count, "dry_run": dry_run},
         output,
     )
@@ -52,12 +54,12 @@ async def delete(
 
 async def delete_offsets(
     admin: Admin,
-    target: Target,
-    group: GroupName,
-    topics: Topics = None,
-    dry_run: DryRun = False,
-    yes: Yes = False,
-    output: OutputOption = Output.TABLE,
+    target: TargetCluster,
+    group: GroupArgument,
+    topics: TopicPartitionsOption = None,
+    dry_run: DryRunFlag = False,
+    yes: YesFlag = False,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Delete a group's offsets in topics it no longer reads.
 
@@ -67,17 +69,17 @@ async def delete_offsets(
     if not choices:
         raise CommandFailed("name the topics with --topic", EXIT_USAGE)
     committed = await admin.group_offsets(group)
-    pairs = [pair for pair in await pairs_of(admin, choices) if pair in committed]
+    pairs = [pair for pair in await selected_partitions(admin, choices) if pair in committed]
     count = len(pairs)
     if pairs and not dry_run:
-        offsets = counted(count, "committed offset")
+        offsets = format_count(count, "committed offset")
         await confirm(f"delete {offsets} of {group} at {target.bootstrap}?", yes=yes)
-        with advised(
+        with with_error_advice(
             GROUP_SUBSCRIBED="stop the members, or set the offsets with 'streamlog group reset'"
         ):
             count = await admin.delete_group_offsets(group, pairs)
-    say(
-        f"{'would delete' if dry_run else 'deleted'} {counted(count, 'committed offset')} of {group}",
+    print_result(
+        f"{'would delete' if dry_run else 'deleted'} {format_count(count, 'committed offset')} of {group}",
         {"group": group, "positions": count, "dry_run": dry_run},
         output,
     )

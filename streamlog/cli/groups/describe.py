@@ -8,19 +8,19 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 
-from streamlog.cli.completion import GroupName
-from streamlog.cli.groups.rows import as_csv, as_text, row_of
-from streamlog.cli.groups.screens import GroupScreen, draw_list
-from streamlog.cli.names import NO_GROUPS
-from streamlog.cli.output import Output, OutputOption, echo, say, show
-from streamlog.cli.transactions.holds import find_holds, holds_field
-from streamlog.cli.watching import Interval, Number, Watch, watch
+from streamlog.cli.completion import GroupArgument
+from streamlog.cli.groups.rows import group_as_csv, group_as_text, group_row
+from streamlog.cli.groups.screens import GroupScreen, make_list_renderer
+from streamlog.cli.names import NO_GROUPS_HINT
+from streamlog.cli.output import OutputFormat, OutputOption, echo, print_result, print_rows
+from streamlog.cli.transactions.holds import blocking_transactions_field, find_blocking_transactions
+from streamlog.cli.watching import IntervalOption, RefreshCountOption, WatchFlag, watch
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 
 if TYPE_CHECKING:
     from streamlog.client import Admin, GroupDescription, GroupListing
 
-DESCRIBED_AT_ONCE: Final = 8
+CONCURRENT_DESCRIBES_MAX: Final = 8
 
 
 class DescribeOutput(StrEnum):
@@ -37,26 +37,28 @@ async def list_groups(
         bool,
         typer.Option("--lag", help="Also show the lag. This needs an extra request per group."),
     ] = False,
-    watched: Watch = False,
-    interval: Interval = 2,
-    number: Number = None,
-    output: OutputOption = Output.TABLE,
+    watched: WatchFlag = False,
+    interval: IntervalOption = 2,
+    number: RefreshCountOption = None,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """List consumer groups.
 
     A group is EMPTY when it has no members. Its committed offsets are then kept for a limited time.
     It is RECONCILING while partitions move between members, and STABLE otherwise.
     """
-    _check_watch(watched, number)
+    _check_watch_options(watched, number)
 
-    async def look() -> list[dict[str, Any]]:
+    async def fetch_rows() -> list[dict[str, Any]]:
         listed = await admin.list_groups()
         if not lag:
-            return [_row(each) for each in listed]
-        limit = asyncio.Semaphore(DESCRIBED_AT_ONCE)
-        found = await asyncio.gather(*(_described(admin, each.name, limit) for each in listed))
+            return [_listing_row(each) for each in listed]
+        limit = asyncio.Semaphore(CONCURRENT_DESCRIBES_MAX)
+        found = await asyncio.gather(
+            *(_describe_if_available(admin, each.name, limit) for each in listed)
+        )
         return [
-            _row(each)
+            _listing_row(each)
             | {
                 "lag_records": group and group.lag_records,
                 "lag_seconds": group and group.lag_seconds,
@@ -66,24 +68,26 @@ async def list_groups(
         ]
 
     if watched:
-        await watch(look, draw_list(output), interval, output, number=number)
+        await watch(fetch_rows, make_list_renderer(output), interval, output, number=number)
     else:
-        show(await look(), output, none=NO_GROUPS)
+        print_rows(await fetch_rows(), output, none=NO_GROUPS_HINT)
 
 
-def _row(each: GroupListing) -> dict[str, Any]:
+def _listing_row(listing: GroupListing) -> dict[str, Any]:
     return {
-        "group": each.name,
-        "phase": each.phase.value,
-        "members": each.member_count,
-        "positions": each.offset_count,
-        "assignor": each.assignor or None,
-        "epoch": each.epoch,
-        "coordinator": each.coordinator_node_id,
+        "group": listing.name,
+        "phase": listing.phase.value,
+        "members": listing.member_count,
+        "positions": listing.offset_count,
+        "assignor": listing.assignor or None,
+        "epoch": listing.epoch,
+        "coordinator": listing.coordinator_node_id,
     }
 
 
-async def _described(admin: Admin, name: str, limit: asyncio.Semaphore) -> GroupDescription | None:
+async def _describe_if_available(
+    admin: Admin, name: str, limit: asyncio.Semaphore
+) -> GroupDescription | None:
     """Describe a consumer group. Return None if it is gone or its coordinator does not answer."""
     from streamlog.client import ClientError, GroupUnknown
 
@@ -98,12 +102,12 @@ async def _described(admin: Admin, name: str, limit: asyncio.Semaphore) -> Group
             raise
 
 
-async def describe(
+async def describe_group(
     admin: Admin,
-    group: GroupName,
-    watched: Watch = False,
-    interval: Interval = 2,
-    number: Number = None,
+    group: GroupArgument,
+    watched: WatchFlag = False,
+    interval: IntervalOption = 2,
+    number: RefreshCountOption = None,
     output: Annotated[
         DescribeOutput,
         typer.Option(
@@ -121,25 +125,29 @@ async def describe(
     With --watch, the command keeps showing the lag and its change per second, with the largest lag
     first.
     """
-    _check_watch(watched, number)
+    _check_watch_options(watched, number)
     if output is DescribeOutput.CSV:
         if watched:
             raise CommandFailed(
                 "--watch works with -o table and -o json, not with -o csv", EXIT_USAGE
             )
-        echo(as_csv(await admin.describe_group(group)), nl=False)
+        echo(group_as_csv(await admin.describe_group(group)), nl=False)
         return
-    form = Output(output.value)
+    form = OutputFormat(output.value)
     if watched:
         screen = GroupScreen(form)
         await watch(lambda: admin.describe_group(group), screen.draw, interval, form, number=number)
     else:
         described = await admin.describe_group(group)
         behind = {(p.topic, p.partition) for p in described.partitions if p.lag_records != 0}
-        holds = await find_holds(admin, lambda *pair: pair in behind, group)
-        say(as_text(described, holds), row_of(described) | holds_field(holds), form)
+        holds = await find_blocking_transactions(admin, lambda *pair: pair in behind, group)
+        print_result(
+            group_as_text(described, holds),
+            group_row(described) | blocking_transactions_field(holds),
+            form,
+        )
 
 
-def _check_watch(watched: bool, number: int | None) -> None:
+def _check_watch_options(watched: bool, number: int | None) -> None:
     if number is not None and not watched:
         raise CommandFailed("-n needs --watch", EXIT_USAGE)

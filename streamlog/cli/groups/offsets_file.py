@@ -19,18 +19,18 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Final
 
-from streamlog.cli.places import Offsets
+from streamlog.cli.places import OffsetsByPartition
 from streamlog.files.small_files import UnusableFile, decode_text
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
-from streamlog.model.csv_escaping import TEXT_MARK
-from streamlog.model.places import OFFSET_MAX
+from streamlog.model.csv_escaping import TEXT_PREFIX
+from streamlog.model.position_specs import OFFSET_MAX
 
 FILE_BYTES_MAX: Final = 64 * 1024 * 1024
 COLUMNS: Final = ("topic", "partition", "offset")
 STANDARD_INPUT: Final = "-"
 
 
-def read_offsets(path: str) -> Offsets:
+def read_offsets(path: str) -> OffsetsByPartition:
     """Read offsets by topic and partition from a file, or from standard input if `path` is `-`.
 
     Raises CommandFailed with the location of the problem.
@@ -45,47 +45,47 @@ def read_offsets(path: str) -> Offsets:
     except OSError as error:
         raise CommandFailed(f"{where}: {error.strerror or error}", EXIT_USAGE) from error
     if len(data) > FILE_BYTES_MAX:
-        raise _wrong(where, f"larger than {FILE_BYTES_MAX} bytes")
+        raise _file_error(where, f"larger than {FILE_BYTES_MAX} bytes")
     try:
         text = decode_text(data)
     except UnusableFile as error:
-        raise _wrong(where, f"it {error}") from error
+        raise _file_error(where, f"it {error}") from error
     return parse_offsets(text, where)
 
 
-def parse_offsets(text: str, where: str) -> Offsets:
+def parse_offsets(text: str, where: str) -> OffsetsByPartition:
     """Parse JSON or CSV text into offsets. `where` names the source in error messages."""
     if not text.strip():
-        raise _wrong(where, "it is empty")
+        raise _file_error(where, "it is empty")
     is_json = text.lstrip()[0] in "[{"
-    found: Offsets = {}
-    for place, row in _from_json(text, where) if is_json else _from_csv(text, where):
-        pair, offset = _position(f"{where} {place}", row)
+    found: OffsetsByPartition = {}
+    for place, row in _json_rows(text, where) if is_json else _csv_rows(text, where):
+        pair, offset = _parse_row(f"{where} {place}", row)
         if offset is None:
             continue
         if pair in found:
-            raise _wrong(f"{where} {place}", f"{pair[0]}/{pair[1]} appears twice")
+            raise _file_error(f"{where} {place}", f"{pair[0]}/{pair[1]} appears twice")
         found[pair] = offset
     if not found:
-        raise _wrong(where, "it contains no offsets")
+        raise _file_error(where, "it contains no offsets")
     return found
 
 
-def _from_json(text: str, where: str) -> Iterator[tuple[str, dict[str, Any]]]:
+def _json_rows(text: str, where: str) -> Iterator[tuple[str, dict[str, Any]]]:
     try:
         content = json.loads(text)
     except (ValueError, RecursionError) as error:
-        raise _wrong(where, f"invalid JSON: {error}") from error
+        raise _file_error(where, f"invalid JSON: {error}") from error
     rows = content.get("partitions") if isinstance(content, dict) else content
     if not isinstance(rows, list):
-        raise _wrong(where, "neither a list of offsets nor an object with 'partitions'")
+        raise _file_error(where, "neither a list of offsets nor an object with 'partitions'")
     for number, row in enumerate(rows, start=1):
         if not isinstance(row, dict):
-            raise _wrong(f"{where} entry {number}", "not an object")
+            raise _file_error(f"{where} entry {number}", "not an object")
         yield f"entry {number}", row
 
 
-def _from_csv(text: str, where: str) -> Iterator[tuple[str, dict[str, Any]]]:
+def _csv_rows(text: str, where: str) -> Iterator[tuple[str, dict[str, Any]]]:
     reader = csv.reader(text.splitlines())
     columns: list[str] | None = None
     try:
@@ -93,40 +93,41 @@ def _from_csv(text: str, where: str) -> Iterator[tuple[str, dict[str, Any]]]:
             line = f"line {reader.line_num}"
             if not any(cell.strip() for cell in cells) or cells[0].lstrip().startswith("#"):
                 continue
-            values = [cell.strip().removeprefix(TEXT_MARK) for cell in cells]
+            values = [cell.strip().removeprefix(TEXT_PREFIX) for cell in cells]
             if columns is None:
                 columns = [value.lower() for value in values]
                 if set(COLUMNS) <= set(columns):
                     continue
                 columns = list(COLUMNS)
             if len(values) < len(COLUMNS):
-                raise _wrong(f"{where} {line}", "expected topic,partition,offset")
+                raise _file_error(f"{where} {line}", "expected topic,partition,offset")
             yield line, dict(zip(columns, values, strict=False))
     except csv.Error as error:
-        raise _wrong(where, f"invalid CSV: {error}") from error
+        raise _file_error(where, f"invalid CSV: {error}") from error
 
 
-def _position(place: str, row: dict[str, Any]) -> tuple[tuple[str, int], int | None]:
+def _parse_row(place: str, row: dict[str, Any]) -> tuple[tuple[str, int], int | None]:
     """Return the (topic, partition) of one row and its offset, which is None if the row has none."""
-    topic, offset = row.get("topic"), row.get("offset")
-    partition = _number(row.get("partition"))
+    topic = row.get("topic")
+    offset = row.get("offset")
+    partition = _parse_whole_number(row.get("partition"))
     if not isinstance(topic, str) or not topic:
-        raise _wrong(place, f"the topic is {topic!r}")
+        raise _file_error(place, f"the topic is {topic!r}")
     if partition is None:
-        raise _wrong(
+        raise _file_error(
             place, f"the partition is {row.get('partition')!r}, which is not a whole number"
         )
     if offset is None or offset in {"", "-"}:
         return (topic, partition), None
-    number = _number(offset)
+    number = _parse_whole_number(offset)
     if number is None or number > OFFSET_MAX:
-        raise _wrong(
+        raise _file_error(
             place, f"the offset is {offset!r}, which is not a whole number from 0 to {OFFSET_MAX}"
         )
     return (topic, partition), number
 
 
-def _number(value: object) -> int | None:
+def _parse_whole_number(value: object) -> int | None:
     if isinstance(value, int) and not isinstance(value, bool):
         return value if value >= 0 else None
     if isinstance(value, str) and re.fullmatch(r"[0-9]{1,19}", value):
@@ -134,5 +135,5 @@ def _number(value: object) -> int | None:
     return None
 
 
-def _wrong(where: str, what: str) -> CommandFailed:
+def _file_error(where: str, what: str) -> CommandFailed:
     return CommandFailed(f"{where}: {what}", EXIT_USAGE)

@@ -8,43 +8,50 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from streamlog.cli.completion import GroupName
-from streamlog.cli.groups.delete import STOP_MEMBERS
+from streamlog.cli.completion import GroupArgument
+from streamlog.cli.groups.delete import STOP_MEMBERS_ADVICE
 from streamlog.cli.groups.offsets_file import read_offsets
-from streamlog.cli.operators.waiting import advised
-from streamlog.cli.options import DryRun
-from streamlog.cli.output import Output, OutputOption, counted, note, say, table
+from streamlog.cli.operators.waiting import with_error_advice
+from streamlog.cli.options import DryRunFlag
+from streamlog.cli.output import (
+    OutputFormat,
+    OutputOption,
+    format_count,
+    format_table,
+    print_note,
+    print_result,
+)
 from streamlog.cli.places import (
-    Bounds,
-    Offsets,
-    Pair,
-    Topics,
-    bounds_of,
-    offsets_at,
+    BoundsByPartition,
+    OffsetsByPartition,
+    PartitionKey,
+    TopicPartitionsOption,
+    fetch_log_bounds,
     parse_topics,
+    resolve_offsets,
 )
 from streamlog.cli.records.positions import parse_place
-from streamlog.cli.target import Target
+from streamlog.cli.target import TargetCluster
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
-from streamlog.model.places import OFFSET_MAX, PLACES, clipped
-from streamlog.model.text import first_of
-from streamlog.tools.records.selection import pairs_of
+from streamlog.model.position_specs import OFFSET_MAX, POSITION_FORMS_HELP, clamp_offset
+from streamlog.model.text import join_first_few
+from streamlog.tools.records.selection import selected_partitions
 
 if TYPE_CHECKING:
     from streamlog.client import Admin, GroupPartitionLag
 
 
-async def reset(
+async def reset_offsets(
     admin: Admin,
-    target: Target,
-    group: GroupName,
-    topics: Topics = None,
+    target: TargetCluster,
+    group: GroupArgument,
+    topics: TopicPartitionsOption = None,
     to: Annotated[
         str | None,
         typer.Option(
             "--to",
             metavar="PLACE",
-            help=f"Move to this position: {PLACES}.",
+            help=f"Move to this position: {POSITION_FORMS_HELP}.",
         ),
     ] = None,
     shift: Annotated[
@@ -80,8 +87,8 @@ async def reset(
             help="Apply the change. Without this option it is only shown.",
         ),
     ] = False,
-    dry_run: DryRun = False,
-    output: OutputOption = Output.TABLE,
+    dry_run: DryRunFlag = False,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Set committed offsets, to reread or skip records.
 
@@ -95,7 +102,7 @@ async def reset(
 
     To undo a reset, save its -o json output and pass that to --from-file.
     """
-    from streamlog.client.operate.places import planned
+    from streamlog.client.operate.places import plan_offset_reset
 
     execute = execute and not dry_run
     options = {"--to": to, "--shift": shift, "--from-file": from_file}
@@ -115,8 +122,12 @@ async def reset(
     by = None if shift is None else parse_shift(shift)
     in_file = None if from_file is None else read_offsets(from_file)
 
-    known = await _partitions_of(admin, group, create=create)
-    pairs = await pairs_of(admin, choices) if choices else [(p.topic, p.partition) for p in known]
+    known = await _fetch_group_partitions(admin, group, create=create)
+    pairs = (
+        await selected_partitions(admin, choices)
+        if choices
+        else [(p.topic, p.partition) for p in known]
+    )
     if in_file is not None:
         pairs = [pair for pair in in_file if not choices or pair in pairs]
     if not pairs:
@@ -124,23 +135,23 @@ async def reset(
             f"there is nothing to set: {group} has no committed offsets or subscriptions "
             "there; name topics with --topic"
         )
-    bounds = await bounds_of(admin, pairs)
-    wanted: Offsets
+    bounds = await fetch_log_bounds(admin, pairs)
+    wanted: OffsetsByPartition
     if by is not None:
-        wanted = shifted(known, pairs, by)
+        wanted = shifted_offsets(known, pairs, by)
     elif place is not None:
-        wanted = await offsets_at(admin, target, place, bounds)
+        wanted = await resolve_offsets(admin, target, place, bounds)
     else:
         wanted = {pair: in_file[pair] for pair in pairs} if in_file else {}
     if by is None:
-        refuse_outside(wanted, bounds)
-    elif limited := sum(clipped(at, bounds[pair]) != at for pair, at in wanted.items()):
-        note(
+        refuse_out_of_range(wanted, bounds)
+    elif limited := sum(clamp_offset(at, bounds[pair]) != at for pair, at in wanted.items()):
+        print_note(
             "the shift is limited by the start or end of the log in "
-            f"{counted(limited, 'partition')}"
+            f"{format_count(limited, 'partition')}"
         )
 
-    rows = planned(known, bounds, wanted)
+    rows = plan_offset_reset(known, bounds, wanted)
     changes = {
         (row["topic"], row["partition"]): row["new_offset"]
         for row in rows
@@ -148,12 +159,12 @@ async def reset(
     }
     epoch = None
     if changes and execute:
-        epoch = await _apply(admin, group, changes, create=create)
-    summary = f"{'set' if execute else 'would set'} {counted(len(changes), 'committed offset')} of {group}"
+        epoch = await _set_offsets(admin, group, changes, create=create)
+    summary = f"{'set' if execute else 'would set'} {format_count(len(changes), 'committed offset')} of {group}"
     if not changes:
         summary = f"{group} is there already"
-    say(
-        "\n".join([*([table(rows)] if rows else []), summary]),
+    print_result(
+        "\n".join([*([format_table(rows)] if rows else []), summary]),
         {
             "group": group,
             "dry_run": not execute,
@@ -176,7 +187,9 @@ def parse_shift(text: str) -> int:
     return int(text)
 
 
-async def _partitions_of(admin: Admin, group: str, *, create: bool) -> Iterable[GroupPartitionLag]:
+async def _fetch_group_partitions(
+    admin: Admin, group: str, *, create: bool
+) -> Iterable[GroupPartitionLag]:
     """Return the partitions that the consumer group subscribes to or has offsets for.
 
     With `create`, a missing group has no partitions instead of being an error.
@@ -191,39 +204,41 @@ async def _partitions_of(admin: Admin, group: str, *, create: bool) -> Iterable[
         raise
 
 
-def shifted(known: Iterable[GroupPartitionLag], pairs: Iterable[Pair], by: int) -> Offsets:
+def shifted_offsets(
+    known: Iterable[GroupPartitionLag], pairs: Iterable[PartitionKey], by: int
+) -> OffsetsByPartition:
     """Return the committed offsets moved by `by`. Partitions without one are skipped."""
     from streamlog.client.operate.places import committed_offsets
 
     committed = committed_offsets(known)
     without = [pair for pair in pairs if pair not in committed]
     if without:
-        note(
-            f"skipped {counted(len(without), 'partition')} without a committed "
+        print_note(
+            f"skipped {format_count(len(without), 'partition')} without a committed "
             f"offset, such as {without[0][0]}/{without[0][1]}"
         )
     return {pair: committed[pair] + by for pair in pairs if pair in committed}
 
 
-def refuse_outside(wanted: Offsets, bounds: Bounds) -> None:
+def refuse_out_of_range(wanted: OffsetsByPartition, bounds: BoundsByPartition) -> None:
     """Raise CommandFailed if any offset is outside its log."""
-    from streamlog.client.operate.places import outside
+    from streamlog.client.operate.places import describe_out_of_range
 
-    if refused := outside(wanted, bounds):
-        raise CommandFailed(f"out of range: offset {first_of(refused)}; nothing was changed")
+    if refused := describe_out_of_range(wanted, bounds):
+        raise CommandFailed(f"out of range: offset {join_first_few(refused)}; nothing was changed")
 
 
-async def _apply(
+async def _set_offsets(
     admin: Admin, group: str, changes: dict[tuple[str, int], int], *, create: bool
 ) -> int:
     """Set the offsets, and return the group's epoch. Raises CommandFailed or ClientError."""
     from streamlog.client import ClientError
 
-    with advised():
+    with with_error_advice():
         try:
             return await admin.reset_group_offsets(group, changes, create=create)
         except ClientError as error:
             # Staged offsets have the same reason, with their own advice and no count of members.
             if error.reason == "GROUP_NOT_EMPTY" and "value" in error.metadata:
-                raise CommandFailed(f"{error}; {STOP_MEMBERS}") from error
+                raise CommandFailed(f"{error}; {STOP_MEMBERS_ADVICE}") from error
             raise

@@ -10,11 +10,18 @@ from dataclasses import asdict
 from typing import TYPE_CHECKING, Any, Final
 
 from streamlog.cli.escaping import printable
-from streamlog.cli.output import Cell, counted, duration_text, partitions_text, table, time_text
-from streamlog.cli.transactions.holds import Hold
-from streamlog.model.csv_escaping import csv_cell
-from streamlog.model.text import records_text
-from streamlog.tools.doctor.stalls import NOT_KNOWN, stall_of, transaction_remark
+from streamlog.cli.output import (
+    Cell,
+    format_count,
+    format_duration,
+    format_table,
+    partitions_text,
+    time_text,
+)
+from streamlog.cli.transactions.holds import BlockingTransaction
+from streamlog.model.csv_escaping import escape_csv_cell
+from streamlog.model.text import format_record_count
+from streamlog.tools.doctor.stalls import UNKNOWN_CAUSE_TEXT, find_stall, transaction_remark
 
 if TYPE_CHECKING:
     from streamlog.client import GroupDescription, GroupMember, GroupPartitionLag, TopicPartition
@@ -32,12 +39,12 @@ PARTITION_COLUMNS: Final = (
 )
 
 
-def _named(pairs: Iterable[TopicPartition]) -> Cell:
+def _partitions_cell(pairs: Iterable[TopicPartition]) -> Cell:
     """Return a cell of partitions. JSON lists each one separately, as in "orders/0"."""
     return Cell([f"{topic}/{partition}" for topic, partition in pairs], partitions_text(pairs))
 
 
-def row_of(group: GroupDescription) -> dict[str, Any]:
+def group_row(group: GroupDescription) -> dict[str, Any]:
     """Return the full description of a group, which `group reset --from-file` can read."""
     return {
         "group": group.name,
@@ -51,7 +58,7 @@ def row_of(group: GroupDescription) -> dict[str, Any]:
         "empty_since_ms": group.empty_since_ms,
         "members": [_member_row(member) for member in group.members],
         "partitions": [partition_row(each) for each in group.partitions],
-        "unowned": _named(group.unowned),
+        "unowned": _partitions_cell(group.unowned),
         "findings": [
             {
                 "kind": each.kind,
@@ -76,7 +83,7 @@ def row_of(group: GroupDescription) -> dict[str, Any]:
 
 
 def _member_row(member: GroupMember) -> dict[str, Any]:
-    idle = duration_text(member.idle_ms) if member.assigned else None
+    idle = format_duration(member.idle_ms) if member.assigned else None
     return {
         "member": member.member_id,
         "instance": member.instance_id or None,
@@ -91,45 +98,45 @@ def _member_row(member: GroupMember) -> dict[str, Any]:
         "topics": list(member.topics),
         "pattern": member.pattern or None,
         "missing_topics": list(member.missing_topics),
-        "assigned": _named(member.assigned),
-        "revoking": _named(member.revoking),
-        "target": _named(member.target),
+        "assigned": _partitions_cell(member.assigned),
+        "revoking": _partitions_cell(member.revoking),
+        "target": _partitions_cell(member.target),
         "held": [asdict(each) for each in member.held],
         "session_timeout_ms": member.session_timeout_ms,
         "rebalance_timeout_ms": member.rebalance_timeout_ms,
     }
 
 
-def partition_row(each: GroupPartitionLag) -> dict[str, Any]:
+def partition_row(partition: GroupPartitionLag) -> dict[str, Any]:
     """Return the row that shows a consumer group's progress in one partition."""
-    committed = each.committed
+    committed = partition.committed
     return {
-        "topic": each.topic,
-        "partition": each.partition,
-        "member": each.member_id or None,
+        "topic": partition.topic,
+        "partition": partition.partition,
+        "member": partition.member_id or None,
         "offset": None if committed is None else committed.offset,
-        "start": each.start_offset,
-        "end": each.end_offset,
-        "lag_records": each.lag_records,
-        "lag_seconds": each.lag_seconds,
+        "start": partition.start_offset,
+        "end": partition.end_offset,
+        "lag_records": partition.lag_records,
+        "lag_seconds": partition.lag_seconds,
         "committed_at_ms": None if committed is None else committed.committed_at_ms,
         "metadata": "" if committed is None else committed.metadata,
     }
 
 
-def as_csv(group: GroupDescription) -> str:
+def group_as_csv(group: GroupDescription) -> str:
     """Return CSV with a header and one line per partition, for `group reset --from-file`."""
     text = io.StringIO()
     writer = csv.DictWriter(text, CSV_COLUMNS, extrasaction="ignore", lineterminator="\n")
     writer.writeheader()
     for row in map(partition_row, group.partitions):
-        writer.writerow({name: csv_cell(value) for name, value in row.items()})
+        writer.writerow({name: escape_csv_cell(value) for name, value in row.items()})
     return text.getvalue()
 
 
 def headline(group: GroupDescription) -> str:
     """Return two lines that summarize the consumer group's state and lag."""
-    first = f"{group.name}: {group.phase.value}, {counted(len(group.members), 'member')}"
+    first = f"{group.name}: {group.phase.value}, {format_count(len(group.members), 'member')}"
     if group.protocol_type:
         first += f", Kafka's classic protocol ({group.protocol_type})"
     if group.assignor:
@@ -146,55 +153,55 @@ def lag_line(group: GroupDescription) -> str:
         return "lag: not known" if group.partitions else "lag: it has read nothing"
     line = "lag: none"
     if group.lag_records:
-        line = f"lag: {records_text(group.lag_records, group.lag_is_upper_bound)}, the oldest unread for"
-        line += f" {duration_text((group.lag_seconds or 0) * 1_000)}"
+        line = f"lag: {format_record_count(group.lag_records, group.lag_is_upper_bound)}, the oldest unread for"
+        line += f" {format_duration((group.lag_seconds or 0) * 1_000)}"
     if unknown := sum(each.lag_records is None for each in group.partitions):
-        line += f", {counted(unknown, 'partition')} not known"
-    if beyond := sum(map(_is_beyond, group.partitions)):
-        line += f", {counted(beyond, 'committed offset')} beyond the end of the log"
+        line += f", {format_count(unknown, 'partition')} not known"
+    if beyond := sum(map(_is_beyond_log_end, group.partitions)):
+        line += f", {format_count(beyond, 'committed offset')} beyond the end of the log"
     return line
 
 
-def _is_beyond(each: GroupPartitionLag) -> bool:
+def _is_beyond_log_end(partition: GroupPartitionLag) -> bool:
     """Return whether the committed offset is beyond the log's end, as after recreating a topic."""
     return (
-        each.committed is not None
-        and each.end_offset is not None
-        and each.committed.offset > each.end_offset
+        partition.committed is not None
+        and partition.end_offset is not None
+        and partition.committed.offset > partition.end_offset
     )
 
 
-def finding_lines(group: GroupDescription, holds: Sequence[Hold] = ()) -> list[str]:
+def finding_lines(group: GroupDescription, holds: Sequence[BlockingTransaction] = ()) -> list[str]:
     """Return one line for each problem of the consumer group."""
     lines = []
     for each in group.findings:
         whom = f"{each.member_id} " if each.member_id else ""
-        lasting = f" for {duration_text(each.for_ms)}" if each.for_ms else ""
+        lasting = f" for {format_duration(each.for_ms)}" if each.for_ms else ""
         lines.append(f"! {each.kind}: {whom}{printable(each.detail)}{lasting}")
-    stall = stall_of(group, time.time_ns() // 1_000_000)
+    stall = find_stall(group, time.time_ns() // 1_000_000)
     lines += [f"! {'stuck' if each.is_cause else 'slow'}: {each.text}" for each in stall.holdings]
     if stall.is_stuck and stall.cause is None:
-        lines.append(f"! stuck: {NOT_KNOWN}")
-    lines += [each.line for each in holds]
+        lines.append(f"! stuck: {UNKNOWN_CAUSE_TEXT}")
+    lines += [each.warning_line for each in holds]
     if remark := transaction_remark(group, {name for each in holds for name in each.partitions}):
         lines.append(f"! held: {remark}; see 'streamlog transaction list'")
     return lines + [
         f"! beyond_end: {each.topic}/{each.partition} is read from {each.committed.offset} on, and its"
         f" log ends at {each.end_offset}; 'streamlog group reset' moves the group"
         for each in group.partitions
-        if each.committed is not None and _is_beyond(each)
+        if each.committed is not None and _is_beyond_log_end(each)
     ]
 
 
-def as_text(group: GroupDescription, holds: Sequence[Hold] = ()) -> str:
+def group_as_text(group: GroupDescription, holds: Sequence[BlockingTransaction] = ()) -> str:
     """Return the full description of a consumer group as text."""
-    row = row_of(group)
+    row = group_row(group)
     parts = [headline(group), "\n".join(finding_lines(group, holds))]
     if row["members"]:
-        parts.append(table(row["members"], MEMBER_COLUMNS))
+        parts.append(format_table(row["members"], MEMBER_COLUMNS))
     if row["partitions"]:
-        parts.append(table(row["partitions"], PARTITION_COLUMNS))
+        parts.append(format_table(row["partitions"], PARTITION_COLUMNS))
     if row["rebalances"]:
         columns = ["at_ms", "epoch", "cause", "member", "detail"]
-        parts.append(table(row["rebalances"][::-1], columns))
+        parts.append(format_table(row["rebalances"][::-1], columns))
     return "\n\n".join(filter(None, parts))

@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING, Any, Final
 from streamlog.cli.groups.rows import (
     PARTITION_COLUMNS,
     finding_lines,
+    group_row,
     headline,
     partition_row,
-    row_of,
 )
-from streamlog.cli.output import Output, json_line, log_words, table, time_text
+from streamlog.cli.output import OutputFormat, format_log_fields, format_table, json_line, time_text
 
 if TYPE_CHECKING:
     from streamlog.client import GroupDescription
@@ -23,26 +23,28 @@ LINES_MIN: Final = 5
 Rows = list[dict[str, Any]]
 
 
-def _rows_that_fit(rows: Rows, room: int, columns: list[str] | None = None) -> str:
+def _truncated_table(rows: Rows, room: int, columns: list[str] | None = None) -> str:
     room = max(LINES_MIN, room)
     more = f"\nand {len(rows) - room} more" if len(rows) > room else ""
-    return table(rows[:room], columns) + more
+    return format_table(rows[:room], columns) + more
 
 
-def draw_list(output: Output, kind: str = "group") -> Callable[[Rows, float, int | None], str]:
-    """Return a `watching.Draw` for a list of consumer groups, or of another `kind` of object."""
+def make_list_renderer(
+    output: OutputFormat, kind: str = "group"
+) -> Callable[[Rows, float, int | None], str]:
+    """Return a `watching.Renderer` for a list of consumer groups, or of another `kind` of object."""
 
     def draw(rows: Rows, at_s: float, height: int | None) -> str:
         stamp = time_text(int(at_s * 1_000))
-        if output is Output.JSON:
+        if output is OutputFormat.JSON:
             return json_line({"at": stamp, f"{kind}s": rows})
         if height is None:
             lines = [
-                f"{stamp} {row[kind]} {log_words({k: row[k] for k in row if k != kind})}"
+                f"{stamp} {row[kind]} {format_log_fields({k: row[k] for k in row if k != kind})}"
                 for row in rows
             ]
             return "\n".join(lines or [f"{stamp} no {kind}s"])
-        shown = _rows_that_fit(rows, height - 4) if rows else f"no {kind}s"
+        shown = _truncated_table(rows, height - 4) if rows else f"no {kind}s"
         return f"{stamp}  Ctrl-C ends\n\n{shown}"
 
     return draw
@@ -51,18 +53,18 @@ def draw_list(output: Output, kind: str = "group") -> Callable[[Rows, float, int
 class GroupScreen:
     """Draws one consumer group, largest lag first. It keeps the previous lags to compute rates."""
 
-    def __init__(self, output: Output) -> None:
+    def __init__(self, output: OutputFormat) -> None:
         self._output = output
-        self._before: tuple[float, dict[tuple[str, int], int]] = (0.0, {})
+        self._previous_lags: tuple[float, dict[tuple[str, int], int]] = (0.0, {})
 
     def draw(self, group: GroupDescription, at_s: float, height: int | None) -> str:
-        """Render one refresh. This method is a `watching.Draw`."""
+        """Render one refresh. This method is a `watching.Renderer`."""
         stamp = time_text(int(at_s * 1_000))
-        if self._output is Output.JSON:
-            return json_line({"at": stamp, **row_of(group)})
-        rates = self._rates(group, at_s)
+        if self._output is OutputFormat.JSON:
+            return json_line({"at": stamp, **group_row(group)})
+        rates = self._update_lag_rates(group, at_s)
         if height is None:
-            return "\n".join(_lines(group, stamp, rates))
+            return "\n".join(_log_lines(group, stamp, rates))
         findings = finding_lines(group)
         head = [f"{stamp}  Ctrl-C ends", *headline(group).splitlines(), *findings[:LINES_MIN]]
         if len(findings) > LINES_MIN:
@@ -78,17 +80,19 @@ class GroupScreen:
         shown = "\n".join(head)
         if rows:
             columns = [*PARTITION_COLUMNS, "change"]
-            shown += f"\n\n{_rows_that_fit(rows, height - len(head) - 3, columns)}"
+            shown += f"\n\n{_truncated_table(rows, height - len(head) - 3, columns)}"
         return shown
 
-    def _rates(self, group: GroupDescription, at_s: float) -> dict[tuple[str, int], float]:
+    def _update_lag_rates(
+        self, group: GroupDescription, at_s: float
+    ) -> dict[tuple[str, int], float]:
         """Return each partition's change of lag in offsets per second. Falling lag is negative."""
         lags = {
             (each.topic, each.partition): each.lag_records
             for each in group.partitions
             if each.lag_records is not None
         }
-        (before_s, before), self._before = self._before, (at_s, lags)
+        (before_s, before), self._previous_lags = self._previous_lags, (at_s, lags)
         return {
             pair: (lag - before[pair]) / (at_s - before_s)
             for pair, lag in lags.items()
@@ -96,7 +100,9 @@ class GroupScreen:
         }
 
 
-def _lines(group: GroupDescription, stamp: str, rates: dict[tuple[str, int], float]) -> list[str]:
+def _log_lines(
+    group: GroupDescription, stamp: str, rates: dict[tuple[str, int], float]
+) -> list[str]:
     """Return a log line for the consumer group, and one for each partition that lags."""
     about = {
         "members": len(group.members),
@@ -105,10 +111,12 @@ def _lines(group: GroupDescription, stamp: str, rates: dict[tuple[str, int], flo
         "change": _rate_text(sum(rates.values())) if rates else None,
         "findings": len(group.findings),
     }
-    lines = [f"{stamp} {group.name} {group.phase.value} {log_words(about)}"]
+    lines = [f"{stamp} {group.name} {group.phase.value} {format_log_fields(about)}"]
     for row in map(partition_row, group.partitions):
         if row["lag_records"]:
-            words = log_words({key: row[key] for key in ("lag_records", "lag_seconds", "member")})
+            words = format_log_fields(
+                {key: row[key] for key in ("lag_records", "lag_seconds", "member")}
+            )
             lines.append(f"{stamp} {group.name} {row['topic']}/{row['partition']} {words}")
     return lines
 

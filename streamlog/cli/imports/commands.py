@@ -9,15 +9,15 @@ from typing import Annotated, Final
 
 import typer
 
-from streamlog.cli.command import Command, Group
+from streamlog.cli.command import CliCommand, CommandGroup
 from streamlog.cli.completion import complete_settings
 from streamlog.cli.escaping import printable_lines
 from streamlog.cli.imports.rabbitmq import RABBITMQ
-from streamlog.cli.options import DryRun, replicas_option
-from streamlog.cli.output import Output, OutputOption
-from streamlog.cli.remote import run
-from streamlog.cli.target import Target
-from streamlog.cli.topics.change import parse_pairs
+from streamlog.cli.options import DryRunFlag, replicas_option
+from streamlog.cli.output import OutputFormat, OutputOption
+from streamlog.cli.remote import run_command
+from streamlog.cli.target import TargetCluster
+from streamlog.cli.topics.change import parse_setting_pairs
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.internal_topics import is_internal
 from streamlog.model.settings.topic import TOPIC_SETTINGS
@@ -26,7 +26,7 @@ NOTES_REMEMBERED: Final = 20_000
 """How many notes are remembered, so that each is printed only once."""
 
 
-def kafka(
+def import_kafka(
     topics: Annotated[
         list[str], typer.Argument(metavar="TOPIC...", help="The Kafka topics to copy.")
     ],
@@ -97,10 +97,10 @@ def kafka(
             help="Continue even if other producers have written to the destination topic.",
         ),
     ] = False,
-    dry_run: DryRun = False,
-    output: OutputOption = Output.TABLE,
+    dry_run: DryRunFlag = False,
+    output: OutputOption = OutputFormat.TABLE,
     *,
-    target: Target,
+    target: TargetCluster,
 ) -> None:
     """Copy topics and consumer group offsets from Kafka.
 
@@ -130,7 +130,7 @@ def kafka(
     except ValueError as error:
         raise CommandFailed(str(error), EXIT_USAGE) from None
     from streamlog.cli.imports.report import run_import
-    from streamlog.tools.kafka_import.partition_copy import Tolerance
+    from streamlog.tools.kafka_import.partition_copy import ImportTolerance
     from streamlog.tools.kafka_import.session import ImportRequest
 
     @lru_cache(NOTES_REMEMBERED)
@@ -143,20 +143,20 @@ def kafka(
         security,
         topics=sorted(set(topics)),
         groups=sorted(set(groups or ())),
-        settings=parse_pairs(config or [], TOPIC_SETTINGS),
+        settings=parse_setting_pairs(config or [], TOPIC_SETTINGS),
         replication_factor=replication_factor,
-        tolerance=Tolerance(note, skip_deleted, skip_invalid, allow_mixed),
+        tolerance=ImportTolerance(note, skip_deleted, skip_invalid, allow_mixed),
     )
     work = run_import(request, target, dry_run=dry_run, follow=follow, finish=finish, output=output)
-    run(work, target)
+    run_command(work, target)
 
 
-IMPORT = Group(
+IMPORT = CommandGroup(
     "import",
     "Copy Kafka's topics or RabbitMQ's definitions.",
-    Command(
+    CliCommand(
         "kafka",
-        kafka,
+        import_kafka,
         "streamlog import kafka --from kafka1:9092 orders payments --dry-run",
         "streamlog import kafka --from kafka1:9093 --from-config client.properties orders",
         "streamlog import kafka --from kafka1:9092 orders payments --finish",

@@ -11,21 +11,29 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 
-from streamlog.cli.command import Command
+from streamlog.cli.command import CliCommand
 from streamlog.cli.confirm import confirm
-from streamlog.cli.options import DryRun, Yes
-from streamlog.cli.output import Output, OutputOption, counted, echo, note, say, table
-from streamlog.cli.remote import admin_of, run
-from streamlog.cli.target import Target
+from streamlog.cli.options import DryRunFlag, YesFlag
+from streamlog.cli.output import (
+    OutputFormat,
+    OutputOption,
+    echo,
+    format_count,
+    format_table,
+    print_note,
+    print_result,
+)
+from streamlog.cli.remote import new_admin_client, run_command
+from streamlog.cli.target import TargetCluster
 from streamlog.files.small_files import UnusableFile, read_bytes, read_stream
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.text import printable
-from streamlog.tools.rabbitmq_import.plan import KINDS, Plan
+from streamlog.tools.rabbitmq_import.plan import DEFINITION_KINDS, RabbitImportPlan
 
 if TYPE_CHECKING:
     from streamlog.tools.rabbitmq_import.definitions import Definitions
 
-SHOWN_MAX: Final = 50
+SUBJECTS_SHOWN_MAX: Final = 50
 """The most subjects that the text shows under one heading. The JSON output has all of them."""
 
 
@@ -36,8 +44,8 @@ class PolicyChoice(StrEnum):
     IGNORE = "ignore"
 
 
-def rabbitmq(
-    target: Target,
+def import_rabbitmq(
+    target: TargetCluster,
     file: Annotated[
         Path,
         typer.Argument(metavar="FILE", help="The exported definitions, or - for standard input."),
@@ -59,9 +67,9 @@ def rabbitmq(
     users: Annotated[
         bool, typer.Option("--users/--no-users", help="Also import users and their permissions.")
     ] = True,
-    dry_run: DryRun = False,
-    yes: Yes = False,
-    output: OutputOption = Output.TABLE,
+    dry_run: DryRunFlag = False,
+    yes: YesFlag = False,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Import RabbitMQ's exchanges, queues and users.
 
@@ -73,10 +81,12 @@ def rabbitmq(
     refuses a definition, or already has a different one.
     """
     from streamlog.tools.rabbitmq_import.importer import carry_out, compare
-    from streamlog.tools.rabbitmq_import.translation import plan_of
+    from streamlog.tools.rabbitmq_import.translation import build_import_plan
 
     applies = policies is PolicyChoice.APPLY
-    plan = plan_of(_read(file, vhost), applies_policies=applies, with_users=users)
+    plan = build_import_plan(
+        _read_definitions_file(file, vhost), applies_policies=applies, with_users=users
+    )
     if plan.has_policies and policies is None and not dry_run:
         raise CommandFailed(
             f"policies in {file} set TTLs, limits or dead-lettering; see them with --dry-run, and"
@@ -85,26 +95,32 @@ def rabbitmq(
         )
 
     async def work() -> None:
-        async with admin_of(target) as admin:
+        async with new_admin_client(target) as admin:
             await compare(admin, plan)
             if dry_run or not (new := sum(step.state == "new" for step in plan.steps)):
                 return
             if not yes:
-                echo(_text(plan, "new"), err=True)
-            await confirm(f"create {counted(new, 'definition')} at {target.bootstrap}?", yes=yes)
+                echo(_plan_as_text(plan, "new"), err=True)
+            await confirm(
+                f"create {format_count(new, 'definition')} at {target.bootstrap}?", yes=yes
+            )
             try:
                 await carry_out(admin, plan)
             except BaseException:
-                note("the import is incomplete; run the command again to finish it")
+                print_note("the import is incomplete; run the command again to finish it")
                 raise
 
-    run(work(), target)
-    say(_text(plan, "new" if dry_run else "created"), _content(plan) | {"dry_run": dry_run}, output)
+    run_command(work(), target)
+    print_result(
+        _plan_as_text(plan, "new" if dry_run else "created"),
+        _plan_as_json(plan) | {"dry_run": dry_run},
+        output,
+    )
     if failed := sum(step.state == "failed" for step in plan.steps):
-        raise CommandFailed(f"{counted(failed, 'definition')} cannot be created")
+        raise CommandFailed(f"{format_count(failed, 'definition')} cannot be created")
 
 
-def _read(file: Path, vhost: str | None) -> Definitions:
+def _read_definitions_file(file: Path, vhost: str | None) -> Definitions:
     from streamlog.tools.rabbitmq_import.definitions import FILE_BYTES_MAX, read_definitions
 
     try:
@@ -116,7 +132,7 @@ def _read(file: Path, vhost: str | None) -> Definitions:
         raise CommandFailed(f"{name} {error}", EXIT_USAGE) from error
 
 
-def _text(plan: Plan, state: str) -> str:
+def _plan_as_text(plan: RabbitImportPlan, state: str) -> str:
     sections = {
         "These would be created.": [step.label for step in plan.steps if step.state == "new"],
         **{explanation: list(subjects) for explanation, subjects in plan.remarks.items()},
@@ -124,18 +140,20 @@ def _text(plan: Plan, state: str) -> str:
     }
     parts = []
     for heading, subjects in sections.items():
-        lines = [f"  {printable(each)}" for each in subjects[:SHOWN_MAX]]
-        if len(subjects) > SHOWN_MAX:
-            lines.append(f"  and {len(subjects) - SHOWN_MAX:,} more, which -o json lists")
+        lines = [f"  {printable(each)}" for each in subjects[:SUBJECTS_SHOWN_MAX]]
+        if len(subjects) > SUBJECTS_SHOWN_MAX:
+            lines.append(f"  and {len(subjects) - SUBJECTS_SHOWN_MAX:,} more, which -o json lists")
         if lines:
             parts.append("\n".join([textwrap.fill(heading, 100, break_on_hyphens=False), *lines]))
     counts = Counter[tuple[str, str]]((each.kind, each.state) for each in plan.steps)
     states = state, "existing", "failed"
-    rows = [{"kind": kind, **{each: counts[kind, each] for each in states}} for kind in KINDS]
-    return "\n\n".join([*parts, table(rows)])
+    rows = [
+        {"kind": kind, **{each: counts[kind, each] for each in states}} for kind in DEFINITION_KINDS
+    ]
+    return "\n\n".join([*parts, format_table(rows)])
 
 
-def _content(plan: Plan) -> dict[str, Any]:
+def _plan_as_json(plan: RabbitImportPlan) -> dict[str, Any]:
     return {
         "definitions": [
             {"kind": e.kind, "subject": e.label, "state": e.state, "error": e.error}
@@ -145,9 +163,9 @@ def _content(plan: Plan) -> dict[str, Any]:
     }
 
 
-RABBITMQ = Command(
+RABBITMQ = CliCommand(
     "rabbitmq",
-    rabbitmq,
+    import_rabbitmq,
     "streamlog import rabbitmq definitions.json --dry-run",
     "streamlog import rabbitmq definitions.json --policies apply --yes",
     "streamlog import rabbitmq shop.json --vhost shop --no-users",

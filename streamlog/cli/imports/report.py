@@ -6,58 +6,67 @@ import sys
 import time
 from collections.abc import Sequence
 
-from streamlog.cli.output import Cell, Output, Row, counted, echo, say, table
-from streamlog.cli.progress import REPORT_INTERVAL_S, Progress
-from streamlog.cli.remote import policy
-from streamlog.cli.target import Target
-from streamlog.model.settings.setting import readable
+from streamlog.cli.output import (
+    Cell,
+    OutputFormat,
+    Row,
+    echo,
+    format_count,
+    format_table,
+    print_result,
+)
+from streamlog.cli.progress import REPORT_INTERVAL_S, ProgressDisplay
+from streamlog.cli.remote import command_call_policy
+from streamlog.cli.target import TargetCluster
+from streamlog.model.settings.setting import format_for_display
 from streamlog.model.settings.topic import TOPIC_SETTINGS, TopicConfig
 from streamlog.tools.kafka_import.checkpoints import checkpoint_topic
-from streamlog.tools.kafka_import.importer import Importer
-from streamlog.tools.kafka_import.session import ImportRequest, planned_import
-from streamlog.tools.kafka_import.topics import TopicPlan
+from streamlog.tools.kafka_import.importer import KafkaImporter
+from streamlog.tools.kafka_import.session import ImportRequest, plan_import
+from streamlog.tools.kafka_import.topics import TopicImportPlan
 
 
-class _Progress(Progress):
+class _ImportProgress(ProgressDisplay):
     """A progress display that includes the lag, and logs periodically if there is no terminal."""
 
-    def __init__(self, importer: Importer) -> None:
+    def __init__(self, importer: KafkaImporter) -> None:
         super().__init__()
         self._importer = importer
-        self._logged_s = time.monotonic()
-        self.trouble = importer.trouble
+        self._last_logged_at_s = time.monotonic()
+        self.trouble = importer.stall_reason
 
-    def line(self, now_s: float) -> str:
+    def render_line(self, now_s: float) -> str:
         copies = self._importer.copies.values()
         self.records = sum(copy.records for copy in copies)
         self.size_bytes = sum(copy.size_bytes for copy in copies)
-        line = f"lag {self._importer.lag:,}; {super().line(now_s)}"
+        line = f"lag {self._importer.lag:,}; {super().render_line(now_s)}"
         if (
             not sys.stderr.isatty()
-            and now_s - self._logged_s >= REPORT_INTERVAL_S
+            and now_s - self._last_logged_at_s >= REPORT_INTERVAL_S
             and not self.trouble()
         ):
-            self._logged_s = now_s
+            self._last_logged_at_s = now_s
             echo(line, err=True)
         return line
 
 
 async def run_import(
     request: ImportRequest,
-    target: Target,
+    target: TargetCluster,
     *,
     dry_run: bool,
     follow: bool,
     finish: bool,
-    output: Output,
+    output: OutputFormat,
 ) -> None:
     """Run `streamlog import kafka`. Raises CommandFailed or ClientError."""
     note = request.tolerance.note
-    async with planned_import(request, target.connection(), policy()) as planned:
-        importer, rows = planned.importer, list(map(_row, planned.plans))
-        text = f"{table(rows)}\ngroups: {', '.join(planned.groups) or 'none'}"
+    async with plan_import(request, target.client_arguments(), command_call_policy()) as planned:
+        importer = planned.importer
+        rows = list(map(_topic_plan_row, planned.plans))
+        text = f"{format_table(rows)}\ngroups: {', '.join(planned.groups) or 'none'}"
         if dry_run:
-            say(text, {"dry_run": True, "topics": rows, "groups": planned.groups}, output)
+            print_result(text, {"dry_run": True, "topics": rows, "groups": planned.groups}, output)
         else:
             echo(text, err=True)
         for plan in planned.plans:
@@ -65,23 +74,23 @@ async def run_import(
                 note(f"{plan.name}: {remark}")
         if dry_run:
             return
-        async with _Progress(importer):
+        async with _ImportProgress(importer):
             await (importer.finish() if finish else importer.catch_up())
         _print_result(importer, request.topics, finish, output)
         if follow and not finish:
             note("following the source; after Ctrl-C, run the same command to resume")
-            async with _Progress(importer):
+            async with _ImportProgress(importer):
                 await importer.follow()
 
 
-def _row(plan: TopicPlan) -> Row:
+def _topic_plan_row(plan: TopicImportPlan) -> Row:
     settings = TopicConfig.from_overrides(plan.settings.final).overrides()
     words = " ".join(
-        f"{key}={readable(TOPIC_SETTINGS, key, value)}" for key, value in settings.items()
+        f"{key}={format_for_display(TOPIC_SETTINGS, key, value)}" for key, value in settings.items()
     )
     return {
         "topic": plan.name,
-        "partitions": plan.origin.partitions,
+        "partitions": plan.source_topic.partitions,
         "action": "resume" if plan.resumes else "begin",
         "lag": plan.lag,
         "settings": Cell(settings, words or None),
@@ -89,10 +98,10 @@ def _row(plan: TopicPlan) -> Row:
 
 
 def _print_result(
-    importer: Importer, topics: Sequence[str], finished: bool, output: Output
+    importer: KafkaImporter, topics: Sequence[str], finished: bool, output: OutputFormat
 ) -> None:
     records = sum(copy.records for copy in importer.copies.values())
-    lines = [f"copied {counted(records, 'record')}; lag {importer.lag}"]
+    lines = [f"copied {format_count(records, 'record')}; lag {importer.lag}"]
     lines += [f"group {name!r} is {state}" for name, state in importer.groups.items()]
     if finished:
         lines += [
@@ -103,4 +112,4 @@ def _print_result(
         lines += ["to switch: stop Kafka's producers and consumers, and run this with --finish"]
     groups = {name: state.name.lower() for name, state in importer.groups.items()}
     content = {"records": records, "lag": importer.lag, "groups": groups, "finished": finished}
-    say("\n".join(lines), content, output)
+    print_result("\n".join(lines), content, output)

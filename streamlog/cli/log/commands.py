@@ -9,11 +9,11 @@ from typing import Annotated, Any, Final
 
 import typer
 
-from streamlog.cli.command import Command, Group
+from streamlog.cli.command import CliCommand, CommandGroup
 from streamlog.cli.escaping import printable
-from streamlog.cli.output import Output, OutputOption, echo
+from streamlog.cli.output import OutputFormat, OutputOption, echo
 
-_ORDER_WORDS: Final = {
+_CLEANING_ORDER_TEMPLATES: Final = {
     "start": "start at offset {}",
     "rewrite_below": "rewrite below {}",
     "compact_below": "compact below {}",
@@ -24,7 +24,7 @@ _ORDER_WORDS: Final = {
 }
 
 
-def dump(
+def dump_log(
     paths: Annotated[
         list[Path],
         typer.Argument(metavar="PATH...", help="Segment files, or directories that contain them."),
@@ -40,7 +40,7 @@ def dump(
             " cleaned records and leftover files.",
         ),
     ] = False,
-    output: OutputOption = Output.TABLE,
+    output: OutputOption = OutputFormat.TABLE,
     as_json: Annotated[
         bool, typer.Option("--json", help="The same as -o json: one object per line.", hidden=True)
     ] = False,
@@ -65,18 +65,19 @@ def dump(
 
     # The node's recovery runs in memory, and its log events are of no use here.
     logging.getLogger("streamlog").addHandler(logging.NullHandler())
-    as_json = as_json or output is Output.JSON
+    as_json = as_json or output is OutputFormat.JSON
     for file in files_to_dump(paths, everything=everything):
         path = file.path
         for part in dump_file(file, records=records):
             if isinstance(part, dict):
-                echo(json.dumps({"file": str(path)} | part) if as_json else _text(part))
+                echo(json.dumps({"file": str(path)} | part) if as_json else _batch_as_text(part))
             elif not as_json:
                 echo(f"{path}: {part}")
 
 
-def _text(line: dict[str, Any]) -> str:
-    values, order = line.pop("values", None), line.pop("order", None)
+def _batch_as_text(line: dict[str, Any]) -> str:
+    values = line.pop("values", None)
+    order = line.pop("order", None)
     event = line.pop("transaction", None)
     head = "  ".join(f"{name} {value}" for name, value in line.items())
     if event is not None:
@@ -86,7 +87,9 @@ def _text(line: dict[str, Any]) -> str:
         return f"{head}\n    transaction: {printable(text.format_map(event))}"
     if order is not None:
         steps = (
-            words.format(order[name]) for name, words in _ORDER_WORDS.items() if order.get(name)
+            words.format(order[name])
+            for name, words in _CLEANING_ORDER_TEMPLATES.items()
+            if order.get(name)
         )
         return f"{head}\n    order: {', '.join(steps)}"
     if values is None:
@@ -96,7 +99,7 @@ def _text(line: dict[str, Any]) -> str:
     )
 
 
-def verify(
+def verify_log(
     paths: Annotated[
         list[Path],
         typer.Argument(
@@ -104,7 +107,7 @@ def verify(
             help="Data directories, directories that contain them, or segment files.",
         ),
     ],
-    output: OutputOption = Output.TABLE,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Check the files of a stopped node for damage.
 
@@ -125,18 +128,18 @@ def verify(
     verify_paths(paths, output)
 
 
-LOG = Group(
+LOG = CommandGroup(
     "log",
     "Print and verify the files of a stopped node.",
-    Command(
+    CliCommand(
         "dump",
-        dump,
+        dump_log,
         "streamlog log dump node-1",
         "streamlog log dump --records -o json FILE.segment",
     ),
-    Command(
+    CliCommand(
         "verify",
-        verify,
+        verify_log,
         "streamlog log verify node-1",
         "streamlog log verify var/cluster -o json",
     ),

@@ -6,22 +6,23 @@ import logging
 from collections import Counter
 from pathlib import Path
 
-from streamlog.cli.output import Output, counted, say, size_text, table
+from streamlog.cli.output import OutputFormat, format_count, format_size, format_table, print_result
 from streamlog.cli.progress import StatusLine
 from streamlog.model.command_failure import CommandFailed
-from streamlog.tools.log_inspection.finding import Verdict
-from streamlog.tools.log_inspection.verification import Verification
+from streamlog.tools.log_inspection.finding import FileVerdict
+from streamlog.tools.log_inspection.verification import LogVerification
 
 
-def verify_paths(paths: list[Path], output: Output) -> None:
+def verify_paths(paths: list[Path], output: OutputFormat) -> None:
     """Check the paths and print a report. Raises CommandFailed on damage or an unusable path."""
     # The report already lists the damage that the node's code finds, so suppress its log output.
     logging.getLogger("streamlog").addHandler(logging.NullHandler())
     with StatusLine() as status:
-        verification = Verification(status.show)
+        verification = LogVerification(status.show)
         for path in paths:
             verification.check(path)
-    findings, verdicts = verification.findings, list(Verdict)
+    findings = verification.findings
+    verdicts = list(FileVerdict)
     findings.sort(key=lambda finding: verdicts.index(finding.verdict))
     counts = Counter(finding.verdict for finding in findings)
     found = {verdict: counts[verdict] for verdict in verdicts if counts[verdict]}
@@ -29,13 +30,15 @@ def verify_paths(paths: list[Path], output: Output) -> None:
         {"file": each.file, "what": each.what, "verdict": each.verdict, "next": each.next_step}
         for each in findings
     ]
-    summary = f"{counted(len(findings), 'finding')}, {size_text(verification.read_bytes)} read: "
+    summary = (
+        f"{format_count(len(findings), 'finding')}, {format_size(verification.read_bytes)} read: "
+    )
     summary += ", ".join(f"{number} {verdict}" for verdict, number in found.items())
     content = {"files": rows, "sum": found, "read_bytes": verification.read_bytes}
-    say(f"{table(rows)}\n{summary}", content, output)
-    if damaged := counts[Verdict.DAMAGED]:
+    print_result(f"{format_table(rows)}\n{summary}", content, output)
+    if damaged := counts[FileVerdict.DAMAGED]:
         raise CommandFailed(
-            f"{damaged} of {counted(len(findings), 'finding')} "
+            f"{damaged} of {format_count(len(findings), 'finding')} "
             f"{'reports' if damaged == 1 else 'report'} damage; the column 'next' says "
             "what to do"
         )

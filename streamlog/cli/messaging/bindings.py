@@ -7,20 +7,20 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 
-from streamlog.cli.command import Command, Group
+from streamlog.cli.command import CliCommand, CommandGroup
 from streamlog.cli.messaging.options import (
-    AnyVhost,
-    Arguments,
-    Vhost,
-    arguments_of,
-    say_created,
-    show_all,
+    AmqpArgumentsOption,
+    VhostFilterOption,
+    VhostOption,
+    parse_amqp_arguments,
+    print_declaration_result,
+    print_listing,
 )
 from streamlog.cli.option_groups import OptionGroup
-from streamlog.cli.output import Output, OutputOption, note, say
+from streamlog.cli.output import OutputFormat, OutputOption, print_note, print_result
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.messaging.entries import EXCHANGE, QUEUE, TOPIC
-from streamlog.model.messaging.mqtt_topics import why_mistaken
+from streamlog.model.messaging.mqtt_topics import explain_foreign_wildcards
 from streamlog.model.messaging.names import TOPIC_EXCHANGE
 
 if TYPE_CHECKING:
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 _COLUMNS: Final = ("source_kind", "source", "destination_kind", "destination", "key", "arguments")
 
 
-def _name(flag: str, meaning: str) -> Any:
+def _name_option(flag: str, meaning: str) -> Any:
     return typer.Option(flag, metavar="NAME", help=meaning)
 
 
@@ -40,13 +40,15 @@ class BindingOptions(OptionGroup):
     source: Annotated[
         str, typer.Argument(metavar="SOURCE", help="The exchange that the messages come from.")
     ]
-    queue: Annotated[str | None, _name("--to-queue", "The queue that gets the messages.")] = None
-    exchange: Annotated[
-        str | None, _name("--to-exchange", "The exchange that routes them further.")
+    queue: Annotated[
+        str | None, _name_option("--to-queue", "The queue that gets the messages.")
     ] = None
-    topic: Annotated[str | None, _name("--to-topic", "The topic that stores them as records.")] = (
-        None
-    )
+    exchange: Annotated[
+        str | None, _name_option("--to-exchange", "The exchange that routes them further.")
+    ] = None
+    topic: Annotated[
+        str | None, _name_option("--to-topic", "The topic that stores them as records.")
+    ] = None
     key: Annotated[
         str,
         typer.Option(
@@ -60,15 +62,17 @@ class BindingOptions(OptionGroup):
     from_topic: Annotated[
         bool, typer.Option("--from-topic", help="SOURCE is a topic. This needs --to-exchange.")
     ] = False
-    vhost: Vhost = "/"
-    arguments: Arguments = None
+    vhost: VhostOption = "/"
+    arguments: AmqpArgumentsOption = None
 
     def text_and_ends(self) -> tuple[str, dict[str, str]]:
         """Return a description of the binding, and the keyword arguments that identify it to `Admin`.
 
         Raises CommandFailed unless exactly one destination is given.
         """
-        destination_kind, destination = _one_of("--to-", self.queue, self.exchange, self.topic)
+        destination_kind, destination = _single_kind_and_name(
+            "--to-", self.queue, self.exchange, self.topic
+        )
         source_kind = TOPIC if self.from_topic else EXCHANGE
         text = f"binding from {source_kind} {self.source!r} to {destination_kind} {destination!r}"
         if self.key:
@@ -84,23 +88,29 @@ class BindingOptions(OptionGroup):
 
 async def list_bindings(
     admin: Admin,
-    vhost: AnyVhost = None,
-    queue: Annotated[str | None, _name("--queue", "Only bindings to this queue.")] = None,
+    vhost: VhostFilterOption = None,
+    queue: Annotated[str | None, _name_option("--queue", "Only bindings to this queue.")] = None,
     exchange: Annotated[
-        str | None, _name("--exchange", "Only bindings from or to this exchange.")
+        str | None, _name_option("--exchange", "Only bindings from or to this exchange.")
     ] = None,
-    topic: Annotated[str | None, _name("--topic", "Only bindings from or to this topic.")] = None,
-    output: OutputOption = Output.TABLE,
+    topic: Annotated[
+        str | None, _name_option("--topic", "Only bindings from or to this topic.")
+    ] = None,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """List the bindings, including those from and to topics."""
     is_filtered = (queue, exchange, topic) != (None, None, None)
-    kind, name = _one_of("--", queue, exchange, topic) if is_filtered else (None, None)
+    kind, name = (
+        _single_kind_and_name("--", queue, exchange, topic) if is_filtered else (None, None)
+    )
     found = await admin.list_bindings(vhost=vhost, kind=kind, name=name)
-    show_all(found, output, "such bindings" if is_filtered else "bindings", ("vhost", *_COLUMNS))
+    print_listing(
+        found, output, "such bindings" if is_filtered else "bindings", ("vhost", *_COLUMNS)
+    )
 
 
-async def create(
-    admin: Admin, binding: BindingOptions, output: OutputOption = Output.TABLE
+async def create_binding(
+    admin: Admin, binding: BindingOptions, output: OutputOption = OutputFormat.TABLE
 ) -> None:
     """Bind a queue, an exchange or a topic to a source.
 
@@ -108,9 +118,11 @@ async def create(
     routing key. A binding from or to a topic works only while you keep your permissions on both ends.
     """
     what, ends = binding.text_and_ends()
-    given = arguments_of(binding.arguments)
-    source, key, vhost = binding.source, binding.key, binding.vhost
-    if why := why_mistaken(source, key):
+    parsed_arguments = parse_amqp_arguments(binding.arguments)
+    source = binding.source
+    key = binding.key
+    vhost = binding.vhost
+    if why := explain_foreign_wildcards(source, key):
         raise CommandFailed(
             why + ", and 'streamlog mqtt bind' takes filters" * bool(binding.topic), EXIT_USAGE
         )
@@ -120,38 +132,44 @@ async def create(
             return []  # Only a binding from or to a topic depends on its owner.
         found = await admin.list_bindings(vhost=vhost, kind=TOPIC, name=name)
         return [
-            e.owner for e in found if e.arguments == given and ends.items() <= asdict(e).items()
+            e.owner
+            for e in found
+            if e.arguments == parsed_arguments and ends.items() <= asdict(e).items()
         ]
 
     before = await owners()
-    created = await admin.declare_binding(**ends, vhost=vhost, arguments=given)
-    say_created(f"the {what}", output, created=created, owners=before + await owners())
+    created = await admin.declare_binding(**ends, vhost=vhost, arguments=parsed_arguments)
+    print_declaration_result(f"the {what}", output, created=created, owners=before + await owners())
     if source == TOPIC_EXCHANGE and "/" in key:
-        note("a slash in this key matches a dot in an MQTT topic; the topic a/b has the key a.b")
+        print_note(
+            "a slash in this key matches a dot in an MQTT topic; the topic a/b has the key a.b"
+        )
     if not (key or binding.from_topic):
         for each in await admin.list_exchanges(vhost=vhost, name=source):
             if each.type in {"direct", "topic"}:
-                note("without --key, this binding matches only messages with an empty routing key")
+                print_note(
+                    "without --key, this binding matches only messages with an empty routing key"
+                )
 
 
-async def delete(
-    admin: Admin, binding: BindingOptions, output: OutputOption = Output.TABLE
+async def delete_binding(
+    admin: Admin, binding: BindingOptions, output: OutputOption = OutputFormat.TABLE
 ) -> None:
     """Delete a binding.
 
     Give the options with which it was created. The destination keeps the messages that it has.
     """
     what, ends = binding.text_and_ends()
-    given = arguments_of(binding.arguments)
-    if not await admin.delete_binding(**ends, vhost=binding.vhost, arguments=given):
+    parsed_arguments = parse_amqp_arguments(binding.arguments)
+    if not await admin.delete_binding(**ends, vhost=binding.vhost, arguments=parsed_arguments):
         raise CommandFailed(
             f"the virtual host {binding.vhost!r} has no {what}; the key and the arguments must be"
             " those that 'streamlog messaging binding list' shows"
         )
-    say(f"deleted the {what}", {"deleted": True}, output)
+    print_result(f"deleted the {what}", {"deleted": True}, output)
 
 
-def _one_of(prefix: str, *names: str | None) -> tuple[str, str]:
+def _single_kind_and_name(prefix: str, *names: str | None) -> tuple[str, str]:
     """Return the kind and name of the one queue, exchange or topic given. Raises CommandFailed."""
     kinds = zip((QUEUE, EXCHANGE, TOPIC), names, strict=True)
     if len(given := [(kind, name) for kind, name in kinds if name is not None]) != 1:
@@ -160,25 +178,25 @@ def _one_of(prefix: str, *names: str | None) -> tuple[str, str]:
     return given[0]
 
 
-COMMANDS = Group(
+COMMANDS = CommandGroup(
     "binding",
     "Connect exchanges to queues, exchanges and topics.",
-    Command(
+    CliCommand(
         "list",
         list_bindings,
         "streamlog messaging binding list",
         "streamlog messaging binding list --exchange events -o json",
     ),
-    Command(
+    CliCommand(
         "create",
-        create,
+        create_binding,
         "streamlog messaging binding create events --to-queue mails --key 'order.*'",
         "streamlog messaging binding create events --to-topic orders --key '#'",
         "streamlog messaging binding create payments --from-topic --to-exchange events",
     ),
-    Command(
+    CliCommand(
         "delete",
-        delete,
+        delete_binding,
         "streamlog messaging binding delete events --to-queue mails --key 'order.*'",
         "streamlog messaging binding delete payments --from-topic --to-exchange events",
     ),

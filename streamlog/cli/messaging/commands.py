@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from streamlog.cli.command import Group
+from streamlog.cli.command import CommandGroup
 from streamlog.cli.messaging import bindings, connections, exchanges, queues, vhosts
 
-MESSAGING = Group(
+MESSAGING = CommandGroup(
     "messaging",
     "Manage AMQP exchanges, queues and connections.",
     vhosts.COMMANDS,

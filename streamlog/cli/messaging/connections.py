@@ -6,18 +6,18 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from streamlog.cli.command import Command, Group
+from streamlog.cli.command import CliCommand, CommandGroup
 from streamlog.cli.messaging.options import (
-    AnyVhost,
-    Preview,
-    note_unreachable,
-    proceeds,
-    show_all,
+    PreviewFlag,
+    VhostFilterOption,
+    confirm_or_preview,
+    note_unreachable_nodes,
+    print_listing,
 )
-from streamlog.cli.names import hint
-from streamlog.cli.options import Yes
-from streamlog.cli.output import Output, OutputOption, say
-from streamlog.cli.target import Target
+from streamlog.cli.names import unknown_name_hint
+from streamlog.cli.options import YesFlag
+from streamlog.cli.output import OutputFormat, OutputOption, print_result
+from streamlog.cli.target import TargetCluster
 from streamlog.model.command_failure import CommandFailed
 
 if TYPE_CHECKING:
@@ -27,7 +27,7 @@ CONSUMER_COLUMNS: Final = ("tag", "connection_id", "user", "prefetch", "unacknow
 
 
 async def list_connections(
-    admin: Admin, vhost: AnyVhost = None, output: OutputOption = Output.TABLE
+    admin: Admin, vhost: VhostFilterOption = None, output: OutputOption = OutputFormat.TABLE
 ) -> None:
     """List the connections of messaging clients, oldest first."""
     listing = await admin.list_connections(vhost=vhost)
@@ -36,20 +36,20 @@ async def list_connections(
     columns += ["opened_at_ms", "channels", "consumers", "unacknowledged"]
     if any(each.blocked_reason for each in found):
         columns += ["blocked_ms", "blocked_reason"]
-    show_all(found, output, "connections", columns)
-    note_unreachable(listing, "connections")
+    print_listing(found, output, "connections", columns)
+    note_unreachable_nodes(listing, "connections")
 
 
-async def close(
+async def close_connection(
     admin: Admin,
-    target: Target,
+    target: TargetCluster,
     connection_id: Annotated[str, typer.Argument(metavar="ID", help="The id of the connection.")],
     reason: Annotated[
         str, typer.Option(metavar="TEXT", help="An explanation for the client.", show_default=False)
     ] = "",
-    dry_run: Preview = False,
-    yes: Yes = False,
-    output: OutputOption = Output.TABLE,
+    dry_run: PreviewFlag = False,
+    yes: YesFlag = False,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Close a connection.
 
@@ -58,50 +58,50 @@ async def close(
     """
     known = {each.connection_id: each.address for each in (await admin.list_connections()).items}
     action = f"close the connection {connection_id} ({known.get(connection_id, 'not listed')})"
-    if not await proceeds(action, target, output, dry_run=dry_run, yes=yes):
+    if not await confirm_or_preview(action, target, output, dry_run=dry_run, yes=yes):
         return
     if not await admin.close_connection(connection_id, reason=reason):
-        advice = hint("messaging connection", connection_id, ())
+        advice = unknown_name_hint("messaging connection", connection_id, ())
         raise CommandFailed(f"there is no connection {connection_id}; {advice}")
-    say(f"closed the connection {connection_id}", {"closed": True}, output)
+    print_result(f"closed the connection {connection_id}", {"closed": True}, output)
 
 
 async def list_consumers(
     admin: Admin,
-    vhost: AnyVhost = None,
+    vhost: VhostFilterOption = None,
     queue: Annotated[
         str | None, typer.Option(metavar="NAME", help="Only the consumers of this queue.")
     ] = None,
-    output: OutputOption = Output.TABLE,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """List the AMQP consumers of all nodes."""
     listing = await admin.list_consumers(vhost=vhost, queue=queue)
     found = sorted(listing.items, key=lambda each: (each.vhost, each.queue))
     noun = f"consumers of a queue named {queue!r}" if queue else "consumers"
-    show_all(found, output, noun, ("vhost", "queue", *CONSUMER_COLUMNS))
-    note_unreachable(listing, "consumers")
+    print_listing(found, output, noun, ("vhost", "queue", *CONSUMER_COLUMNS))
+    note_unreachable_nodes(listing, "consumers")
 
 
-CONNECTION = Group(
+CONNECTION = CommandGroup(
     "connection",
     "List and close the connections of messaging clients.",
-    Command(
+    CliCommand(
         "list",
         list_connections,
         "streamlog messaging connection list",
         "streamlog messaging connection list --vhost shop -o json",
     ),
-    Command(
+    CliCommand(
         "close",
-        close,
+        close_connection,
         "streamlog messaging connection close 2-5f0c19a7d3e8b641",
         "streamlog messaging connection close 2-5f0c19a7d3e8b641 --reason stuck -y",
     ),
 )
-CONSUMER = Group(
+CONSUMER = CommandGroup(
     "consumer",
     "List the consumers of AMQP clients.",
-    Command(
+    CliCommand(
         "list",
         list_consumers,
         "streamlog messaging consumer list",

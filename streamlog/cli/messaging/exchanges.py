@@ -6,35 +6,37 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from streamlog.cli.command import Command, Group
+from streamlog.cli.command import CliCommand, CommandGroup
 from streamlog.cli.messaging.options import (
-    AnyVhost,
-    Arguments,
-    Durable,
-    Preview,
-    Vhost,
-    arguments_of,
-    find,
-    proceeds,
-    say_created,
-    show_all,
-    total_of,
+    AmqpArgumentsOption,
+    DurableFlag,
+    PreviewFlag,
+    VhostFilterOption,
+    VhostOption,
+    confirm_or_preview,
+    find_exchange_or_queue,
+    parse_amqp_arguments,
+    print_declaration_result,
+    print_listing,
+    total_text,
 )
-from streamlog.cli.options import Yes
-from streamlog.cli.output import Output, OutputOption, counted, say
-from streamlog.cli.target import Target
-from streamlog.model.messaging.arguments import DELAYED_TYPE
+from streamlog.cli.options import YesFlag
+from streamlog.cli.output import OutputFormat, OutputOption, format_count, print_result
+from streamlog.cli.target import TargetCluster
+from streamlog.model.messaging.arguments import DELAYED_EXCHANGE_TYPE
 from streamlog.model.messaging.entries import EXCHANGE
-from streamlog.model.text import first_of
+from streamlog.model.text import join_first_few
 
 if TYPE_CHECKING:
     from streamlog.client import Admin
 
-Name = Annotated[str, typer.Argument(metavar="EXCHANGE", help="The name of the exchange.")]
+ExchangeArgument = Annotated[
+    str, typer.Argument(metavar="EXCHANGE", help="The name of the exchange.")
+]
 
 
 async def list_exchanges(
-    admin: Admin, vhost: AnyVhost = None, output: OutputOption = Output.TABLE
+    admin: Admin, vhost: VhostFilterOption = None, output: OutputOption = OutputFormat.TABLE
 ) -> None:
     """List the exchanges.
 
@@ -42,37 +44,39 @@ async def list_exchanges(
     which sends a message to the queue that its routing key names.
     """
     found = await admin.list_exchanges(vhost=vhost)
-    delayed = ["delayed"] * any(each.type == DELAYED_TYPE or each.delayed for each in found)
+    delayed = ["delayed"] * any(
+        each.type == DELAYED_EXCHANGE_TYPE or each.delayed for each in found
+    )
     columns = ("vhost", "name", "type", "bindings", *delayed, "flags", "arguments")
-    show_all(found, output, "exchanges", columns)
+    print_listing(found, output, "exchanges", columns)
 
 
-async def create(
+async def create_exchange(
     admin: Admin,
-    name: Name,
+    name: ExchangeArgument,
     exchange_type: Annotated[
         str,
         typer.Option(
             "--type", metavar="TYPE", help="direct, fanout, topic, headers or x-delayed-message."
         ),
     ] = "direct",
-    vhost: Vhost = "/",
-    durable: Durable = True,
+    vhost: VhostOption = "/",
+    durable: DurableFlag = True,
     auto_delete: Annotated[
         bool, typer.Option("--auto-delete", help="Delete the exchange with its last binding.")
     ] = False,
     internal: Annotated[
         bool, typer.Option("--internal", help="Let only other exchanges publish to it.")
     ] = False,
-    arguments: Arguments = None,
-    output: OutputOption = Output.TABLE,
+    arguments: AmqpArgumentsOption = None,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Create an exchange unless an equivalent one exists.
 
     The argument alternate-exchange names an exchange for the messages that match no binding. The
     type x-delayed-message needs the argument x-delayed-type.
     """
-    given = arguments_of(arguments, ("alternate-exchange", "x-delayed-type"))
+    parsed_arguments = parse_amqp_arguments(arguments, ("alternate-exchange", "x-delayed-type"))
     created = await admin.declare_exchange(
         name,
         exchange_type,
@@ -80,59 +84,61 @@ async def create(
         durable=durable,
         auto_delete=auto_delete,
         internal=internal,
-        arguments=given,
+        arguments=parsed_arguments,
     )
-    say_created(f"the {exchange_type} exchange {name!r} in {vhost!r}", output, created=created)
+    print_declaration_result(
+        f"the {exchange_type} exchange {name!r} in {vhost!r}", output, created=created
+    )
 
 
-async def delete(
+async def delete_exchange(
     admin: Admin,
-    target: Target,
-    name: Name,
-    vhost: Vhost = "/",
+    target: TargetCluster,
+    name: ExchangeArgument,
+    vhost: VhostOption = "/",
     if_unused: Annotated[
         bool, typer.Option("--if-unused", help="Refuse if the exchange has bindings.")
     ] = False,
-    dry_run: Preview = False,
-    yes: Yes = False,
-    output: OutputOption = Output.TABLE,
+    dry_run: PreviewFlag = False,
+    yes: YesFlag = False,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Delete an exchange with its bindings.
 
     Its queues stay. A delayed exchange loses the messages that are not due yet.
     """
-    found = await find(EXCHANGE, admin.list_exchanges, vhost, name)
-    what = f"the exchange {name!r} in {vhost!r} with {counted(found.bindings, 'binding')}"
-    if found.type == DELAYED_TYPE:
-        what += f" and {total_of([found.delayed], 'delayed message')}"
+    found = await find_exchange_or_queue(EXCHANGE, admin.list_exchanges, vhost, name)
+    what = f"the exchange {name!r} in {vhost!r} with {format_count(found.bindings, 'binding')}"
+    if found.type == DELAYED_EXCHANGE_TYPE:
+        what += f" and {total_text([found.delayed], 'delayed message')}"
     queues = await admin.list_messaging_queues(vhost=vhost)
     if users := [repr(e.name) for e in queues if e.arguments.get("x-dead-letter-exchange") == name]:
-        what += f" (without it, the dead letters of {first_of(users)} are dropped)"
+        what += f" (without it, the dead letters of {join_first_few(users)} are dropped)"
     action = f"delete {what}"
-    if not await proceeds(action, target, output, dry_run=dry_run, yes=yes):
+    if not await confirm_or_preview(action, target, output, dry_run=dry_run, yes=yes):
         return
     deleted = await admin.delete_exchange(name, vhost=vhost, if_unused=if_unused)
-    say(f"deleted {what}", {"deleted": deleted}, output)
+    print_result(f"deleted {what}", {"deleted": deleted}, output)
 
 
-COMMANDS = Group(
+COMMANDS = CommandGroup(
     "exchange",
     "List, create and delete exchanges.",
-    Command(
+    CliCommand(
         "list",
         list_exchanges,
         "streamlog messaging exchange list",
         "streamlog messaging exchange list --vhost shop -o json",
     ),
-    Command(
+    CliCommand(
         "create",
-        create,
+        create_exchange,
         "streamlog messaging exchange create events --type topic",
         "streamlog messaging exchange create jobs -a alternate-exchange=events",
     ),
-    Command(
+    CliCommand(
         "delete",
-        delete,
+        delete_exchange,
         "streamlog messaging exchange delete events",
         "streamlog messaging exchange delete jobs --if-unused --yes",
     ),

@@ -10,32 +10,32 @@ from typing import TYPE_CHECKING, Annotated, Any, Final, TypeVar
 import typer
 
 from streamlog.cli.confirm import confirm
-from streamlog.cli.names import hint
-from streamlog.cli.output import Cell, Output, note, say, show
-from streamlog.cli.target import Target
+from streamlog.cli.names import unknown_name_hint
+from streamlog.cli.output import Cell, OutputFormat, print_note, print_result, print_rows
+from streamlog.cli.target import TargetCluster
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
-from streamlog.model.text import counted, first_of
+from streamlog.model.text import format_count, join_first_few
 
 if TYPE_CHECKING:
     from streamlog.client import ClusterListing, Exchange, MessagingQueue
 
 NamedT = TypeVar("NamedT", "Exchange", "MessagingQueue")
 
-Vhost = Annotated[str, typer.Option("--vhost", metavar="NAME", help="The virtual host.")]
-AnyVhost = Annotated[
+VhostOption = Annotated[str, typer.Option("--vhost", metavar="NAME", help="The virtual host.")]
+VhostFilterOption = Annotated[
     str | None,
     typer.Option("--vhost", metavar="NAME", help="Only this virtual host. Default: all of them."),
 ]
-Preview = Annotated[
+PreviewFlag = Annotated[
     bool, typer.Option("--dry-run", help="Show what would be affected, and change nothing.")
 ]
-Durable = Annotated[
+DurableFlag = Annotated[
     bool,
     typer.Option(
         "--durable/--no-durable", help="Use the value with which your applications declare it."
     ),
 ]
-Arguments = Annotated[
+AmqpArgumentsOption = Annotated[
     list[str] | None,
     typer.Option(
         "--argument",
@@ -45,10 +45,17 @@ Arguments = Annotated[
         " 5000 or true, and otherwise as text.",
     ),
 ]
-_FLAGS: Final = ("durable", "auto_delete", "internal", "exclusive", "exclusive_to", "auto_ack")
+_FLAG_FIELDS: Final = (
+    "durable",
+    "auto_delete",
+    "internal",
+    "exclusive",
+    "exclusive_to",
+    "auto_ack",
+)
 
 
-def arguments_of(pairs: list[str] | None, known: Sequence[str] = ()) -> dict[str, Any]:
+def parse_amqp_arguments(pairs: list[str] | None, known: Sequence[str] = ()) -> dict[str, Any]:
     """Parse the NAME=VALUE pairs of `--argument`. If `known` is not empty, refuse all other names."""
     arguments: dict[str, Any] = {}
     for pair in pairs or ():
@@ -66,26 +73,30 @@ def arguments_of(pairs: list[str] | None, known: Sequence[str] = ()) -> dict[str
     return arguments
 
 
-async def find(
+async def find_exchange_or_queue(
     kind: str, listing: Callable[..., Awaitable[list[NamedT]]], vhost: str, name: str
 ) -> NamedT:
     """Return an exchange or a queue. Raises CommandFailed with a suggestion."""
     for each in await listing(vhost=vhost, name=name):
         return each
     others = await listing()
-    advice = hint(f"messaging {kind}", name, [each.name for each in others if each.vhost == vhost])
+    advice = unknown_name_hint(
+        f"messaging {kind}", name, [each.name for each in others if each.vhost == vhost]
+    )
     if elsewhere := [repr(each.vhost) for each in others if each.name == name]:
-        advice = f"it exists in {first_of(elsewhere)}, so give --vhost"
+        advice = f"it exists in {join_first_few(elsewhere)}, so give --vhost"
     raise CommandFailed(
         f"the virtual host {vhost!r} has no {kind} {name!r} that you may see; {advice}"
     )
 
 
-def row_of(described: Any) -> dict[str, Any]:
+def messaging_row(description: Any) -> dict[str, Any]:
     """Return the fields of a dataclass, with the column `flags` and short texts for tables."""
-    row = asdict(described)
-    if row.keys() & _FLAGS:
-        flags = [name.removesuffix("_to").replace("_", "-") for name in _FLAGS if row.get(name)]
+    row = asdict(description)
+    if row.keys() & _FLAG_FIELDS:
+        flags = [
+            name.removesuffix("_to").replace("_", "-") for name in _FLAG_FIELDS if row.get(name)
+        ]
         row["flags"] = Cell(flags, flags or None)
     if "arguments" in row:
         pairs = [f"{n}={json.dumps(v, ensure_ascii=False)}" for n, v in row["arguments"].items()]
@@ -95,36 +106,40 @@ def row_of(described: Any) -> dict[str, Any]:
     return {name: Cell("", None) if value == "" else value for name, value in row.items()}
 
 
-def show_all(found: Sequence[Any], output: Output, noun: str, columns: Sequence[str]) -> None:
+def print_listing(
+    found: Sequence[Any], output: OutputFormat, noun: str, columns: Sequence[str]
+) -> None:
     """Print a table or JSON list of entities. The table has a `problems` column only if there are any."""
     problems = ["problems"] * any(getattr(each, "problems", None) for each in found)
-    rows = list(map(row_of, found))
-    show(rows, output, none=f"there are no {noun}", columns=[*columns, *problems])
+    rows = list(map(messaging_row, found))
+    print_rows(rows, output, none=f"there are no {noun}", columns=[*columns, *problems])
 
 
-def total_of(counts: Sequence[int | None], noun: str) -> str:
+def total_text(counts: Sequence[int | None], noun: str) -> str:
     """Format the sum of `counts`, such as "at least 3 messages". None stands for an unknown count."""
     total = sum(each or 0 for each in counts)
     if None not in counts:
-        return counted(total, noun)
-    return f"at least {counted(total, noun)}" if total else f"an unknown number of {noun}s"
+        return format_count(total, noun)
+    return f"at least {format_count(total, noun)}" if total else f"an unknown number of {noun}s"
 
 
-async def proceeds(
-    action: str, target: Target, output: Output, *, dry_run: bool, yes: bool
+async def confirm_or_preview(
+    action: str, target: TargetCluster, output: OutputFormat, *, dry_run: bool, yes: bool
 ) -> bool:
     """Ask the user to confirm a destructive action, and return whether to perform it.
 
     In a dry run, only print the action and return False.
     """
     if dry_run:
-        say(f"would {action}", {"action": action, "dry_run": True}, output)
+        print_result(f"would {action}", {"action": action, "dry_run": True}, output)
     else:
         await confirm(f"{action} at {target.bootstrap}?", yes=yes)
     return not dry_run
 
 
-def say_created(what: str, output: Output, *, created: bool, owners: Sequence[str] = ()) -> None:
+def print_declaration_result(
+    what: str, output: OutputFormat, *, created: bool, owners: Sequence[str] = ()
+) -> None:
     """Print whether a declared entity was created or existed already.
 
     `owners` holds the entity's owner before and after the declaration, to report a change of owner.
@@ -132,14 +147,16 @@ def say_created(what: str, output: Output, *, created: bool, owners: Sequence[st
     if not created and len(set(owners)) == 2:
         old, new = (repr(each) if each else "the anonymous user" for each in owners)
         text = f"{what} already exists, and its owner is now {new} instead of {old}"
-        say(text, {"created": False, "previous_owner": owners[0], "owner": owners[1]}, output)
+        print_result(
+            text, {"created": False, "previous_owner": owners[0], "owner": owners[1]}, output
+        )
     else:
-        say(
+        print_result(
             f"created {what}" if created else f"{what} already exists", {"created": created}, output
         )
 
 
-def note_unreachable(listing: ClusterListing[Any], noun: str) -> None:
+def note_unreachable_nodes(listing: ClusterListing[Any], noun: str) -> None:
     """Print a note for each node that did not answer, and whose items are missing from the listing."""
     for node_id in listing.unreachable_node_ids:
-        note(f"node {node_id} does not answer, so its {noun} are not listed")
+        print_note(f"node {node_id} does not answer, so its {noun} are not listed")

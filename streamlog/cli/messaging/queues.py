@@ -6,25 +6,32 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from streamlog.cli.command import Command, Group
+from streamlog.cli.command import CliCommand, CommandGroup
 from streamlog.cli.messaging.connections import CONSUMER_COLUMNS
 from streamlog.cli.messaging.options import (
-    AnyVhost,
-    Arguments,
-    Durable,
-    Preview,
-    Vhost,
-    arguments_of,
-    find,
-    note_unreachable,
-    proceeds,
-    row_of,
-    say_created,
-    show_all,
+    AmqpArgumentsOption,
+    DurableFlag,
+    PreviewFlag,
+    VhostFilterOption,
+    VhostOption,
+    confirm_or_preview,
+    find_exchange_or_queue,
+    messaging_row,
+    note_unreachable_nodes,
+    parse_amqp_arguments,
+    print_declaration_result,
+    print_listing,
 )
-from streamlog.cli.options import Yes
-from streamlog.cli.output import Output, OutputOption, counted, note, say, table
-from streamlog.cli.target import Target
+from streamlog.cli.options import YesFlag
+from streamlog.cli.output import (
+    OutputFormat,
+    OutputOption,
+    format_count,
+    format_table,
+    print_note,
+    print_result,
+)
+from streamlog.cli.target import TargetCluster
 from streamlog.model.command_failure import CommandFailed
 from streamlog.model.messaging.arguments import QueueOptions
 from streamlog.model.messaging.entries import QUEUE
@@ -32,116 +39,127 @@ from streamlog.model.messaging.entries import QUEUE
 if TYPE_CHECKING:
     from streamlog.client import Admin
 
-Name = Annotated[str, typer.Argument(metavar="QUEUE", help="The name of the queue.")]
+QueueNameArgument = Annotated[str, typer.Argument(metavar="QUEUE", help="The name of the queue.")]
 _COLUMNS: Final = ("vhost", "name", "ready", "unacknowledged", "consumers", "flags")
 
 
 async def list_queues(
-    admin: Admin, vhost: AnyVhost = None, output: OutputOption = Output.TABLE
+    admin: Admin, vhost: VhostFilterOption = None, output: OutputOption = OutputFormat.TABLE
 ) -> None:
     """List the queues with their messages and consumers."""
     found = await admin.list_messaging_queues(vhost=vhost)
-    show_all(found, output, "queues", (*_COLUMNS, "arguments"))
+    print_listing(found, output, "queues", (*_COLUMNS, "arguments"))
 
 
-async def describe(
-    admin: Admin, name: Name, vhost: Vhost = "/", output: OutputOption = Output.TABLE
+async def describe_queue(
+    admin: Admin,
+    name: QueueNameArgument,
+    vhost: VhostOption = "/",
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Show a queue with its bindings and consumers."""
-    row = row_of(queue := await find(QUEUE, admin.list_messaging_queues, vhost, name))
-    bound = list(map(row_of, await admin.list_bindings(vhost=vhost, kind=QUEUE, name=name)))
+    row = messaging_row(
+        queue := await find_exchange_or_queue(QUEUE, admin.list_messaging_queues, vhost, name)
+    )
+    bound = list(map(messaging_row, await admin.list_bindings(vhost=vhost, kind=QUEUE, name=name)))
     listing = await admin.list_consumers(vhost=vhost, queue=name)
-    consumers = list(map(row_of, listing.items))
+    consumers = list(map(messaging_row, listing.items))
     parts = [
-        table([row], _COLUMNS),
-        table([row], ("node_id", "topic", "owner", "exclusive_to", "arguments")),
-        table(bound, ("source", "key", "arguments")) if bound else "it has no bindings",
-        *([table(consumers, CONSUMER_COLUMNS)] if consumers else []),
+        format_table([row], _COLUMNS),
+        format_table([row], ("node_id", "topic", "owner", "exclusive_to", "arguments")),
+        format_table(bound, ("source", "key", "arguments")) if bound else "it has no bindings",
+        *([format_table(consumers, CONSUMER_COLUMNS)] if consumers else []),
         *(f"problem: {each}" for each in queue.problems.values()),
     ]
-    say("\n\n".join(parts), {"queue": row, "bindings": bound, "consumers": consumers}, output)
-    note_unreachable(listing, "consumers")
+    print_result(
+        "\n\n".join(parts), {"queue": row, "bindings": bound, "consumers": consumers}, output
+    )
+    note_unreachable_nodes(listing, "consumers")
 
 
-async def create(
+async def create_queue(
     admin: Admin,
-    name: Name,
-    vhost: Vhost = "/",
-    durable: Durable = True,
+    name: QueueNameArgument,
+    vhost: VhostOption = "/",
+    durable: DurableFlag = True,
     auto_delete: Annotated[
         bool,
         typer.Option("--auto-delete", help="Delete the queue when its last consumer has gone."),
     ] = False,
-    arguments: Arguments = None,
-    output: OutputOption = Output.TABLE,
+    arguments: AmqpArgumentsOption = None,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Create a queue unless an equivalent one exists.
 
     The arguments have RabbitMQ's names, and times are in milliseconds. They cannot be changed later.
     An application that declares the queue must give the same ones, or it gets the error 406.
     """
-    given = arguments_of(arguments, list(QueueOptions().by_argument()))
+    parsed_arguments = parse_amqp_arguments(arguments, list(QueueOptions().by_argument_name()))
     before = await admin.list_messaging_queues(vhost=vhost, name=name)
     created = await admin.declare_messaging_queue(
-        name, vhost=vhost, durable=durable, auto_delete=auto_delete, arguments=given
+        name, vhost=vhost, durable=durable, auto_delete=auto_delete, arguments=parsed_arguments
     )
     after = await admin.list_messaging_queues(vhost=vhost, name=name)
     owners = [each.owner for each in before + after]
-    say_created(f"the queue {name!r} in {vhost!r}", output, created=created, owners=owners)
+    print_declaration_result(
+        f"the queue {name!r} in {vhost!r}", output, created=created, owners=owners
+    )
     for each in after:
         if problem := each.problems.get("missing_exchange"):
-            note(f"{problem}, so dead letters are dropped until you create it")
+            print_note(f"{problem}, so dead letters are dropped until you create it")
 
 
-async def purge(
+async def purge_queue(
     admin: Admin,
-    target: Target,
-    name: Name,
-    vhost: Vhost = "/",
-    dry_run: Preview = False,
-    yes: Yes = False,
-    output: OutputOption = Output.TABLE,
+    target: TargetCluster,
+    name: QueueNameArgument,
+    vhost: VhostOption = "/",
+    dry_run: PreviewFlag = False,
+    yes: YesFlag = False,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Drop a queue's ready messages.
 
     Messages that consumers have not acknowledged yet stay in the queue.
     """
-    action = f"purge {await _in_words(admin, vhost, name)}"
-    if not await proceeds(action, target, output, dry_run=dry_run, yes=yes):
+    action = f"purge {await _queue_confirmation_text(admin, vhost, name)}"
+    if not await confirm_or_preview(action, target, output, dry_run=dry_run, yes=yes):
         return
     messages = await admin.purge_messaging_queue(name, vhost=vhost)
-    say(f"dropped {counted(messages, 'message')} from {name!r}", {"messages": messages}, output)
+    print_result(
+        f"dropped {format_count(messages, 'message')} from {name!r}", {"messages": messages}, output
+    )
 
 
-async def delete(
+async def delete_queue(
     admin: Admin,
-    target: Target,
-    name: Name,
-    vhost: Vhost = "/",
+    target: TargetCluster,
+    name: QueueNameArgument,
+    vhost: VhostOption = "/",
     if_unused: Annotated[
         bool, typer.Option("--if-unused", help="Refuse if the queue has consumers.")
     ] = False,
     if_empty: Annotated[
         bool, typer.Option("--if-empty", help="Refuse if the queue has ready messages.")
     ] = False,
-    dry_run: Preview = False,
-    yes: Yes = False,
-    output: OutputOption = Output.TABLE,
+    dry_run: PreviewFlag = False,
+    yes: YesFlag = False,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Delete a queue with its messages and bindings."""
-    action = f"delete {await _in_words(admin, vhost, name)}"
-    if not await proceeds(action, target, output, dry_run=dry_run, yes=yes):
+    action = f"delete {await _queue_confirmation_text(admin, vhost, name)}"
+    if not await confirm_or_preview(action, target, output, dry_run=dry_run, yes=yes):
         return
     messages = await admin.delete_messaging_queue(
         name, vhost=vhost, if_unused=if_unused, if_empty=if_empty
     )
-    text = f"deleted the queue {name!r} in {vhost!r} with {counted(messages, 'ready message')}"
-    say(text, {"messages": messages}, output)
+    text = f"deleted the queue {name!r} in {vhost!r} with {format_count(messages, 'ready message')}"
+    print_result(text, {"messages": messages}, output)
 
 
-async def _in_words(admin: Admin, vhost: str, name: str) -> str:
+async def _queue_confirmation_text(admin: Admin, vhost: str, name: str) -> str:
     """Describe a queue for a confirmation. Raises CommandFailed if an operator cannot change it."""
-    queue = await find(QUEUE, admin.list_messaging_queues, vhost, name)
+    queue = await find_exchange_or_queue(QUEUE, admin.list_messaging_queues, vhost, name)
     if queue.exclusive_to:
         raise CommandFailed(
             f"the queue {name!r} is exclusive to one connection, and is deleted with it:"
@@ -149,40 +167,40 @@ async def _in_words(admin: Admin, vhost: str, name: str) -> str:
         )
     counts = "whose messages cannot be counted now"
     if queue.ready is not None and queue.consumers is not None:
-        counts = f"{counted(queue.ready, 'ready message')}, {counted(queue.consumers, 'consumer')}"
+        counts = f"{format_count(queue.ready, 'ready message')}, {format_count(queue.consumers, 'consumer')}"
     return f"the queue {name!r} in {vhost!r} ({counts})"
 
 
-COMMANDS = Group(
+COMMANDS = CommandGroup(
     "queue",
     "Manage the queues of AMQP clients.",
-    Command(
+    CliCommand(
         "list",
         list_queues,
         "streamlog messaging queue list",
         "streamlog messaging queue list --vhost shop -o json",
     ),
-    Command(
+    CliCommand(
         "describe",
-        describe,
+        describe_queue,
         "streamlog messaging queue describe mails",
         "streamlog messaging queue describe mails -o json",
     ),
-    Command(
+    CliCommand(
         "create",
-        create,
+        create_queue,
         "streamlog messaging queue create mails",
         "streamlog messaging queue create offers -a x-message-ttl=60000",
     ),
-    Command(
+    CliCommand(
         "purge",
-        purge,
+        purge_queue,
         "streamlog messaging queue purge mails",
         "streamlog messaging queue purge mails --yes",
     ),
-    Command(
+    CliCommand(
         "delete",
-        delete,
+        delete_queue,
         "streamlog messaging queue delete mails",
         "streamlog messaging queue delete offers --if-empty --yes",
     ),

@@ -6,59 +6,65 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from streamlog.cli.command import Command, Group
+from streamlog.cli.command import CliCommand, CommandGroup
 from streamlog.cli.messaging.options import (
-    Preview,
-    proceeds,
-    row_of,
-    say_created,
-    total_of,
+    PreviewFlag,
+    confirm_or_preview,
+    messaging_row,
+    print_declaration_result,
+    total_text,
 )
-from streamlog.cli.names import hint
-from streamlog.cli.options import Yes
-from streamlog.cli.output import Output, OutputOption, counted, say, show
-from streamlog.cli.target import Target
+from streamlog.cli.names import unknown_name_hint
+from streamlog.cli.options import YesFlag
+from streamlog.cli.output import OutputFormat, OutputOption, format_count, print_result, print_rows
+from streamlog.cli.target import TargetCluster
 from streamlog.model.command_failure import CommandFailed
-from streamlog.model.messaging.names import BUILT_IN, exchange_resource, stored_name
+from streamlog.model.messaging.names import BUILT_IN_EXCHANGES, exchange_resource, stored_name
 
 if TYPE_CHECKING:
     from streamlog.client import Admin, VirtualHost
 
-Name = Annotated[str, typer.Argument(metavar="VHOST", help="The name of the virtual host.")]
+VhostArgument = Annotated[
+    str, typer.Argument(metavar="VHOST", help="The name of the virtual host.")
+]
 
 
-async def list_vhosts(admin: Admin, output: OutputOption = Output.TABLE) -> None:
+async def list_vhosts(admin: Admin, output: OutputOption = OutputFormat.TABLE) -> None:
     """List the virtual hosts.
 
     The two prefixes begin the names that ACLs have for a virtual host's queues and exchanges.
     """
     rows = [
         {
-            **row_of(each),
+            **messaging_row(each),
             "topic_prefix": stored_name(each.name, ""),
             "exchange_prefix": exchange_resource(each.name, ""),
         }
         for each in await admin.list_virtual_hosts()
     ]
-    show(rows, output, none="")
+    print_rows(rows, output, none="")
 
 
-async def create(admin: Admin, name: Name, output: OutputOption = Output.TABLE) -> None:
+async def create_vhost(
+    admin: Admin, name: VhostArgument, output: OutputOption = OutputFormat.TABLE
+) -> None:
     """Create a virtual host.
 
     A virtual host is a namespace for exchanges and queues. The URL amqp://HOST/shop connects to the
     one named 'shop'. The virtual host '/' always exists.
     """
-    say_created(f"the virtual host {name!r}", output, created=await admin.create_virtual_host(name))
+    print_declaration_result(
+        f"the virtual host {name!r}", output, created=await admin.create_virtual_host(name)
+    )
 
 
-async def delete(
+async def delete_vhost(
     admin: Admin,
-    target: Target,
-    name: Name,
-    dry_run: Preview = False,
-    yes: Yes = False,
-    output: OutputOption = Output.TABLE,
+    target: TargetCluster,
+    name: VhostArgument,
+    dry_run: PreviewFlag = False,
+    yes: YesFlag = False,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Delete a virtual host with everything in it.
 
@@ -66,45 +72,49 @@ async def delete(
     """
     known = {each.name: each for each in await admin.list_virtual_hosts()}
     if (found := known.get(name)) is None:
-        advice = hint("messaging vhost", name, list(known))
+        advice = unknown_name_hint("messaging vhost", name, list(known))
         raise CommandFailed(f"there is no virtual host {name!r}; {advice}")
-    contents = f"{counted(found.exchanges, 'exchange')}, {counted(found.queues, 'queue')}"
-    what = f"the virtual host {name!r} with {contents} and {await _messages_in(admin, found)}"
+    contents = f"{format_count(found.exchanges, 'exchange')}, {format_count(found.queues, 'queue')}"
+    what = (
+        f"the virtual host {name!r} with {contents} and {await _message_count_text(admin, found)}"
+    )
     action = f"delete {what}"
-    if not await proceeds(action, target, output, dry_run=dry_run, yes=yes):
+    if not await confirm_or_preview(action, target, output, dry_run=dry_run, yes=yes):
         return
-    say(f"deleted {what}", {"deleted": await admin.delete_virtual_host(name)}, output)
+    print_result(f"deleted {what}", {"deleted": await admin.delete_virtual_host(name)}, output)
 
 
-async def _messages_in(admin: Admin, vhost: VirtualHost) -> str:
+async def _message_count_text(admin: Admin, vhost: VirtualHost) -> str:
     """Return a phrase that counts a virtual host's ready, unacknowledged and delayed messages."""
     queues = await admin.list_messaging_queues(vhost=vhost.name)
-    exchanges = [e for e in await admin.list_exchanges(vhost=vhost.name) if e.name not in BUILT_IN]
+    exchanges = [
+        e for e in await admin.list_exchanges(vhost=vhost.name) if e.name not in BUILT_IN_EXCHANGES
+    ]
     counts = [count for each in queues for count in (each.ready, each.unacknowledged)]
     counts += [each.delayed for each in exchanges]
     if len(queues) < vhost.queues or len(exchanges) < vhost.exchanges:
         counts.append(None)  # The user may not describe all of them.
-    return total_of(counts, "message")
+    return total_text(counts, "message")
 
 
-COMMANDS = Group(
+COMMANDS = CommandGroup(
     "vhost",
     "List, create and delete virtual hosts.",
-    Command(
+    CliCommand(
         "list",
         list_vhosts,
         "streamlog messaging vhost list",
         "streamlog messaging vhost list -o json",
     ),
-    Command(
+    CliCommand(
         "create",
-        create,
+        create_vhost,
         "streamlog messaging vhost create shop",
         "streamlog messaging vhost create staging -o json",
     ),
-    Command(
+    CliCommand(
         "delete",
-        delete,
+        delete_vhost,
         "streamlog messaging vhost delete shop",
         "streamlog messaging vhost delete staging --yes",
     ),

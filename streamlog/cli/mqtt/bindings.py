@@ -6,20 +6,25 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from streamlog.cli.command import Command
+from streamlog.cli.command import CliCommand
 from streamlog.cli.completion import complete_topics
-from streamlog.cli.messaging.options import AnyVhost, Vhost, row_of, say_created
-from streamlog.cli.output import Output, OutputOption, note, say, show
+from streamlog.cli.messaging.options import (
+    VhostFilterOption,
+    VhostOption,
+    messaging_row,
+    print_declaration_result,
+)
+from streamlog.cli.output import OutputFormat, OutputOption, print_note, print_result, print_rows
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 
 if TYPE_CHECKING:
     from streamlog.client import Admin
 
-Filter = Annotated[
+FilterArgument = Annotated[
     str | None,
     typer.Argument(metavar="[FILTER]", help="An MQTT topic filter, such as 'sensors/#'."),
 ]
-ToTopic = Annotated[
+ToTopicOption = Annotated[
     str | None,
     typer.Option(
         metavar="NAME",
@@ -27,7 +32,7 @@ ToTopic = Annotated[
         autocompletion=complete_topics,
     ),
 ]
-FromTopic = Annotated[
+FromTopicOption = Annotated[
     str | None,
     typer.Option(
         metavar="NAME",
@@ -37,64 +42,71 @@ FromTopic = Annotated[
 ]
 
 
-async def bind(
+async def create_binding(
     admin: Admin,
-    topic_filter: Filter = None,
-    to_topic: ToTopic = None,
-    from_topic: FromTopic = None,
-    vhost: Vhost = "/",
-    output: OutputOption = Output.TABLE,
+    topic_filter: FilterArgument = None,
+    to_topic: ToTopicOption = None,
+    from_topic: FromTopicOption = None,
+    vhost: VhostOption = "/",
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Store MQTT messages in a topic, or the reverse.
 
     In both directions, a record's key is the MQTT topic with its slashes and dots exchanged. The topic
     sensors/d1 has the key sensors.d1. The binding works only while you keep your permissions.
     """
-    what = _in_words(topic_filter, to_topic, from_topic)
+    what = _binding_text(topic_filter, to_topic, from_topic)
     created = await admin.bind_mqtt(
         topic_filter, to_topic=to_topic, from_topic=from_topic, vhost=vhost
     )
-    say_created(f"the {what}", output, created=created)
+    print_declaration_result(f"the {what}", output, created=created)
     if from_topic:
-        note("write record keys with dots: the key commands.d1 goes to the MQTT topic commands/d1")
+        print_note(
+            "write record keys with dots: the key commands.d1 goes to the MQTT topic commands/d1"
+        )
     elif topic_filter and "*" in topic_filter:
-        note("* is an ordinary character in MQTT; + matches one level, and # matches all the rest")
-    topic, found = to_topic or from_topic, await admin.list_mqtt_bindings(vhost=vhost)
+        print_note(
+            "* is an ordinary character in MQTT; + matches one level, and # matches all the rest"
+        )
+    topic = to_topic or from_topic
+    found = await admin.list_mqtt_bindings(vhost=vhost)
     if topic in {each.to_topic for each in found} & {each.from_topic for each in found}:
-        note(f"{topic} is bound in both directions, so subscribers get its MQTT messages twice")
+        print_note(
+            f"{topic} is bound in both directions, so subscribers get its MQTT messages twice"
+        )
 
 
-async def unbind(
+async def delete_binding(
     admin: Admin,
-    topic_filter: Filter = None,
-    to_topic: ToTopic = None,
-    from_topic: FromTopic = None,
-    vhost: Vhost = "/",
-    output: OutputOption = Output.TABLE,
+    topic_filter: FilterArgument = None,
+    to_topic: ToTopicOption = None,
+    from_topic: FromTopicOption = None,
+    vhost: VhostOption = "/",
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Delete a binding between MQTT and a topic.
 
     Give the arguments with which it was created. The topic keeps its records.
     """
-    what = _in_words(topic_filter, to_topic, from_topic)
+    what = _binding_text(topic_filter, to_topic, from_topic)
     if not await admin.unbind_mqtt(
         topic_filter, to_topic=to_topic, from_topic=from_topic, vhost=vhost
     ):
         raise CommandFailed(
             f"the virtual host {vhost!r} has no {what}; 'streamlog mqtt bindings' lists them"
         )
-    say(f"deleted the {what}", {"deleted": True}, output)
+    print_result(f"deleted the {what}", {"deleted": True}, output)
 
 
 async def list_bindings(
-    admin: Admin, vhost: AnyVhost = None, output: OutputOption = Output.TABLE
+    admin: Admin, vhost: VhostFilterOption = None, output: OutputOption = OutputFormat.TABLE
 ) -> None:
     """List the bindings between MQTT and topics."""
-    rows = list(map(row_of, await admin.list_mqtt_bindings(vhost=vhost)))
-    show(rows, output, none="no topic is bound to MQTT; 'streamlog mqtt bind' binds one")
+    rows = list(map(messaging_row, await admin.list_mqtt_bindings(vhost=vhost)))
+    print_rows(rows, output, none="no topic is bound to MQTT; 'streamlog mqtt bind' binds one")
 
 
-def _in_words(topic_filter: str | None, to_topic: str | None, from_topic: str | None) -> str:
+def _binding_text(topic_filter: str | None, to_topic: str | None, from_topic: str | None) -> str:
     if topic_filter and to_topic and from_topic is None:
         return f"binding from the MQTT filter {topic_filter!r} to the topic {to_topic}"
     if from_topic and topic_filter is None and to_topic is None:
@@ -103,19 +115,19 @@ def _in_words(topic_filter: str | None, to_topic: str | None, from_topic: str | 
 
 
 COMMANDS = (
-    Command(
+    CliCommand(
         "bind",
-        bind,
+        create_binding,
         "streamlog mqtt bind 'sensors/#' --to-topic readings",
         "streamlog mqtt bind --from-topic commands",
     ),
-    Command(
+    CliCommand(
         "unbind",
-        unbind,
+        delete_binding,
         "streamlog mqtt unbind 'sensors/#' --to-topic readings",
         "streamlog mqtt unbind --from-topic commands",
     ),
-    Command(
+    CliCommand(
         "bindings", list_bindings, "streamlog mqtt bindings", "streamlog mqtt bindings -o json"
     ),
 )

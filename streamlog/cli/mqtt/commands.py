@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from streamlog.cli.command import Group
+from streamlog.cli.command import CommandGroup
 from streamlog.cli.mqtt import bindings, retained, sessions
 
-MQTT = Group(
+MQTT = CommandGroup(
     "mqtt",
     "Connect MQTT to topics, and manage its sessions.",
     *bindings.COMMANDS,

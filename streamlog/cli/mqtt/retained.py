@@ -7,37 +7,48 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 
-from streamlog.cli.command import Command, Group
-from streamlog.cli.messaging.options import AnyVhost, Preview, Vhost, proceeds, row_of
-from streamlog.cli.options import Yes
-from streamlog.cli.output import Output, OutputOption, say, show, table
-from streamlog.cli.target import Target
+from streamlog.cli.command import CliCommand, CommandGroup
+from streamlog.cli.messaging.options import (
+    PreviewFlag,
+    VhostFilterOption,
+    VhostOption,
+    confirm_or_preview,
+    messaging_row,
+)
+from streamlog.cli.options import YesFlag
+from streamlog.cli.output import OutputFormat, OutputOption, format_table, print_result, print_rows
+from streamlog.cli.target import TargetCluster
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
-from streamlog.model.text import counted
+from streamlog.model.text import format_count
 
 if TYPE_CHECKING:
     from streamlog.client import Admin, RetainedMessage
 
 _COLUMNS: Final = ("vhost", "topic", "qos", "size_bytes", "client_id", "expires_at_ms")
-_FILTER: Final = "An MQTT topic, or a filter such as 'sensors/#'."
+_FILTER_HELP: Final = "An MQTT topic, or a filter such as 'sensors/#'."
 
 
 async def list_retained(
     admin: Admin,
-    topic_filter: Annotated[str, typer.Argument(metavar="[FILTER]", help=_FILTER)] = "#",
-    vhost: AnyVhost = None,
-    output: OutputOption = Output.TABLE,
+    topic_filter: Annotated[str, typer.Argument(metavar="[FILTER]", help=_FILTER_HELP)] = "#",
+    vhost: VhostFilterOption = None,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """List retained messages with their first bytes."""
     found = await admin.list_retained_messages(topic_filter, vhost=vhost, payload_bytes=48)
-    show(list(map(_row, found)), output, none=_none(topic_filter), columns=(*_COLUMNS, "payload"))
+    print_rows(
+        list(map(_retained_row, found)),
+        output,
+        none=_no_match_text(topic_filter),
+        columns=(*_COLUMNS, "payload"),
+    )
 
 
-async def describe(
+async def describe_retained(
     admin: Admin,
     topic: Annotated[str, typer.Argument(metavar="MQTT_TOPIC", help="The message's MQTT topic.")],
-    vhost: Vhost = "/",
-    output: OutputOption = Output.TABLE,
+    vhost: VhostOption = "/",
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Show a retained message with up to 1 MiB of payload."""
     if "+" in topic or "#" in topic:
@@ -45,19 +56,19 @@ async def describe(
             f"{topic!r} is a filter; use 'streamlog mqtt retained list'", EXIT_USAGE
         )
     if not (found := await admin.list_retained_messages(topic, vhost=vhost, payload_bytes=1 << 20)):
-        raise CommandFailed(_none(topic))
-    row = _row(found[0])
-    say(f"{table([row], _COLUMNS)}\n\n{row['payload']}", row, output)
+        raise CommandFailed(_no_match_text(topic))
+    row = _retained_row(found[0])
+    print_result(f"{format_table([row], _COLUMNS)}\n\n{row['payload']}", row, output)
 
 
-async def delete(
+async def delete_retained(
     admin: Admin,
-    target: Target,
-    topic_filter: Annotated[str, typer.Argument(metavar="FILTER", help=_FILTER)],
-    vhost: Vhost = "/",
-    dry_run: Preview = False,
-    yes: Yes = False,
-    output: OutputOption = Output.TABLE,
+    target: TargetCluster,
+    topic_filter: Annotated[str, typer.Argument(metavar="FILTER", help=_FILTER_HELP)],
+    vhost: VhostOption = "/",
+    dry_run: PreviewFlag = False,
+    yes: YesFlag = False,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Delete the retained messages that match a filter.
 
@@ -68,40 +79,42 @@ async def delete(
         raise CommandFailed(
             f"no retained message in the virtual host {vhost!r} matches {topic_filter!r}"
         )
-    action = f"delete {counted(count, 'retained message')} of {topic_filter!r}"
-    if await proceeds(action, target, output, dry_run=dry_run, yes=yes):
+    action = f"delete {format_count(count, 'retained message')} of {topic_filter!r}"
+    if await confirm_or_preview(action, target, output, dry_run=dry_run, yes=yes):
         count = await admin.delete_retained_messages(topic_filter, vhost=vhost)
-        say(f"deleted {counted(count, 'retained message')}", {"messages": count}, output)
+        print_result(
+            f"deleted {format_count(count, 'retained message')}", {"messages": count}, output
+        )
 
 
-def _none(topic_filter: str) -> str:
+def _no_match_text(topic_filter: str) -> str:
     return f"no retained message that you may read matches {topic_filter!r}"
 
 
-def _row(message: RetainedMessage) -> dict[str, Any]:
+def _retained_row(message: RetainedMessage) -> dict[str, Any]:
     data = message.payload
     text = data.decode(errors="backslashreplace") + "…" * (len(data) < message.size_bytes)
-    return row_of(message) | {"payload": text, "payload_base64": b64encode(data).decode()}
+    return messaging_row(message) | {"payload": text, "payload_base64": b64encode(data).decode()}
 
 
-COMMANDS = Group(
+COMMANDS = CommandGroup(
     "retained",
     "Inspect and delete retained messages.",
-    Command(
+    CliCommand(
         "list",
         list_retained,
         "streamlog mqtt retained list",
         "streamlog mqtt retained list 'sensors/+/state'",
     ),
-    Command(
+    CliCommand(
         "describe",
-        describe,
+        describe_retained,
         "streamlog mqtt retained describe sensors/d1/state",
         "streamlog mqtt retained describe sensors/d1/state -o json",
     ),
-    Command(
+    CliCommand(
         "delete",
-        delete,
+        delete_retained,
         "streamlog mqtt retained delete sensors/d1/state",
         "streamlog mqtt retained delete 'sensors/d1/#' --dry-run",
     ),

@@ -6,13 +6,26 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 
-from streamlog.cli.command import Command, Group
-from streamlog.cli.messaging.options import AnyVhost, Preview, Vhost, proceeds, row_of
-from streamlog.cli.options import Yes
-from streamlog.cli.output import Cell, Output, OutputOption, say, show, table
-from streamlog.cli.target import Target
+from streamlog.cli.command import CliCommand, CommandGroup
+from streamlog.cli.messaging.options import (
+    PreviewFlag,
+    VhostFilterOption,
+    VhostOption,
+    confirm_or_preview,
+    messaging_row,
+)
+from streamlog.cli.options import YesFlag
+from streamlog.cli.output import (
+    Cell,
+    OutputFormat,
+    OutputOption,
+    format_table,
+    print_result,
+    print_rows,
+)
+from streamlog.cli.target import TargetCluster
 from streamlog.model.command_failure import CommandFailed
-from streamlog.model.text import counted, first_of
+from streamlog.model.text import format_count, join_first_few
 
 if TYPE_CHECKING:
     from streamlog.client import Admin, MqttSession
@@ -28,80 +41,82 @@ _COLUMNS: Final = (
     "dropped",
 )
 
-ClientId = Annotated[str, typer.Argument(metavar="CLIENT_ID", help="The session's client id.")]
-Owner = Annotated[
+ClientIdArgument = Annotated[
+    str, typer.Argument(metavar="CLIENT_ID", help="The session's client id.")
+]
+OwnerOption = Annotated[
     str | None, typer.Option("--owner", metavar="USER", help="Only the sessions of this user.")
 ]
 
 
 async def list_sessions(
     admin: Admin,
-    vhost: AnyVhost = None,
-    owner: Owner = None,
+    vhost: VhostFilterOption = None,
+    owner: OwnerOption = None,
     full: Annotated[
         bool, typer.Option("--full", help="Only sessions that are nearly full or drop messages.")
     ] = False,
-    output: OutputOption = Output.TABLE,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """List the sessions of connected and offline clients."""
     found = await admin.list_mqtt_sessions(vhost=vhost, user=owner, only_full=full)
     none = f"there are no {'such ' if vhost or owner or full else ''}MQTT sessions"
     columns = (*_COLUMNS, "subscriptions", "expires_at_ms")
-    show(list(map(_row, found)), output, none=none, columns=columns)
+    print_rows(list(map(_session_row, found)), output, none=none, columns=columns)
 
 
-async def describe(
+async def describe_session(
     admin: Admin,
-    client_id: ClientId,
-    vhost: Vhost = "/",
-    owner: Owner = None,
-    output: OutputOption = Output.TABLE,
+    client_id: ClientIdArgument,
+    vhost: VhostOption = "/",
+    owner: OwnerOption = None,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Show a session with its subscriptions."""
-    row = _row(session := await _find(admin, vhost, owner, client_id))
+    row = _session_row(session := await _find_session(admin, vhost, owner, client_id))
     filters = [{"subscription": text, "qos": qos} for text, qos in session.subscriptions.items()]
     parts = (
-        table([row], _COLUMNS),
-        table([row], ("node_id", "partition", "expiry_ms", "expires_at_ms", "will_topic")),
-        table(filters) if filters else "it has no subscriptions",
+        format_table([row], _COLUMNS),
+        format_table([row], ("node_id", "partition", "expiry_ms", "expires_at_ms", "will_topic")),
+        format_table(filters) if filters else "it has no subscriptions",
     )
-    say(parts[0] if session.state == "shared" else "\n\n".join(parts), row, output)
+    print_result(parts[0] if session.state == "shared" else "\n\n".join(parts), row, output)
 
 
-async def delete(
+async def delete_session(
     admin: Admin,
-    target: Target,
-    client_id: ClientId,
-    vhost: Vhost = "/",
-    owner: Owner = None,
-    dry_run: Preview = False,
-    yes: Yes = False,
-    output: OutputOption = Output.TABLE,
+    target: TargetCluster,
+    client_id: ClientIdArgument,
+    vhost: VhostOption = "/",
+    owner: OwnerOption = None,
+    dry_run: PreviewFlag = False,
+    yes: YesFlag = False,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Delete a session with its subscriptions and messages.
 
     Its connection is closed, and its will is published. The client may connect again.
     """
-    session = await _find(admin, vhost, owner, client_id)
+    session = await _find_session(admin, vhost, owner, client_id)
     if session.state == "shared":
         raise CommandFailed(
             f"{client_id!r} is a shared subscription; it ends with its last session"
         )
-    what = (
-        f"the session {client_id!r} with {counted(session.waiting + session.in_flight, 'message')}"
-    )
-    if await proceeds(f"delete {what}", target, output, dry_run=dry_run, yes=yes):
+    what = f"the session {client_id!r} with {format_count(session.waiting + session.in_flight, 'message')}"
+    if await confirm_or_preview(f"delete {what}", target, output, dry_run=dry_run, yes=yes):
         deleted = await admin.delete_mqtt_session(client_id, user=session.user, vhost=vhost)
-        say(f"deleted {what}" if deleted else "the session had ended", {"deleted": deleted}, output)
+        print_result(
+            f"deleted {what}" if deleted else "the session had ended", {"deleted": deleted}, output
+        )
 
 
-async def _find(admin: Admin, vhost: str, owner: str | None, client_id: str) -> MqttSession:
+async def _find_session(admin: Admin, vhost: str, owner: str | None, client_id: str) -> MqttSession:
     found = await admin.list_mqtt_sessions(vhost=vhost, client_id=client_id)
     if len(matching := [each for each in found if owner in (None, each.user)]) == 1:
         return matching[0]
     if users := [repr(each.user) for each in found]:
         raise CommandFailed(
-            f"the client id {client_id!r} is used by {first_of(users)}; name one user with --owner"
+            f"the client id {client_id!r} is used by {join_first_few(users)}; name one user with --owner"
         )
     raise CommandFailed(
         f"the virtual host {vhost!r} has no session {client_id!r}; 'streamlog mqtt session list'"
@@ -109,29 +124,29 @@ async def _find(admin: Admin, vhost: str, owner: str | None, client_id: str) -> 
     )
 
 
-def _row(session: MqttSession) -> dict[str, Any]:
-    return row_of(session) | {
+def _session_row(session: MqttSession) -> dict[str, Any]:
+    return messaging_row(session) | {
         "node_id": session.node_id or Cell(0, None),
         "subscriptions": Cell(session.subscriptions, len(session.subscriptions)),
         "expiry_ms": Cell(None, "never") if session.expiry_ms is None else session.expiry_ms,
     }
 
 
-COMMANDS = Group(
+COMMANDS = CommandGroup(
     "session",
     "Inspect and delete the sessions of MQTT clients.",
-    Command(
+    CliCommand(
         "list", list_sessions, "streamlog mqtt session list", "streamlog mqtt session list --full"
     ),
-    Command(
+    CliCommand(
         "describe",
-        describe,
+        describe_session,
         "streamlog mqtt session describe lamp-7",
         "streamlog mqtt session describe lamp-7 -o json",
     ),
-    Command(
+    CliCommand(
         "delete",
-        delete,
+        delete_session,
         "streamlog mqtt session delete lamp-7",
         "streamlog mqtt session delete lamp-7 --owner lamps -y",
     ),

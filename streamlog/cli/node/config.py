@@ -8,17 +8,21 @@ from typing import Annotated, Any
 
 import typer
 
-from streamlog.cli.command import Command, Group
-from streamlog.cli.node.settings import given, with_options
-from streamlog.cli.output import Output, OutputOption, counted, show, show_json
+from streamlog.cli.command import CliCommand, CommandGroup
+from streamlog.cli.node.settings import settings_from_options, with_setting_options
+from streamlog.cli.output import OutputFormat, OutputOption, format_count, print_json, print_rows
 from streamlog.model.command_failure import CommandFailed
 from streamlog.model.redaction import redact_urls
 from streamlog.model.settings.node import NODE_SETTINGS
-from streamlog.model.settings.setting import readable
-from streamlog.node.process.resolved_settings import check_settings, resolve, unknown_variables
+from streamlog.model.settings.setting import format_for_display
+from streamlog.node.process.resolved_settings import (
+    check_settings,
+    resolve_settings,
+    unknown_variable_notes,
+)
 from streamlog.node.process.setting_names import ENVIRONMENT_PREFIX
 
-_IGNORED = typer.Option(
+_IGNORED_OPTION = typer.Option(
     help="Accepted for compatibility with 'streamlog server', and ignored.", hidden=True
 )
 
@@ -32,10 +36,10 @@ def show_settings(
     changed: Annotated[
         bool, typer.Option("--changed", help="Show only settings that differ from their default.")
     ] = False,
-    output: OutputOption = Output.TABLE,
-    data_dir: Annotated[Path | None, _IGNORED] = None,
-    log_format: Annotated[str | None, _IGNORED] = None,
-    log_level: Annotated[str | None, _IGNORED] = None,
+    output: OutputOption = OutputFormat.TABLE,
+    data_dir: Annotated[Path | None, _IGNORED_OPTION] = None,
+    log_format: Annotated[str | None, _IGNORED_OPTION] = None,
+    log_level: Annotated[str | None, _IGNORED_OPTION] = None,
     **settings: Any,
 ) -> None:
     """Show each setting of a node, and where it comes from.
@@ -45,12 +49,12 @@ def show_settings(
     start.
     """
     del data_dir, log_format, log_level
-    resolved = resolve(given(settings), os.environ, config)
-    for note in unknown_variables(os.environ):
+    resolved = resolve_settings(settings_from_options(settings), os.environ, config)
+    for note in unknown_variable_notes(os.environ):
         typer.echo(f"note: {note}", err=True)
-    chosen = [each for each in resolved.settings.values() if each.changed or not changed]
-    if output is Output.JSON:
-        show_json(
+    chosen = [each for each in resolved.settings.values() if each.is_changed or not changed]
+    if output is OutputFormat.JSON:
+        print_json(
             [
                 {
                     "setting": each.key,
@@ -63,11 +67,12 @@ def show_settings(
             ]
         )
         return
-    show(
+    print_rows(
         [
             {
                 "setting": each.key,
-                "value": readable(NODE_SETTINGS, each.key, redact_urls(each.value)) or '""',
+                "value": format_for_display(NODE_SETTINGS, each.key, redact_urls(each.value))
+                or '""',
                 "change": "live" if NODE_SETTINGS[each.key].live else "restart",
                 "from": str(each.origin),
             }
@@ -78,10 +83,10 @@ def show_settings(
     )
 
 
-def check(
+def check_config_file(
     file: Annotated[Path, typer.Argument(metavar="FILE", help="TOML file of settings.")],
     *,
-    output: OutputOption = Output.TABLE,
+    output: OutputOption = OutputFormat.TABLE,
     **settings: Any,
 ) -> None:
     """Check a node's configuration file.
@@ -91,33 +96,33 @@ def check(
     node's working directory. Options and environment variables apply as they do for 'streamlog
     server'.
     """
-    found, notes, count = check_settings(given(settings), os.environ, file)
+    found, notes, count = check_settings(settings_from_options(settings), os.environ, file)
     for note in notes:
         typer.echo(f"note: {note}", err=True)
-    if output is Output.JSON:
-        show_json({"file": str(file), "problems": found})
+    if output is OutputFormat.JSON:
+        print_json({"file": str(file), "problems": found})
     else:
         for problem in found:
             typer.echo(problem)
     if found:
-        raise CommandFailed(f"{file}: {counted(len(found), 'problem')}")
-    if output is Output.TABLE:
-        typer.echo(f"{file}: {counted(count, 'setting')}, nothing wrong")
+        raise CommandFailed(f"{file}: {format_count(len(found), 'problem')}")
+    if output is OutputFormat.TABLE:
+        typer.echo(f"{file}: {format_count(count, 'setting')}, nothing wrong")
 
 
-CONFIG = Group(
+CONFIG = CommandGroup(
     "config",
     "Show and check the settings of a node.",
-    Command(
+    CliCommand(
         "show",
-        with_options(show_settings),
+        with_setting_options(show_settings),
         "streamlog config show",
         "streamlog config show --changed",
         "streamlog config show --config node.toml --election-timeout-ms 500 -o json",
     ),
-    Command(
+    CliCommand(
         "check",
-        with_options(check),
+        with_setting_options(check_config_file),
         "streamlog config check node.toml",
         "streamlog config check node.toml --node-id 2",
     ),

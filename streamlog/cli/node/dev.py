@@ -13,48 +13,50 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from streamlog.cli.command import Command
-from streamlog.cli.console import EXTRA, serving_console
+from streamlog.cli.command import CliCommand
+from streamlog.cli.console import CONSOLE_EXTRA, serving_console
 from streamlog.cli.gateway import pubsub
-from streamlog.cli.http_endpoint import Endpoint, lacking_extra
+from streamlog.cli.http_endpoint import HttpEndpoint, missing_extra_hint
 from streamlog.cli.node.dev_profile import add_profile, remove_profiles
 from streamlog.cli.node.dev_protocols import (
-    NAMES,
+    OPTIONAL_PROTOCOLS_TEXT,
     PUBSUB,
     chosen_protocols,
     first_ports,
     listener_lines,
 )
 from streamlog.cli.options import number_option
-from streamlog.cli.output import counted, note
+from streamlog.cli.output import format_count, print_note
 from streamlog.cli.schemas.serve import EXTRA as REGISTRY_EXTRA
 from streamlog.cli.schemas.serve import serving_registry
 from streamlog.model.command_failure import CommandFailed
 from streamlog.model.hosts import PORT_MAX
 from streamlog.tools.dev_cluster.client_warnings import ClientWarnings
-from streamlog.tools.dev_cluster.kept_cluster import nodes_to_start, starts_secure
+from streamlog.tools.dev_cluster.existing_cluster import nodes_to_start, should_start_secure
 from streamlog.tools.local_cluster import ADMIN, HOST, LocalCluster
 
 if TYPE_CHECKING:
     from streamlog.client import Security
 
-NODES = 3
+NODES_DEFAULT = 3
 NODES_MAX = 9
 SLOW_START_S = 5.0
 """If the start takes longer than this, the command prints where the nodes' logs are."""
-KAFKA_LOGIN = f"security.protocol=SASL_SSL sasl.mechanism=SCRAM-SHA-256 sasl.username={ADMIN}"
-PORT = 9092
-SECOND_PUBSUB_PORT = 8681
+KAFKA_LOGIN_PROPERTIES = (
+    f"security.protocol=SASL_SSL sasl.mechanism=SCRAM-SHA-256 sasl.username={ADMIN}"
+)
+FIRST_PORT_DEFAULT = 9092
+FALLBACK_PUBSUB_PORT = 8681
 """The port for Pub/Sub if its usual port is taken by the third node's MQTT listener on WebSocket."""
 WATCH_PAUSE_SECONDS = 0.5
-AS_IN_KAFKA = {"STREAMLOG_AUTO_CREATE_TOPICS": "true"}
+KAFKA_LIKE_DEFAULTS = {"STREAMLOG_AUTO_CREATE_TOPICS": "true"}
 """The node settings that make a development cluster create topics on first use, as Kafka does.
 
 Kafka's tutorials rely on this. Native clients are not affected.
 """
 
 
-def dev(
+def run_dev_cluster(
     nodes: Annotated[
         int | None,
         number_option(
@@ -82,7 +84,7 @@ def dev(
             "(15674 on WebSocket), Redis at 6379, NATS at 4222, Service Bus at 5682, "
             "and Pub/Sub at 8085 (8681 if MQTT has that port).",
         ),
-    ] = PORT,
+    ] = FIRST_PORT_DEFAULT,
     secure: Annotated[
         bool,
         typer.Option(
@@ -97,7 +99,7 @@ def dev(
         list[str] | None,
         typer.Option(
             metavar="NAMES",
-            help=f"Also serve these protocols, separated by commas: {NAMES}. gRPC, Kafka and AMQP "
+            help=f"Also serve these protocols, separated by commas: {OPTIONAL_PROTOCOLS_TEXT}. gRPC, Kafka and AMQP "
             "are always served. A data directory does not remember this option.",
         ),
     ] = None,
@@ -109,20 +111,26 @@ def dev(
     chosen = chosen_protocols(protocols or ())
     if data_dir is not None:
         directory = data_dir.resolve()
-        count = nodes_to_start(directory, nodes, note) or NODES
-        _run(count, directory, port, chosen, secure=starts_secure(directory, requested=secure))
+        count = nodes_to_start(directory, nodes, print_note) or NODES_DEFAULT
+        _run_until_stopped(
+            count, directory, port, chosen, secure=should_start_secure(directory, requested=secure)
+        )
         return
     with tempfile.TemporaryDirectory(prefix="streamlog-dev-") as temporary:
-        _run(nodes or NODES, Path(temporary), port, chosen, secure=secure)
+        _run_until_stopped(nodes or NODES_DEFAULT, Path(temporary), port, chosen, secure=secure)
 
 
-def _run(nodes: int, directory: Path, port: int, protocols: list[str], *, secure: bool) -> None:
+def _run_until_stopped(
+    nodes: int, directory: Path, port: int, protocols: list[str], *, secure: bool
+) -> None:
     from streamlog.adapters import process
 
     ports = range(port, port + nodes)
     # A second cluster, which needs --port, must not take the port that the first one expects.
-    wanted = first_ports(nodes, None if port == PORT else port + 3 * nodes + 2)
-    pubsub_port = pubsub.PORT if port == PORT else max(wanted.values()) + nodes
+    wanted = first_ports(nodes, None if port == FIRST_PORT_DEFAULT else port + 3 * nodes + 2)
+    pubsub_port = (
+        pubsub.DEFAULT_PORT if port == FIRST_PORT_DEFAULT else max(wanted.values()) + nodes
+    )
     cluster = LocalCluster(
         directory,
         nodes,
@@ -131,7 +139,7 @@ def _run(nodes: int, directory: Path, port: int, protocols: list[str], *, secure
         kafka=True,
         protocols=[name for name in protocols if name != PUBSUB],
         first_ports=wanted,
-        defaults=AS_IN_KAFKA,
+        defaults=KAFKA_LIKE_DEFAULTS,
     )
     warnings = ClientWarnings(map(cluster.log_of, cluster.addresses))
 
@@ -144,10 +152,10 @@ def _run(nodes: int, directory: Path, port: int, protocols: list[str], *, secure
             try:
                 await provide_api_key(cluster)
             except ClientError as error:  # The cluster is usable without a key.
-                note(f"could not create an API key with {cluster.password_file}: {error}")
+                print_note(f"could not create an API key with {cluster.password_file}: {error}")
 
     async def main() -> None:
-        stop = process.stop_signal()
+        stop = process.stop_event_for_signals()
         if stops_at_hangup := secure and signal.getsignal(signal.SIGHUP) != signal.SIG_IGN:
             process.on_reload_signal(stop.set)  # Remove the profile when the terminal closes.
         profile = None
@@ -174,8 +182,8 @@ def _run(nodes: int, directory: Path, port: int, protocols: list[str], *, secure
                         lines.append(await serve_pubsub(cluster, pubsub_port, stack))
                         if stops_at_hangup:  # The gateway's certificate has taken the signal.
                             process.on_reload_signal(stop.set)
-                    typer.echo("\n".join([*lines, greeting(cluster, profile)]))
-                    await watch(cluster, stop, warnings)
+                    typer.echo("\n".join([*lines, startup_text(cluster, profile)]))
+                    await monitor_nodes(cluster, stop, warnings)
                     typer.echo("stopping")
         finally:
             if profile:
@@ -185,23 +193,23 @@ def _run(nodes: int, directory: Path, port: int, protocols: list[str], *, secure
             await asyncio.wait([starting, stopping])
             await cluster.stop()
 
-    process.run(main)
+    process.run_event_loop(main)
 
 
 async def serve_console(cluster: LocalCluster, port: int, stack: AsyncExitStack) -> str:
     """Serve the console until `stack` closes, and return a line that describes it."""
-    if lacking := lacking_extra(*EXTRA):
+    if lacking := missing_extra_hint(*CONSOLE_EXTRA):
         return f"No console, because {lacking}"
-    url = await _serve(serving_console, cluster, port, stack)
+    url = await _start_server(serving_console, cluster, port, stack)
     login = f"  (log in as {ADMIN}; the password's file is below)" if cluster.secure else ""
     return f"Console: {url}{login}"
 
 
 async def serve_registry(cluster: LocalCluster, port: int, stack: AsyncExitStack) -> str:
     """Serve the schema registry until `stack` closes, and return a line that describes it."""
-    if lacking := lacking_extra(REGISTRY_EXTRA, "fastavro"):  # The nodes need the parsers.
+    if lacking := missing_extra_hint(REGISTRY_EXTRA, "fastavro"):  # The nodes need the parsers.
         return f"No schema registry, because {lacking}"
-    url = await _serve(serving_registry, cluster, port, stack)
+    url = await _start_server(serving_registry, cluster, port, stack)
     taken = "" if url.endswith(f":{port}") else f"  (port {port} is not available)"
     login = f"  (log in as {ADMIN})" if cluster.secure else ""
     return f"Schema registry: schema.registry.url={url}{taken}{login}"
@@ -214,21 +222,23 @@ async def serve_pubsub(cluster: LocalCluster, port: int, stack: AsyncExitStack) 
     except CommandFailed as lacking:
         return f"No Google Pub/Sub, because {lacking}"
     if any(f"{HOST}:{port}" in each.values() for each in cluster.listeners.values()):
-        port = SECOND_PUBSUB_PORT
+        port = FALLBACK_PUBSUB_PORT
     certs = cluster.certs / "node-1"
     tls = (certs / "server.crt", certs / "server.key") if cluster.secure else None
-    address = await _serve(pubsub.serving_pubsub, cluster, port, stack, tls)
-    lines = [pubsub.pubsub_line(address, has_tls=cluster.secure)]
+    address = await _start_server(pubsub.serving_pubsub, cluster, port, stack, tls)
+    lines = [pubsub.pubsub_connection_hint(address, has_tls=cluster.secure)]
     if not address.endswith(f":{port}"):
         lines.append(f"(port {port} is not available)")
     if cluster.secure:
         lines.append(f"export GRPC_DEFAULT_SSL_ROOTS_FILE_PATH={shlex.quote(str(cluster.ca_file))}")
         lines.append(f"unset PUBSUB_EMULATOR_HOST, and use the API key in {cluster.token_file}")
-    return "\n  ".join([*lines, f"the project {pubsub.PROJECT} has the cluster's own topics"])
+    return "\n  ".join(
+        [*lines, f"the project {pubsub.DEFAULT_PROJECT} has the cluster's own topics"]
+    )
 
 
-async def _serve(
-    serving: Callable[[Endpoint, str, Security], AbstractAsyncContextManager[str]],
+async def _start_server(
+    serving: Callable[[HttpEndpoint, str, Security], AbstractAsyncContextManager[str]],
     cluster: LocalCluster,
     port: int,
     stack: AsyncExitStack,
@@ -237,7 +247,7 @@ async def _serve(
     """Start a server, and return its address. If `port` is taken, it uses any free port."""
 
     async def serve(port: int) -> str:
-        server = serving(Endpoint(HOST, port, tls), cluster.bootstrap, cluster.security)
+        server = serving(HttpEndpoint(HOST, port, tls), cluster.bootstrap, cluster.security)
         return await stack.enter_async_context(server)
 
     try:
@@ -246,11 +256,12 @@ async def _serve(
         return await serve(0)
 
 
-def greeting(cluster: LocalCluster, profile: str | None) -> str:
+def startup_text(cluster: LocalCluster, profile: str | None) -> str:
     """Return the start-up text, which says what is running and how to connect."""
     nodes = cluster.addresses
     target = f"--profile {profile}" if profile else f"--bootstrap {nodes[1]}"
-    ca, token = shlex.quote(str(cluster.ca_file)), shlex.quote(str(cluster.token_file))
+    ca = shlex.quote(str(cluster.ca_file))
+    token = shlex.quote(str(cluster.token_file))
     login_lines = [
         f"TLS and logins are on; the password of {ADMIN} is in {cluster.password_file}",
         f"Programs connect with the CA and an API key of {ADMIN}:",
@@ -258,10 +269,10 @@ def greeting(cluster: LocalCluster, profile: str | None) -> str:
     ]
     return "\n".join(
         [
-            f"{counted(len(nodes), 'node')} serving; data in {cluster.directory}",
+            f"{format_count(len(nodes), 'node')} serving; data in {cluster.directory}",
             *(f"  node {node}  {address}" for node, address in nodes.items()),
             f"Kafka's clients: bootstrap.servers={cluster.kafka_bootstrap}",
-            *([f"  {KAFKA_LOGIN} ssl.ca.location={ca}"] if cluster.secure else []),
+            *([f"  {KAFKA_LOGIN_PROPERTIES} ssl.ca.location={ca}"] if cluster.secure else []),
             *listener_lines(cluster, target),
             "Metrics, in the order of the nodes (/healthz and /readyz are there too):",
             *(f"  http://{address}/metrics" for address in cluster.operations.values()),
@@ -280,7 +291,9 @@ def greeting(cluster: LocalCluster, profile: str | None) -> str:
     )
 
 
-async def watch(cluster: LocalCluster, stop: asyncio.Event, warnings: ClientWarnings) -> None:
+async def monitor_nodes(
+    cluster: LocalCluster, stop: asyncio.Event, warnings: ClientWarnings
+) -> None:
     """Print the nodes' warnings and exits until `stop` is set. Raises CommandFailed if all nodes exit."""
     watched = list(cluster.addresses)
     while watched and not stop.is_set():
@@ -295,9 +308,9 @@ async def watch(cluster: LocalCluster, stop: asyncio.Event, warnings: ClientWarn
         raise CommandFailed("all nodes have exited")
 
 
-COMMAND = Command(
+COMMAND = CliCommand(
     "dev",
-    dev,
+    run_dev_cluster,
     "streamlog dev",
     "streamlog dev --secure",
     "streamlog dev --protocols mqtt",

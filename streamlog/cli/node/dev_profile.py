@@ -25,9 +25,9 @@ def add_profile(cluster: LocalCluster) -> str | None:
     name = PROFILE_PREFIX + cluster.addresses[1].rpartition(":")[2]
     try:
         path = profiles.profiles_file(os.environ)
-        known = profiles.load(path)
+        known = profiles.load_profiles(path)
         added = known.with_profile(name, cluster.bootstrap, use=False, security=cluster.admin_login)
-        profiles.save(path, replace(added, current=known.current))
+        profiles.save_profiles(path, replace(added, current=known.current))
     except CommandFailed as failure:
         typer.echo(
             "note: the profile could not be saved, so commands also need the exported "
@@ -43,9 +43,9 @@ def remove_profiles(cluster: LocalCluster) -> None:
     addresses = set(cluster.addresses.values())
     with suppress(CommandFailed):
         path = profiles.profiles_file(os.environ)
-        rest = known = profiles.load(path)
+        rest = known = profiles.load_profiles(path)
         for name, bootstrap in known.bootstraps.items():
             if name.startswith(PROFILE_PREFIX) and addresses & set(bootstrap.split(",")):
-                rest = rest.without(name)
+                rest = rest.without_profile(name)
         if rest != known:
-            profiles.save(path, rest)
+            profiles.save_profiles(path, rest)

@@ -14,32 +14,36 @@ from streamlog.model.settings.listener_protocols import APIS, MESSAGING_PORTS, P
 from streamlog.tools.local_cluster import ADMIN, LocalCluster
 
 ALL: Final = "all"
-ALWAYS: Final = (GRPC, KAFKA, AMQP)
+ALWAYS_SERVED: Final = (GRPC, KAFKA, AMQP)
 PUBSUB: Final = "pubsub"
 """This protocol is served by a gateway in the command's own process, and not by the nodes."""
-_KNOWN: Final = (*(api.name for api in APIS), PUBSUB)
-NAMES: Final = ", ".join(name for name in _KNOWN if name not in ALWAYS) + f" or {ALL}"
+_KNOWN_PROTOCOLS: Final = (*(api.name for api in APIS), PUBSUB)
+OPTIONAL_PROTOCOLS_TEXT: Final = (
+    ", ".join(name for name in _KNOWN_PROTOCOLS if name not in ALWAYS_SERVED) + f" or {ALL}"
+)
 
 
 def chosen_protocols(options: Iterable[str]) -> list[str]:
     """Return the APIs to serve, given the values of --protocols. Raises CommandFailed."""
     names = [name.strip().lower() for option in options for name in option.split(",")]
     for name in names:
-        if name not in (*_KNOWN, ALL):
+        if name not in (*_KNOWN_PROTOCOLS, ALL):
             raise CommandFailed(
-                f"--protocols does not take {name!r}. Use {NAMES}.{_advice(name)}",
+                f"--protocols does not take {name!r}. Use {OPTIONAL_PROTOCOLS_TEXT}.{_unknown_protocol_advice(name)}",
                 EXIT_USAGE,
             )
     if PUBSUB in names:  # With `all`, a missing extra is only mentioned.
         require_pubsub()
-    return [name for name in _KNOWN if name in (*ALWAYS, *names) or ALL in names]
+    return [name for name in _KNOWN_PROTOCOLS if name in (*ALWAYS_SERVED, *names) or ALL in names]
 
 
-def _advice(name: str) -> str:
+def _unknown_protocol_advice(name: str) -> str:
     if protocol := PROTOCOLS.get(name):
         websocket = f" WebSocket comes with {protocol.api.name}." if protocol.websocket else ""
         return websocket + (" For TLS, add --secure." if protocol.has_tls else "")
-    return "".join(f" Did you mean {each}?" for each in get_close_matches(name, _KNOWN, n=1))
+    return "".join(
+        f" Did you mean {each}?" for each in get_close_matches(name, _KNOWN_PROTOCOLS, n=1)
+    )
 
 
 def first_ports(nodes: int, start: int | None) -> dict[str, int]:
@@ -59,8 +63,9 @@ def listener_lines(cluster: LocalCluster, target: str) -> Iterator[str]:
     `target` has the options with which a command reaches the cluster.
     """
     for name, addresses in cluster.listeners.items():
-        protocol, port = PROTOCOLS[name], port_of(addresses[1])
-        clients = protocol.api.clients + (" on WebSocket" if protocol.websocket else "")
+        protocol = PROTOCOLS[name]
+        port = port_of(addresses[1])
+        clients = protocol.api.clients_label + (" on WebSocket" if protocol.websocket else "")
         yield f"{clients}: {' '.join(cluster.urls(name).values())}"
         if (wanted := cluster.first_ports.get(name, port)) != port:
             yield f"  (port {wanted} is not available)"

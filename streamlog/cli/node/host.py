@@ -20,18 +20,24 @@ from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.node import NODE_SETTINGS, NodeConfig
 from streamlog.model.settings.setting import BooleanSetting
-from streamlog.node.process.host_plan import directory_of, has_run, plan_host
-from streamlog.node.process.resolved_settings import additional_file_problems, resolve
-from streamlog.node.process.setting_names import flag_of
+from streamlog.node.process.host_plan import has_run, node_data_directory, plan_host
+from streamlog.node.process.resolved_settings import additional_file_problems, resolve_settings
+from streamlog.node.process.setting_names import setting_flag
 
-_FIXED: Final = ("node.id", "host.name", "processes", "process.node.ids", "process.port.step")
+_HOST_WIDE_SETTINGS: Final = (
+    "node.id",
+    "host.name",
+    "processes",
+    "process.node.ids",
+    "process.port.step",
+)
 """The settings that all nodes must agree on. A node that restarts ignores changes to them."""
 
 _LOG = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True, slots=True)
-class Invocation:
+class ServerInvocation:
     """The options with which `streamlog server` was called."""
 
     settings: Mapping[str, str]
@@ -41,11 +47,11 @@ class Invocation:
     log_level: str
     stop_with_input: bool
 
-    def read(self) -> NodeConfig:
-        """Return the host's current settings. Raises CommandFailed."""
-        return resolve(self.settings, os.environ, self.file).config
+    def read_config(self) -> NodeConfig:
+        """Merge the options, environment variables and configuration file again. Raises CommandFailed."""
+        return resolve_settings(self.settings, os.environ, self.file).config
 
-    def plan(self, host: NodeConfig) -> list[NodeConfig]:
+    def plan_nodes(self, host: NodeConfig) -> list[NodeConfig]:
         """Return the settings of the nodes to run. Raises CommandFailed."""
         try:
             return plan_host(host, self.data_directory)
@@ -55,61 +61,64 @@ class Invocation:
             raise CommandFailed(f"cannot read {error.filename}: {error.strerror}") from error
 
 
-def run_host(called: Invocation, host: NodeConfig, nodes: Sequence[NodeConfig]) -> None:
+def run_host(invocation: ServerInvocation, host: NodeConfig, nodes: Sequence[NodeConfig]) -> None:
     """Run the nodes until a signal stops them. Raises CommandFailed."""
     from streamlog.adapters import process
-    from streamlog.node.process.logs import Logs
-    from streamlog.node.process.supervisor import Child, Supervisor
+    from streamlog.node.process.logs import ProcessLogging
+    from streamlog.node.process.supervisor import NodeSupervisor, SupervisedNode
 
-    if called.file and (not called.file.is_file() or called.file == Path("/dev/stdin")):
+    if invocation.file and (not invocation.file.is_file() or invocation.file == Path("/dev/stdin")):
         why = "each of several processes reads the configuration"
-        raise CommandFailed(f"{called.file} must be a regular file, because {why}", EXIT_USAGE)
+        raise CommandFailed(f"{invocation.file} must be a regular file, because {why}", EXIT_USAGE)
     if problems := additional_file_problems(nodes):
         raise CommandFailed(problems[0], EXIT_USAGE)
-    command, children = _command(called, nodes), []
+    command = _common_command_line(invocation, nodes)
+    children = []
     for index, node in enumerate(nodes):
-        directory = directory_of(called.data_directory, index, node.node_id)
+        directory = node_data_directory(invocation.data_directory, index, node.node_id)
         own = [*command, f"--process-index={index}", f"--data-dir={directory}"]
-        children.append(Child(node.node_id, own, directory, index > 0 and not has_run(directory)))
+        children.append(
+            SupervisedNode(node.node_id, own, directory, index > 0 and not has_run(directory))
+        )
 
-    def reload(supervisor: Supervisor) -> None:
+    def reload(supervisor: NodeSupervisor) -> None:
         try:
-            now = called.read()
+            now = invocation.read_config()
         except CommandFailed:
             now = host  # The nodes log the error, and still reload their certificates.
-        if changed := [key for key in _FIXED if now[key] != host[key]]:
+        if changed := [key for key in _HOST_WIDE_SETTINGS if now[key] != host[key]]:
             texts = {key: NODE_SETTINGS[key].format(now[key]) for key in changed}
             _LOG.warning("settings_need_restart", extra={"settings": texts})
         supervisor.reload(now.shutdown_handover_ms)
 
     async def main() -> None:
-        stop = process.stop_signal()
-        if called.stop_with_input:
-            process.stop_with_input(stop)
-        supervisor = Supervisor(children, stop, host.shutdown_handover_ms)
+        stop = process.stop_event_for_signals()
+        if invocation.stop_with_input:
+            process.stop_when_input_closes(stop)
+        supervisor = NodeSupervisor(children, stop, host.shutdown_handover_ms)
         process.on_reload_signal(lambda: reload(supervisor))
         await supervisor.run()
 
-    logs = Logs(called.log_format, called.log_level, host.node_id)
+    logs = ProcessLogging(invocation.log_format, invocation.log_level, host.node_id)
     try:
         asyncio.run(main())
     finally:
         logs.close()
 
 
-def _command(called: Invocation, nodes: Sequence[NodeConfig]) -> list[str]:
+def _common_command_line(invocation: ServerInvocation, nodes: Sequence[NodeConfig]) -> list[str]:
     """Return the part of the command line that all nodes have in common."""
     settings = {
-        **called.settings,
-        **{key: str(nodes[0][key]) for key in _FIXED},
+        **invocation.settings,
+        **{key: str(nodes[0][key]) for key in _HOST_WIDE_SETTINGS},
         "processes": str(len(nodes)),
         "process.node.ids": ",".join(str(node.node_id) for node in nodes[1:]),
     }
     command = [sys.executable, "-P", entry.__file__, "server", "--stop-with-input"]
-    command += [f"--log-format={called.log_format}", f"--log-level={called.log_level}"]
-    if called.file:
-        command.append(f"--config={called.file}")
+    command += [f"--log-format={invocation.log_format}", f"--log-level={invocation.log_level}"]
+    if invocation.file:
+        command.append(f"--config={invocation.file}")
     for key, text in settings.items():
         is_switch = isinstance(NODE_SETTINGS[key], BooleanSetting)
-        command.append(flag_of(key) if is_switch else f"{flag_of(key)}={text}")
+        command.append(setting_flag(key) if is_switch else f"{setting_flag(key)}={text}")
     return command

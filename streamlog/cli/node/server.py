@@ -11,19 +11,19 @@ from typing import Annotated, Any
 
 import typer
 
-from streamlog.cli.node.host import Invocation, run_host
-from streamlog.cli.node.settings import given, with_options
-from streamlog.cli.options import examples
+from streamlog.cli.node.host import ServerInvocation, run_host
+from streamlog.cli.node.settings import settings_from_options, with_setting_options
+from streamlog.cli.options import examples_help
 from streamlog.model.command_failure import EXIT_FAILED, EXIT_USAGE, CommandFailed
 from streamlog.model.settings.node import NodeConfig
-from streamlog.node.process.host_plan import EXIT_REMOVED, nodes_of
-from streamlog.node.process.resolved_settings import unknown_variables
+from streamlog.node.process.host_plan import EXIT_REMOVED, derive_node_configs
+from streamlog.node.process.resolved_settings import unknown_variable_notes
 from streamlog.node.process.setting_names import ENVIRONMENT_PREFIX
-from streamlog.tools.dev_cluster.kept_cluster import refuse_several
+from streamlog.tools.dev_cluster.existing_cluster import refuse_cluster_directory
 
 LOG_FORMATS = ("text", "json")
 LOG_LEVELS = ("debug", "info", "warning", "error")
-DATA_DIRECTORY = Path("streamlog-data")
+DEFAULT_DATA_DIRECTORY = Path("streamlog-data")
 STOP_AFTER_FAILURE_S = 30.0
 """How long a failed node may take to stop before the process exits at once.
 
@@ -38,13 +38,13 @@ def register(application: typer.Typer) -> None:
     application.command(
         "server",
         context_settings={"allow_extra_args": True},  # `server` explains them in its error.
-        epilog=examples(
+        epilog=examples_help(
             "streamlog server --new-cluster",
             "streamlog server --node-id 2 --bind 127.0.0.1:9093 --controllers 1@127.0.0.1:9092",
             "streamlog server --config node.toml",
             "streamlog server --config node.toml --processes auto",
         ),
-    )(with_options(server))
+    )(with_setting_options(server))
 
 
 def server(
@@ -56,7 +56,7 @@ def server(
             envvar=f"{ENVIRONMENT_PREFIX}DATA_DIR",
             help="Where the node stores its data. The directory is created if it is missing.",
         ),
-    ] = DATA_DIRECTORY,
+    ] = DEFAULT_DATA_DIRECTORY,
     config: Annotated[
         Path | None,
         typer.Option(
@@ -90,24 +90,26 @@ def server(
             "1@HOST:PORT",
             EXIT_USAGE,
         )
-    _choice("--log-format", log_format, LOG_FORMATS)
-    refuse_several(data_dir)
-    _choice("--log-level", log_level, LOG_LEVELS)
-    called = Invocation(given(settings), config, data_dir, log_format, log_level, stop_with_input)
+    _check_choice("--log-format", log_format, LOG_FORMATS)
+    refuse_cluster_directory(data_dir)
+    _check_choice("--log-level", log_level, LOG_LEVELS)
+    invocation = ServerInvocation(
+        settings_from_options(settings), config, data_dir, log_format, log_level, stop_with_input
+    )
 
     def read() -> NodeConfig:
-        host = called.read()
-        return host if process_index is None else nodes_of(host)[process_index]
+        host = invocation.read_config()
+        return host if process_index is None else derive_node_configs(host)[process_index]
 
     first = read()
-    if process_index is None and len(nodes := called.plan(first)) > 1:
-        run_host(called, first, nodes)
+    if process_index is None and len(nodes := invocation.plan_nodes(first)) > 1:
+        run_host(invocation, first, nodes)
     else:
-        run_server(called, first, read, is_supervised=process_index is not None)
+        run_node(invocation, first, read, is_supervised=process_index is not None)
 
 
-def run_server(
-    called: Invocation,
+def run_node(
+    invocation: ServerInvocation,
     config: NodeConfig,
     read: Callable[[], NodeConfig],
     *,
@@ -125,11 +127,11 @@ def run_server(
     except process.TooFewDescriptors as error:
         raise CommandFailed(str(error), EXIT_USAGE) from error
 
-    from streamlog.node.process.life_cycle import NodeEnded, serve
-    from streamlog.node.process.logs import Logs
+    from streamlog.node.process.life_cycle import NodeFatalError, serve_node
+    from streamlog.node.process.logs import ProcessLogging
 
-    logs = Logs(called.log_format, called.log_level, config.node_id, of_grpc=True)
-    for note in unknown_variables(os.environ):
+    logs = ProcessLogging(invocation.log_format, invocation.log_level, config.node_id, of_grpc=True)
+    for note in unknown_variable_notes(os.environ):
         _LOG.warning("variable_unknown", extra={"note": note})
 
     def exit_at_once() -> None:
@@ -145,14 +147,14 @@ def run_server(
             deadline.start()
 
     async def main() -> None:
-        stop = process.stop_signal()
-        if called.stop_with_input:
-            process.stop_with_input(stop)
-        await serve(config, called.data_directory, stop, read, connections_max, on_failure)
+        stop = process.stop_event_for_signals()
+        if invocation.stop_with_input:
+            process.stop_when_input_closes(stop)
+        await serve_node(config, invocation.data_directory, stop, read, connections_max, on_failure)
 
     try:
-        process.run(main)
-    except NodeEnded as error:
+        process.run_event_loop(main)
+    except NodeFatalError as error:
         code = EXIT_REMOVED if is_supervised and error.was_removed else EXIT_FAILED
         raise CommandFailed(str(error), code) from error
     finally:
@@ -160,7 +162,7 @@ def run_server(
         logs.close()
 
 
-def _choice(option: str, value: str, allowed: tuple[str, ...]) -> None:
+def _check_choice(option: str, value: str, allowed: tuple[str, ...]) -> None:
     if value not in allowed:
         raise CommandFailed(
             f"{option} = {value!r} is not allowed: one of {', '.join(allowed)}", EXIT_USAGE

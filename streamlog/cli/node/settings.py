@@ -17,38 +17,38 @@ from streamlog.model.settings.setting import (
     FORMER_KEYS,
     BooleanSetting,
     Setting,
-    field_of,
-    readable,
+    field_name_of,
+    format_for_display,
 )
-from streamlog.node.process.setting_names import flag_of, text_of, variable_of
+from streamlog.node.process.setting_names import setting_flag, setting_text, setting_variable
 
 
-def option_of(setting: Setting[Any]) -> inspect.Parameter:
+def setting_parameter(setting: Setting[Any]) -> inspect.Parameter:
     """Return a parameter that typer turns into the setting's option. Its default is None."""
-    shown = readable(NODE_SETTINGS, setting.key, setting.format(setting.default))
+    shown = format_for_display(NODE_SETTINGS, setting.key, setting.format(setting.default))
     option: Any = typer.Option(
-        *(flag_of(key) for key in (setting.key, FORMER_KEYS.get(setting.key)) if key),
+        *(setting_flag(key) for key in (setting.key, FORMER_KEYS.get(setting.key)) if key),
         metavar=None if isinstance(setting, BooleanSetting) else f"<{setting.unit or 'text'}>",
-        help=f"{setting.documentation} Allowed: {setting.allowed}."
+        help=f"{setting.documentation} Allowed: {setting.allowed_values}."
         + (f" Default: {shown}." if shown else "")
-        + f" [env var: {variable_of(setting.key)}]",
+        + f" [env var: {setting_variable(setting.key)}]",
         show_default=False,
     )
     kind: Any = bool if isinstance(setting, BooleanSetting) else str
     return inspect.Parameter(
-        field_of(setting.key),
+        field_name_of(setting.key),
         inspect.Parameter.KEYWORD_ONLY,
         default=None,
         annotation=Annotated[kind | None, option],
     )
 
 
-def options() -> list[inspect.Parameter]:
+def setting_parameters() -> list[inspect.Parameter]:
     """Return one parameter for each node setting."""
-    return [option_of(setting) for setting in NODE_SETTINGS.values()]
+    return [setting_parameter(setting) for setting in NODE_SETTINGS.values()]
 
 
-def with_options(command: Callable[..., None]) -> Callable[..., None]:
+def with_setting_options(command: Callable[..., None]) -> Callable[..., None]:
     """Wrap a command so that typer sees one option per setting in place of `**settings`."""
     own = [
         parameter
@@ -60,11 +60,11 @@ def with_options(command: Callable[..., None]) -> Callable[..., None]:
         command(**values)
 
     wrapped.__doc__ = command.__doc__
-    wrapped.__signature__ = inspect.Signature([*own, *options()])  # type: ignore[attr-defined]
+    wrapped.__signature__ = inspect.Signature([*own, *setting_parameters()])  # type: ignore[attr-defined]
     return wrapped
 
 
-def given(values: Mapping[str, Any]) -> dict[str, str]:
+def settings_from_options(values: Mapping[str, Any]) -> dict[str, str]:
     """Return the settings that were given as options, as text by key."""
-    found = {key: values.get(field_of(key)) for key in NODE_SETTINGS}
-    return {key: text_of(value) for key, value in found.items() if value is not None}
+    found = {key: values.get(field_name_of(key)) for key in NODE_SETTINGS}
+    return {key: setting_text(value) for key, value in found.items() if value is not None}

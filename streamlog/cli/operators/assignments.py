@@ -11,13 +11,13 @@ from typing import TYPE_CHECKING, Any, Final
 
 from streamlog.files.small_files import UnusableFile, decode_text, read_bytes, read_stream
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
-from streamlog.model.json_problems import json_problem
+from streamlog.model.json_problems import describe_json_error
 
 if TYPE_CHECKING:
     from streamlog.client import Admin, PartitionAssignment
 
-FORM: Final = "TOPIC/PARTITION:NODE,NODE,..."
-_ASSIGNMENT: Final = re.compile(r"([^/:]+)/([0-9]{1,9}):([0-9]{1,9}(?:,[0-9]{1,9})*)")
+ASSIGNMENT_SYNTAX: Final = "TOPIC/PARTITION:NODE,NODE,..."
+_ASSIGNMENT_PATTERN: Final = re.compile(r"([^/:]+)/([0-9]{1,9}):([0-9]{1,9}(?:,[0-9]{1,9})*)")
 STANDARD_INPUT: Final = "-"
 FILE_BYTES_MAX: Final = 64 * 1024 * 1024
 
@@ -26,9 +26,11 @@ def parse_assignment(text: str) -> PartitionAssignment:
     """Parse one assignment from the command line. Raises CommandFailed."""
     from streamlog.client import PartitionAssignment
 
-    match = _ASSIGNMENT.fullmatch(text)
+    match = _ASSIGNMENT_PATTERN.fullmatch(text)
     if match is None:
-        raise CommandFailed(f"{text!r} is not {FORM}, such as rides/0:1,2,3", EXIT_USAGE)
+        raise CommandFailed(
+            f"{text!r} is not {ASSIGNMENT_SYNTAX}, such as rides/0:1,2,3", EXIT_USAGE
+        )
     nodes = tuple(map(int, match[3].split(",")))
     return PartitionAssignment(match[1], int(match[2]), nodes)
 
@@ -50,7 +52,9 @@ def read_assignments(path: str) -> list[PartitionAssignment]:
     except UnusableFile as error:
         raise CommandFailed(f"{path} {error}", EXIT_USAGE) from error
     except json.JSONDecodeError as error:
-        raise CommandFailed(f"{path} is not JSON: {json_problem(error)}", EXIT_USAGE) from error
+        raise CommandFailed(
+            f"{path} is not JSON: {describe_json_error(error)}", EXIT_USAGE
+        ) from error
     except (ValueError, RecursionError) as error:
         raise CommandFailed(f"{path} is not JSON: {error}", EXIT_USAGE) from error
     if isinstance(content, dict):
@@ -59,10 +63,10 @@ def read_assignments(path: str) -> list[PartitionAssignment]:
         raise CommandFailed(
             f'{path} holds neither a list nor an object with a list "assignments"', EXIT_USAGE
         )
-    return [_from_json(each, path) for each in content]
+    return [_assignment_from_json(each, path) for each in content]
 
 
-def _from_json(each: object, path: str) -> PartitionAssignment:
+def _assignment_from_json(each: object, path: str) -> PartitionAssignment:
     from streamlog.client import PartitionAssignment
 
     match each:
@@ -78,7 +82,7 @@ def _from_json(each: object, path: str) -> PartitionAssignment:
     )
 
 
-def to_json(assignments: Iterable[PartitionAssignment]) -> list[dict[str, Any]]:
+def assignments_to_json(assignments: Iterable[PartitionAssignment]) -> list[dict[str, Any]]:
     """Convert assignments to the form that `read_assignments` reads."""
     return [
         {"topic": each.topic, "partition": each.partition, "nodes": list(each.node_ids)}
@@ -86,7 +90,9 @@ def to_json(assignments: Iterable[PartitionAssignment]) -> list[dict[str, Any]]:
     ]
 
 
-async def compared(admin: Admin, wanted: Sequence[PartitionAssignment]) -> list[dict[str, Any]]:
+async def fetch_move_rows(
+    admin: Admin, wanted: Sequence[PartitionAssignment]
+) -> list[dict[str, Any]]:
     """Return one row per assignment, with its current and new nodes. Raises ClientError."""
     present: dict[tuple[str, int], list[int]] = {}
     for topic in dict.fromkeys(each.topic for each in wanted):

@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from streamlog.cli.operators.replicas import answer_of, size_of
-from streamlog.cli.options import DryRun
-from streamlog.cli.output import Cell, Output, OutputOption, say, show
+from streamlog.cli.operators.replicas import result_or_none, total_size_bytes
+from streamlog.cli.options import DryRunFlag
+from streamlog.cli.output import Cell, OutputFormat, OutputOption, print_result, print_rows
 
 if TYPE_CHECKING:
     from streamlog.client import Admin, ClusterDescription, PartitionDescription
@@ -36,7 +36,7 @@ def node_rows(cluster: ClusterDescription) -> list[dict[str, Any]]:
     ]
 
 
-async def nodes(
+async def list_nodes(
     admin: Admin,
     size: Annotated[
         bool,
@@ -44,29 +44,31 @@ async def nodes(
             "--size", help="Also show how much each node stores, and its free disk space."
         ),
     ] = False,
-    output: OutputOption = Output.TABLE,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """List the nodes."""
     cluster = await admin.describe_cluster()
     rows = node_rows(cluster)
     if size:
         live = [node for node in cluster.nodes if node.live]
-        answers = await asyncio.gather(*(answer_of(admin.describe_node(n.address)) for n in live))
+        answers = await asyncio.gather(
+            *(result_or_none(admin.describe_node(n.address)) for n in live)
+        )
         stored = {node.node_id: answer for node, answer in zip(live, answers, strict=True)}
         for row in rows:
             report = stored.get(row["node"])
             row["replicas"] = report and len(report.replicas)
-            row["size_bytes"] = report and (size_of(report.replicas) or 0)
+            row["size_bytes"] = report and (total_size_bytes(report.replicas) or 0)
             row["disk_free_bytes"] = report and report.disk_free_bytes
-    show(rows, output, none="no nodes")
+    print_rows(rows, output, none="no nodes")
 
 
-async def partitions(
+async def list_partitions(
     admin: Admin,
     leaderless: Annotated[
         bool, typer.Option("--leaderless", help="List only partitions without a leader.")
     ] = False,
-    output: OutputOption = Output.TABLE,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """List all partitions with leaders and replicas."""
     rows = []
@@ -78,7 +80,7 @@ async def partitions(
             if not (leaderless and each.leader_node_id)
         ]
     none = "no partitions; make a topic: streamlog topic create NAME"
-    show(rows, output, none="every partition has a leader" if leaderless else none)
+    print_rows(rows, output, none="every partition has a leader" if leaderless else none)
 
 
 def partition_row(partition: PartitionDescription) -> dict[str, Any]:
@@ -95,7 +97,7 @@ def partition_row(partition: PartitionDescription) -> dict[str, Any]:
 
 
 async def raise_version(
-    admin: Admin, dry_run: DryRun = False, output: OutputOption = Output.TABLE
+    admin: Admin, dry_run: DryRunFlag = False, output: OutputOption = OutputFormat.TABLE
 ) -> None:
     """Enable the features of a new release.
 
@@ -103,7 +105,7 @@ async def raise_version(
     go back to the previous release.
     """
     version = await admin.raise_cluster_version(validate_only=dry_run)
-    say(
+    print_result(
         f"the cluster {'would have' if dry_run else 'has'} version {version}",
         {"cluster_version": version, "dry_run": dry_run},
         output,

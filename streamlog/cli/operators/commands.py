@@ -2,106 +2,108 @@
 
 from __future__ import annotations
 
-from streamlog.cli.command import Command, Group
+from streamlog.cli.command import CliCommand, CommandGroup
 from streamlog.cli.operators import cluster, controllers, moves, nodes, recovery
-from streamlog.cli.operators.replace import replace
+from streamlog.cli.operators.replace import replace_node
 from streamlog.cli.operators.restart_check import restart_check
-from streamlog.cli.operators.status import status
+from streamlog.cli.operators.status import show_cluster_status
 
-PARTITION = Group(
+PARTITION = CommandGroup(
     "partition",
     "Move partitions between nodes, or force their recovery.",
-    Command(
+    CliCommand(
         "move",
-        moves.move,
+        moves.move_partitions,
         "streamlog partition move rides/0:4,2,3 --dry-run",
         "streamlog partition move rides/0:4,2,3 rides/1:2,4,3",
         "streamlog partition move --file plan.json --no-wait",
         "streamlog cluster rebalance -o json | streamlog partition move --file -",
     ),
-    Command(
+    CliCommand(
         "moves",
-        moves.moves,
+        moves.list_moves,
         "streamlog partition moves",
         "streamlog partition moves --watch",
         "streamlog partition moves -o json",
     ),
-    Command(
+    CliCommand(
         "force-recover",
-        recovery.force_partition,
+        recovery.force_recover_partition,
         "streamlog partition force-recover orders 3 --node 10.0.0.3:9092 --dry-run",
         "streamlog partition force-recover orders 3 --node 10.0.0.3:9092",
         "streamlog partition force-recover orders 3 --node 10.0.0.3:9092 --yes --confirm orders/3",
     ),
 )
 
-NODE = Group(
+NODE = CommandGroup(
     "node",
     "List, drain, replace and remove nodes.",
-    Command(
+    CliCommand(
         "list",
-        cluster.nodes,
+        cluster.list_nodes,
         "streamlog node list",
         "streamlog node list --size",
         "streamlog node list -o json",
     ),
-    Command(
+    CliCommand(
         "maintenance",
-        nodes.maintenance,
+        nodes.set_maintenance,
         "streamlog node maintenance 3 on",
         "streamlog node maintenance 3 on --dry-run",
         "streamlog node maintenance 3 off",
         "streamlog node maintenance host-3 on",
     ),
-    Command(
+    CliCommand(
         "restart-check",
         restart_check,
         "streamlog node restart-check 3",
         "streamlog node restart-check 3 --timeout 300",
         "streamlog node restart-check 3 -o json",
     ),
-    Command(
+    CliCommand(
         "drain",
-        nodes.drain,
+        nodes.drain_node,
         "streamlog node drain 3 --dry-run",
         "streamlog node drain 3",
         "streamlog node drain host-3",
         "streamlog node drain 3 --replacement 4 --no-wait",
     ),
-    Command("undrain", nodes.undrain, "streamlog node undrain 3"),
-    Command("remove", nodes.remove, "streamlog node remove 3 --dry-run", "streamlog node remove 3"),
-    Command(
+    CliCommand("undrain", nodes.undrain_node, "streamlog node undrain 3"),
+    CliCommand(
+        "remove", nodes.remove_node, "streamlog node remove 3 --dry-run", "streamlog node remove 3"
+    ),
+    CliCommand(
         "replace",
-        replace,
+        replace_node,
         "streamlog node replace 3 --with 4 --dry-run",
         "streamlog node replace 3 --with 4",
         "streamlog node replace 3 --with 4 --yes --timeout 3600",
     ),
 )
 
-CLUSTER = Group(
+CLUSTER = CommandGroup(
     "cluster",
     "Inspect, rebalance and administer the cluster.",
-    Command(
+    CliCommand(
         "status",
-        status,
+        show_cluster_status,
         "streamlog cluster status",
         "streamlog cluster status -b 10.0.0.1:9092,10.0.0.2:9092 -o json",
     ),
-    Command(
+    CliCommand(
         "nodes",
-        cluster.nodes,
+        cluster.list_nodes,
         "streamlog cluster nodes",
         "streamlog cluster nodes --size",
         "streamlog cluster nodes -o json",
     ),
-    Command(
+    CliCommand(
         "partitions",
-        cluster.partitions,
+        cluster.list_partitions,
         "streamlog cluster partitions",
         "streamlog cluster partitions --leaderless -o json",
     ),
-    Command(
+    CliCommand(
         "rebalance",
         moves.rebalance,
         "streamlog cluster rebalance",
@@ -109,22 +111,22 @@ CLUSTER = Group(
         "streamlog cluster rebalance --yes --moves 10 --no-wait",
         "streamlog cluster rebalance -o json",
     ),
-    Command(
+    CliCommand(
         "controllers",
-        controllers.controllers,
+        controllers.list_or_set_controllers,
         "streamlog cluster controllers",
         "streamlog cluster controllers 1 2 3 --dry-run",
         "streamlog cluster controllers 1 2 4",
     ),
-    Command(
+    CliCommand(
         "raise-version",
         cluster.raise_version,
         "streamlog cluster raise-version --dry-run",
         "streamlog cluster raise-version",
     ),
-    Command(
+    CliCommand(
         "force-recover",
-        recovery.force_cluster,
+        recovery.force_recover_cluster,
         "streamlog cluster force-recover --node 10.0.0.3:9092 --dry-run",
         "streamlog cluster force-recover --node 10.0.0.3:9092",
     ),

@@ -6,17 +6,29 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from streamlog.cli.operators.waiting import advised, wait_until
-from streamlog.cli.options import ID_MAX, DryRun, Timeout, Wait, number_argument
-from streamlog.cli.output import Cell, Output, OutputOption, note, say, show
+from streamlog.cli.operators.waiting import poll_until_done, with_error_advice
+from streamlog.cli.options import ID_MAX, DryRunFlag, TimeoutOption, WaitFlag, number_argument
+from streamlog.cli.output import (
+    Cell,
+    OutputFormat,
+    OutputOption,
+    print_note,
+    print_result,
+    print_rows,
+)
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
-from streamlog.tools.operations.trackers import VoterTracker, configure, listed, setting_of
+from streamlog.tools.operations.trackers import (
+    VoterTracker,
+    controllers_setting,
+    join_node_ids,
+    reconfigure_instructions,
+)
 
 if TYPE_CHECKING:
     from streamlog.client import Admin, ClusterDescription
 
 
-async def controllers(
+async def list_or_set_controllers(
     admin: Admin,
     nodes: Annotated[
         list[int] | None,
@@ -26,10 +38,10 @@ async def controllers(
             meaning="The complete new set of controllers: 1 to 7 nodes, preferably 1, 3 or 5.",
         ),
     ] = None,
-    wait: Wait = True,
-    timeout: Timeout = None,
-    dry_run: DryRun = False,
-    output: OutputOption = Output.TABLE,
+    wait: WaitFlag = True,
+    timeout: TimeoutOption = None,
+    dry_run: DryRunFlag = False,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """List or change the controllers.
 
@@ -38,35 +50,38 @@ async def controllers(
     stops voting, and must keep running until the command ends.
     """
     if not nodes:
-        show(_rows(await admin.describe_cluster()), output, none="no controllers")
+        print_rows(_controller_rows(await admin.describe_cluster()), output, none="no controllers")
         return
     if len(dict.fromkeys(nodes)) != len(nodes):
         raise CommandFailed("a node is named twice", EXIT_USAGE)
     wanted = sorted(nodes)
-    with advised(
+    with with_error_advice(
         UNKNOWN_NODE="start the node with the cluster's 'controllers' setting first",
         MAJORITY_AT_RISK="bring controllers back first",
     ):
         await admin.set_controllers(wanted, validate_only=dry_run)
     if wait and not dry_run:
-        look = VoterTracker(admin, wanted).look
-        await wait_until(look, timeout_s=timeout, afterwards="the cluster continues the change")
+        look = VoterTracker(admin, wanted).poll_progress
+        await poll_until_done(
+            look, timeout_s=timeout, afterwards="the cluster continues the change"
+        )
     if len(wanted) % 2 == 0:
         fewer = "one" if len(wanted) == 2 else str(len(wanted) - 1)
-        note(f"{len(wanted)} controllers tolerate no more failures than {fewer}")
+        print_note(f"{len(wanted)} controllers tolerate no more failures than {fewer}")
     if not dry_run:
-        setting = setting_of(await admin.describe_cluster(), wanted)
-        typer.echo(f"note: {configure(setting)}", err=True)
+        setting = controllers_setting(await admin.describe_cluster(), wanted)
+        typer.echo(f"note: {reconfigure_instructions(setting)}", err=True)
     verb = "would be" if dry_run else "are" if wait else "shall be"
-    say(
-        f"the controllers {verb} {listed(wanted)}",
+    print_result(
+        f"the controllers {verb} {join_node_ids(wanted)}",
         {"controllers": wanted, "dry_run": dry_run},
         output,
     )
 
 
-def _rows(cluster: ClusterDescription) -> list[dict[str, Any]]:
-    voters, leader = cluster.metadata_voter_node_ids, cluster.metadata_leader_node_id
+def _controller_rows(cluster: ClusterDescription) -> list[dict[str, Any]]:
+    voters = cluster.metadata_voter_node_ids
+    leader = cluster.metadata_leader_node_id
     return [
         {
             "node": node.node_id,

@@ -7,27 +7,36 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 import typer
 
 from streamlog.cli.operators.assignments import (
-    FORM,
-    compared,
+    ASSIGNMENT_SYNTAX,
+    assignments_to_json,
+    fetch_move_rows,
     parse_assignment,
     read_assignments,
-    to_json,
 )
-from streamlog.cli.operators.waiting import advised, arrived
-from streamlog.cli.options import DryRun, Force, Timeout, Wait, number_option
-from streamlog.cli.output import Cell, Output, OutputOption, counted, json_line, say, show, table
+from streamlog.cli.operators.waiting import wait_for_moves, with_error_advice
+from streamlog.cli.options import DryRunFlag, ForceFlag, TimeoutOption, WaitFlag, number_option
+from streamlog.cli.output import (
+    Cell,
+    OutputFormat,
+    OutputOption,
+    format_count,
+    format_table,
+    json_line,
+    print_result,
+    print_rows,
+)
 from streamlog.cli.watching import watch
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
-from streamlog.tools.operations.trackers import progress_of
+from streamlog.tools.operations.trackers import move_progress_text
 
 if TYPE_CHECKING:
     from streamlog.client import Admin, PartitionMove
 
-WATCH_S: Final = 2.0
+WATCH_INTERVAL_S: Final = 2.0
 MOVES_MAX: Final = 1_000
 
 
-async def move(
+async def move_partitions(
     admin: Admin,
     assignments: Annotated[
         list[str] | None,
@@ -47,11 +56,11 @@ async def move(
             "input.",
         ),
     ] = None,
-    force: Force = False,
-    wait: Wait = True,
-    timeout: Timeout = None,
-    dry_run: DryRun = False,
-    output: OutputOption = Output.TABLE,
+    force: ForceFlag = False,
+    wait: WaitFlag = True,
+    timeout: TimeoutOption = None,
+    dry_run: DryRunFlag = False,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Move partitions to other nodes.
 
@@ -60,31 +69,33 @@ async def move(
     replicas. Clients are not interrupted. To undo a move, move the partition back.
     """
     if (not assignments) == (file is None):
-        raise CommandFailed(f"give {FORM}, or --file", EXIT_USAGE)
+        raise CommandFailed(f"give {ASSIGNMENT_SYNTAX}, or --file", EXIT_USAGE)
     if file is not None:
         wanted = read_assignments(file)
     else:
         wanted = [parse_assignment(text) for text in assignments or ()]
     if not wanted:
         raise CommandFailed("there is nothing to move", EXIT_USAGE)
-    rows = await compared(admin, wanted)
-    with advised(MAJORITY_AT_RISK="bring nodes back, or add --force after a forced recovery"):
+    rows = await fetch_move_rows(admin, wanted)
+    with with_error_advice(
+        MAJORITY_AT_RISK="bring nodes back, or add --force after a forced recovery"
+    ):
         await admin.move_partitions(wanted, force=force, validate_only=dry_run)
-    number = counted(len(wanted), "partition")
+    number = format_count(len(wanted), "partition")
     summary = f"{number} on the way; watch: streamlog partition moves"
     if dry_run:
         summary = f"would move {number}"
     elif wait:
-        await arrived(admin, wanted, timeout)
+        await wait_for_moves(admin, wanted, timeout)
         summary = f"moved {number}"
-    say(
-        f"{table(rows)}\n{summary}",
-        {"assignments": to_json(wanted), "moves": rows, "dry_run": dry_run},
+    print_result(
+        f"{format_table(rows)}\n{summary}",
+        {"assignments": assignments_to_json(wanted), "moves": rows, "dry_run": dry_run},
         output,
     )
 
 
-async def moves(
+async def list_moves(
     admin: Admin,
     watched: Annotated[
         bool,
@@ -94,31 +105,31 @@ async def moves(
             "line per refresh.",
         ),
     ] = False,
-    output: OutputOption = Output.TABLE,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """List the partitions that are moving, with their progress.
 
     Progress is measured in offsets of the leader's log.
     """
 
-    async def look() -> list[dict[str, Any]]:
-        return [_row(each) for each in await admin.list_moves()]
+    async def fetch_rows() -> list[dict[str, Any]]:
+        return [_move_row(each) for each in await admin.list_moves()]
 
     def draw(rows: list[dict[str, Any]], _: float, __: int | None) -> str:
-        if output is Output.JSON:
+        if output is OutputFormat.JSON:
             return json_line(rows)
-        return f"{table(rows, _COLUMNS)}\n" if rows else "nothing moves"
+        return f"{format_table(rows, _COLUMNS)}\n" if rows else "nothing moves"
 
     if watched:
-        await watch(look, draw, WATCH_S, output, is_last=lambda rows: not rows)
+        await watch(fetch_rows, draw, WATCH_INTERVAL_S, output, is_last=lambda rows: not rows)
     else:
-        show(await look(), output, columns=_COLUMNS, none="nothing moves")
+        print_rows(await fetch_rows(), output, columns=_COLUMNS, none="nothing moves")
 
 
 _COLUMNS: Final = ["topic", "partition", "nodes", "leaving", "leader", "copies"]
 
 
-def _row(each: PartitionMove) -> dict[str, Any]:
+def _move_row(each: PartitionMove) -> dict[str, Any]:
     known = each.progress_known
     copies = [{"node": copy.node_id, "end": copy.end_offset} for copy in each.copies]
     return {
@@ -129,7 +140,7 @@ def _row(each: PartitionMove) -> dict[str, Any]:
         "leader": each.leader_node_id or None,
         "start": each.start_offset if known else None,
         "end": each.end_offset if known else None,
-        "copies": Cell(copies if known else None, progress_of(each)),
+        "copies": Cell(copies if known else None, move_progress_text(each)),
     }
 
 
@@ -139,16 +150,16 @@ async def rebalance(
         bool,
         typer.Option("--yes", "-y", help="Apply the plan. Without this option it is only shown."),
     ] = False,
-    dry_run: DryRun = False,
+    dry_run: DryRunFlag = False,
     number: Annotated[
         int,
         number_option(
             "--moves", high=MOVES_MAX, meaning="Move at most this many partitions, 1 to 1,000."
         ),
     ] = 100,
-    wait: Wait = True,
-    timeout: Timeout = None,
-    output: OutputOption = Output.TABLE,
+    wait: WaitFlag = True,
+    timeout: TimeoutOption = None,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Spread replicas evenly over the nodes.
 
@@ -159,19 +170,19 @@ async def rebalance(
     """
     yes = yes and not dry_run
     planned = await admin.rebalance(moves_max=number, validate_only=True)
-    partitions = counted(len(planned), "partition")
+    partitions = format_count(len(planned), "partition")
     if not planned:
         summary = "the spread is even: nothing to move"
     else:
-        rows = await compared(admin, planned)
+        rows = await fetch_move_rows(admin, planned)
         summary = f"would move {partitions}; --yes carries it out"
         if yes:
             # Apply the plan that is shown. Another node might compute a different one.
-            with advised(MAJORITY_AT_RISK="bring nodes back first"):
+            with with_error_advice(MAJORITY_AT_RISK="bring nodes back first"):
                 await admin.move_partitions(planned)
             summary = f"{'moved' if wait else 'on their way:'} {partitions}"
-        if output is Output.TABLE:
-            typer.echo(table(rows))
+        if output is OutputFormat.TABLE:
+            typer.echo(format_table(rows))
         if yes and wait:
-            await arrived(admin, planned, timeout)
-    say(summary, {"assignments": to_json(planned), "carried_out": yes}, output)
+            await wait_for_moves(admin, planned, timeout)
+    print_result(summary, {"assignments": assignments_to_json(planned), "carried_out": yes}, output)

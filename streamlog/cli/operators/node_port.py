@@ -11,14 +11,14 @@ from pathlib import Path
 
 from streamlog.adapters.network import NodeNetwork
 from streamlog.adapters.tls.certificates import load_peer_tls
-from streamlog.client.transport import Channel
+from streamlog.client.transport import TransportChannel
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.node import NodeConfig
 from streamlog.protocols.native.records.connector import RemoteChannel
 
 
-class NodePortConnector:
+class PeerPortConnector:
     """A `streamlog.client.transport.Connector` that authenticates with a node's certificate."""
 
     def __init__(self, certs_directory: Path) -> None:
@@ -32,6 +32,6 @@ class NodePortConnector:
                 EXIT_USAGE,
             ) from error
 
-    def connect(self, address: str) -> Channel:
+    def connect(self, address: str) -> TransportChannel:
         """Connect to a node's peer port, which is discovered through its `bind` address."""
         return RemoteChannel(self._network.connect(address))

@@ -8,40 +8,40 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from streamlog.cli.confirm import confirm
-from streamlog.cli.operators.waiting import WAIT_DENIED_ADVICE, advised, wait_until
+from streamlog.cli.operators.waiting import WAIT_DENIED_ADVICE, poll_until_done, with_error_advice
 from streamlog.cli.options import (
     ID_MAX,
-    DryRun,
-    Force,
-    NodeId,
-    NodeOrHost,
-    Timeout,
-    Wait,
-    Yes,
+    DryRunFlag,
+    ForceFlag,
+    NodeIdArgument,
+    NodeOrHostArgument,
+    TimeoutOption,
+    WaitFlag,
+    YesFlag,
     number_option,
     timeout_option,
 )
-from streamlog.cli.output import Output, OutputOption, counted, say
-from streamlog.cli.target import Target
+from streamlog.cli.output import OutputFormat, OutputOption, format_count, print_result
+from streamlog.cli.target import TargetCluster
 from streamlog.model.command_failure import CommandFailed
-from streamlog.tools.operations.restart_safety import refusal
-from streamlog.tools.operations.selection import Selection, select
-from streamlog.tools.operations.trackers import WATCH, DrainTracker, listed, node_of
+from streamlog.tools.operations.restart_safety import maintenance_refusal
+from streamlog.tools.operations.selection import NodeSelection, select_nodes
+from streamlog.tools.operations.trackers import WATCH_HINT, DrainTracker, find_node, join_node_ids
 
 if TYPE_CHECKING:
     from streamlog.client import Admin, ClusterDescription, NodeDescription, PartitionDescription
 
 
-class Switch(StrEnum):
+class MaintenanceSwitch(StrEnum):
     """The argument that starts or ends maintenance."""
 
     ON = "on"
     OFF = "off"
 
 
-async def drain(
+async def drain_node(
     admin: Admin,
-    node: NodeOrHost,
+    node: NodeOrHostArgument,
     replacement: Annotated[
         int,
         number_option(
@@ -52,11 +52,11 @@ async def drain(
             meaning="The node that takes over all replicas. 0 lets the cluster choose.",
         ),
     ] = 0,
-    force: Force = False,
-    wait: Wait = True,
-    timeout: Timeout = None,
-    dry_run: DryRun = False,
-    output: OutputOption = Output.TABLE,
+    force: ForceFlag = False,
+    wait: WaitFlag = True,
+    timeout: TimeoutOption = None,
+    dry_run: DryRunFlag = False,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Move all replicas off a node or a host.
 
@@ -64,8 +64,8 @@ async def drain(
     few at a time. They are copied from the leaders, so the node itself may be down. Clients are not
     interrupted. When the node is empty, 'streamlog node remove' can remove it.
     """
-    nodes = await select(admin, node)
-    with advised(
+    nodes = await select_nodes(admin, node)
+    with with_error_advice(
         MAJORITY_AT_RISK="'streamlog cluster status' shows which nodes are down; move force-recovered "
         "partitions first ('streamlog partition move --force')"
     ):
@@ -78,11 +78,13 @@ async def drain(
         )
     waited = wait and not dry_run
     if waited:
-        await wait_until(
-            DrainTracker(admin, *nodes.node_ids).look, timeout_s=timeout, afterwards=WATCH
+        await poll_until_done(
+            DrainTracker(admin, *nodes.node_ids).poll_progress,
+            timeout_s=timeout,
+            afterwards=WATCH_HINT,
         )
-    controller = any(each.controller for each in await _described(admin, nodes))
-    replicas = counted(held, "replica")
+    controller = any(each.controller for each in await _describe_selected_nodes(admin, nodes))
+    replicas = format_count(held, "replica")
     if dry_run:
         text = f"{nodes} would give away {replicas}"
     elif not wait:
@@ -91,7 +93,7 @@ async def drain(
         first = "choose other controllers, and then " if controller else ""
         text = (
             f"{nodes} is empty: it gave away {replicas}; to forget it, {first}run 'streamlog node"
-            f" remove' for each of the nodes {listed(nodes.node_ids)}"
+            f" remove' for each of the nodes {join_node_ids(nodes.node_ids)}"
         )
     elif controller:
         text = (
@@ -102,7 +104,7 @@ async def drain(
         text = (
             f"{nodes} is empty: it gave away {replicas}; to forget it: streamlog node remove {node}"
         )
-    say(
+    print_result(
         text,
         {
             **nodes.fields,
@@ -116,37 +118,37 @@ async def drain(
     )
 
 
-async def undrain(
+async def undrain_node(
     admin: Admin,
-    node: NodeOrHost,
-    dry_run: DryRun = False,
-    output: OutputOption = Output.TABLE,
+    node: NodeOrHostArgument,
+    dry_run: DryRunFlag = False,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Return a drained node or host to service.
 
     Its replicas do not move back automatically. Run 'streamlog cluster rebalance' to spread
     replicas again.
     """
-    await _return_to_service(admin, await select(admin, node), "draining", dry_run, output)
+    await _return_to_service(admin, await select_nodes(admin, node), "draining", dry_run, output)
 
 
-async def maintenance(
+async def set_maintenance(
     admin: Admin,
-    node: NodeOrHost,
+    node: NodeOrHostArgument,
     switch: Annotated[
-        Switch,
+        MaintenanceSwitch,
         typer.Argument(metavar="on|off", help="Start or end the maintenance.", show_default=False),
     ],
-    force: Force = False,
-    wait: Wait = True,
+    force: ForceFlag = False,
+    wait: WaitFlag = True,
     timeout: Annotated[
         int,
         timeout_option(
             "How long to wait for other nodes to take over leadership before exiting with code 1."
         ),
     ] = 60,
-    dry_run: DryRun = False,
-    output: OutputOption = Output.TABLE,
+    dry_run: DryRunFlag = False,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Prepare a node or a host for a temporary stop.
 
@@ -158,49 +160,49 @@ async def maintenance(
     If the node is already in maintenance, the command reports whether it can be stopped now, and
     exits with code 1 if it cannot.
     """
-    nodes = await select(admin, node)
-    if switch is Switch.OFF:
+    nodes = await select_nodes(admin, node)
+    if switch is MaintenanceSwitch.OFF:
         await _return_to_service(admin, nodes, "maintenance", dry_run, output)
         return
 
-    with advised():
+    with with_error_advice():
         await admin.begin_maintenance(
             nodes.first, force=force, validate_only=dry_run, whole_host=nodes.is_host
         )
     text = f"{nodes} {'could be' if dry_run else 'is'} in maintenance"
     if wait and not dry_run:
-        with advised(PERMISSION_DENIED=WAIT_DENIED_ADVICE):
-            await wait_until(
-                lambda: _any_leadership(admin, nodes),
+        with with_error_advice(PERMISSION_DENIED=WAIT_DENIED_ADVICE):
+            await poll_until_done(
+                lambda: _first_remaining_leadership(admin, nodes),
                 timeout_s=timeout,
                 afterwards="if it stops now, other nodes take over after an election",
             )
         if not force:
-            await wait_until(
-                lambda: check_stop(admin, nodes),
+            await poll_until_done(
+                lambda: check_safe_to_stop(admin, nodes),
                 timeout_s=timeout,
                 afterwards="run the command again",
             )
         text += " and has handed over its leaderships as far as possible; it may be stopped"
-    say(text, {**nodes.fields, "condition": "maintenance", "dry_run": dry_run}, output)
+    print_result(text, {**nodes.fields, "condition": "maintenance", "dry_run": dry_run}, output)
 
 
-async def check_stop(admin: Admin, nodes: Selection) -> None:
+async def check_safe_to_stop(admin: Admin, nodes: NodeSelection) -> None:
     """Raise CommandFailed if the nodes must not be stopped now. May also raise ClientError.
 
     The maintenance may have started long ago, and other nodes may have failed since.
     """
-    risk = await refusal(admin, nodes)
+    risk = await maintenance_refusal(admin, nodes)
     if risk is not None:
         raise CommandFailed(f"{nodes} is in maintenance, and must not be stopped now: {risk}")
 
 
-async def _described(admin: Admin, nodes: Selection) -> list[NodeDescription]:
+async def _describe_selected_nodes(admin: Admin, nodes: NodeSelection) -> list[NodeDescription]:
     cluster = await admin.describe_cluster()
     return [node for node in cluster.nodes if node.node_id in nodes.node_ids]
 
 
-async def _any_leadership(admin: Admin, nodes: Selection) -> str | None:
+async def _first_remaining_leadership(admin: Admin, nodes: NodeSelection) -> str | None:
     """Describe the leadership that one of the nodes has yet to hand over, or return None."""
     for node_id in nodes.node_ids:
         if remaining := await _remaining_leadership(admin, node_id):
@@ -216,7 +218,7 @@ async def _remaining_leadership(admin: Admin, node_id: int) -> str | None:
     from streamlog.client import NodeCondition
 
     cluster = await admin.describe_cluster()
-    node = node_of(cluster, node_id)
+    node = find_node(cluster, node_id)
     if node is None or not node.live:
         return None
     in_service = {
@@ -245,46 +247,46 @@ async def _remaining_leadership(admin: Admin, node_id: int) -> str | None:
 
 
 async def _return_to_service(
-    admin: Admin, nodes: Selection, ends: str, dry_run: bool, output: Output
+    admin: Admin, nodes: NodeSelection, ended_condition: str, dry_run: bool, output: OutputFormat
 ) -> None:
-    """End the nodes' drain or maintenance, whichever `ends` names, and print the result.
+    """End the nodes' drain or maintenance, whichever `ended_condition` names, and print the result.
 
     Raises CommandFailed if the nodes are in the other condition.
     """
-    with advised():
+    with with_error_advice():
         await admin.return_to_service(nodes.first, validate_only=True)
-        conditions = [str(each.condition) for each in await _described(admin, nodes)]
+        conditions = [str(each.condition) for each in await _describe_selected_nodes(admin, nodes)]
         present = next(
             (each for each in ("maintenance", "draining") if each in conditions), "active"
         )
-        if present not in {ends, "active"}:
+        if present not in {ended_condition, "active"}:
             command = "undrain" if present == "draining" else "maintenance"
             raise CommandFailed(
-                f"{nodes} is not {_called(ends)}, it is {_called(present)}:"
+                f"{nodes} is not {_condition_text(ended_condition)}, it is {_condition_text(present)}:"
                 f" streamlog node {command} {nodes.host or nodes.first}{'' if command == 'undrain' else ' off'}"
             )
         await admin.return_to_service(nodes.first, validate_only=dry_run, whole_host=nodes.is_host)
-    changed = present == ends
+    changed = present == ended_condition
     verb = "would be" if dry_run else "is"
     text = f"{nodes} {verb} in service {'again' if changed else 'as it was'}"
-    say(
+    print_result(
         text,
         {**nodes.fields, "condition": "active", "changed": changed, "dry_run": dry_run},
         output,
     )
 
 
-def _called(condition: str) -> str:
+def _condition_text(condition: str) -> str:
     return "drained" if condition == "draining" else f"in {condition}"
 
 
-async def remove(
+async def remove_node(
     admin: Admin,
-    target: Target,
-    node: NodeId,
-    yes: Yes = False,
-    dry_run: DryRun = False,
-    output: OutputOption = Output.TABLE,
+    target: TargetCluster,
+    node: NodeIdArgument,
+    yes: YesFlag = False,
+    dry_run: DryRunFlag = False,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Permanently remove an empty node.
 
@@ -293,16 +295,16 @@ async def remove(
     is a controller (see 'streamlog cluster controllers'). The node's process exits within seconds,
     so make sure that nothing restarts it.
     """
-    with advised(
+    with with_error_advice(
         NODE_IN_USE=f"'streamlog node drain {node}' empties a node, 'streamlog cluster controllers"
         " NODE ...' names other controllers and waits until they vote"
     ):
         await admin.remove_node(node, validate_only=True)
-        warning = _about_siblings(await admin.describe_cluster(), node)
+        warning = _sibling_directory_warning(await admin.describe_cluster(), node)
         if not dry_run:
             await confirm(f"permanently remove node {node} of {target.bootstrap}?", yes=yes)
             await admin.remove_node(node)
-    say(
+    print_result(
         f"node {node} could be removed"
         if dry_run
         else f"node {node} is removed: keep its process stopped, its data directory can be deleted{warning}",
@@ -311,9 +313,9 @@ async def remove(
     )
 
 
-def _about_siblings(cluster: ClusterDescription, node_id: int) -> str:
+def _sibling_directory_warning(cluster: ClusterDescription, node_id: int) -> str:
     """Return a warning if the node's data directory may contain the data of other nodes on its host."""
-    node = node_of(cluster, node_id)
+    node = find_node(cluster, node_id)
     if node is None or not node.host or sum(each.host == node.host for each in cluster.nodes) == 1:
         return ""
     return f", unless it contains the directories (node-ID) of other nodes of {node.host}"

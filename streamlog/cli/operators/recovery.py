@@ -13,18 +13,18 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from streamlog.cli.completion import TopicName
-from streamlog.cli.confirm import answer_to, confirm
-from streamlog.cli.options import ID_MAX, DryRun, Yes, number_argument, number_option
-from streamlog.cli.output import Output, OutputOption, echo, say
-from streamlog.cli.remote import admin_of, run
-from streamlog.cli.target import Target, parse_addresses
+from streamlog.cli.completion import TopicArgument
+from streamlog.cli.confirm import confirm, prompt_for_line
+from streamlog.cli.options import ID_MAX, DryRunFlag, YesFlag, number_argument, number_option
+from streamlog.cli.output import OutputFormat, OutputOption, echo, print_result
+from streamlog.cli.remote import new_admin_client, run_command
+from streamlog.cli.target import TargetCluster, parse_addresses
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
-from streamlog.tools.operations.trackers import listed
+from streamlog.tools.operations.trackers import join_node_ids
 
 if TYPE_CHECKING:
     from streamlog.client import Recovery
-    from streamlog.client.operate.survivors import Survivors
+    from streamlog.client.operate.survivors import SurvivorComparison
 
 NodeOption = Annotated[
     str,
@@ -34,7 +34,7 @@ NodeOption = Annotated[
         "the highest end offset.",
     ),
 ]
-PassOver = Annotated[
+PassOverOption = Annotated[
     list[int] | None,
     number_option(
         "--pass-over",
@@ -46,15 +46,15 @@ PassOver = Annotated[
 ]
 
 
-def force_partition(
-    target: Target,
-    topic: TopicName,
+def force_recover_partition(
+    target: TargetCluster,
+    topic: TopicArgument,
     partition: Annotated[
         int, number_argument("PARTITION", low=0, high=ID_MAX, meaning="The partition number.")
     ],
     node: NodeOption,
-    dry_run: DryRun = False,
-    yes: Yes = False,
+    dry_run: DryRunFlag = False,
+    yes: YesFlag = False,
     consent: Annotated[
         str | None,
         typer.Option(
@@ -63,8 +63,8 @@ def force_partition(
             help="Give the second confirmation without a prompt, by repeating the partition.",
         ),
     ] = None,
-    pass_over: PassOver = None,
-    output: OutputOption = Output.TABLE,
+    pass_over: PassOverOption = None,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Recover a partition that lost its majority for good.
 
@@ -80,14 +80,14 @@ def force_partition(
     A cluster that requires authentication accepts this command only from a node. Add
     --node-certs-dir with the certs.dir of any node.
     """
-    _force(target, (topic, partition), node, dry_run, yes, consent, pass_over or (), output)
+    _force_recover(target, (topic, partition), node, dry_run, yes, consent, pass_over or (), output)
 
 
-def force_cluster(
-    target: Target,
+def force_recover_cluster(
+    target: TargetCluster,
     node: NodeOption,
-    dry_run: DryRun = False,
-    yes: Yes = False,
+    dry_run: DryRunFlag = False,
+    yes: YesFlag = False,
     consent: Annotated[
         str | None,
         typer.Option(
@@ -96,8 +96,8 @@ def force_cluster(
             help="Give the second confirmation without a prompt, by naming the cluster's id.",
         ),
     ] = None,
-    pass_over: PassOver = None,
-    output: OutputOption = Output.TABLE,
+    pass_over: PassOverOption = None,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Recover metadata that lost its majority for good.
 
@@ -113,18 +113,18 @@ def force_cluster(
     A cluster that requires authentication accepts this command only from a node. Add
     --node-certs-dir with the certs.dir of any node.
     """
-    _force(target, None, node, dry_run, yes, consent, pass_over or (), output)
+    _force_recover(target, None, node, dry_run, yes, consent, pass_over or (), output)
 
 
-def _force(
-    target: Target,
+def _force_recover(
+    target: TargetCluster,
     partition: tuple[str, int] | None,
     node: str,
     dry_run: bool,
     yes: bool,
     consent: str | None,
     passed_over: Collection[int],
-    output: Output,
+    output: OutputFormat,
 ) -> None:
     """Plan a recovery, show the plan, ask for both confirmations, and run it.
 
@@ -138,10 +138,11 @@ def _force(
     async def work() -> None:
         from streamlog.client.operate.survivors import find_survivors
 
-        async with admin_of(target) as admin:
+        async with new_admin_client(target) as admin:
 
             async def ask(node: str, consent: str | None = None) -> Recovery:
-                accepted, dry_run = consent or "", consent is None
+                accepted = consent or ""
+                dry_run = consent is None
                 if partition is None:
                     return await admin.force_recover_cluster(
                         node, accept_data_loss=accepted, dry_run=dry_run
@@ -159,9 +160,9 @@ def _force(
                 return
             if consent is not None and consent != name:
                 raise CommandFailed(f"--confirm is {consent!r}, and must be {name!r}", EXIT_USAGE)
-            _refuse_worse(survivors, passed_over)
+            _refuse_if_better_replica(survivors, passed_over)
             if not yes or consent is None:
-                echo("\n".join(_lines(what, planned, survivors)), err=True)
+                echo("\n".join(_recovery_lines(what, planned, survivors)), err=True)
             node_id = planned.survivor.node_id
             await confirm(
                 f"continue with node {node_id} alone, and lose the data that only the others had?",
@@ -179,7 +180,7 @@ def _force(
             )
             echo(f"next: {afterwards}", err=True)
 
-    run(work(), target)
+    run_command(work(), target)
 
 
 async def _confirm_by_name(name: str) -> None:
@@ -193,11 +194,11 @@ async def _confirm_by_name(name: str) -> None:
             f"{warning}. There is no terminal to confirm at, so this needs --confirm {name} too",
             EXIT_USAGE,
         )
-    if await answer_to(f"{warning}: type {name} to continue:") != name:
+    if await prompt_for_line(f"{warning}: type {name} to continue:") != name:
         raise typer.Abort
 
 
-def _refuse_worse(survivors: Survivors, passed_over: Collection[int]) -> None:
+def _refuse_if_better_replica(survivors: SurvivorComparison, passed_over: Collection[int]) -> None:
     """Raise CommandFailed if another replica may be better, unless `--pass-over` names its node."""
     against = survivors.objections(passed_over)
     if not against:
@@ -218,11 +219,12 @@ def _refuse_worse(survivors: Survivors, passed_over: Collection[int]) -> None:
     )
 
 
-def _lines(what: str, recovery: Recovery, survivors: Survivors) -> list[str]:
+def _recovery_lines(what: str, recovery: Recovery, survivors: SurvivorComparison) -> list[str]:
     """Return the lines that say which offsets a recovery keeps and loses, and which replicas remain."""
     survivor = recovery.survivor
     verb = "goes" if recovery.forced else "would go"
-    end, committed = recovery.end_offset, recovery.committed_end_offset
+    end = recovery.end_offset
+    committed = recovery.committed_end_offset
     reported_end = recovery.heard_committed_end_offset
     lines = [
         f"{what} {verb} on with replica {survivor.replica_id} on node {survivor.node_id} alone",
@@ -246,14 +248,18 @@ def _lines(what: str, recovery: Recovery, survivors: Survivors) -> list[str]:
         for each in survivors.ranked():
             note = "chosen" if each is survivors.chosen else survivors.objection_of(each)
             lines.append(f"  node {each.node_id}: {each}" + (f" ({note})" if note else ""))
-    lines += [f"of no use: the replica on node {node}: {why}" for node, why in survivors.unfit]
-    if survivors.silent:
-        lines.append(f"not compared, because they did not answer: nodes {listed(survivors.silent)}")
+    lines += [
+        f"of no use: the replica on node {node}: {why}" for node, why in survivors.unusable_nodes
+    ]
+    if survivors.silent_node_ids:
+        lines.append(
+            f"not compared, because they did not answer: nodes {join_node_ids(survivors.silent_node_ids)}"
+        )
     return lines
 
 
 def _print_result(
-    what: str, name: str, recovery: Recovery, survivors: Survivors, output: Output
+    what: str, name: str, recovery: Recovery, survivors: SurvivorComparison, output: OutputFormat
 ) -> None:
     gone = recovery.heard_committed_end_offset - recovery.end_offset
     content: dict[str, Any] = {
@@ -282,6 +288,6 @@ def _print_result(
             }
             for each in survivors.ranked()
         ],
-        "silent": list(survivors.silent),
+        "silent": list(survivors.silent_node_ids),
     }
-    say("\n".join(_lines(what, recovery, survivors)), content, output)
+    print_result("\n".join(_recovery_lines(what, recovery, survivors)), content, output)

@@ -7,28 +7,35 @@ from typing import TYPE_CHECKING, Annotated, Final
 import typer
 
 from streamlog.cli.confirm import confirm
-from streamlog.cli.operators.waiting import advised, wait_until
-from streamlog.cli.options import ID_MAX, DryRun, Timeout, Yes, number_argument, number_option
-from streamlog.cli.output import Output, OutputOption, note, say
-from streamlog.cli.target import Target
+from streamlog.cli.operators.waiting import poll_until_done, with_error_advice
+from streamlog.cli.options import (
+    ID_MAX,
+    DryRunFlag,
+    TimeoutOption,
+    YesFlag,
+    number_argument,
+    number_option,
+)
+from streamlog.cli.output import OutputFormat, OutputOption, print_note, print_result
+from streamlog.cli.target import TargetCluster
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
-from streamlog.tools.operations.replacement import AGAIN, carried_out, planned
+from streamlog.tools.operations.replacement import RESUME_HINT, plan_replacement, run_replacement
 from streamlog.tools.operations.trackers import DrainTracker, VoterTracker
 
 if TYPE_CHECKING:
     from streamlog.client import Admin
 
-_ADVICE: Final = {
+_ADVICE_BY_REASON: Final = {
     "MAJORITY_AT_RISK": "recover partitions that are lost for good ('streamlog partition force-recover') and "
     "move them ('streamlog partition move --force'), or delete them; then run the "
     "command again",
-    "NODE_IN_USE": AGAIN,
+    "NODE_IN_USE": RESUME_HINT,
 }
 
 
-async def replace(
+async def replace_node(
     admin: Admin,
-    target: Target,
+    target: TargetCluster,
     old: Annotated[
         int,
         number_argument("OLD", high=ID_MAX, meaning="The node to replace. It may be up or down."),
@@ -42,10 +49,10 @@ async def replace(
             meaning="The node that takes over all of its replicas.",
         ),
     ],
-    yes: Yes = False,
-    timeout: Timeout = None,
-    dry_run: DryRun = False,
-    output: OutputOption = Output.TABLE,
+    yes: YesFlag = False,
+    timeout: TimeoutOption = None,
+    dry_run: DryRunFlag = False,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Replace a node with another one.
 
@@ -57,18 +64,18 @@ async def replace(
         raise CommandFailed(f"node {old} cannot replace itself", EXIT_USAGE)
 
     async def wait(tracker: VoterTracker | DrainTracker, advice: str) -> None:
-        await wait_until(tracker.look, timeout_s=timeout, afterwards=advice)
+        await poll_until_done(tracker.poll_progress, timeout_s=timeout, afterwards=advice)
 
-    with advised(**_ADVICE):
-        steps = await planned(admin, old, new)
+    with with_error_advice(**_ADVICE_BY_REASON):
+        steps = await plan_replacement(admin, old, new)
         if not dry_run:
             question = f"permanently replace node {old} of {target.bootstrap} with node {new}?"
             await confirm(question, yes=yes)
             steps = []
-            async for step in carried_out(admin, old, new, wait, note):
+            async for step in run_replacement(admin, old, new, wait, print_note):
                 steps.append(step)
-                if output is Output.TABLE:
+                if output is OutputFormat.TABLE:
                     typer.echo(step)
-    if dry_run or output is Output.JSON:
+    if dry_run or output is OutputFormat.JSON:
         content = {"node": old, "replacement": new, "steps": steps, "dry_run": dry_run}
-        say("\n".join(steps), content, output)
+        print_result("\n".join(steps), content, output)

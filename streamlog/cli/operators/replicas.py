@@ -7,10 +7,14 @@ from collections.abc import Awaitable, Iterable, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, TypeVar
 
-from streamlog.cli.output import counted, echo, size_text
+from streamlog.cli.output import echo, format_count, format_size
 from streamlog.model.internal_topics import is_internal
-from streamlog.model.text import records_text
-from streamlog.tools.doctor.replicas import by_partition, counts_records, under_replicated
+from streamlog.model.text import format_record_count
+from streamlog.tools.doctor.replicas import (
+    group_by_partition,
+    has_exact_record_counts,
+    under_replicated,
+)
 
 if TYPE_CHECKING:
     from streamlog.client import Admin, ReplicaDescription, TopicListing
@@ -21,7 +25,7 @@ ANSWER_TIMEOUT_S: Final = 3.0
 AnswerT = TypeVar("AnswerT")
 
 
-async def answer_of(call: Awaitable[AnswerT]) -> AnswerT | None:
+async def result_or_none(call: Awaitable[AnswerT]) -> AnswerT | None:
     """Return the result of a call, or None if it fails or times out."""
     from streamlog.client import ClientError
 
@@ -32,7 +36,7 @@ async def answer_of(call: Awaitable[AnswerT]) -> AnswerT | None:
         return None
 
 
-async def replicas_of(admin: Admin, topic: str = "") -> list[ReplicaDescription]:
+async def fetch_replicas(admin: Admin, topic: str = "") -> list[ReplicaDescription]:
     """Return the replicas on all nodes that answer, or [] if the cluster does not answer.
 
     Raises ClientError if the error is not retriable.
@@ -51,14 +55,14 @@ async def replicas_of(admin: Admin, topic: str = "") -> list[ReplicaDescription]
     return []
 
 
-def size_of(replicas: Iterable[ReplicaDescription]) -> int | None:
+def total_size_bytes(replicas: Iterable[ReplicaDescription]) -> int | None:
     """Return the total size of the replicas in bytes, or None if there are none."""
     sizes = [replica.size_bytes for replica in replicas]
     return sum(sizes) if sizes else None
 
 
 @dataclass(frozen=True, slots=True)
-class Totals:
+class ClusterTotals:
     """The record count, size and replication state of all topics together."""
 
     records_at_most: int
@@ -72,21 +76,24 @@ class Totals:
 
     def __str__(self) -> str:
         return (
-            f"{records_text(self.records_at_most, is_upper_bound=not self.is_exact)},"
-            f" {size_text(self.size_bytes)} on disk, {counted(self.under_replicated, 'partition')} under-replicated"
+            f"{format_record_count(self.records_at_most, is_upper_bound=not self.is_exact)},"
+            f" {format_size(self.size_bytes)} on disk, {format_count(self.under_replicated, 'partition')} under-replicated"
         )
 
 
-def totals_of(topics: Iterable[TopicListing], replicas: Sequence[ReplicaDescription]) -> Totals:
+def compute_totals(
+    topics: Iterable[TopicListing], replicas: Sequence[ReplicaDescription]
+) -> ClusterTotals:
     """Sum the replicas' descriptions. A partition that no node reports counts as under-replicated."""
-    stored = by_partition(replicas)
-    records, is_exact = 0, True
+    stored = group_by_partition(replicas)
+    records = 0
+    is_exact = True
     for (topic, _), each in stored.items():
         if not is_internal(topic):
             best = max(each, key=lambda replica: replica.committed_end_offset)
             records += max(0, best.committed_end_offset - best.start_offset)
             # A follower may not know yet how far the log is committed.
-            is_exact &= counts_records(each) and any(r.role == "leader" for r in each)
+            is_exact &= has_exact_record_counts(each) and any(r.role == "leader" for r in each)
     short = under_replicated(topics, stored)
     is_exact &= all(each in stored or is_internal(each[0]) for each in short)
-    return Totals(records, is_exact, size_of(replicas) or 0, len(short))
+    return ClusterTotals(records, is_exact, total_size_bytes(replicas) or 0, len(short))

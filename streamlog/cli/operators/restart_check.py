@@ -6,12 +6,12 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from streamlog.cli.operators.waiting import wait_until
-from streamlog.cli.options import NodeOrHost, timeout_option
-from streamlog.cli.output import Output, OutputOption, say
+from streamlog.cli.operators.waiting import poll_until_done
+from streamlog.cli.options import NodeOrHostArgument, timeout_option
+from streamlog.cli.output import OutputFormat, OutputOption, print_result
 from streamlog.model.command_failure import EXIT_FAILED
-from streamlog.tools.operations.restart_safety import risks
-from streamlog.tools.operations.selection import select
+from streamlog.tools.operations.restart_safety import find_stop_risks
+from streamlog.tools.operations.selection import select_nodes
 
 if TYPE_CHECKING:
     from streamlog.client import Admin
@@ -19,30 +19,32 @@ if TYPE_CHECKING:
 
 async def restart_check(
     admin: Admin,
-    node: NodeOrHost,
+    node: NodeOrHostArgument,
     timeout: Annotated[
         int,
         timeout_option("Keep checking for this long until the node can be stopped. 0 checks once."),
     ] = 0,
-    output: OutputOption = Output.TABLE,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Check whether a node or a host can be stopped safely now.
 
     The exit code is 0 if every partition and the metadata would keep a majority that is running and
     caught up. Otherwise it is 1, and the command prints the reasons. The command changes nothing.
     """
-    nodes = await select(admin, node)
+    nodes = await select_nodes(admin, node)
     found: list[str] = []
 
-    async def look() -> str | None:
-        found[:] = await risks(admin, nodes)
+    async def poll_risks() -> str | None:
+        found[:] = await find_stop_risks(admin, nodes)
         return found[0] if found else None
 
     if timeout == 0:
-        await look()
+        await poll_risks()
     else:
-        await wait_until(look, timeout_s=timeout, afterwards=f"{nodes} must not stop now")
-    say(
+        await poll_until_done(
+            poll_risks, timeout_s=timeout, afterwards=f"{nodes} must not stop now"
+        )
+    print_result(
         "\n  ".join([f"{nodes} must not stop now:", *found])
         if found
         else f"{nodes} may stop: every partition with a replica there keeps a majority",

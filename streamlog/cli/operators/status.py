@@ -9,13 +9,20 @@ from typing import TYPE_CHECKING, Any, Final
 import typer
 
 from streamlog.cli.operators.cluster import node_rows
-from streamlog.cli.operators.replicas import totals_of
-from streamlog.cli.output import Output, OutputOption, counted, echo, say, table
+from streamlog.cli.operators.replicas import compute_totals
+from streamlog.cli.output import (
+    OutputFormat,
+    OutputOption,
+    echo,
+    format_count,
+    format_table,
+    print_result,
+)
 from streamlog.model.command_failure import EXIT_FAILED
 from streamlog.tools.doctor import Severity
-from streamlog.tools.doctor.checks import judge
-from streamlog.tools.doctor.facts import TOPICS, Facts
-from streamlog.tools.doctor.protection import Protection
+from streamlog.tools.doctor.checks import run_checks
+from streamlog.tools.doctor.facts import TOPICS_SUBJECT, ClusterFacts
+from streamlog.tools.doctor.protection import ClusterProtection
 
 if TYPE_CHECKING:
     from streamlog.client import Admin
@@ -36,7 +43,7 @@ SECURITY_CHECKS: Final = ("certificate_expired", "certificate_expiring", "cluste
 """The checks whose findings go to standard error."""
 
 
-async def status(admin: Admin, output: OutputOption = Output.TABLE) -> None:
+async def show_cluster_status(admin: Admin, output: OutputOption = OutputFormat.TABLE) -> None:
     """Show the nodes, their roles, and any problems.
 
     The record count is exact unless it begins with 'up to', as it does if a topic is compacted or
@@ -48,24 +55,25 @@ async def status(admin: Admin, output: OutputOption = Output.TABLE) -> None:
     Otherwise it is 0. An unsecured cluster and a certificate that expires soon cause a warning, but
     do not change the exit code.
     """
-    from streamlog.tools.doctor.survey import Survey
+    from streamlog.tools.doctor.survey import DoctorSurvey
 
     cluster = await admin.describe_cluster()
     moving = len(await admin.list_moves(progress=False))
-    facts = await Survey(admin, time.time_ns() // 1_000_000).nodes(cluster)
-    findings, protection = judge(facts), Protection.of(facts)
+    facts = await DoctorSurvey(admin, time.time_ns() // 1_000_000).nodes(cluster)
+    findings = run_checks(facts)
+    protection = ClusterProtection.of(facts)
     is_known = bool(facts.replicas or not facts.topics) and all(
-        g.subject != TOPICS for g in facts.gaps
+        g.subject != TOPICS_SUBJECT for g in facts.gaps
     )
-    totals = totals_of(facts.topics, facts.replicas) if is_known else None
+    totals = compute_totals(facts.topics, facts.replicas) if is_known else None
     rows = node_rows(cluster)
     for row in rows:
         health = facts.health.get(row["node"])
         row["damaged_ranges"] = None if health is None else health.range_count
     lines = [
         f"cluster {cluster.cluster_id}",
-        table(rows, [name for name in NODE_COLUMNS if all(name in row for row in rows)]),
-        f"{counted(cluster.topic_count, 'topic')}, {counted(cluster.partition_count, 'partition')},"
+        format_table(rows, [name for name in NODE_COLUMNS if all(name in row for row in rows)]),
+        f"{format_count(cluster.topic_count, 'topic')}, {format_count(cluster.partition_count, 'partition')},"
         f" {cluster.leaderless_partition_count} without a leader"
         + (f", {moving} moving" if moving else ""),
         *([] if totals is None else [str(totals)]),
@@ -77,7 +85,7 @@ async def status(admin: Admin, output: OutputOption = Output.TABLE) -> None:
         lines.append(each.problem + hint)
     if any(each.severity is not Severity.NOTICE for each in others):
         lines.append("what to do: streamlog doctor")
-    say(
+    print_result(
         "\n".join(lines),
         {
             "cluster_id": cluster.cluster_id,
@@ -99,7 +107,7 @@ async def status(admin: Admin, output: OutputOption = Output.TABLE) -> None:
         },
         output,
     )
-    if output is Output.TABLE:
+    if output is OutputFormat.TABLE:
         for each in findings:
             if each.check in SECURITY_CHECKS:
                 echo(f"warning: {each.problem}" + (each.command and f": {each.command}"), err=True)
@@ -109,7 +117,7 @@ async def status(admin: Admin, output: OutputOption = Output.TABLE) -> None:
         raise typer.Exit(EXIT_FAILED)
 
 
-def _health_json(facts: Facts) -> dict[str, list[dict[str, Any]]]:
+def _health_json(facts: ClusterFacts) -> dict[str, list[dict[str, Any]]]:
     return {
         "damage": [
             {
@@ -120,18 +128,18 @@ def _health_json(facts: Facts) -> dict[str, list[dict[str, Any]]]:
                 "end": each.end_offset,
                 "of_snapshot": each.of_snapshot,
             }
-            for node in facts.answers
+            for node in facts.health_reports
             for each in node.ranges
         ],
         "problems": [
             {"node": each.node_id, "problem": each.name, "detail": each.detail}
-            for node in facts.answers
+            for node in facts.health_reports
             for each in node.problems
         ],
     }
 
 
-def _security_table(protection: Protection) -> list[str]:
+def _security_table(protection: ClusterProtection) -> list[str]:
     """Return the security table, or nothing if no node has a certificate or authentication."""
     rows = [
         {
@@ -145,11 +153,11 @@ def _security_table(protection: Protection) -> list[str]:
         if node is not None
     ]
     begun = any(row["certificate_expires_at_ms"] or row["authentication"] != "off" for row in rows)
-    return [table(rows)] if begun else []
+    return [format_table(rows)] if begun else []
 
 
-def _security_json(protection: Protection) -> dict[str, Any]:
+def _security_json(protection: ClusterProtection) -> dict[str, Any]:
     nodes = [
         {"node": n, **asdict(node)} for n, node in protection.nodes.items() if node is not None
     ]
-    return {"open": protection.is_open, "next_step": protection.next_step, "nodes": nodes}
+    return {"open": protection.is_unsecured, "next_step": protection.next_step, "nodes": nodes}

@@ -14,18 +14,18 @@ from typing import TYPE_CHECKING, Final
 
 from streamlog.cli.progress import StatusLine
 from streamlog.model.command_failure import CommandFailed
-from streamlog.tools.operations.trackers import WATCH, MoveTracker
+from streamlog.tools.operations.trackers import WATCH_HINT, MoveTracker
 
 if TYPE_CHECKING:
     from streamlog.client import Admin, PartitionAssignment
 
-POLL_S: Final = 0.5
-FIRST_POLL_S: Final = 0.02
+POLL_INTERVAL_S_MAX: Final = 0.5
+POLL_INTERVAL_S_BASE: Final = 0.02
 """The starting value of the poll interval, which doubles before each pause.
 
 It is short, so that a quick change is seen at once.
 """
-UNANSWERED_S: Final = 60.0
+NO_ANSWER_TIMEOUT_S: Final = 60.0
 """A wait fails after this long without an answer. A leader election takes less time."""
 WAIT_DENIED_ADVICE: Final = (
     "the change was made, but waiting for it needs that permission; see --no-wait"
@@ -35,15 +35,15 @@ WAIT_DENIED_ADVICE: Final = (
 The command then fails, because scripts stop a node after a successful wait.
 """
 
-Look = Callable[[], Awaitable[str | None]]
+ProgressPoll = Callable[[], Awaitable[str | None]]
 """A poll that describes the remaining work for the user, or returns None when it is done."""
 
 
-async def wait_until(look: Look, *, timeout_s: float | None, afterwards: str) -> None:
+async def poll_until_done(poll: ProgressPoll, *, timeout_s: float | None, afterwards: str) -> None:
     """Poll until no work remains, and show the progress on the terminal.
 
     Args:
-        look: The poll. Retriable ClientErrors are tolerated for `UNANSWERED_S`.
+        poll: The poll. Retriable ClientErrors are tolerated for `NO_ANSWER_TIMEOUT_S`.
         timeout_s: The time limit in seconds, or None for no limit.
         afterwards: The advice that ends the timeout message.
 
@@ -52,27 +52,29 @@ async def wait_until(look: Look, *, timeout_s: float | None, afterwards: str) ->
     from streamlog.client import ClientError
 
     began_s = answered_s = time.monotonic()
-    pause_s = FIRST_POLL_S
-    left: str | None = "no node has answered yet"
+    pause_s = POLL_INTERVAL_S_BASE
+    remaining_work: str | None = "no node has answered yet"
     with StatusLine() as status:
         while True:
             try:
-                left = await look()
+                remaining_work = await poll()
                 answered_s = time.monotonic()
             except ClientError as error:
-                if not error.retriable or time.monotonic() - answered_s > UNANSWERED_S:
+                if not error.retriable or time.monotonic() - answered_s > NO_ANSWER_TIMEOUT_S:
                     raise
-            if left is None:
+            if remaining_work is None:
                 return
-            status.show(left)
+            status.show(remaining_work)
             if timeout_s is not None and time.monotonic() - began_s >= timeout_s:
-                raise CommandFailed(f"not done within {timeout_s:g} s: {left}; {afterwards}")
-            pause_s = min(2 * pause_s, POLL_S)
+                raise CommandFailed(
+                    f"not done within {timeout_s:g} s: {remaining_work}; {afterwards}"
+                )
+            pause_s = min(2 * pause_s, POLL_INTERVAL_S_MAX)
             await asyncio.sleep(pause_s)
 
 
 @contextmanager
-def advised(**advice: str) -> Iterator[None]:
+def with_error_advice(**advice: str) -> Iterator[None]:
     """Convert a ClientError in the block into CommandFailed, adding the advice for its error reason.
 
     Each keyword argument is an error reason. An error whose outcome is unknown gets the advice to run
@@ -92,9 +94,11 @@ def advised(**advice: str) -> Iterator[None]:
         raise
 
 
-async def arrived(
+async def wait_for_moves(
     admin: Admin, wanted: Sequence[PartitionAssignment], timeout_s: float | None
 ) -> None:
     """Wait until the partitions are on their assigned nodes. Raises CommandFailed or ClientError."""
-    with advised(PERMISSION_DENIED=WAIT_DENIED_ADVICE):
-        await wait_until(MoveTracker(admin, wanted).look, timeout_s=timeout_s, afterwards=WATCH)
+    with with_error_advice(PERMISSION_DENIED=WAIT_DENIED_ADVICE):
+        await poll_until_done(
+            MoveTracker(admin, wanted).poll_progress, timeout_s=timeout_s, afterwards=WATCH_HINT
+        )

@@ -6,22 +6,22 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from streamlog.cli.completion import QueueName, complete_topics
+from streamlog.cli.completion import QueueArgument, complete_topics
 from streamlog.cli.confirm import confirm
-from streamlog.cli.options import PARTITIONS_MAX, DryRun, Yes, number_option
-from streamlog.cli.output import Output, OutputOption, counted, say, time_text
-from streamlog.cli.queues.describe import definition_of, definition_text
+from streamlog.cli.options import PARTITIONS_MAX, DryRunFlag, YesFlag, number_option
+from streamlog.cli.output import OutputFormat, OutputOption, format_count, print_result, time_text
+from streamlog.cli.queues.describe import definition_text, queue_definition
 from streamlog.cli.queues.filters import FilterOptions
 from streamlog.cli.records.positions import parse_time
-from streamlog.cli.target import Target
-from streamlog.cli.topics.change import parse_pairs
+from streamlog.cli.target import TargetCluster
+from streamlog.cli.topics.change import parse_setting_pairs
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.settings.queue import QUEUE_SETTINGS
 
 if TYPE_CHECKING:
     from streamlog.client import Admin
 
-_TOPIC = typer.Option(
+_TOPIC_OPTION = typer.Option(
     "--topic",
     "-t",
     metavar="TOPIC",
@@ -29,7 +29,7 @@ _TOPIC = typer.Option(
     "apply to each topic.",
     autocompletion=complete_topics,
 )
-Settings = Annotated[
+SettingsOption = Annotated[
     list[str] | None,
     typer.Option(
         "--set",
@@ -39,28 +39,28 @@ Settings = Annotated[
         help=f"A setting, such as lease.ms=2m; may be repeated. Keys: {', '.join(QUEUE_SETTINGS)}.",
     ),
 ]
-Labels = Annotated[
+LabelsOption = Annotated[
     list[str] | None,
     typer.Option(
         "--label", metavar="NAME=VALUE", help="A label for your own use; may be repeated."
     ),
 ]
-FromEnd = Annotated[
+FromEndFlag = Annotated[
     bool, typer.Option("--from-end", help="Skip the existing records of a newly added topic.")
 ]
 
 
-async def create(
+async def create_queue(
     admin: Admin,
     queue: Annotated[
         str, typer.Argument(metavar="QUEUE", help="1 to 200 characters of [a-zA-Z0-9._-].")
     ],
-    topics: Annotated[list[str] | None, _TOPIC] = None,
+    topics: Annotated[list[str] | None, _TOPIC_OPTION] = None,
     *,
     filters: FilterOptions,
-    settings: Settings = None,
-    labels: Labels = None,
-    from_end: FromEnd = False,
+    settings: SettingsOption = None,
+    labels: LabelsOption = None,
+    from_end: FromEndFlag = False,
     create_topic: Annotated[
         bool, typer.Option("--create-topic", help="Create the topics of --topic that are missing.")
     ] = False,
@@ -73,7 +73,7 @@ async def create(
             meaning="How many partitions a created topic gets. Default: the cluster's.",
         ),
     ] = None,
-    output: OutputOption = Output.TABLE,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Create a queue on one or more topics.
 
@@ -87,7 +87,8 @@ async def create(
     from streamlog.client import Binding
 
     wanted = filters.as_arguments()
-    config, named = parse_pairs(settings or [], QUEUE_SETTINGS), parse_pairs(labels or [], {})
+    config = parse_setting_pairs(settings or [], QUEUE_SETTINGS)
+    named = parse_setting_pairs(labels or [], {})
     create_topic = create_topic or not topics
     if partitions and not create_topic:
         raise CommandFailed("--partitions is for a new topic; add --create-topic", EXIT_USAGE)
@@ -102,21 +103,21 @@ async def create(
         partitions=partitions or 0,
     )
     text = f"created {queue}" if created else f"{queue} exists already, with this definition"
-    say(text, {"queue": queue, "created": created}, output)
+    print_result(text, {"queue": queue, "created": created}, output)
 
 
-async def alter(
+async def alter_queue(
     admin: Admin,
-    target: Target,
-    queue: QueueName,
-    settings: Settings = None,
+    target: TargetCluster,
+    queue: QueueArgument,
+    settings: SettingsOption = None,
     unset: Annotated[
         list[str] | None,
         typer.Option(
             "--unset", metavar="KEY", help="Reset a setting to its default; may be repeated."
         ),
     ] = None,
-    topics: Annotated[list[str] | None, _TOPIC] = None,
+    topics: Annotated[list[str] | None, _TOPIC_OPTION] = None,
     *,
     filters: FilterOptions,
     unbind: Annotated[
@@ -127,12 +128,12 @@ async def alter(
             help="Stop reading this topic and drop its messages, after a confirmation.",
         ),
     ] = None,
-    labels: Labels = None,
+    labels: LabelsOption = None,
     remove_labels: Annotated[
         list[str] | None,
         typer.Option("--remove-label", metavar="NAME", help="Remove this label; may be repeated."),
     ] = None,
-    from_end: FromEnd = False,
+    from_end: FromEndFlag = False,
     take_ownership: Annotated[
         bool,
         typer.Option(
@@ -140,8 +141,8 @@ async def alter(
             help="Become the queue's owner. A queue runs with its owner's permissions.",
         ),
     ] = False,
-    yes: Yes = False,
-    output: OutputOption = Output.TABLE,
+    yes: YesFlag = False,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Change a queue while its workers keep running.
 
@@ -150,8 +151,11 @@ async def alter(
     """
     from streamlog.client import Binding
 
-    wanted, topics, unbind = filters.as_arguments(), topics or [], unbind or []
-    config, named = parse_pairs(settings or [], QUEUE_SETTINGS), parse_pairs(labels or [], {})
+    wanted = filters.as_arguments()
+    topics = topics or []
+    unbind = unbind or []
+    config = parse_setting_pairs(settings or [], QUEUE_SETTINGS)
+    named = parse_setting_pairs(labels or [], {})
     if not topics and (from_end or any(wanted.values())):
         raise CommandFailed("filters and --from-end need --topic", EXIT_USAGE)
     if not (config or unset or topics or unbind or named or remove_labels or take_ownership):
@@ -183,24 +187,24 @@ async def alter(
         from_end=from_end,
         take_ownership=take_ownership,
     )
-    after = definition_of(await admin.describe_queue(queue))
+    after = queue_definition(await admin.describe_queue(queue))
     after["settings"] = [row for row in after["settings"] if row["from"] == "queue"]
-    say(f"altered {queue}\n\n{definition_text(after)}", {"queue": queue, **after}, output)
+    print_result(f"altered {queue}\n\n{definition_text(after)}", {"queue": queue, **after}, output)
 
 
-async def seek(
+async def seek_queue(
     admin: Admin,
-    target: Target,
-    queue: QueueName,
+    target: TargetCluster,
+    queue: QueueArgument,
     to: Annotated[
         str,
         typer.Option(
             "--to", metavar="TIME", help="The time, such as -2h, 2026-03-01T08:00Z or @now."
         ),
     ],
-    yes: Yes = False,
-    dry_run: DryRun = False,
-    output: OutputOption = Output.TABLE,
+    yes: YesFlag = False,
+    dry_run: DryRunFlag = False,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Restart a queue at a time.
 
@@ -216,48 +220,55 @@ async def seek(
         )
         await admin.seek_queue(queue, time_ms)
     text = f"would restart {what}" if dry_run else f"restarted {what}"
-    say(text, {"queue": queue, "timestamp_ms": time_ms, "dry_run": dry_run}, output)
+    print_result(text, {"queue": queue, "timestamp_ms": time_ms, "dry_run": dry_run}, output)
 
 
-async def purge(
+async def purge_queue(
     admin: Admin,
-    target: Target,
-    queue: QueueName,
-    yes: Yes = False,
-    dry_run: DryRun = False,
-    output: OutputOption = Output.TABLE,
+    target: TargetCluster,
+    queue: QueueArgument,
+    yes: YesFlag = False,
+    dry_run: DryRunFlag = False,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Drop all messages that are in a queue now.
 
     This includes leased messages. The topics keep their records, and dead letters are kept.
     """
-    await _drop("purge", admin, target, queue, output, yes=yes, dry_run=dry_run)
+    await _purge_or_delete("purge", admin, target, queue, output, yes=yes, dry_run=dry_run)
 
 
-async def delete(
+async def delete_queue(
     admin: Admin,
-    target: Target,
-    queue: QueueName,
-    yes: Yes = False,
-    dry_run: DryRun = False,
-    output: OutputOption = Output.TABLE,
+    target: TargetCluster,
+    queue: QueueArgument,
+    yes: YesFlag = False,
+    dry_run: DryRunFlag = False,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Delete a queue and its delivery state.
 
     Its topics are kept, including the dead-letter topic.
     """
-    await _drop("delete", admin, target, queue, output, yes=yes, dry_run=dry_run)
+    await _purge_or_delete("delete", admin, target, queue, output, yes=yes, dry_run=dry_run)
 
 
-async def _drop(
-    verb: str, admin: Admin, target: Target, queue: str, output: Output, *, yes: bool, dry_run: bool
+async def _purge_or_delete(
+    verb: str,
+    admin: Admin,
+    target: TargetCluster,
+    queue: str,
+    output: OutputFormat,
+    *,
+    yes: bool,
+    dry_run: bool,
 ) -> None:
     state = await admin.describe_queue(queue)
     count = state.ready + state.leased + state.delayed + state.dead + state.unread
     bound = "up to " if state.unread or state.ready_is_upper_bound else ""
-    what = f"{queue} with {bound}{counted(count, 'message')}"
+    what = f"{queue} with {bound}{format_count(count, 'message')}"
     if not dry_run:
         await confirm(f"{verb} queue {what} at {target.bootstrap}?", yes=yes)
         await (admin.purge_queue if verb == "purge" else admin.delete_queue)(queue)
     text = f"would {verb} {what}" if dry_run else f"{verb}d {what}"
-    say(text, {"queue": queue, "messages_at_most": count, "dry_run": dry_run}, output)
+    print_result(text, {"queue": queue, "messages_at_most": count, "dry_run": dry_run}, output)

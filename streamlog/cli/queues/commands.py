@@ -2,78 +2,80 @@
 
 from __future__ import annotations
 
-from streamlog.cli.command import Command, Group
+from streamlog.cli.command import CliCommand, CommandGroup
 from streamlog.cli.queues import change, dead_letters, describe
-from streamlog.cli.queues.receive import receive
-from streamlog.cli.queues.work import work
+from streamlog.cli.queues.receive import receive_messages
+from streamlog.cli.queues.work import run_workers
 
-QUEUE = Group(
+QUEUE = CommandGroup(
     "queue",
     "Manage work queues, and receive their messages.",
-    Command(
+    CliCommand(
         "create",
-        change.create,
+        change.create_queue,
         "streamlog queue create mails",
         "streamlog queue create orders.work --topic orders",
         "streamlog queue create billing -t orders -t returns --set order=key --set lease.ms=2m",
         "streamlog queue create large -t orders --key 'eu.#' --header 'amount~=1000..' --from-end",
     ),
-    Command(
+    CliCommand(
         "list",
         describe.list_queues,
         "streamlog queue list",
         "streamlog queue list --prefix orders. -o json",
     ),
-    Command("describe", describe.describe, "streamlog queue describe orders.work"),
-    Command(
+    CliCommand("describe", describe.describe_queue, "streamlog queue describe orders.work"),
+    CliCommand(
         "watch",
         describe.watch_queues,
         "streamlog queue watch",
         "streamlog queue watch orders.work --interval 10 -o json",
     ),
-    Command(
+    CliCommand(
         "alter",
-        change.alter,
+        change.alter_queue,
         "streamlog queue alter orders.work --set paused=true",
         "streamlog queue alter orders.work --unset paused --set deliveries.per.second=50",
         "streamlog queue alter orders.work --topic returns --not-header test",
     ),
-    Command(
+    CliCommand(
         "receive",
-        receive,
+        receive_messages,
         "streamlog queue receive orders.work -n 10 -o json",
         "streamlog queue receive orders.work --then ack --timeout 60",
     ),
-    Command(
+    CliCommand(
         "work",
-        work,
+        run_workers,
         "streamlog queue work shop.mails:send",
         "streamlog queue work shop.pictures:resize -q pictures --processes 4 --time-limit 5m",
     ),
-    Group(
+    CommandGroup(
         "dlq",
         "Inspect, redrive and purge dead letters.",
-        Command(
+        CliCommand(
             "list",
-            dead_letters.list_letters,
+            dead_letters.list_dead_letters,
             "streamlog queue dlq list orders.work",
             "streamlog queue dlq list orders.work --since -1h --key 'eu.#' -o json",
         ),
-        Command("show", dead_letters.show, "streamlog queue dlq show orders.work 0/17"),
-        Command(
+        CliCommand(
+            "show", dead_letters.show_dead_letter, "streamlog queue dlq show orders.work 0/17"
+        ),
+        CliCommand(
             "redrive",
-            dead_letters.redrive,
+            dead_letters.redrive_dead_letters,
             "streamlog queue dlq redrive orders.work --error Timeout --dry-run",
             "streamlog queue dlq redrive orders.work --rate 20 --yes",
         ),
-        Command(
+        CliCommand(
             "purge",
-            dead_letters.purge,
+            dead_letters.purge_dead_letters,
             "streamlog queue dlq purge orders.work --id 0/17",
             "streamlog queue dlq purge orders.work --until -30d --yes",
         ),
     ),
-    Command("seek", change.seek, "streamlog queue seek orders.work --to -2h --dry-run"),
-    Command("purge", change.purge, "streamlog queue purge orders.work --dry-run"),
-    Command("delete", change.delete, "streamlog queue delete orders.work --yes"),
+    CliCommand("seek", change.seek_queue, "streamlog queue seek orders.work --to -2h --dry-run"),
+    CliCommand("purge", change.purge_queue, "streamlog queue purge orders.work --dry-run"),
+    CliCommand("delete", change.delete_queue, "streamlog queue delete orders.work --yes"),
 )

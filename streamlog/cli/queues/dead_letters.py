@@ -9,41 +9,43 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 
-from streamlog.cli.completion import QueueName
+from streamlog.cli.completion import QueueArgument
 from streamlog.cli.confirm import confirm
 from streamlog.cli.escaping import printable
 from streamlog.cli.option_groups import OptionGroup
-from streamlog.cli.options import RATE_MAX, Yes, number_option
+from streamlog.cli.options import RATE_MAX, YesFlag, number_option
 from streamlog.cli.output import (
-    Output,
+    OutputFormat,
     OutputOption,
-    aligned,
-    counted,
-    note,
-    say,
-    table,
+    align_columns,
+    format_count,
+    format_table,
+    print_note,
+    print_result,
     time_text,
 )
 from streamlog.cli.queues.filters import FilterOptions
-from streamlog.cli.records.decoding import Decoding, NoDecode
+from streamlog.cli.records.decoding import DisplayDecoder, NoDecodeFlag
 from streamlog.cli.records.positions import parse_time
 from streamlog.cli.records.printer import json_fields
-from streamlog.cli.target import Target
+from streamlog.cli.target import TargetCluster
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
-from streamlog.model.places import TIMES
+from streamlog.model.position_specs import TIME_FORMS_HELP
 
 if TYPE_CHECKING:
     from streamlog.client import Admin, DeadLetter, DeadLetterFilter
     from streamlog.client.queues.sqs_dead_letters import SqsDeadLetterQueue
 
-PREVIEW_LETTERS: Final = 10
-CELL_CHARACTERS: Final = 40
-_HISTORY: Final = "This command also shows dead letters that SQS clients have moved or deleted."
+PREVIEWED_DEAD_LETTERS_MAX: Final = 10
+CELL_CHARACTERS_MAX: Final = 40
+_SQS_HISTORY_NOTE: Final = (
+    "This command also shows dead letters that SQS clients have moved or deleted."
+)
 
-Limit = Annotated[
+LimitOption = Annotated[
     int | None, number_option("-n", "--number", meaning="Only this many, starting with the oldest.")
 ]
-Preview = Annotated[
+PreviewFlag = Annotated[
     bool,
     typer.Option(
         "--dry-run",
@@ -72,7 +74,9 @@ class DeadLetterOptions(OptionGroup):
     ] = None
     since: Annotated[
         str | None,
-        typer.Option(metavar="TIME", help=f"Only those dead-lettered since this time: {TIMES}."),
+        typer.Option(
+            metavar="TIME", help=f"Only those dead-lettered since this time: {TIME_FORMS_HELP}."
+        ),
     ] = None
     until: Annotated[
         str | None, typer.Option(metavar="TIME", help="Only those dead-lettered before this time.")
@@ -100,12 +104,12 @@ class DeadLetterOptions(OptionGroup):
         )
 
 
-async def list_letters(
+async def list_dead_letters(
     admin: Admin,
-    queue: QueueName,
-    limit: Limit = 100,
-    output: OutputOption = Output.TABLE,
-    no_decode: NoDecode = False,
+    queue: QueueArgument,
+    limit: LimitOption = 100,
+    output: OutputOption = OutputFormat.TABLE,
+    no_decode: NoDecodeFlag = False,
     *,
     selection: DeadLetterOptions,
 ) -> None:
@@ -115,22 +119,22 @@ async def list_letters(
     output does not.
     """
     letters = await admin.list_dead_letters(queue, where=selection.to_filter(), limit=limit)
-    decoding = await _decoding(admin, letters, no_decode=no_decode)
-    text = _table(letters, decoding) if letters else "no dead letters found"
-    say(text, [_content(each, decoding) for each in letters], output)
+    decoding = await _load_decoder(admin, letters, no_decode=no_decode)
+    text = _dead_letter_table(letters, decoding) if letters else "no dead letters found"
+    print_result(text, [_dead_letter_json(each, decoding) for each in letters], output)
     if len(letters) == limit:
-        note(f"stopped at {limit}; -n shows more")
-    await _note_sqs(admin, queue, _HISTORY)
+        print_note(f"stopped at {limit}; -n shows more")
+    await _note_sqs_dead_letter_queue(admin, queue, _SQS_HISTORY_NOTE)
 
 
-async def show(
+async def show_dead_letter(
     admin: Admin,
-    queue: QueueName,
+    queue: QueueArgument,
     id_: Annotated[
         str, typer.Argument(metavar="ID", help="The id, as shown by 'streamlog queue dlq list'.")
     ],
-    output: OutputOption = Output.TABLE,
-    no_decode: NoDecode = False,
+    output: OutputOption = OutputFormat.TABLE,
+    no_decode: NoDecodeFlag = False,
 ) -> None:
     """Show one dead letter in full."""
     where = DeadLetterOptions(ids=[id_]).to_filter()
@@ -139,26 +143,28 @@ async def show(
             f"{queue} has no dead letter {id_}; 'streamlog queue dlq list {queue}' shows those"
             " that are neither redriven nor purged"
         )
-    decoding = await _decoding(admin, found, no_decode=no_decode)
+    decoding = await _load_decoder(admin, found, no_decode=no_decode)
     headers = [(f"header {name}", value) for name, value in found[0].headers]
-    lines = [*_cells(found[0], decoding).items(), *headers]
-    text = aligned([list(map(_text, column)) for column in zip(*lines, strict=True)])
-    say(text, _content(found[0], decoding), output)
-    await _note_sqs(admin, queue, _HISTORY)
+    lines = [*_dead_letter_cells(found[0], decoding).items(), *headers]
+    text = align_columns(
+        [list(map(_printable_or_dash, column)) for column in zip(*lines, strict=True)]
+    )
+    print_result(text, _dead_letter_json(found[0], decoding), output)
+    await _note_sqs_dead_letter_queue(admin, queue, _SQS_HISTORY_NOTE)
 
 
-async def redrive(
+async def redrive_dead_letters(
     admin: Admin,
-    target: Target,
-    queue: QueueName,
-    limit: Limit = None,
+    target: TargetCluster,
+    queue: QueueArgument,
+    limit: LimitOption = None,
     rate: Annotated[
         int | None,
         number_option("--rate", high=RATE_MAX, meaning="Redrive at most this many per second."),
     ] = None,
-    yes: Yes = False,
-    dry_run: Preview = False,
-    output: OutputOption = Output.TABLE,
+    yes: YesFlag = False,
+    dry_run: PreviewFlag = False,
+    output: OutputOption = OutputFormat.TABLE,
     allow_duplicates: Annotated[
         bool,
         typer.Option(
@@ -177,7 +183,7 @@ async def redrive(
     For a queue with an SQS dead-letter queue, use a message move task instead.
     """
     where = selection.to_filter()
-    if in_sqs := await _in_sqs(admin, queue):
+    if in_sqs := await _find_sqs_dead_letter_queue(admin, queue):
         if not (allow_duplicates or dry_run):
             raise CommandFailed(
                 f"{in_sqs.redrive_warning} To redrive anyway, add --allow-duplicates."
@@ -190,18 +196,20 @@ async def redrive(
         per_second=rate,
         allow_duplicates=allow_duplicates,
     )
-    first = partial(_preview, admin, queue, where)
-    await _resolve("redrive", queue, target, act, first, limit, output, yes=yes, dry_run=dry_run)
+    first = partial(_preview_table, admin, queue, where)
+    await _redrive_or_purge(
+        "redrive", queue, target, act, first, limit, output, yes=yes, dry_run=dry_run
+    )
 
 
-async def purge(
+async def purge_dead_letters(
     admin: Admin,
-    target: Target,
-    queue: QueueName,
-    limit: Limit = None,
-    yes: Yes = False,
-    dry_run: Preview = False,
-    output: OutputOption = Output.TABLE,
+    target: TargetCluster,
+    queue: QueueArgument,
+    limit: LimitOption = None,
+    yes: YesFlag = False,
+    dry_run: PreviewFlag = False,
+    output: OutputOption = OutputFormat.TABLE,
     *,
     selection: DeadLetterOptions,
 ) -> None:
@@ -211,92 +219,104 @@ async def purge(
     keeps its records until retention or 'streamlog topic trim' deletes them.
     """
     where = selection.to_filter()
-    await _note_sqs(admin, queue, "This command does not remove them from there. PurgeQueue does.")
+    await _note_sqs_dead_letter_queue(
+        admin, queue, "This command does not remove them from there. PurgeQueue does."
+    )
     act = partial(admin.purge_dead_letters, queue, where=where)
-    first = partial(_preview, admin, queue, where)
-    await _resolve("purge", queue, target, act, first, limit, output, yes=yes, dry_run=dry_run)
+    first = partial(_preview_table, admin, queue, where)
+    await _redrive_or_purge(
+        "purge", queue, target, act, first, limit, output, yes=yes, dry_run=dry_run
+    )
 
 
-async def _in_sqs(admin: Admin, queue: str) -> SqsDeadLetterQueue | None:
+async def _find_sqs_dead_letter_queue(admin: Admin, queue: str) -> SqsDeadLetterQueue | None:
     from streamlog.client.queues.sqs_dead_letters import sqs_dead_letter_queue
 
     return await sqs_dead_letter_queue(admin, queue)
 
 
-async def _note_sqs(admin: Admin, queue: str, consequence: str) -> None:
-    if in_sqs := await _in_sqs(admin, queue):
+async def _note_sqs_dead_letter_queue(admin: Admin, queue: str, consequence: str) -> None:
+    if in_sqs := await _find_sqs_dead_letter_queue(admin, queue):
         typer.echo(f"note: {in_sqs.summary} {consequence}", err=True)
 
 
-async def _resolve(
+async def _redrive_or_purge(
     verb: str,
     queue: str,
-    target: Target,
-    act: Callable[..., Awaitable[int]],
-    first: Callable[[int], Awaitable[str]],
+    target: TargetCluster,
+    operation: Callable[..., Awaitable[int]],
+    render_preview: Callable[[int], Awaitable[str]],
     limit: int | None,
-    output: Output,
+    output: OutputFormat,
     *,
     yes: bool,
     dry_run: bool,
 ) -> None:
     """Redrive or purge dead letters, after a preview and a confirmation unless `yes` is set.
 
-    `act` performs or validates the operation, and returns the number of dead letters. `first` returns
+    `operation` performs or validates the operation, and returns the number of dead letters. `render_preview` returns
     a table of the oldest ones.
     """
     previews = dry_run or not yes
-    count = await act(limit=limit, validate_only=previews)
+    count = await operation(limit=limit, validate_only=previews)
     if previews and count:
-        if output is Output.TABLE and (preview := await first(min(count, PREVIEW_LETTERS))):
+        if output is OutputFormat.TABLE and (
+            preview := await render_preview(min(count, PREVIEWED_DEAD_LETTERS_MAX))
+        ):
             typer.echo(preview)
         if not dry_run:
-            question = f"{verb} {counted(count, 'dead letter')} of {queue} at {target.bootstrap}?"
+            question = (
+                f"{verb} {format_count(count, 'dead letter')} of {queue} at {target.bootstrap}?"
+            )
             await confirm(question, yes=False)
-            count = await act(limit=count)  # The limit excludes newer dead letters.
+            count = await operation(limit=count)  # The limit excludes newer dead letters.
     done = f"would {verb}" if dry_run else {"redrive": "redrove", "purge": "purged"}[verb]
     content = {"queue": queue, "dead_letters": count, "dry_run": dry_run}
-    say(f"{done} {counted(count, 'dead letter')} of {queue}", content, output)
+    print_result(f"{done} {format_count(count, 'dead letter')} of {queue}", content, output)
 
 
-async def _preview(admin: Admin, queue: str, where: DeadLetterFilter, limit: int) -> str:
+async def _preview_table(admin: Admin, queue: str, where: DeadLetterFilter, limit: int) -> str:
     letters = await admin.list_dead_letters(queue, where=where, limit=limit)
-    return _table(letters, await _decoding(admin, letters)) if letters else ""
+    return _dead_letter_table(letters, await _load_decoder(admin, letters)) if letters else ""
 
 
-async def _decoding(
+async def _load_decoder(
     admin: Admin, letters: list[DeadLetter], *, no_decode: bool = False
-) -> Decoding:
-    decoding = Decoding(None if no_decode else lambda: admin)
-    await decoding.load(letters)
+) -> DisplayDecoder:
+    decoding = DisplayDecoder(None if no_decode else lambda: admin)
+    await decoding.load_schemas(letters)
     return decoding
 
 
-def _content(letter: Any, decoding: Decoding) -> dict[str, Any]:
+def _dead_letter_json(letter: Any, decoding: DisplayDecoder) -> dict[str, Any]:
     own = {name: getattr(letter, name) for name in ("id", "died_at_ms", "attempts", "error")}
     return own | json_fields(letter, decoding)
 
 
-def _cells(letter: DeadLetter, decoding: Decoding) -> dict[str, str | bytes | None]:
+def _dead_letter_cells(
+    letter: DeadLetter, decoding: DisplayDecoder
+) -> dict[str, str | bytes | None]:
     return {
         "id": letter.id,
         "died": time_text(letter.died_at_ms),
         "from": f"{letter.topic}/{letter.partition}/{letter.offset}",
         "attempts": str(letter.attempts),
         "error": letter.error,
-        "key": decoding.text(letter.key),
-        "value": decoding.text(letter.value),
+        "key": decoding.as_text(letter.key),
+        "value": decoding.as_text(letter.value),
     }
 
 
-def _table(letters: list[DeadLetter], decoding: Decoding) -> str:
+def _dead_letter_table(letters: list[DeadLetter], decoding: DisplayDecoder) -> str:
     def cut(name: str, value: str | bytes | None) -> str:
-        if name == "from" or value is None or len(value) <= CELL_CHARACTERS:
-            return _text(value)
-        return f"{_text(value[:CELL_CHARACTERS])}…"
+        if name == "from" or value is None or len(value) <= CELL_CHARACTERS_MAX:
+            return _printable_or_dash(value)
+        return f"{_printable_or_dash(value[:CELL_CHARACTERS_MAX])}…"
 
-    return table([{k: cut(k, v) for k, v in _cells(each, decoding).items()} for each in letters])
+    return format_table(
+        [{k: cut(k, v) for k, v in _dead_letter_cells(each, decoding).items()} for each in letters]
+    )
 
 
-def _text(value: str | bytes | None) -> str:
+def _printable_or_dash(value: str | bytes | None) -> str:
     return "-" if value is None else printable(value)

@@ -9,27 +9,39 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 
-from streamlog.cli.completion import QueueName, complete_queues
+from streamlog.cli.completion import QueueArgument, complete_queues
 from streamlog.cli.escaping import printable
-from streamlog.cli.groups.screens import Rows, draw_list
-from streamlog.cli.names import NO_QUEUES
+from streamlog.cli.groups.screens import Rows, make_list_renderer
+from streamlog.cli.names import NO_QUEUES_HINT
 from streamlog.cli.options import number_option
-from streamlog.cli.output import Cell, Output, OutputOption, say, show, table, time_text
+from streamlog.cli.output import (
+    Cell,
+    OutputFormat,
+    OutputOption,
+    format_table,
+    print_result,
+    print_rows,
+    time_text,
+)
 from streamlog.cli.queues.filters import filter_text
-from streamlog.cli.transactions.holds import find_holds, holds_field
+from streamlog.cli.transactions.holds import blocking_transactions_field, find_blocking_transactions
 from streamlog.cli.watching import INTERVAL_S_MAX, watch
 from streamlog.model.settings.queue import QUEUE_SETTINGS
-from streamlog.model.settings.setting import readable
+from streamlog.model.settings.setting import format_for_display
 from streamlog.tools.doctor.checks.queues import RETENTION_PERCENT_MAX
 
 if TYPE_CHECKING:
     from streamlog.client import Admin, QueueDescription
     from streamlog.client.queues.sqs_dead_letters import SqsDeadLetterQueue
 
-_COUNTS: Final = ("backlog", "ready", "leased", "delayed", "unread", "oldest_age_ms")
+_COUNT_COLUMNS: Final = ("backlog", "ready", "leased", "delayed", "unread", "oldest_age_ms")
 DEAD_LETTERS_COUNTED_MAX: Final = 1_000
 COUNT_TIMEOUT_S: Final = 10
-_RATES: Final = {"acks/s": "acknowledged", "retries/s": "redeliveries", "dead/s": "dead_letters"}
+_RATE_COLUMNS: Final = {
+    "acks/s": "acknowledged",
+    "retries/s": "redeliveries",
+    "dead/s": "dead_letters",
+}
 
 
 async def list_queues(
@@ -37,21 +49,23 @@ async def list_queues(
     prefix: Annotated[
         str, typer.Option(metavar="TEXT", help="List only queues whose names begin with this text.")
     ] = "",
-    output: OutputOption = Output.TABLE,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """List queues.
 
     'streamlog queue describe' explains the columns, and says why a queue is PAUSED or DEGRADED.
     """
     rows = [
-        {**_row(each, output), "topics": [binding.topic for binding in each.bindings]}
+        {**_queue_row(each, output), "topics": [binding.topic for binding in each.bindings]}
         for each in await admin.list_queues(prefix)
     ]
-    none = f"no queue's name begins with {prefix!r}" if prefix else NO_QUEUES.format("NAME")
-    show(rows, output, none=none)
+    none = f"no queue's name begins with {prefix!r}" if prefix else NO_QUEUES_HINT.format("NAME")
+    print_rows(rows, output, none=none)
 
 
-async def describe(admin: Admin, queue: QueueName, output: OutputOption = Output.TABLE) -> None:
+async def describe_queue(
+    admin: Admin, queue: QueueArgument, output: OutputOption = OutputFormat.TABLE
+) -> None:
     """Show a queue: messages, totals, topics and settings.
 
     The backlog is the sum of four counts. Ready messages wait for a worker, leased ones are with a
@@ -64,16 +78,20 @@ async def describe(admin: Admin, queue: QueueName, output: OutputOption = Output
 
     details = await admin.describe_queue(queue)
     scheduled = await scheduled_count(admin, details)
-    waiting, in_sqs = await _dead_letters_waiting(admin, details)
+    waiting, in_sqs = await _count_dead_letters(admin, details)
     topics = {each.topic for each in details.bindings}
-    holds = await find_holds(admin, lambda topic, _: topic in topics) if details.backlog else []
+    holds = (
+        await find_blocking_transactions(admin, lambda topic, _: topic in topics)
+        if details.backlog
+        else []
+    )
     content = {
         **asdict(details),
-        **_row(details, output),
-        **definition_of(details),
+        **_queue_row(details, output),
+        **queue_definition(details),
         "dead_letters_waiting": waiting,
         "scheduled": scheduled,
-        **holds_field(holds),
+        **blocking_transactions_field(holds),
     }
     del content["name"]
     findings = [*([f"paused {details.paused}"] if details.paused else []), *details.problems]
@@ -86,9 +104,9 @@ async def describe(admin: Admin, queue: QueueName, output: OutputOption = Output
     head = [
         f"{queue}: {content['state']} on node {details.coordinator}, created {created}{owner}",
         *(f"! {printable(each)}" for each in findings),
-        *(each.line for each in holds),
+        *(each.warning_line for each in holds),
     ]
-    counts = table([content], [*_COUNTS, "waiting_receivers"])
+    counts = format_table([content], [*_COUNT_COLUMNS, "waiting_receivers"])
     if details.backlog_is_upper_bound:
         counts += "\nThe counts with <= are upper bounds, because of a filter, compaction or aborted records."
     if scheduled:
@@ -98,11 +116,17 @@ async def describe(admin: Admin, queue: QueueName, output: OutputOption = Output
     dead = f"dead letters: {stored} waiting, {details.dead:,} not stored yet"
     if in_sqs:
         dead += f"\n{in_sqs.summary} {in_sqs.advice}"
-    parts = ["\n".join(head), counts, dead, table([content["totals"]]), definition_text(content)]
-    say("\n\n".join(parts), content, output)
+    parts = [
+        "\n".join(head),
+        counts,
+        dead,
+        format_table([content["totals"]]),
+        definition_text(content),
+    ]
+    print_result("\n\n".join(parts), content, output)
 
 
-async def _dead_letters_waiting(
+async def _count_dead_letters(
     admin: Admin, queue: QueueDescription
 ) -> tuple[int | None, SqsDeadLetterQueue | None]:
     """Return the number of waiting dead letters, and the SQS queue that holds them, if any.
@@ -147,7 +171,7 @@ async def watch_queues(
     number: Annotated[
         int | None, number_option("-n", "--number", meaning="Stop after this many refreshes.")
     ] = None,
-    output: OutputOption = Output.TABLE,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Watch queues and their rates, largest backlog first.
 
@@ -157,22 +181,23 @@ async def watch_queues(
     before: dict[tuple[str, int], QueueDescription] = {}
     before_s = 0.0
 
-    async def look() -> Rows:
+    async def fetch_rows() -> Rows:
         nonlocal before, before_s
         named = [await admin.describe_queue(name) for name in queues or ()]
         seen = {(q.name, q.created_at_ms): q for q in named or await admin.list_queues()}
         now_s = time.monotonic()
         rows = [
-            _row(q, output) | _rates(before.get(key), q, now_s - before_s)
+            _queue_row(q, output) | _rate_cells(before.get(key), q, now_s - before_s)
             for key, q in sorted(seen.items(), key=lambda each: -each[1].backlog)
         ]
-        before, before_s = seen, now_s
+        before = seen
+        before_s = now_s
         return rows
 
-    await watch(look, draw_list(output, "queue"), interval, output, number=number)
+    await watch(fetch_rows, make_list_renderer(output, "queue"), interval, output, number=number)
 
 
-def definition_of(queue: QueueDescription) -> dict[str, Any]:
+def queue_definition(queue: QueueDescription) -> dict[str, Any]:
     """Return a queue's bindings, labels and settings, for JSON and for `definition_text`."""
     defaults = {key: each.format(each.default) for key, each in QUEUE_SETTINGS.items()}
     return {
@@ -181,7 +206,7 @@ def definition_of(queue: QueueDescription) -> dict[str, Any]:
         "settings": [
             {
                 "setting": key,
-                "value": Cell(value, readable(QUEUE_SETTINGS, key, value) or None),
+                "value": Cell(value, format_for_display(QUEUE_SETTINGS, key, value) or None),
                 "from": "queue" if key in queue.settings else "default",
             }
             for key, value in sorted({**defaults, **queue.settings}.items())
@@ -190,20 +215,24 @@ def definition_of(queue: QueueDescription) -> dict[str, Any]:
 
 
 def definition_text(content: dict[str, Any]) -> str:
-    """Format the result of `definition_of` as tables."""
+    """Format the result of `queue_definition` as tables."""
     labels = [{"label": k, "value": v} for k, v in content["labels"].items()]
     tables = content["bindings"], labels, content["settings"]
-    return "\n\n".join(table(rows) for rows in tables if rows)
+    return "\n\n".join(format_table(rows) for rows in tables if rows)
 
 
-def _row(queue: QueueDescription, output: Output) -> dict[str, Any]:
+def _queue_row(queue: QueueDescription, output: OutputFormat) -> dict[str, Any]:
     """Return the queue's state and counts.
 
     Upper bounds are marked with `<=` in a table, and with `backlog_is_upper_bound` in JSON.
     """
     state = "PAUSED" if queue.paused else "DEGRADED" if queue.problems else "RUNNING"
-    row = {"queue": queue.name, "state": state, **{name: getattr(queue, name) for name in _COUNTS}}
-    if output is Output.JSON:
+    row = {
+        "queue": queue.name,
+        "state": state,
+        **{name: getattr(queue, name) for name in _COUNT_COLUMNS},
+    }
+    if output is OutputFormat.JSON:
         return row | {"backlog_is_upper_bound": queue.backlog_is_upper_bound}
     bounds = {
         "backlog": queue.backlog_is_upper_bound,
@@ -214,10 +243,14 @@ def _row(queue: QueueDescription, output: Output) -> dict[str, Any]:
     return row | {name: f"<={row[name]}" for name, is_so in bounds.items() if is_so and row[name]}
 
 
-def _rates(was: QueueDescription | None, now: QueueDescription, seconds: float) -> dict[str, Any]:
-    if was is None:
-        return dict.fromkeys(_RATES)
+def _rate_cells(
+    previous: QueueDescription | None, now: QueueDescription, seconds: float
+) -> dict[str, Any]:
+    if previous is None:
+        return dict.fromkeys(_RATE_COLUMNS)
     return {
-        column: round(max(0, getattr(now.totals, name) - getattr(was.totals, name)) / seconds, 1)
-        for column, name in _RATES.items()
+        column: round(
+            max(0, getattr(now.totals, name) - getattr(previous.totals, name)) / seconds, 1
+        )
+        for column, name in _RATE_COLUMNS.items()
     }

@@ -17,12 +17,14 @@ from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 if TYPE_CHECKING:
     from streamlog.client import Binding, HeaderCondition
 
-_FORMS: Final = "NAME (it exists), NAME=VALUE, NAME^=PREFIX, or NAME~=10..20 (one end may be open)"
-_FLAGS: Final = {"all_of": "--header", "any_of": "--any-header", "none_of": "--not-header"}
+_CONDITION_SYNTAX: Final = (
+    "NAME (it exists), NAME=VALUE, NAME^=PREFIX, or NAME~=10..20 (one end may be open)"
+)
+_FLAGS_BY_FIELD: Final = {"all_of": "--header", "any_of": "--any-header", "none_of": "--not-header"}
 
 
-def _conditions(name: str, meaning: str) -> Any:
-    return typer.Option(_FLAGS[name], metavar="CONDITION", help=meaning)
+def _conditions_option(name: str, meaning: str) -> Any:
+    return typer.Option(_FLAGS_BY_FIELD[name], metavar="CONDITION", help=meaning)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -40,38 +42,39 @@ class FilterOptions(OptionGroup):
     ] = None
     all_of: Annotated[
         list[str] | None,
-        _conditions(
-            "all_of", f"A header condition that must hold; may be repeated. The forms are {_FORMS}."
+        _conditions_option(
+            "all_of",
+            f"A header condition that must hold; may be repeated. The forms are {_CONDITION_SYNTAX}.",
         ),
     ] = None
     any_of: Annotated[
         list[str] | None,
-        _conditions("any_of", "Header conditions of which at least one must hold."),
+        _conditions_option("any_of", "Header conditions of which at least one must hold."),
     ] = None
     none_of: Annotated[
-        list[str] | None, _conditions("none_of", "Header conditions of which none may hold.")
+        list[str] | None, _conditions_option("none_of", "Header conditions of which none may hold.")
     ] = None
 
     def as_arguments(self) -> dict[str, Any]:
         """Return the keyword arguments for a `Binding` or a `DeadLetterFilter`. Raises CommandFailed."""
         return {
             "key": self.key or "",
-            "all_of": list(map(_condition, self.all_of or ())),
-            "any_of": list(map(_condition, self.any_of or ())),
-            "none_of": list(map(_condition, self.none_of or ())),
+            "all_of": list(map(_parse_condition, self.all_of or ())),
+            "any_of": list(map(_parse_condition, self.any_of or ())),
+            "none_of": list(map(_parse_condition, self.none_of or ())),
         }
 
 
 def filter_text(binding: Binding) -> str:
     """Return the command-line options that would create the binding's filter."""
     words = ["--key", binding.key] if binding.key else []
-    for name, flag in _FLAGS.items():
+    for name, flag in _FLAGS_BY_FIELD.items():
         for each in getattr(binding, name):
             words += flag, _condition_text(each)
     return printable(shlex.join(words))
 
 
-def _condition(text: str) -> HeaderCondition:
+def _parse_condition(text: str) -> HeaderCondition:
     from streamlog.client import HeaderCondition
 
     match re.split("([~^!<>]?=)", text, maxsplit=1):
@@ -86,7 +89,7 @@ def _condition(text: str) -> HeaderCondition:
             if ends := re.fullmatch(rf"{number}\.\.{number}", value):
                 least, most = (float(each) if each else None for each in ends.groups())
                 return HeaderCondition(name, least=least, most=most)
-    raise CommandFailed(f"{text!r} is not a valid condition; use {_FORMS}", EXIT_USAGE)
+    raise CommandFailed(f"{text!r} is not a valid condition; use {_CONDITION_SYNTAX}", EXIT_USAGE)
 
 
 def _condition_text(each: HeaderCondition) -> str:

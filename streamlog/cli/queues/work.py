@@ -16,8 +16,8 @@ import typer
 from streamlog.cli.completion import complete_queues
 from streamlog.cli.options import number_option
 from streamlog.cli.output import echo
-from streamlog.cli.remote import admin_of, run
-from streamlog.cli.target import Target
+from streamlog.cli.remote import new_admin_client, run_command
+from streamlog.cli.target import TargetCluster
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.settings.quantity import parse_quantity
 
@@ -26,8 +26,8 @@ CONCURRENCY_MAX: Final = 1_000
 TIME_LIMIT_DAYS_MAX: Final = 30
 
 
-def work(
-    target: Target,
+def run_workers(
+    target: TargetCluster,
     handler: Annotated[
         str,
         typer.Argument(
@@ -82,11 +82,11 @@ def work(
     crashes, or whose handler ignores the time limit, is replaced. Ctrl-C, SIGTERM or SIGHUP lets the
     running handlers finish. A second Ctrl-C or SIGTERM ends them at once.
     """
-    from streamlog.tools.queue_worker.supervisor import Supervisor
-    from streamlog.tools.queue_worker.worker_process import Assignment, no_module
+    from streamlog.tools.queue_worker.supervisor import WorkerSupervisor
+    from streamlog.tools.queue_worker.worker_process import WorkerProcessOptions, no_module_error
 
     module, _, function = handler.partition(":")
-    if module.endswith(".py") and function and not _can_find(module):
+    if module.endswith(".py") and function and not _module_exists(module):
         meant = os.path.relpath(module).removesuffix(".py").replace("/", ".").lstrip(".")
         why = f"{module!r} is a file name, not a module name; give {meant}:{function}"
         raise CommandFailed(why, EXIT_USAGE)
@@ -94,29 +94,34 @@ def work(
         why = f"the handler is {handler!r}; give MODULE:FUNCTION, such as shop.mails:send"
         raise CommandFailed(why, EXIT_USAGE)
     name = module.rpartition(".")[2] if queue is None else queue
-    assignment = Assignment(
-        target.connection, name, handler, concurrency, _seconds(time_limit), tuple(final or ())
+    assignment = WorkerProcessOptions(
+        target.client_arguments,
+        name,
+        handler,
+        concurrency,
+        _parse_time_limit_s(time_limit),
+        tuple(final or ()),
     )
 
     async def check_queue() -> None:
         from streamlog.client import PermissionDenied
 
-        async with admin_of(target) as admin:
+        async with new_admin_client(target) as admin:
             with suppress(PermissionDenied):  # If it may not receive either, the worker says so.
                 settings = (await admin.describe_queue(name)).settings
                 if final and not settings.get("dead.letter.topic"):
                     raise CommandFailed(f"--final needs a dead.letter.topic, and {name} has none")
 
     try:
-        run(check_queue(), target)
+        run_command(check_queue(), target)
     except CommandFailed:
-        if queue is None and not _can_find(module):  # The queue's name has the same typo.
-            raise no_module(module) from None
+        if queue is None and not _module_exists(module):  # The queue's name has the same typo.
+            raise no_module_error(module) from None
         raise
-    raise typer.Exit(Supervisor(assignment, processes, _say).run())
+    raise typer.Exit(WorkerSupervisor(assignment, processes, _print_status).run())
 
 
-def _can_find(module: str) -> bool:
+def _module_exists(module: str) -> bool:
     """Return whether a module seems to exist. Importing it would run its code in this process."""
     first, *rest = module.split(".")
     if not first.isidentifier():
@@ -129,7 +134,7 @@ def _can_find(module: str) -> bool:
     return spec is not None
 
 
-def _seconds(time_limit: str | None) -> float | None:
+def _parse_time_limit_s(time_limit: str | None) -> float | None:
     if time_limit is None:
         return None
     is_number = re.fullmatch(r"[0-9.]+", time_limit)
@@ -142,7 +147,7 @@ def _seconds(time_limit: str | None) -> float | None:
     return limit_ms / 1_000
 
 
-def _say(text: str) -> None:
+def _print_status(text: str) -> None:
     """Print a status line. Write errors are ignored, so that a closed terminal stops no handler."""
     try:
         echo(text, err=True)

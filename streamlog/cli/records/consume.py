@@ -10,25 +10,30 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from streamlog.cli.command import Command
+from streamlog.cli.command import CliCommand
 from streamlog.cli.completion import complete_groups, complete_topics
-from streamlog.cli.options import Partitions, fields, number_option
-from streamlog.cli.output import note, partitions_text
-from streamlog.cli.records.decoding import Decoding, NoDecode
-from streamlog.cli.records.positions import first_position, parse_range
+from streamlog.cli.options import PartitionsOption, number_option, template_fields_help
+from streamlog.cli.output import partitions_text, print_note
+from streamlog.cli.records.decoding import DisplayDecoder, NoDecodeFlag
+from streamlog.cli.records.positions import group_start_policy, parse_range
 from streamlog.cli.records.printer import (
-    LETTERS,
+    TEMPLATE_FIELDS,
     Printer,
-    StandardOutput,
-    for_output,
+    StandardOutputSink,
+    escaped_on_terminal,
     json_printer,
     raw_printer,
     template_printer,
 )
-from streamlog.cli.remote import admin_of, policy, run
-from streamlog.cli.target import Target
+from streamlog.cli.remote import command_call_policy, new_admin_client, run_command
+from streamlog.cli.target import TargetCluster
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
-from streamlog.model.places import PLACES, Place, Range, TopicChoice
+from streamlog.model.position_specs import (
+    POSITION_FORMS_HELP,
+    PartitionSelection,
+    PositionRange,
+    PositionSpec,
+)
 
 if TYPE_CHECKING:
     from streamlog.client import PositionReset, TopicPartition
@@ -36,7 +41,7 @@ if TYPE_CHECKING:
 DEFAULT_TEMPLATE = r"%v\n"
 
 
-class Form(StrEnum):
+class ConsumeOutputFormat(StrEnum):
     """The output formats of `consume`."""
 
     TEXT = "text"
@@ -74,7 +79,7 @@ def consume(
         typer.Option(
             "--from",
             metavar="PLACE",
-            help=f"Where to start: {PLACES}. Add a colon and a second position to set where to "
+            help=f"Where to start: {POSITION_FORMS_HELP}. Add a colon and a second position to set where to "
             "stop, as in start:end, 100:200 or -2h:-1h. Default: end. With --group, it "
             "applies only to partitions without a committed offset, and the default is "
             "start.",
@@ -84,7 +89,7 @@ def consume(
         int | None,
         number_option("-n", "--number", meaning="Stop after this many records."),
     ] = None,
-    partitions: Partitions = None,
+    partitions: PartitionsOption = None,
     exit_at_end: Annotated[
         bool, typer.Option("--exit", "-e", help="Stop at the end instead of waiting for more.")
     ] = False,
@@ -99,14 +104,14 @@ def consume(
         ),
     ] = None,
     output: Annotated[
-        Form,
+        ConsumeOutputFormat,
         typer.Option(
             "--output",
             "-o",
             help="text uses --format. json prints one object per line. raw prints the stored values "
             "without separators.",
         ),
-    ] = Form.TEXT,
+    ] = ConsumeOutputFormat.TEXT,
     rack: Annotated[
         str,
         typer.Option(
@@ -114,8 +119,8 @@ def consume(
         ),
     ] = "",
     *,
-    no_decode: NoDecode = False,
-    target: Target,
+    no_decode: NoDecodeFlag = False,
+    target: TargetCluster,
 ) -> None:
     """Print the records of topics.
 
@@ -143,33 +148,39 @@ def consume(
             "--partition cannot be combined with --group, which assigns the partitions", EXIT_USAGE
         )
     wanted = parse_range("--from", start or ("end" if group is None else "start"))
-    no_position = first_position(wanted) if group is not None else "earliest"
+    no_position = group_start_policy(wanted) if group is not None else "earliest"
     if exit_at_end and wanted.until is None:
-        wanted = Range(wanted.start, Place("end"))
-    decoding = Decoding(None if no_decode or output is Form.RAW else partial(admin_of, target))
-    sink = StandardOutput(_printer_of(output, template, decoding), decoding)
+        wanted = PositionRange(wanted.start, PositionSpec("end"))
+    decoding = DisplayDecoder(
+        None
+        if no_decode or output is ConsumeOutputFormat.RAW
+        else partial(new_admin_client, target)
+    )
+    sink = StandardOutputSink(_choose_printer(output, template, decoding), decoding)
     numbers = tuple(dict.fromkeys(partitions or ())) or None
-    choices = [TopicChoice(name, numbers) for name in names]
+    choices = [PartitionSelection(name, numbers) for name in names]
 
     async def read_range() -> int:
         from streamlog.client import Consumer
-        from streamlog.tools.records.consuming import RangeConsumption
+        from streamlog.tools.records.consuming import RangeConsumeRun
 
         async with (
             Consumer(
-                **target.connection(),
+                **target.client_arguments(),
                 # A bounded range must be read completely. An unbounded read skips deleted records.
                 below_start="earliest" if wanted.until is None else "error",
                 on_reset=note_reset,
                 rack=rack,
-                policy=policy(),
+                policy=command_call_policy(),
             ) as consumer,
-            admin_of(target) as admin,
+            new_admin_client(target) as admin,
             decoding,
         ):
-            reading = RangeConsumption(consumer, admin, choices)
-            await reading.begin(wanted, lambda: Consumer(**target.connection(), policy=policy()))
-            if wanted.until is None and wanted.start == Place("end") and sys.stdout.isatty():
+            reading = RangeConsumeRun(consumer, admin, choices)
+            await reading.assign_range(
+                wanted, lambda: Consumer(**target.client_arguments(), policy=command_call_policy())
+            )
+            if wanted.until is None and wanted.start == PositionSpec("end") and sys.stdout.isatty():
                 typer.echo(
                     "waiting for new records (--from start shows the existing ones)", err=True
                 )
@@ -177,12 +188,12 @@ def consume(
 
     async def read_as_member() -> int:
         from streamlog.client import Consumer
-        from streamlog.tools.records.group_consuming import GroupConsumption
+        from streamlog.tools.records.group_consuming import GroupConsumeRun
 
         async with (
             decoding,
             Consumer(
-                **target.connection(),
+                **target.client_arguments(),
                 group=group,
                 topics=names,
                 pattern=pattern,
@@ -194,14 +205,14 @@ def consume(
                 on_revoked=partial(note_assignment, "gives up"),
                 on_lost=partial(note_assignment, "gives up"),
                 client_id=f"streamlog consume (pid {os.getpid()})",
-                policy=policy(),
+                policy=command_call_policy(),
             ) as consumer,
         ):
-            return await GroupConsumption(consumer, note, exit_at_end=exit_at_end).copy_to(
+            return await GroupConsumeRun(consumer, print_note, exit_at_end=exit_at_end).copy_to(
                 sink, count
             )
 
-    printed = run(read_range() if group is None else read_as_member(), target)
+    printed = run_command(read_range() if group is None else read_as_member(), target)
     if not printed and sys.stderr.isatty():
         none = (
             "no records in that range"
@@ -211,24 +222,29 @@ def consume(
         typer.echo(none, err=True)
 
 
-def _printer_of(output: Form, template: str | None, decoding: Decoding) -> Printer:
+def _choose_printer(
+    output: ConsumeOutputFormat, template: str | None, decoding: DisplayDecoder
+) -> Printer:
     """Return the printer that the options select. Raises CommandFailed."""
-    if template == "json" and output is not Form.RAW:  # `produce` spells it `-f json`.
-        output, template = Form.JSON, None
-    if template is not None and output is not Form.TEXT:
+    if (
+        template == "json" and output is not ConsumeOutputFormat.RAW
+    ):  # `produce` spells it `-f json`.
+        output = ConsumeOutputFormat.JSON
+        template = None
+    if template is not None and output is not ConsumeOutputFormat.TEXT:
         raise CommandFailed(f"--format works with -o text, not with -o {output}", EXIT_USAGE)
     match output:
-        case Form.JSON:
-            return for_output(partial(json_printer, decoding=decoding))
-        case Form.RAW:
-            return for_output(raw_printer)
-        case Form.TEXT:
+        case ConsumeOutputFormat.JSON:
+            return escaped_on_terminal(partial(json_printer, decoding=decoding))
+        case ConsumeOutputFormat.RAW:
+            return escaped_on_terminal(raw_printer)
+        case ConsumeOutputFormat.TEXT:
             return template_printer(DEFAULT_TEMPLATE if template is None else template, decoding)
 
 
 def note_reset(reset: PositionReset) -> None:
     """Report that records were deleted before they could be printed."""
-    note(
+    print_note(
         f"{reset.topic}/{reset.partition} now begins at offset {reset.to_offset}; "
         f"the records from offset {reset.from_offset} up to there were deleted before "
         "they could be read"
@@ -238,10 +254,10 @@ def note_reset(reset: PositionReset) -> None:
 def note_assignment(what: str, pairs: list[TopicPartition]) -> None:
     """Report a change of assignment on a terminal, to explain the pause during a rebalance."""
     if pairs and sys.stderr.isatty():
-        note(f"this member {what} {partitions_text(sorted(pairs))}")
+        print_note(f"this member {what} {partitions_text(sorted(pairs))}")
 
 
-COMMAND = Command(
+COMMAND = CliCommand(
     "consume",
     consume,
     "streamlog consume orders",
@@ -254,5 +270,5 @@ COMMAND = Command(
     "streamlog consume orders payments --group billing",
     "streamlog consume orders --group billing --exit -o json",
     "streamlog consume --group audit --pattern 'orders-.*' --from -1h",
-    reference=fields(LETTERS),
+    reference=template_fields_help(TEMPLATE_FIELDS),
 )

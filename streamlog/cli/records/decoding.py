@@ -15,17 +15,17 @@ from typing import TYPE_CHECKING, Annotated, Any, Final, Self
 
 import typer
 
-from streamlog.cli.output import note
-from streamlog.model.text import text_of
+from streamlog.cli.output import print_note
+from streamlog.model.text import bytes_as_json_field
 
 if TYPE_CHECKING:
     from streamlog.client import Admin
-    from streamlog.client.schemas.decoding import Decoded, LenientDecoder
+    from streamlog.client.schemas.decoding import DecodedValue, LenientDecoder
 
 NOTES_MAX: Final = 10
 """The number of schema ids whose problems are reported."""
 
-NoDecode = Annotated[
+NoDecodeFlag = Annotated[
     bool,
     typer.Option(
         "--no-decode",
@@ -35,10 +35,10 @@ NoDecode = Annotated[
 ]
 
 
-class Decoding:
+class DisplayDecoder:
     """Decodes schema-encoded keys and values for one command's output.
 
-    Call `load` before each batch is formatted.
+    Call `load_schemas` before each batch is formatted.
     """
 
     def __init__(self, new_admin: Callable[[], Admin] | None = None) -> None:
@@ -49,8 +49,8 @@ class Decoding:
         self._new_admin = new_admin
         self._admin: Admin | None = None
         self._decoder: LenientDecoder | None = None
-        self._noted: set[int] = set()
-        self.parts = ["key", "value"]
+        self._reported_schema_ids: set[int] = set()
+        self.decoded_parts = ["key", "value"]
         """Which of "key" and "value" the output shows decoded."""
 
     async def __aenter__(self) -> Self:
@@ -60,11 +60,11 @@ class Decoding:
         if self._admin is not None:
             await self._admin.close()
 
-    async def load(self, records: Sequence[Any]) -> None:
+    async def load_schemas(self, records: Sequence[Any]) -> None:
         """Fetch the schemas of these records or messages."""
         if self._new_admin is None:
             return
-        parts = (map(attrgetter(part), records) for part in self.parts)
+        parts = (map(attrgetter(part), records) for part in self.decoded_parts)
         found = [data for part in parts for data in part if data and not data[0]]
         if not found:
             return
@@ -76,45 +76,45 @@ class Decoding:
             self._decoder = LenientDecoder(SchemaCache(self._admin))
         await self._decoder.load(found)
 
-    def text(self, data: bytes | None) -> bytes | None:
+    def as_text(self, data: bytes | None) -> bytes | None:
         """Return a key or value as text: a decoded string as it is, and other decoded values as JSON.
 
         Data that cannot be decoded is returned unchanged.
         """
-        if self._decoder is None or (decoded := self._decoded(data)) is None:
+        if self._decoder is None or (decoded := self._try_decode(data)) is None:
             return data
         if isinstance(decoded.value, str):
             return decoded.value.encode(errors="backslashreplace")
         return json_bytes(decoded.value)
 
-    def json(self, data: bytes | None) -> bytes:
+    def as_json(self, data: bytes | None) -> bytes:
         """Return the decoded value as JSON, or else the stored bytes as a JSON string or null."""
-        if decoded := self._decoded(data):
+        if decoded := self._try_decode(data):
             return json_bytes(decoded.value)
         return json_bytes(None if data is None else data.decode(errors="replace"))
 
-    def fields(self, name: str, data: bytes | None) -> dict[str, Any]:
+    def as_json_fields(self, name: str, data: bytes | None) -> dict[str, Any]:
         """Return the JSON fields for a key or a value. They always contain the stored bytes."""
-        if self._decoder is None or data is None or (decoded := self._decoded(data)) is None:
-            return text_of(name, data)
+        if self._decoder is None or data is None or (decoded := self._try_decode(data)) is None:
+            return bytes_as_json_field(name, data)
         return {
             name: decoded.value,
             f"{name}_schema_id": decoded.schema_id,
             f"{name}_base64": base64.b64encode(data).decode(),
         }
 
-    def _decoded(self, data: bytes | None) -> Decoded | None:
+    def _try_decode(self, data: bytes | None) -> DecodedValue | None:
         """Decode a key or value, or return None. A problem is reported once per schema id."""
         found: Any = self._decoder and self._decoder.decode(data)
         if not hasattr(found, "problem"):
             return found  # type: ignore[no-any-return]
         # An unknown id usually means a binary value, so only a terminal gets a note about it.
-        is_news = found.schema_id not in self._noted and (
+        is_news = found.schema_id not in self._reported_schema_ids and (
             not found.is_unknown or sys.stderr.isatty()
         )
-        if is_news and len(self._noted) < NOTES_MAX:
-            self._noted.add(found.schema_id)
-            note(f"a key or a value is printed as it is stored. {found.problem}")
+        if is_news and len(self._reported_schema_ids) < NOTES_MAX:
+            self._reported_schema_ids.add(found.schema_id)
+            print_note(f"a key or a value is printed as it is stored. {found.problem}")
         return None
 
 

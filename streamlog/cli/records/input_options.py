@@ -14,7 +14,7 @@ import typer
 from streamlog.cli.options import number_option
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.tools.record_formats import parser
-from streamlog.tools.record_formats.input_lines import Input, LineSplitter
+from streamlog.tools.record_formats.input_lines import InputSplitter, LineSplitter
 from streamlog.tools.record_formats.parser import Parser
 from streamlog.tools.record_formats.template import unescape
 
@@ -22,24 +22,24 @@ if TYPE_CHECKING:
     from streamlog.tools.record_formats.csv_input import CsvOptions
     from streamlog.tools.record_formats.record_fields import RecordFields
 
-_CSV: Final = {"csv": None, "tsv": "\t"}
+_CSV_FORMATS: Final = {"csv": None, "tsv": "\t"}
 """Maps each tabular format to its delimiter, or to None if the delimiter is detected."""
-_JSON: Final = {"json": None, "json-records": True, "json-values": False}
+_JSON_FORMATS: Final = {"json": None, "json-records": True, "json-values": False}
 """Maps each JSON format to whether its objects are records, or to None if that is detected."""
-_SUFFIXES: Final = {".csv": "csv", ".tsv": "tsv", ".json": "json"}
+_FORMATS_BY_SUFFIX: Final = {".csv": "csv", ".tsv": "tsv", ".json": "json"}
 
-KeyField = Annotated[
+KeyFieldOption = Annotated[
     str | None,
     typer.Option(metavar="NAME", help="Take each record's key from this CSV column or JSON field."),
 ]
-TimestampField = Annotated[
+TimestampFieldOption = Annotated[
     str | None,
     typer.Option(
         metavar="NAME",
         help="Take each record's time from this CSV column or JSON field: ISO 8601 or Unix time.",
     ),
 ]
-TimestampFormat = Annotated[
+TimestampFormatOption = Annotated[
     str | None,
     typer.Option(
         metavar="FORM",
@@ -47,7 +47,7 @@ TimestampFormat = Annotated[
         " Unix time (s, ms, us, ns).",
     ),
 ]
-TimeZone = Annotated[
+TimeZoneOption = Annotated[
     str | None,
     typer.Option(
         metavar="ZONE",
@@ -55,29 +55,29 @@ TimeZone = Annotated[
         " machine's.",
     ),
 ]
-Delimiter = Annotated[
+DelimiterOption = Annotated[
     str | None,
     typer.Option(
         metavar="CHARACTER",
         help="CSV: the character between cells. Default: comma, semicolon, tab or |, as in the header.",
     ),
 ]
-Columns = Annotated[
+ColumnsOption = Annotated[
     str | None,
     typer.Option(metavar="NAME,...", help="CSV: the column names of a file that has no header."),
 ]
-SkipLines = Annotated[
+SkipLinesOption = Annotated[
     int | None,
     number_option(low=0, meaning="CSV: ignore this many lines above the table."),
 ]
-DecimalMark = Annotated[
+DecimalMarkOption = Annotated[
     str | None,
     typer.Option(
         metavar="MARK",
         help="CSV: '.' or ','. When it is given, numbers may also have thousands separators.",
     ),
 ]
-ColumnTypes = Annotated[
+ColumnTypesOption = Annotated[
     list[str] | None,
     typer.Option(
         metavar="NAME=TYPE",
@@ -113,7 +113,7 @@ class InputOptions:
     @property
     def is_table(self) -> bool:
         """Whether the input is CSV or TSV."""
-        return (self.template or "").lower() in _CSV
+        return (self.template or "").lower() in _CSV_FORMATS
 
     @property
     def separator(self) -> bytes | None:
@@ -122,14 +122,14 @@ class InputOptions:
             return None
         separator = unescape("--key-separator", self.key_separator)
         if not separator:
-            raise _wrong("--key-separator is empty")
+            raise _usage_error("--key-separator is empty")
         if b"\n" in separator:
-            raise _wrong("--key-separator cannot contain a newline")
+            raise _usage_error("--key-separator cannot contain a newline")
         return separator
 
-    def reader(
+    def build_reader(
         self, source: int, file: Path | None, note: Callable[[str], None]
-    ) -> tuple[Input, Parser]:
+    ) -> tuple[InputSplitter, Parser]:
         """Return a splitter that cuts the input into items, and a parser that makes each item a record.
 
         Args:
@@ -141,19 +141,19 @@ class InputOptions:
             CommandFailed: An option is wrong, or options contradict each other.
         """
         form = (self.template or "").lower()
-        self._check(form)
-        if form in _CSV:
+        self._check_combinations(form)
+        if form in _CSV_FORMATS:
             from streamlog.tools.record_formats.csv_input import CsvInput
 
-            table = CsvInput(self._csv_options(form), self._fields(note), note)
+            table = CsvInput(self._csv_options(form), self._record_fields(note), note)
             return table, table.parse
-        splitter: Input
+        splitter: InputSplitter
         parse: Parser
-        if form in _JSON:
+        if form in _JSON_FORMATS:
             from streamlog.tools.record_formats.json_input import JsonInput
 
-            fields = self._fields(note)
-            are_records = False if fields.names else _JSON[form]
+            fields = self._record_fields(note)
+            are_records = False if fields.names else _JSON_FORMATS[form]
             splitter = objects = JsonInput(
                 fields,
                 note,
@@ -165,17 +165,17 @@ class InputOptions:
             parse = objects.parse
         else:
             parse = self._line_parser()
-            windows = _ends(self.template, source)
+            windows = _has_windows_line_endings(self.template, source)
             splitter = LineSplitter(note, encoding=self.encoding, windows=windows, raw=self.raw)
-            suggested = file and _SUFFIXES.get(file.suffix.lower())
-            if suggested and not self._given("template", "key_separator", "raw"):
+            suggested = file and _FORMATS_BY_SUFFIX.get(file.suffix.lower())
+            if suggested and not self._given_flags("template", "key_separator", "raw"):
                 how = "read as one value" if "value" in self.encoded else "stored as it is"
                 note(f"each line of {file} is {how}; -f {suggested} reads its fields")
         if self.null is not None:
-            parse = parser.with_null(parse, os.fsencode(self.null))
+            parse = parser.with_null_marker(parse, os.fsencode(self.null))
         return splitter, parse
 
-    def _given(self, *names: str) -> list[str]:
+    def _given_flags(self, *names: str) -> list[str]:
         """Return the command-line flag of each of the named options that the user gave."""
         return [
             "--format" if name == "template" else f"--{name.replace('_', '-')}"
@@ -183,26 +183,28 @@ class InputOptions:
             if getattr(self, name) is not None and getattr(self, name) is not False
         ]
 
-    def _check(self, form: str) -> None:
-        if form and "%" not in form and form not in (*_CSV, *_JSON):
-            raise _wrong(
-                f"--format {self.template!r} is unknown; use {', '.join([*_CSV, *_JSON])}, or a"
+    def _check_combinations(self, form: str) -> None:
+        if form and "%" not in form and form not in (*_CSV_FORMATS, *_JSON_FORMATS):
+            raise _usage_error(
+                f"--format {self.template!r} is unknown; use {', '.join([*_CSV_FORMATS, *_JSON_FORMATS])}, or a"
                 r" template such as '%k\t%v\n'"
             )
         for names in (("raw", "encoding"), ("key", "key_separator", "template")):
-            if len(given := self._given(*names)) > 1:
-                raise _wrong(f"{' and '.join(given)} exclude each other")
-        of_tables = self._given("delimiter", "columns", "skip_lines", "decimal_mark", "column_type")
-        if of_tables and form not in _CSV:
-            raise _wrong(f"{of_tables[0]} needs -f csv")
-        if self.raw and form in _CSV:
-            raise _wrong(f"--raw and -f {form} exclude each other")
-        of_fields = self._given("key_field", "timestamp_field")
-        if of_fields and form not in (*_CSV, "json", "json-values"):
-            raise _wrong(f"{of_fields[0]} needs -f csv, -f json or -f json-values")
-        of_times = self._given("timestamp_format", "time_zone")
+            if len(given := self._given_flags(*names)) > 1:
+                raise _usage_error(f"{' and '.join(given)} exclude each other")
+        of_tables = self._given_flags(
+            "delimiter", "columns", "skip_lines", "decimal_mark", "column_type"
+        )
+        if of_tables and form not in _CSV_FORMATS:
+            raise _usage_error(f"{of_tables[0]} needs -f csv")
+        if self.raw and form in _CSV_FORMATS:
+            raise _usage_error(f"--raw and -f {form} exclude each other")
+        of_fields = self._given_flags("key_field", "timestamp_field")
+        if of_fields and form not in (*_CSV_FORMATS, "json", "json-values"):
+            raise _usage_error(f"{of_fields[0]} needs -f csv, -f json or -f json-values")
+        of_times = self._given_flags("timestamp_format", "time_zone")
         if of_times and self.timestamp_field is None:
-            raise _wrong(f"{of_times[0]} needs --timestamp-field")
+            raise _usage_error(f"{of_times[0]} needs --timestamp-field")
 
     def _line_parser(self) -> Parser:
         if self.separator is not None:
@@ -211,41 +213,47 @@ class InputOptions:
             return parser.template_parser(self.template)
         return parser.value_parser(None if self.key is None else os.fsencode(self.key))
 
-    def _fields(self, note: Callable[[str], None]) -> RecordFields:
-        from streamlog.tools.record_formats.field_times import FieldTimes
+    def _record_fields(self, note: Callable[[str], None]) -> RecordFields:
+        from streamlog.tools.record_formats.field_times import TimestampFieldParser
         from streamlog.tools.record_formats.record_fields import RecordFields
 
         times = None
         if self.timestamp_field is not None:
-            times = FieldTimes(self.timestamp_field, self.timestamp_format, self.time_zone, note)
+            times = TimestampFieldParser(
+                self.timestamp_field, self.timestamp_format, self.time_zone, note
+            )
         return RecordFields(self.key_field, times, time_is_optional=self.timestamp is not None)
 
     def _csv_options(self, form: str) -> CsvOptions:
         from streamlog.tools.record_formats.csv_cells import ColumnType
         from streamlog.tools.record_formats.csv_input import CsvOptions
 
-        delimiter = _CSV[form]
+        delimiter = _CSV_FORMATS[form]
         if self.delimiter is not None:
             written = r"\t" if self.delimiter == "tab" else self.delimiter
             delimiter = os.fsdecode(unescape("--delimiter", written))
             if len(delimiter) != 1 or not delimiter.isascii() or delimiter in '"\r\n ':
-                raise _wrong(
+                raise _usage_error(
                     f"--delimiter {self.delimiter!r} is not allowed; give one ASCII character such as"
                     r" ';' or '\t', but no quote, space or line end"
                 )
         if self.decimal_mark not in {None, ".", ","}:
-            raise _wrong(f"--decimal-mark {self.decimal_mark!r} is neither '.' nor ','")
+            raise _usage_error(f"--decimal-mark {self.decimal_mark!r} is neither '.' nor ','")
         columns = None
         if self.columns is not None:
             columns = [name.strip() for name in self.columns.split(",")]
             if not all(name and name.isprintable() for name in columns):
-                raise _wrong(f"--columns {self.columns!r} is not a list of names, such as id,city")
+                raise _usage_error(
+                    f"--columns {self.columns!r} is not a list of names, such as id,city"
+                )
         types = {}
         for text in self.column_type or ():
             name, _, kind = text.rpartition("=")
             if not name or kind not in list(ColumnType):
                 allowed = ", ".join(ColumnType)
-                raise _wrong(f"--column-type {text!r} is not NAME=TYPE; the types are {allowed}")
+                raise _usage_error(
+                    f"--column-type {text!r} is not NAME=TYPE; the types are {allowed}"
+                )
             types[name] = ColumnType(kind)
         return CsvOptions(
             delimiter=delimiter,
@@ -258,16 +266,16 @@ class InputOptions:
         )
 
 
-def _ends(template: str | None, source: int) -> bool | None:
+def _has_windows_line_endings(template: str | None, source: int) -> bool | None:
     """Return whether lines end as on Windows, or None if the first line decides."""
     if template is None:
         return None
-    if template.endswith((r"\r\n", "\r\n")) or not parser.ends_with_bytes(template):
+    if template.endswith((r"\r\n", "\r\n")) or not parser.ends_with_raw_field(template):
         return True
     # A file may have been saved on Windows. Piped input follows the template exactly, so a carriage
     # return at the end of a value belongs to the value.
     return None if stat.S_ISREG(os.fstat(source).st_mode) else False
 
 
-def _wrong(message: str) -> CommandFailed:
+def _usage_error(message: str) -> CommandFailed:
     return CommandFailed(message, EXIT_USAGE)

@@ -1,4 +1,4 @@
-"""Parses the options that take a log position. `streamlog.model.places` defines the forms.
+"""Parses the options that take a log position. `streamlog.model.position_specs` defines the forms.
 
 Every such option is parsed here, and has `PLACES` in its help. A range is a start position,
 optionally followed by a colon and an end position: `start:end`, `100:200` or `@-2h:@-1h`. A range
@@ -16,47 +16,59 @@ from typing import TYPE_CHECKING, Final, TypeVar
 import typer
 
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
-from streamlog.model.places import AGO, WORDS, Place, Range, Zoned, read_place, read_time
+from streamlog.model.position_specs import (
+    POSITION_KEYWORDS,
+    RELATIVE_TIME_PATTERN,
+    AddTimeZone,
+    PositionRange,
+    PositionSpec,
+    parse_position,
+    parse_time_ms,
+)
 
 if TYPE_CHECKING:
-    from streamlog.client.consume.starting import Policy
+    from streamlog.client.consume.starting import ResetPolicy
 
 _Read = TypeVar("_Read")
-_UNTIL: Final = re.compile(
-    rf"(.+):({'|'.join(WORDS)}|@.*|[0-9]{{4}}-[0-9]{{2}}-.*|{AGO.pattern})", re.IGNORECASE
+_RANGE_WITH_END: Final = re.compile(
+    rf"(.+):({'|'.join(POSITION_KEYWORDS)}|@.*|[0-9]{{4}}-[0-9]{{2}}-.*|{RELATIVE_TIME_PATTERN.pattern})",
+    re.IGNORECASE,
 )
 """Splits a range at the colon before its end. Times contain colons of their own."""
-_OFFSETS: Final = re.compile(r"(start|earliest|beginning|oldest|[0-9]+):([0-9]+)", re.IGNORECASE)
+_OFFSET_RANGE: Final = re.compile(
+    r"(start|earliest|beginning|oldest|[0-9]+):([0-9]+)", re.IGNORECASE
+)
 
 
-def parse_range(option: str, text: str, now_ms: int | None = None) -> Range:
+def parse_range(option: str, text: str, now_ms: int | None = None) -> PositionRange:
     """Parse the value of `--from`. Relative times count from `now_ms`. Raises CommandFailed."""
-    split = _OFFSETS.fullmatch(text) or _UNTIL.fullmatch(text)
+    split = _OFFSET_RANGE.fullmatch(text) or _RANGE_WITH_END.fullmatch(text)
     start = parse_place(option, split[1] if split else text, now_ms)
     until = parse_place(option, split[2], now_ms) if split else None
     if until is not None and (
         until.kind == "start" or (until.kind == start.kind and until.number < start.number)
     ):
         raise CommandFailed(f"{option} {text!r} ends before it begins", EXIT_USAGE)
-    return Range(start, until)
+    return PositionRange(start, until)
 
 
-def parse_place(option: str, text: str, now_ms: int | None = None) -> Place:
+def parse_place(option: str, text: str, now_ms: int | None = None) -> PositionSpec:
     """Parse one position. Raises CommandFailed with a list of the valid forms."""
-    return _parsed(read_place, option, text, now_ms)
+    return _parse_with_local_time(parse_position, option, text, now_ms)
 
 
 def parse_time(option: str, text: str, now_ms: int | None = None) -> int:
     """Parse a time into Unix milliseconds. Raises CommandFailed."""
-    return _parsed(read_time, option, text, now_ms)
+    return _parse_with_local_time(parse_time_ms, option, text, now_ms)
 
 
-def first_position(wanted: Range) -> Policy:
+def group_start_policy(wanted: PositionRange) -> ResetPolicy:
     """Return where to start in partitions that have no committed offset.
 
     Raises CommandFailed for a position that a consumer group cannot use.
     """
-    place, now_ms = wanted.start, time.time_ns() // 1_000_000
+    place = wanted.start
+    now_ms = time.time_ns() // 1_000_000
     if wanted.until is None:
         match place.kind:
             case "start":
@@ -75,8 +87,8 @@ def first_position(wanted: Range) -> Policy:
     )
 
 
-def _parsed(
-    read: Callable[[str, str, int, Zoned], _Read], option: str, text: str, now_ms: int | None
+def _parse_with_local_time(
+    read: Callable[[str, str, int, AddTimeZone], _Read], option: str, text: str, now_ms: int | None
 ) -> _Read:
     def local(moment: datetime) -> datetime:
         here = moment.astimezone()

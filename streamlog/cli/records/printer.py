@@ -12,17 +12,23 @@ from itertools import count
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from streamlog.cli.escaping import printable_lines
-from streamlog.cli.records.decoding import Decoding, json_bytes
+from streamlog.cli.records.decoding import DisplayDecoder, json_bytes
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
-from streamlog.model.text import text_of
-from streamlog.tools.record_formats.template import Field, Literal, Piece, parse_template, unescape
+from streamlog.model.text import bytes_as_json_field
+from streamlog.tools.record_formats.template import (
+    TemplateField,
+    TemplateLiteral,
+    TemplatePiece,
+    parse_template,
+    unescape,
+)
 
 if TYPE_CHECKING:
     from streamlog.client import ConsumerRecord
 
 Printer = Callable[["ConsumerRecord"], bytes]
 
-LETTERS: Final = {
+TEMPLATE_FIELDS: Final = {
     "t": "topic",
     "p": "partition",
     "o": "offset",
@@ -35,33 +41,36 @@ LETTERS: Final = {
     "H": "number of headers",
     "i": "number of the record, from 1",
 }
-_HEADER_LETTERS: Final = {"k": "name", "v": "value"}
+_HEADER_TEMPLATE_FIELDS: Final = {"k": "name", "v": "value"}
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
-_OPTION: Final = "--format"
-_AS_STORED: Final = Decoding()
+_FORMAT_FLAG: Final = "--format"
+_NO_DECODING: Final = DisplayDecoder()
 
 
-def for_output(printer: Printer) -> Printer:
+def escaped_on_terminal(printer: Printer) -> Printer:
     """Wrap a printer so that it escapes control characters if the output is a terminal."""
     if not sys.stdout.isatty():
         return printer
     return lambda record: printable_lines(printer(record)).encode()
 
 
-def template_printer(template: str, decoding: Decoding | None = None) -> Printer:
+def template_printer(template: str, decoding: DisplayDecoder | None = None) -> Printer:
     """Return a printer for a template. Raises CommandFailed if the template is invalid.
 
     The template's own text is not escaped, so it can set terminal colours. `decoding` is limited to
     the parts that the template shows decoded.
     """
-    pieces, decoding = parse_template(_OPTION, template, LETTERS), decoding or Decoding()
-    decoding.parts = [
-        part for part in ("key", "value") if {Field(part[0]), Field(part[0], "json")} & set(pieces)
+    pieces = parse_template(_FORMAT_FLAG, template, TEMPLATE_FIELDS)
+    decoding = decoding or DisplayDecoder()
+    decoding.decoded_parts = [
+        part
+        for part in ("key", "value")
+        if {TemplateField(part[0]), TemplateField(part[0], "json")} & set(pieces)
     ]
     writers = [
-        _writer(piece, decoding)
-        if isinstance(piece, Literal)
-        else for_output(_writer(piece, decoding))
+        _piece_printer(piece, decoding)
+        if isinstance(piece, TemplateLiteral)
+        else escaped_on_terminal(_piece_printer(piece, decoding))
         for piece in pieces
     ]
     if len(writers) == 1:
@@ -74,7 +83,7 @@ def raw_printer(record: ConsumerRecord) -> bytes:
     return record.value or b""
 
 
-def json_printer(record: ConsumerRecord, decoding: Decoding = _AS_STORED) -> bytes:
+def json_printer(record: ConsumerRecord, decoding: DisplayDecoder = _NO_DECODING) -> bytes:
     """Format a record as one line of JSON, which `produce --format json` can read.
 
     UTF-8 text becomes a string and null stays null. Other bytes become base64, and are marked by a
@@ -84,20 +93,22 @@ def json_printer(record: ConsumerRecord, decoding: Decoding = _AS_STORED) -> byt
     return json_bytes(json_fields(record, decoding)) + b"\n"
 
 
-def json_fields(record: ConsumerRecord, decoding: Decoding) -> dict[str, Any]:
+def json_fields(record: ConsumerRecord, decoding: DisplayDecoder) -> dict[str, Any]:
     """Return the fields of a record's JSON object."""
     return {
         "topic": record.topic,
         "partition": record.partition,
         "offset": record.offset,
         "timestamp_ms": record.timestamp_ms,
-        **decoding.fields("key", record.key),
-        **decoding.fields("value", record.value),
-        "headers": [{"name": name, **text_of("value", value)} for name, value in record.headers],
+        **decoding.as_json_fields("key", record.key),
+        **decoding.as_json_fields("value", record.value),
+        "headers": [
+            {"name": name, **bytes_as_json_field("value", value)} for name, value in record.headers
+        ],
     }
 
 
-_PLAIN: Final[Mapping[str, Printer]] = {
+_PLAIN_FIELD_PRINTERS: Final[Mapping[str, Printer]] = {
     "t": lambda record: record.topic.encode(),
     "p": lambda record: b"%d" % record.partition,
     "o": lambda record: b"%d" % record.offset,
@@ -108,33 +119,33 @@ _PLAIN: Final[Mapping[str, Printer]] = {
 """The template fields that take no argument in braces."""
 
 
-def _writer(piece: Piece, decoding: Decoding) -> Printer:
-    if isinstance(piece, Literal):
+def _piece_printer(piece: TemplatePiece, decoding: DisplayDecoder) -> Printer:
+    if isinstance(piece, TemplateLiteral):
         text = piece.text
         return lambda _record: text
     if piece.argument is not None and piece.letter not in "Tkvh":
-        raise CommandFailed(f"{_OPTION}: {piece} takes no argument in braces", EXIT_USAGE)
+        raise CommandFailed(f"{_FORMAT_FLAG}: {piece} takes no argument in braces", EXIT_USAGE)
     match piece.letter:
         case "T":
-            return _time_writer(piece)
+            return _timestamp_printer(piece)
         case "k":
-            encode = _encoder(piece, decoding)
+            encode = _key_or_value_encoder(piece, decoding)
             return lambda record: encode(record.key)
         case "v":
-            encode = _encoder(piece, decoding)
+            encode = _key_or_value_encoder(piece, decoding)
             return lambda record: encode(record.value)
         case "h":
-            return _headers_writer(piece.argument)
+            return _headers_printer(piece.argument)
         case "i":
             numbers = count(1)
             return lambda _record: b"%d" % next(numbers)
         case letter:
-            return _PLAIN[letter]
+            return _PLAIN_FIELD_PRINTERS[letter]
 
 
-def _time_writer(piece: Field) -> Printer:
+def _timestamp_printer(piece: TemplateField) -> Printer:
     """Return a printer for the timestamp in UTC. An out-of-range time is printed as a number."""
-    form = None if piece.argument is None else os.fsdecode(unescape(_OPTION, piece.argument))
+    form = None if piece.argument is None else os.fsdecode(unescape(_FORMAT_FLAG, piece.argument))
     if form in {None, "ms"}:
         return lambda record: b"%d" % record.timestamp_ms
     if form == "s":
@@ -152,31 +163,34 @@ def _time_writer(piece: Field) -> Printer:
     return write
 
 
-def _encoder(piece: Field, decoding: Decoding) -> Callable[[bytes | None], bytes]:
+def _key_or_value_encoder(
+    piece: TemplateField, decoding: DisplayDecoder
+) -> Callable[[bytes | None], bytes]:
     match piece.argument:
         case None:
-            return lambda value: decoding.text(value) or b""
+            return lambda value: decoding.as_text(value) or b""
         case "hex":
             return lambda value: (value or b"").hex().encode()
         case "base64":
             return lambda value: base64.b64encode(value or b"")
         case "json":
-            return decoding.json
+            return decoding.as_json
         case _:
             raise CommandFailed(
-                f"{_OPTION}: {piece} has an unknown encoding; use hex, base64 or json", EXIT_USAGE
+                f"{_FORMAT_FLAG}: {piece} has an unknown encoding; use hex, base64 or json",
+                EXIT_USAGE,
             )
 
 
-def _headers_writer(argument: str | None) -> Printer:
+def _headers_printer(argument: str | None) -> Printer:
     if argument is not None and "%" not in argument:
         name = argument
         return lambda record: b",".join(
             [value or b"" for each, value in record.headers if each == name]
         )
     template = "%k=%v" if argument is None else argument
-    pieces = parse_template(f"{_OPTION} %h{{…}}", template, _HEADER_LETTERS)
-    writers = [_writer(piece, _AS_STORED) for piece in pieces]
+    pieces = parse_template(f"{_FORMAT_FLAG} %h{{…}}", template, _HEADER_TEMPLATE_FIELDS)
+    writers = [_piece_printer(piece, _NO_DECODING) for piece in pieces]
     separator = b"," if argument is None else b""
 
     def write(record: ConsumerRecord) -> bytes:
@@ -193,15 +207,16 @@ class _Header(NamedTuple):
     value: bytes | None
 
 
-class StandardOutput:
-    """A `Sink` that prints records on standard output."""
+class StandardOutputSink:
+    """A `RecordSink` that prints records on standard output."""
 
-    def __init__(self, printer: Printer, decoding: Decoding = _AS_STORED) -> None:
-        self._printer, self._decoding = printer, decoding
+    def __init__(self, printer: Printer, decoding: DisplayDecoder = _NO_DECODING) -> None:
+        self._printer = printer
+        self._decoding = decoding
 
     async def prepare(self, records: Sequence[ConsumerRecord]) -> None:
         """Fetch the schemas that the printer needs."""
-        await self._decoding.load(records)
+        await self._decoding.load_schemas(records)
 
     def write(self, records: Iterable[ConsumerRecord]) -> None:
         """Format the records into the output's buffer."""

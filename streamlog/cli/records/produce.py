@@ -12,31 +12,31 @@ from typing import Annotated
 
 import typer
 
-from streamlog.cli.command import Command
+from streamlog.cli.command import CliCommand
 from streamlog.cli.completion import complete_topics
-from streamlog.cli.options import ID_MAX, RATE_MAX, fields, number_option
-from streamlog.cli.output import Output, OutputOption, echo, note, size_text
-from streamlog.cli.progress import Progress
+from streamlog.cli.options import ID_MAX, RATE_MAX, number_option, template_fields_help
+from streamlog.cli.output import OutputFormat, OutputOption, echo, format_size, print_note
+from streamlog.cli.progress import ProgressDisplay
 from streamlog.cli.records.input_options import (
-    Columns,
-    ColumnTypes,
-    DecimalMark,
-    Delimiter,
+    ColumnsOption,
+    ColumnTypesOption,
+    DecimalMarkOption,
+    DelimiterOption,
     InputOptions,
-    KeyField,
-    SkipLines,
-    TimestampField,
-    TimestampFormat,
-    TimeZone,
+    KeyFieldOption,
+    SkipLinesOption,
+    TimestampFieldOption,
+    TimestampFormatOption,
+    TimeZoneOption,
 )
 from streamlog.cli.records.positions import parse_time
 from streamlog.cli.records.report import ProduceReport
 from streamlog.cli.records.schema_options import SchemaOptions
-from streamlog.cli.remote import policy, run
-from streamlog.cli.target import Target
+from streamlog.cli.remote import command_call_policy, run_command
+from streamlog.cli.target import TargetCluster
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
-from streamlog.model.places import TIMES
-from streamlog.tools.client_events import EventNotes
+from streamlog.model.position_specs import TIME_FORMS_HELP
+from streamlog.tools.client_events import EventNoteHandler
 from streamlog.tools.pacing import Pacer
 from streamlog.tools.record_formats import parser
 from streamlog.tools.record_formats.input_lines import open_input, read_lines
@@ -44,14 +44,14 @@ from streamlog.tools.record_formats.input_lines import open_input, read_lines
 TIMEOUT_S_MAX = 86_400
 
 
-class Compression(StrEnum):
+class CompressionChoice(StrEnum):
     """The values of `--compression`."""
 
     ZSTD = "zstd"
     NONE = "none"
 
 
-CompressionOption = Annotated[Compression, typer.Option(help="How batches are compressed.")]
+CompressionOption = Annotated[CompressionChoice, typer.Option(help="How batches are compressed.")]
 
 
 def produce(
@@ -113,7 +113,7 @@ def produce(
         str | None,
         typer.Option(
             metavar="TIME",
-            help=f"The timestamp of every record: {TIMES}. Default: now.",
+            help=f"The timestamp of every record: {TIME_FORMS_HELP}. Default: now.",
         ),
     ] = None,
     file: Annotated[
@@ -149,7 +149,7 @@ def produce(
             high=RATE_MAX, meaning="Send at most this many records per second, evenly spaced."
         ),
     ] = None,
-    compression: CompressionOption = Compression.ZSTD,
+    compression: CompressionOption = CompressionChoice.ZSTD,
     timeout: Annotated[
         int,
         number_option(
@@ -165,17 +165,17 @@ def produce(
             help="Print the partition and offset of each record when it is acknowledged.",
         ),
     ] = False,
-    output: OutputOption = Output.TABLE,
+    output: OutputOption = OutputFormat.TABLE,
     *,
-    key_field: KeyField = None,
-    timestamp_field: TimestampField = None,
-    timestamp_format: TimestampFormat = None,
-    time_zone: TimeZone = None,
-    delimiter: Delimiter = None,
-    columns: Columns = None,
-    skip_lines: SkipLines = None,
-    decimal_mark: DecimalMark = None,
-    column_type: ColumnTypes = None,
+    key_field: KeyFieldOption = None,
+    timestamp_field: TimestampFieldOption = None,
+    timestamp_format: TimestampFormatOption = None,
+    time_zone: TimeZoneOption = None,
+    delimiter: DelimiterOption = None,
+    columns: ColumnsOption = None,
+    skip_lines: SkipLinesOption = None,
+    decimal_mark: DecimalMarkOption = None,
+    column_type: ColumnTypesOption = None,
     from_object: Annotated[
         int,
         number_option(
@@ -183,7 +183,7 @@ def produce(
         ),
     ] = 1,
     schema_options: SchemaOptions,
-    target: Target,
+    target: TargetCluster,
 ) -> None:
     r"""Write lines, CSV rows or JSON objects as records.
 
@@ -223,7 +223,7 @@ def produce(
         encoded=[each.part for each in schemas if each.subject is not None],
     )
     source = open_input(file)
-    splitter, parse = options.reader(source, file, note)
+    splitter, parse = options.build_reader(source, file, print_note)
     if headers or partition is not None or stamp_ms is not None:
         parse = parser.with_defaults(parse, headers, partition, stamp_ms)
     if os.isatty(source):
@@ -235,19 +235,19 @@ def produce(
 
     async def work() -> None:
         from streamlog.client import Producer
-        from streamlog.tools.records.producing import Interrupted, Production
+        from streamlog.tools.records.producing import ProduceInterrupted, ProduceRun
 
         logging.getLogger("streamlog.client").addHandler(
-            EventNotes(note, "timestamps_look_like_seconds", "records_expired_already")
+            EventNoteHandler(print_note, "timestamps_look_like_seconds", "records_expired_already")
         )
-        progress = Progress(shown=shown)
+        progress = ProgressDisplay(shown=shown)
         pacer = None if rate is None else Pacer(rate, asyncio.get_running_loop().time)
         async with (
             Producer(
-                **target.connection(),
+                **target.client_arguments(),
                 compression=compression,
                 delivery_timeout_ms=timeout * 1_000,
-                policy=policy(),
+                policy=command_call_policy(),
             ) as producer,
             progress,
         ):
@@ -257,11 +257,11 @@ def produce(
                 writer.queue_of(partition)
             complete = parse
             if options.encoded:
-                from streamlog.tools.record_formats.schema_input import with_schemas
+                from streamlog.tools.record_formats.schema_input import with_schema_encoding
 
-                of_key, of_value = [await each.serializer(target) for each in schemas]
-                complete = with_schemas(parse, of_key, of_value, is_table=options.is_table)
-            production = Production(
+                of_key, of_value = [await each.fetch_serializer(target) for each in schemas]
+                complete = with_schema_encoding(parse, of_key, of_value, is_table=options.is_table)
+            production = ProduceRun(
                 producer,
                 writer,
                 splitter,
@@ -271,16 +271,16 @@ def produce(
                 start=("object", from_object) if from_object > 1 else ("line", from_line),
                 pacer=pacer,
                 report=ProduceReport(topic, output, each=report),
-                note=note,
+                note=print_note,
             )
             try:
                 await production.send_all(read_lines(source, splitter))
-            except Interrupted as end:
+            except ProduceInterrupted as end:
                 echo(end.message, err=True)
                 raise typer.Exit(end.exit_code) from None
-        echo(production.outcome() + _speed(progress), err=True)
+        echo(production.describe_outcome() + _throughput_text(progress), err=True)
 
-    run(work(), target, missing_topic=f"'streamlog topic create {topic}' creates it")
+    run_command(work(), target, missing_topic=f"'streamlog topic create {topic}' creates it")
 
 
 def parse_header(text: str) -> tuple[str, bytes | None]:
@@ -291,17 +291,17 @@ def parse_header(text: str) -> tuple[str, bytes | None]:
     return name, os.fsencode(value)
 
 
-def _speed(progress: Progress) -> str:
+def _throughput_text(progress: ProgressDisplay) -> str:
     """Describe the throughput, but only on a terminal, because it differs from run to run."""
     if not sys.stderr.isatty() or not progress.records:
         return ""
     return (
-        f": {size_text(progress.size_bytes)} in {progress.seconds:.1f} s, "
+        f": {format_size(progress.size_bytes)} in {progress.seconds:.1f} s, "
         f"{progress.records / progress.seconds:,.0f} records/s"
     )
 
 
-COMMAND = Command(
+COMMAND = CliCommand(
     "produce",
     produce,
     "echo hello | streamlog produce greetings",
@@ -313,5 +313,5 @@ COMMAND = Command(
     "streamlog produce orders --file orders.json -f json --value-subject orders-value",
     "streamlog consume orders --from start:end -o json | streamlog produce copy -f json",
     "echo hello | streamlog produce greetings --report -o json",
-    reference=fields(parser.LETTERS),
+    reference=template_fields_help(parser.TEMPLATE_LETTERS),
 )

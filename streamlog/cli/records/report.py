@@ -7,7 +7,7 @@ import json
 import sys
 from typing import TYPE_CHECKING, Any
 
-from streamlog.cli.output import Output, echo
+from streamlog.cli.output import OutputFormat, echo
 
 if TYPE_CHECKING:
     from streamlog.client import ClientError, RecordMetadata
@@ -16,14 +16,16 @@ if TYPE_CHECKING:
 class ProduceReport:
     """Prints the results of `streamlog produce`: one line per record, or a JSON summary at the end."""
 
-    def __init__(self, topic: str, output: Output, *, each: bool) -> None:
-        self._topic, self._output, self._each = topic, output, each
-        self.wants_deliveries = each or output is Output.JSON
-        self._stored = self._failed = 0
-        self._ranges: dict[int, tuple[int, int, int]] = {}
+    def __init__(self, topic: str, output: OutputFormat, *, each: bool) -> None:
+        self._topic = topic
+        self._output = output
+        self._prints_each_record = each
+        self.wants_deliveries = each or output is OutputFormat.JSON
+        self._stored_count = self._failed_count = 0
+        self._ranges_by_partition: dict[int, tuple[int, int, int]] = {}
         """The record count, first offset and last offset of each partition."""
-        self._lines: list[str] = []
-        self._reader_gone = False
+        self._pending_lines: list[str] = []
+        self._is_output_closed = False
 
     def add(self, number: int, metadata: RecordMetadata | None, error: ClientError | None) -> None:
         """Count the acknowledgement or error of input record `number`, and print it if `--report` is set.
@@ -31,21 +33,26 @@ class ProduceReport:
         The offset in `metadata` is -1 if it is no longer known.
         """
         if metadata is None:
-            self._failed += 1
+            self._failed_count += 1
         else:
-            self._stored += 1
+            self._stored_count += 1
             offset = metadata.offset
-            records, first, last = self._ranges.get(metadata.partition, (0, offset, offset))
-            first, last = (min(first, offset) if first >= 0 else offset), max(last, offset)
-            self._ranges[metadata.partition] = (records + 1, first, last)
-        if self._each:
-            if not self._lines:
+            records, first, last = self._ranges_by_partition.get(
+                metadata.partition, (0, offset, offset)
+            )
+            first = min(first, offset) if first >= 0 else offset
+            last = max(last, offset)
+            self._ranges_by_partition[metadata.partition] = (records + 1, first, last)
+        if self._prints_each_record:
+            if not self._pending_lines:
                 # Many acknowledgements arrive together, and are written together.
-                asyncio.get_running_loop().call_soon(self._print)
-            self._lines.append(self._line(number, metadata, error))
+                asyncio.get_running_loop().call_soon(self._print_pending_lines)
+            self._pending_lines.append(self._format_result(number, metadata, error))
 
-    def _line(self, number: int, metadata: RecordMetadata | None, error: ClientError | None) -> str:
-        if self._output is Output.JSON:
+    def _format_result(
+        self, number: int, metadata: RecordMetadata | None, error: ClientError | None
+    ) -> str:
+        if self._output is OutputFormat.JSON:
             content: dict[str, Any] = {"record": number, "topic": self._topic}
             if metadata is not None:
                 content |= {
@@ -60,21 +67,24 @@ class ProduceReport:
             return f"record {number}: not acknowledged: {error}\n"
         return f"record {number}: {self._topic}/{metadata.partition} offset {metadata.offset}\n"
 
-    def _print(self) -> None:
-        lines, self._lines = self._lines, []
-        if self._reader_gone:
+    def _print_pending_lines(self) -> None:
+        lines = self._pending_lines
+        self._pending_lines = []
+        if self._is_output_closed:
             return
         try:
             sys.stdout.write("".join(lines))
             sys.stdout.flush()
         except BrokenPipeError:
-            self._reader_gone = True  # This runs in the event loop, so `check` raises the error.
+            self._is_output_closed = (
+                True  # This runs in the event loop, so `check` raises the error.
+            )
 
     def check(self) -> None:
         """Print pending lines, and raise BrokenPipeError if the output has been closed."""
-        if self._lines:
-            self._print()
-        if self._reader_gone:
+        if self._pending_lines:
+            self._print_pending_lines()
+        if self._is_output_closed:
             raise BrokenPipeError
 
     def waiting(self) -> None:
@@ -84,12 +94,12 @@ class ProduceReport:
     def finish(self, size_bytes: int, seconds: float) -> None:
         """Print the summary after the last acknowledgement. Raises BrokenPipeError."""
         self.check()
-        if self._each or self._output is not Output.JSON:
+        if self._prints_each_record or self._output is not OutputFormat.JSON:
             return
         content = {
             "topic": self._topic,
-            "records": self._stored,
-            "failed": self._failed,
+            "records": self._stored_count,
+            "failed": self._failed_count,
             "bytes": size_bytes,
             "seconds": round(seconds, 3),
             "partitions": [
@@ -99,7 +109,7 @@ class ProduceReport:
                     "first_offset": first,
                     "last_offset": last,
                 }
-                for partition, (records, first, last) in sorted(self._ranges.items())
+                for partition, (records, first, last) in sorted(self._ranges_by_partition.items())
             ],
         }
         sys.stdout.write(json.dumps(content) + "\n")

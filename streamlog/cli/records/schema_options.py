@@ -10,10 +10,10 @@ import typer
 
 from streamlog.cli.option_groups import OptionGroup
 from streamlog.cli.options import number_option
-from streamlog.cli.remote import client_of
-from streamlog.cli.target import Target
+from streamlog.cli.remote import new_command_client
+from streamlog.cli.target import TargetCluster
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
-from streamlog.model.subjects import NUMBER_MAX
+from streamlog.model.subjects import ID_AND_VERSION_MAX
 
 if TYPE_CHECKING:
     from streamlog.client import SchemaSerializer
@@ -33,7 +33,7 @@ class SchemaOptions(OptionGroup):
     value_version: Annotated[
         int | None,
         number_option(
-            high=NUMBER_MAX, meaning="The version of --value-subject. Default: the latest."
+            high=ID_AND_VERSION_MAX, meaning="The version of --value-subject. Default: the latest."
         ),
     ] = None
     value_message: Annotated[
@@ -52,7 +52,7 @@ class SchemaOptions(OptionGroup):
     key_version: Annotated[
         int | None,
         number_option(
-            high=NUMBER_MAX, meaning="The version of --key-subject. Default: the latest."
+            high=ID_AND_VERSION_MAX, meaning="The version of --key-subject. Default: the latest."
         ),
     ] = None
     key_message: Annotated[
@@ -89,11 +89,11 @@ class SchemaChoice:
             if self.subject is None and getattr(self, name) is not None:
                 raise CommandFailed(f"--{self.part}-{name} needs --{self.part}-subject", EXIT_USAGE)
 
-    async def serializer(self, target: Target) -> SchemaSerializer | None:
+    async def fetch_serializer(self, target: TargetCluster) -> SchemaSerializer | None:
         """Return the serializer, or None without a subject. Raises ClientError or CommandFailed."""
         if self.subject is None:
             return None
-        async with client_of(target) as client:
+        async with new_command_client(target) as client:
             try:
                 return await client.serializer(
                     self.subject, version=self.version, message=self.message
@@ -103,15 +103,15 @@ class SchemaChoice:
             except ValueError as error:
                 raise CommandFailed(f"--{self.part}-message: {error}", EXIT_USAGE) from None
 
-    async def encoded(self, target: Target, argument: str) -> bytes:
+    async def encode_argument(self, target: TargetCluster, argument: str) -> bytes:
         """Encode a command-line argument with the schema, if any. Raises ClientError or CommandFailed."""
         data = os.fsencode(argument)
-        if (serializer := await self.serializer(target)) is None:
+        if (serializer := await self.fetch_serializer(target)) is None:
             return data
         from streamlog.tools.record_formats.parser import LineUnreadable
-        from streamlog.tools.record_formats.schema_input import encoded_text
+        from streamlog.tools.record_formats.schema_input import encode_text
 
         try:
-            return encoded_text(serializer, data, self.part)
+            return encode_text(serializer, data, self.part)
         except LineUnreadable as error:
             raise CommandFailed(f"the record is not valid: {error}", EXIT_USAGE) from None

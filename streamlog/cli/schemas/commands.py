@@ -11,28 +11,35 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from streamlog.cli.command import Command, Group
+from streamlog.cli.command import CliCommand, CommandGroup
 from streamlog.cli.confirm import confirm
-from streamlog.cli.names import hint
-from streamlog.cli.options import DryRun, Yes, number_option
-from streamlog.cli.output import Output, OutputOption, counted, note, say, show
+from streamlog.cli.names import unknown_name_hint
+from streamlog.cli.options import DryRunFlag, YesFlag, number_option
+from streamlog.cli.output import (
+    OutputFormat,
+    OutputOption,
+    format_count,
+    print_note,
+    print_result,
+    print_rows,
+)
 from streamlog.cli.schemas.importing import import_registry
-from streamlog.cli.schemas.serve import serve
-from streamlog.cli.target import Target
+from streamlog.cli.schemas.serve import run_registry_server
+from streamlog.cli.target import TargetCluster
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
-from streamlog.model.subjects import ALL_SUBJECTS, NUMBER_MAX, SCHEMA_BYTES_MAX
+from streamlog.model.subjects import ALL_SUBJECTS, ID_AND_VERSION_MAX, SCHEMA_BYTES_MAX
 
 if TYPE_CHECKING:
     from streamlog.client import Admin, SchemaDefinition
 
-_TYPES: Final = {".avsc": "AVRO", ".proto": "PROTOBUF"}
+_TYPES_BY_SUFFIX: Final = {".avsc": "AVRO", ".proto": "PROTOBUF"}
 """The types that a file's name implies. Both Avro schemas and JSON Schemas are kept as .json."""
 
-Subject = Annotated[str, typer.Argument(metavar="SUBJECT", help="The name of the subject.")]
-File = Annotated[
+SubjectArgument = Annotated[str, typer.Argument(metavar="SUBJECT", help="The name of the subject.")]
+SchemaFileArgument = Annotated[
     str, typer.Argument(metavar="FILE", help="The file with the schema, or - for standard input.")
 ]
-SchemaType = Annotated[
+SchemaTypeOption = Annotated[
     str,
     typer.Option(
         "--type",
@@ -40,7 +47,7 @@ SchemaType = Annotated[
         help="AVRO, PROTOBUF or JSON. It is not needed for a file named .avsc or .proto.",
     ),
 ]
-References = Annotated[
+ReferencesOption = Annotated[
     list[str] | None,
     typer.Option(
         "--reference",
@@ -49,7 +56,7 @@ References = Annotated[
         " latest.",
     ),
 ]
-Deleted = Annotated[bool, typer.Option("--deleted", help="Include soft-deleted versions.")]
+DeletedFlag = Annotated[bool, typer.Option("--deleted", help="Include soft-deleted versions.")]
 
 
 async def list_subjects(
@@ -57,36 +64,42 @@ async def list_subjects(
     prefix: Annotated[
         str, typer.Argument(metavar="[PREFIX]", help="List only names that begin with this text.")
     ] = "",
-    deleted: Deleted = False,
-    output: OutputOption = Output.TABLE,
+    deleted: DeletedFlag = False,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """List the subjects, each with its latest version."""
     rows = list(map(asdict, await admin.list_subjects(prefix, include_deleted=deleted)))
-    show(rows, output, none="no subjects; 'streamlog schema register' adds one")
+    print_rows(rows, output, none="no subjects; 'streamlog schema register' adds one")
 
 
-async def versions(
-    admin: Admin, subject: Subject, deleted: Deleted = False, output: OutputOption = Output.TABLE
+async def list_versions(
+    admin: Admin,
+    subject: SubjectArgument,
+    deleted: DeletedFlag = False,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """List the versions of a subject."""
     found = await admin.list_subject_versions(subject, include_deleted=deleted)
-    show(list(map(asdict, found)), output, none="")
+    print_rows(list(map(asdict, found)), output, none="")
 
 
-async def get(
+async def get_schema(
     admin: Admin,
     subject: Annotated[
         str, typer.Argument(metavar="[SUBJECT]", help="The name of the subject.")
     ] = "",
     version: Annotated[
-        int | None, number_option(high=NUMBER_MAX, meaning="The version. Default: the latest.")
+        int | None,
+        number_option(high=ID_AND_VERSION_MAX, meaning="The version. Default: the latest."),
     ] = None,
     schema_id: Annotated[
         int | None,
-        number_option("--id", high=NUMBER_MAX, meaning="The schema's id, instead of a subject."),
+        number_option(
+            "--id", high=ID_AND_VERSION_MAX, meaning="The schema's id, instead of a subject."
+        ),
     ] = None,
-    deleted: Deleted = False,
-    output: OutputOption = Output.TABLE,
+    deleted: DeletedFlag = False,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Print a schema, by its subject or by its id."""
     if bool(subject) == bool(schema_id) or (schema_id and version):
@@ -98,69 +111,70 @@ async def get(
         found = await admin.get_subject_version(
             subject, version or "latest", include_deleted=deleted
         )
-        schema, content = found.schema, asdict(found)
-    say(schema.text.removesuffix("\n"), content, output)
+        schema = found.schema
+        content = asdict(found)
+    print_result(schema.text.removesuffix("\n"), content, output)
 
 
-async def register(
+async def register_schema(
     admin: Admin,
-    subject: Subject,
-    file: File,
-    schema_type: SchemaType = "",
-    references: References = None,
+    subject: SubjectArgument,
+    file: SchemaFileArgument,
+    schema_type: SchemaTypeOption = "",
+    references: ReferencesOption = None,
     normalize: Annotated[
         bool, typer.Option("--normalize", help="Ignore order that has no meaning in the schema.")
     ] = False,
-    output: OutputOption = Output.TABLE,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Add a schema to a subject as its next version.
 
     Nothing changes if the subject has the schema already. Serializers look for the subject
     TOPIC-value, or TOPIC-key for keys.
     """
-    schema = _definition(file, schema_type, references)
+    schema = _load_definition(file, schema_type, references)
     added = await admin.register_schema(subject, schema, normalize=normalize)
     text = f"the schema is version {added.version} of {subject}, with the id {added.schema_id}"
-    say(text, asdict(added), output)
+    print_result(text, asdict(added), output)
     if subject.endswith("-key") and added.version > 1:
-        note(
+        print_note(
             "each version of a key schema gives the same key other bytes, and often another"
             " partition; tombstones, compaction and 'streamlog topic erase' miss the records whose"
             " keys were written with another version"
         )
 
 
-async def check(
+async def check_compatibility(
     admin: Admin,
-    subject: Subject,
-    file: File,
-    schema_type: SchemaType = "",
-    references: References = None,
-    output: OutputOption = Output.TABLE,
+    subject: SubjectArgument,
+    file: SchemaFileArgument,
+    schema_type: SchemaTypeOption = "",
+    references: ReferencesOption = None,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Test whether a schema is compatible with a subject.
 
     The command registers nothing. It lists the incompatibilities and exits with code 1 if there are
     any. A subject without versions accepts every valid schema, and the command says so.
     """
-    schema = _definition(file, schema_type, references)
+    schema = _load_definition(file, schema_type, references)
     problems = await admin.check_compatibility(subject, schema)
     advice = "" if problems else await _hint_without_versions(admin, subject)
     text = "\n".join(problems) or f"the schema is compatible with {subject}"
     if advice:
         text = f"subject {subject!r} has no versions, so the schema would be its first; {advice}"
     content = {"subject": subject, "compatible": not problems, "problems": problems}
-    say(text, content | {"has_versions": not advice}, output)
+    print_result(text, content | {"has_versions": not advice}, output)
     if problems:
         raise CommandFailed(f"the schema is not compatible with {subject}")
 
 
-async def delete(
+async def delete_subject(
     admin: Admin,
-    target: Target,
-    subject: Subject,
+    target: TargetCluster,
+    subject: SubjectArgument,
     version: Annotated[
-        int | None, number_option(high=NUMBER_MAX, meaning="Delete only this version.")
+        int | None, number_option(high=ID_AND_VERSION_MAX, meaning="Delete only this version.")
     ] = None,
     permanent: Annotated[
         bool,
@@ -170,9 +184,9 @@ async def delete(
             " them may become unreadable.",
         ),
     ] = False,
-    dry_run: DryRun = False,
-    yes: Yes = False,
-    output: OutputOption = Output.TABLE,
+    dry_run: DryRunFlag = False,
+    yes: YesFlag = False,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Delete a subject, or one of its versions.
 
@@ -182,15 +196,15 @@ async def delete(
     how = "permanently delete" if permanent else "soft-delete"
     numbers = await remove(validate_only=True)
     if not dry_run:
-        what = f"version {version}" if version else counted(len(numbers), "version")
+        what = f"version {version}" if version else format_count(len(numbers), "version")
         await confirm(f"{how} {what} of {subject} at {target.bootstrap}?", yes=yes)
         numbers = await remove()
     done = f"would {how}" if dry_run else f"{how}d"
     content = {"subject": subject, "versions": numbers, "permanent": permanent, "dry_run": dry_run}
-    say(f"{done} {counted(len(numbers), 'version')} of {subject}", content, output)
+    print_result(f"{done} {format_count(len(numbers), 'version')} of {subject}", content, output)
 
 
-async def config(
+async def show_or_set_config(
     admin: Admin,
     subject: Annotated[
         str,
@@ -230,7 +244,7 @@ async def config(
     force: Annotated[
         bool, typer.Option("--force", help="Enter the mode IMPORT although versions exist.")
     ] = False,
-    output: OutputOption = Output.TABLE,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Show or change the compatibility level and the mode."""
     if unset or (compatibility, normalize, mode) != (None, None, None):
@@ -248,9 +262,9 @@ async def config(
         {"setting": name, "value": getattr(now, name), "overridden": name in now.overridden}
         for name in ("compatibility", "normalize", "mode")
     ]
-    show(rows, output, none="")
+    print_rows(rows, output, none="")
     if subject != ALL_SUBJECTS and (advice := await _hint_without_versions(admin, subject)):
-        note(f"subject {subject!r} has no versions; {advice}")
+        print_note(f"subject {subject!r} has no versions; {advice}")
 
 
 async def _hint_without_versions(admin: Admin, subject: str) -> str:
@@ -260,16 +274,18 @@ async def _hint_without_versions(admin: Admin, subject: str) -> str:
     try:
         await admin.list_subject_versions(subject)
     except SchemaUnknown:
-        return hint("schema", subject, [each.subject for each in await admin.list_subjects()])
+        return unknown_name_hint(
+            "schema", subject, [each.subject for each in await admin.list_subjects()]
+        )
     except PermissionDenied:
         pass  # The command itself may need another permission than DESCRIBE.
     return ""
 
 
-def _definition(file: str, schema_type: str, references: list[str] | None) -> SchemaDefinition:
+def _load_definition(file: str, schema_type: str, references: list[str] | None) -> SchemaDefinition:
     from streamlog.client import SchemaDefinition, SchemaReference
 
-    if not (schema_type := schema_type or _TYPES.get(Path(file).suffix.lower(), "")):
+    if not (schema_type := schema_type or _TYPES_BY_SUFFIX.get(Path(file).suffix.lower(), "")):
         raise CommandFailed("give --type AVRO, --type PROTOBUF or --type JSON", EXIT_USAGE)
     found = []
     for text in references or ():
@@ -277,10 +293,10 @@ def _definition(file: str, schema_type: str, references: list[str] | None) -> Sc
             why = f"--reference {text!r} is not NAME=SUBJECT or NAME=SUBJECT:VERSION"
             raise CommandFailed(why, EXIT_USAGE)
         found.append(SchemaReference(parts[1], parts[2], int(parts[3]) if parts[3] else None))
-    return SchemaDefinition(_read(file), schema_type, tuple(found))
+    return SchemaDefinition(_read_schema_file(file), schema_type, tuple(found))
 
 
-def _read(file: str) -> str:
+def _read_schema_file(file: str) -> str:
     try:
         with sys.stdin.buffer if file == "-" else Path(file).open("rb") as opened:
             content = opened.read(SCHEMA_BYTES_MAX + 1)
@@ -296,35 +312,39 @@ def _read(file: str) -> str:
         raise CommandFailed(f"{file} is not UTF-8 text", EXIT_USAGE) from None
 
 
-SCHEMA = Group(
+SCHEMA = CommandGroup(
     "schema",
     "Manage and serve the schema registry.",
-    Command("list", list_subjects, "streamlog schema list", "streamlog schema list orders"),
-    Command("versions", versions, "streamlog schema versions orders-value"),
-    Command("get", get, "streamlog schema get orders-value", "streamlog schema get --id 7"),
-    Command(
+    CliCommand("list", list_subjects, "streamlog schema list", "streamlog schema list orders"),
+    CliCommand("versions", list_versions, "streamlog schema versions orders-value"),
+    CliCommand(
+        "get", get_schema, "streamlog schema get orders-value", "streamlog schema get --id 7"
+    ),
+    CliCommand(
         "register",
-        register,
+        register_schema,
         "streamlog schema register orders-value order.avsc",
         "streamlog schema register orders-value order.proto --reference money.proto=money:2",
     ),
-    Command("check", check, "streamlog schema check orders-value order.json --type JSON"),
-    Command(
+    CliCommand(
+        "check", check_compatibility, "streamlog schema check orders-value order.json --type JSON"
+    ),
+    CliCommand(
         "delete",
-        delete,
+        delete_subject,
         "streamlog schema delete orders-value --version 1",
         "streamlog schema delete orders-value --version 1 --permanent",
     ),
-    Command(
+    CliCommand(
         "config",
-        config,
+        show_or_set_config,
         "streamlog schema config",
         "streamlog schema config orders-value --compatibility FULL_TRANSITIVE",
     ),
-    Command("import", import_registry, "streamlog schema import https://registry.example.com"),
-    Command(
+    CliCommand("import", import_registry, "streamlog schema import https://registry.example.com"),
+    CliCommand(
         "serve",
-        serve,
+        run_registry_server,
         "streamlog schema serve",
         "streamlog schema serve --bind 0.0.0.0:8081 --https-cert-file registry.crt"
         " --https-key-file registry.key",

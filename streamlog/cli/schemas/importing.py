@@ -10,7 +10,14 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from streamlog.cli.output import Output, OutputOption, counted, echo, note, say
+from streamlog.cli.output import (
+    OutputFormat,
+    OutputOption,
+    echo,
+    format_count,
+    print_note,
+    print_result,
+)
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 
 if TYPE_CHECKING:
@@ -39,7 +46,7 @@ async def import_registry(
     force: Annotated[
         bool, typer.Option("--force", help="Import even if this registry already has versions.")
     ] = False,
-    output: OutputOption = Output.TABLE,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Copy another registry, with its ids and versions.
 
@@ -47,24 +54,26 @@ async def import_registry(
     into the mode IMPORT and leaves it there, so you can repeat it to copy newer versions. It exits
     with code 1 if anything could not be copied.
     """
-    from streamlog.gateways.registry.importing import Import, Source
+    from streamlog.gateways.registry.importing import RegistryImport, SourceRegistry
 
-    authorization = _authorization(source_user, source_password_file, source_token_file)
-    with closing(Source(url, authorization, source_ca_file)) as source:
-        report = await Import(source, admin).run(force=force)
-    copied = f"{counted(report.versions, 'version')} of {counted(report.subjects, 'subject')}"
-    say(f"imported {copied}", asdict(report), output)
+    authorization = _authorization_header(source_user, source_password_file, source_token_file)
+    with closing(SourceRegistry(url, authorization, source_ca_file)) as source:
+        report = await RegistryImport(source, admin).run(force=force)
+    copied = (
+        f"{format_count(report.versions, 'version')} of {format_count(report.subjects, 'subject')}"
+    )
+    print_result(f"imported {copied}", asdict(report), output)
     for failure in report.failures:
         echo(f"not imported: {failure}", err=True)
-    note(
+    print_note(
         "the registry is in the mode IMPORT; when no client uses the other registry any more,"
         " run: streamlog schema config --mode READWRITE"
     )
     if report.failures:
-        raise CommandFailed(f"{counted(len(report.failures), 'item')} could not be imported")
+        raise CommandFailed(f"{format_count(len(report.failures), 'item')} could not be imported")
 
 
-def _authorization(user: str, password_file: Path | None, token_file: Path | None) -> str:
+def _authorization_header(user: str, password_file: Path | None, token_file: Path | None) -> str:
     from streamlog.client.connections.credential_files import read_password, read_token
 
     if bool(user) != bool(password_file) or (user and token_file):

@@ -10,15 +10,15 @@ import typer
 
 from streamlog.cli import security
 from streamlog.cli.http_endpoint import (
-    Bind,
-    CertFile,
+    BindOption,
+    CertFileOption,
     ClusterWithoutLogin,
-    Endpoint,
-    KeyFile,
-    lacking_extra,
+    HttpEndpoint,
+    KeyFileOption,
+    missing_extra_hint,
 )
-from streamlog.cli.output import note
-from streamlog.cli.remote import policy
+from streamlog.cli.output import print_note
+from streamlog.cli.remote import command_call_policy
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 
 if TYPE_CHECKING:
@@ -27,8 +27,8 @@ if TYPE_CHECKING:
 EXTRA: Final = "registry"
 
 
-def serve(
-    bind: Bind = "127.0.0.1:8081",
+def run_registry_server(
+    bind: BindOption = "127.0.0.1:8081",
     insecure: Annotated[
         bool,
         typer.Option(
@@ -37,8 +37,8 @@ def serve(
             " when they use a DNS name.",
         ),
     ] = False,
-    https_cert_file: CertFile = None,
-    https_key_file: KeyFile = None,
+    https_cert_file: CertFileOption = None,
+    https_key_file: KeyFileOption = None,
     *,
     cluster: ClusterWithoutLogin,
 ) -> None:
@@ -50,18 +50,18 @@ def serve(
     """
     from streamlog.adapters import process
 
-    if lacking := lacking_extra(EXTRA):
+    if lacking := missing_extra_hint(EXTRA):
         raise CommandFailed(lacking)
-    endpoint = Endpoint.of(bind, https_cert_file, https_key_file)
+    endpoint = HttpEndpoint.from_options(bind, https_cert_file, https_key_file)
     addresses, trust = cluster.addresses_and_trust()
     if endpoint.is_exposed and not endpoint.https:
-        note(
+        print_note(
             "passwords and schemas cross the network in clear text; give --https-cert-file,"
             " or put a proxy with TLS in front"
         )
 
     async def main() -> None:
-        stop = process.stop_signal()
+        stop = process.stop_event_for_signals()
         async with serving_registry(endpoint, addresses, trust, insecure=insecure) as url:
             typer.echo(
                 f"Schema registry: schema.registry.url={url}\n"
@@ -69,30 +69,32 @@ def serve(
             )
             await stop.wait()
 
-    process.run(main)
+    process.run_event_loop(main)
 
 
 @asynccontextmanager
 async def serving_registry(
-    endpoint: Endpoint, bootstrap: str, trust: Security, *, insecure: bool = False
+    endpoint: HttpEndpoint, bootstrap: str, trust: Security, *, insecure: bool = False
 ) -> AsyncIterator[str]:
     """Serve the REST API for the duration of the block, and yield its URL. Raises CommandFailed."""
-    from streamlog.adapters.http.asgi_server import serving
+    from streamlog.adapters.http.asgi_server import serving_asgi
     from streamlog.client import Admin
-    from streamlog.gateways.registry.application import CONNECTIONS_MAX, Application
-    from streamlog.gateways.registry.logins import Logins
+    from streamlog.gateways.registry.application import CONNECTIONS_MAX, RegistryApplication
+    from streamlog.gateways.registry.logins import RegistryLogins
 
     def connect(login: Security) -> Admin:
-        return Admin(bootstrap, client_id="schema-registry", policy=policy(), security=login)
+        return Admin(
+            bootstrap, client_id="schema-registry", policy=command_call_policy(), security=login
+        )
 
     anonymous = "anybody" if insecure else "nobody" if endpoint.is_exposed else "local"
     with endpoint.listen() as listener:
         try:
-            logins = Logins(trust, connect)
+            logins = RegistryLogins(trust, connect)
         except ValueError as error:
-            raise CommandFailed(security.with_flags(str(error)), EXIT_USAGE) from None
+            raise CommandFailed(security.with_flag_names(str(error)), EXIT_USAGE) from None
         async with (
-            aclosing(Application(logins, anonymous)) as gateway,
-            serving(gateway, listener, endpoint.https, CONNECTIONS_MAX),
+            aclosing(RegistryApplication(logins, anonymous)) as gateway,
+            serving_asgi(gateway, listener, endpoint.https, CONNECTIONS_MAX),
         ):
             yield endpoint.url(listener)

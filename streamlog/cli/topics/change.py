@@ -8,46 +8,51 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from streamlog.cli.completion import TopicName, complete_keys, complete_settings, complete_topics
+from streamlog.cli.completion import (
+    TopicArgument,
+    complete_setting_keys,
+    complete_settings,
+    complete_topics,
+)
 from streamlog.cli.confirm import confirm
-from streamlog.cli.operators.assignments import to_json
-from streamlog.cli.operators.waiting import arrived
+from streamlog.cli.operators.assignments import assignments_to_json
+from streamlog.cli.operators.waiting import wait_for_moves
 from streamlog.cli.options import (
     PARTITIONS_MAX,
-    DryRun,
-    Timeout,
-    Wait,
-    Yes,
+    DryRunFlag,
+    TimeoutOption,
+    WaitFlag,
+    YesFlag,
     number_argument,
     number_option,
     replicas_option,
 )
-from streamlog.cli.output import Output, OutputOption, counted, note, say
-from streamlog.cli.target import Target
+from streamlog.cli.output import OutputFormat, OutputOption, format_count, print_note, print_result
+from streamlog.cli.target import TargetCluster
 from streamlog.cli.topics.leaders import (
     LEADERS_TIMEOUT_S,
-    LeadersTimeout,
-    LeadersWait,
+    LeadersTimeoutOption,
+    LeadersWaitFlag,
     await_leaders,
     note_dead_nodes,
 )
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.errors import StreamlogError
-from streamlog.model.settings.setting import IntegerSetting, Setting, readable
-from streamlog.model.settings.topic import POLICY, TOPIC_SETTINGS, UNLIMITED, TopicConfig
+from streamlog.model.settings.setting import IntegerSetting, Setting, format_for_display
+from streamlog.model.settings.topic import CLEANUP_POLICY, TOPIC_SETTINGS, UNLIMITED, TopicConfig
 
-NO_RETENTION = (
+NO_RETENTION_NOTE = (
     "retention.ms and retention.bytes do not apply, because cleanup.policy is compact."
     " To apply them too, set it to compact,delete."
 )
-_KAFKAS_UNLIMITED = str(2**63 - 1)
+_KAFKA_UNLIMITED_VALUE = str(2**63 - 1)
 """The value that Kafka's tools print for a setting without a limit. Users copy it from there."""
 
 if TYPE_CHECKING:
     from streamlog.client import Admin
 
 
-async def create(
+async def create_topic(
     admin: Admin,
     name: Annotated[
         str, typer.Argument(metavar="TOPIC", help="1 to 249 characters of [a-zA-Z0-9._-].")
@@ -78,17 +83,17 @@ async def create(
             autocompletion=complete_settings,
         ),
     ] = None,
-    wait: LeadersWait = True,
-    timeout: LeadersTimeout = LEADERS_TIMEOUT_S,
-    dry_run: DryRun = False,
-    output: OutputOption = Output.TABLE,
+    wait: LeadersWaitFlag = True,
+    timeout: LeadersTimeoutOption = LEADERS_TIMEOUT_S,
+    dry_run: DryRunFlag = False,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Create a topic.
 
     The cluster places the replicas on live nodes, and spreads them over nodes and racks. The
     command ends when every partition has a leader.
     """
-    settings = parse_pairs(config or [], TOPIC_SETTINGS)
+    settings = parse_setting_pairs(config or [], TOPIC_SETTINGS)
     topic = await admin.create_topic(
         name,
         partitions=partitions,
@@ -97,9 +102,9 @@ async def create(
         validate_only=dry_run,
     )
     replicas = len(topic.partitions[0].replica_node_ids)
-    say(
+    print_result(
         f"{'would create' if dry_run else 'created'} {name}: "
-        f"{counted(len(topic.partitions), 'partition')}, {counted(replicas, 'replica')}",
+        f"{format_count(len(topic.partitions), 'partition')}, {format_count(replicas, 'replica')}",
         {
             "topic": name,
             "id": None if dry_run else topic.topic_id,
@@ -109,15 +114,15 @@ async def create(
         },
         output,
     )
-    _note_odd_retention(settings, settings)
+    _note_suspicious_retention(settings, settings)
     await note_dead_nodes(admin, topic)
     if wait and not dry_run:
         await await_leaders(admin, topic, timeout)
 
 
-async def alter(
+async def alter_topic(
     admin: Admin,
-    topic: TopicName,
+    topic: TopicArgument,
     set_: Annotated[
         list[str] | None,
         typer.Option(
@@ -135,18 +140,18 @@ async def alter(
             "--unset",
             metavar="KEY",
             help="Reset a setting to its default; may be repeated.",
-            autocompletion=complete_keys,
+            autocompletion=complete_setting_keys,
         ),
     ] = None,
     replication_factor: Annotated[
         int | None,
         replicas_option("Replicas per partition, 1 to 7. The data is copied to new replicas."),
     ] = None,
-    wait: Wait = True,
-    timeout: Timeout = None,
-    yes: Yes = False,
-    dry_run: DryRun = False,
-    output: OutputOption = Output.TABLE,
+    wait: WaitFlag = True,
+    timeout: TimeoutOption = None,
+    yes: YesFlag = False,
+    dry_run: DryRunFlag = False,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Change a topic's settings or replication factor.
 
@@ -154,7 +159,7 @@ async def alter(
     each partition has that many replicas. Clients are not interrupted. The command asks for
     confirmation only if retention would begin to delete the keys of a compacted topic.
     """
-    changes = parse_pairs(set_ or [], TOPIC_SETTINGS)
+    changes = parse_setting_pairs(set_ or [], TOPIC_SETTINGS)
     has_settings = bool(changes or unset)
     if not has_settings and replication_factor is None:
         raise CommandFailed(
@@ -166,7 +171,10 @@ async def alter(
     content: dict[str, Any] = {"topic": topic}
     if replication_factor is not None:  # Validate this before changing any setting.
         await admin.set_replication_factor(topic, replication_factor, validate_only=True)
-    if POLICY in (*changes, *(unset or ())) and await policy_of(admin, topic) == "compact":
+    if (
+        CLEANUP_POLICY in (*changes, *(unset or ()))
+        and await fetch_cleanup_policy(admin, topic) == "compact"
+    ):
         wanted_config = await admin.alter_topic(
             topic, config=changes, unset=unset or [], validate_only=True
         )
@@ -175,8 +183,11 @@ async def alter(
         config = await admin.alter_topic(
             topic, config=changes, unset=unset or [], validate_only=dry_run
         )
-        _note_odd_retention(changes, config)
-        values = [f"{key} = {readable(TOPIC_SETTINGS, key, config[key])}" for key in sorted(config)]
+        _note_suspicious_retention(changes, config)
+        values = [
+            f"{key} = {format_for_display(TOPIC_SETTINGS, key, config[key])}"
+            for key in sorted(config)
+        ]
         differs = "would differ" if dry_run else "differs"
         lines += [
             f"{topic} {differs} from the defaults in:",
@@ -189,18 +200,18 @@ async def alter(
         )
         waited = wait and not dry_run
         if waited:
-            await arrived(admin, wanted, timeout)
+            await wait_for_moves(admin, wanted, timeout)
         verb = "has" if waited else "would have" if dry_run else "is about to have"
-        lines.append(f"{topic} {verb} {counted(replication_factor, 'replica')}")
+        lines.append(f"{topic} {verb} {format_count(replication_factor, 'replica')}")
         content["replication_factor"] = replication_factor
-        content["assignments"] = to_json(wanted)
-    say("\n".join(lines), {**content, "dry_run": dry_run}, output)
+        content["assignments"] = assignments_to_json(wanted)
+    print_result("\n".join(lines), {**content, "dry_run": dry_run}, output)
 
 
 async def add_partitions(
     admin: Admin,
-    target: Target,
-    topic: TopicName,
+    target: TargetCluster,
+    topic: TopicArgument,
     partitions: Annotated[
         int,
         number_argument(
@@ -210,30 +221,30 @@ async def add_partitions(
             "10,000.",
         ),
     ],
-    wait: LeadersWait = True,
-    timeout: LeadersTimeout = LEADERS_TIMEOUT_S,
-    yes: Yes = False,
-    dry_run: DryRun = False,
-    output: OutputOption = Output.TABLE,
+    wait: LeadersWaitFlag = True,
+    timeout: LeadersTimeoutOption = LEADERS_TIMEOUT_S,
+    yes: YesFlag = False,
+    dry_run: DryRunFlag = False,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Add partitions to a topic.
 
     Partitions cannot be removed again. New records with a given key may go to a different partition
     than its earlier records.
     """
-    number = counted(partitions, "partition")
+    number = format_count(partitions, "partition")
     await confirm(
         f"give {topic} at {target.bootstrap} {number}? Keys will map to other partitions.",
         yes=yes or dry_run,
     )
     extended = await admin.add_partitions(topic, partitions, validate_only=dry_run)
-    say(
+    print_result(
         f"{topic} {'would have' if dry_run else 'has'} {number}",
         {"topic": topic, "partitions": partitions, "dry_run": dry_run},
         output,
     )
-    if "compact" in await policy_of(admin, topic):
-        note(
+    if "compact" in await fetch_cleanup_policy(admin, topic):
+        print_note(
             f"{topic} is compacted, and compaction works within a partition: a key that maps to"
             " another partition keeps its last record in the former one, even if it is deleted"
         )
@@ -242,18 +253,18 @@ async def add_partitions(
         await await_leaders(admin, extended, timeout)
 
 
-async def delete(
+async def delete_topics(
     admin: Admin,
-    target: Target,
+    target: TargetCluster,
     topics: Annotated[
         list[str],
         typer.Argument(
             metavar="TOPIC...", help="The topics to delete.", autocompletion=complete_topics
         ),
     ],
-    yes: Yes = False,
-    dry_run: DryRun = False,
-    output: OutputOption = Output.TABLE,
+    yes: YesFlag = False,
+    dry_run: DryRunFlag = False,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Delete topics and their data.
 
@@ -272,18 +283,18 @@ async def delete(
         for row, partitions in zip(rows, counts, strict=True):
             row["partitions"] = partitions
         lines = [
-            f"would delete {row['topic']}: {counted(row['partitions'], 'partition')}"
+            f"would delete {row['topic']}: {format_count(row['partitions'], 'partition')}"
             for row in rows
         ]
     else:
-        await _delete(admin, names)
+        await _delete_in_turn(admin, names)
         lines = [f"deleted {name}" for name in names]
     # For a single topic, the JSON also has its fields at the top level.
     only = rows[0] if len(rows) == 1 else {}
-    say("\n".join(lines), {**only, "topics": rows, "dry_run": dry_run}, output)
+    print_result("\n".join(lines), {**only, "topics": rows, "dry_run": dry_run}, output)
 
 
-async def _delete(admin: Admin, names: list[str]) -> None:
+async def _delete_in_turn(admin: Admin, names: list[str]) -> None:
     """Delete the topics in turn. Raises ClientError, or CommandFailed after a partial success."""
     from streamlog.client import ClientError
 
@@ -297,7 +308,9 @@ async def _delete(admin: Admin, names: list[str]) -> None:
             raise CommandFailed(f"{error}; already deleted: {done}") from error
 
 
-def parse_pairs(pairs: Sequence[str], settings: Mapping[str, Setting[Any]]) -> dict[str, str]:
+def parse_setting_pairs(
+    pairs: Sequence[str], settings: Mapping[str, Setting[Any]]
+) -> dict[str, str]:
     """Parse KEY=VALUE pairs, and convert values with units to plain numbers.
 
     Unknown keys are passed on, because the cluster may be newer. Raises CommandFailed.
@@ -310,7 +323,7 @@ def parse_pairs(pairs: Sequence[str], settings: Mapping[str, Setting[Any]]) -> d
         if key in parsed:
             raise CommandFailed(f"{key} is given twice", EXIT_USAGE)
         setting = settings.get(key)
-        if value == _KAFKAS_UNLIMITED and isinstance(setting, IntegerSetting):
+        if value == _KAFKA_UNLIMITED_VALUE and isinstance(setting, IntegerSetting):
             value = value if setting.unlimited is None else str(setting.unlimited)
         try:
             parsed[key] = value if setting is None else setting.format(setting.parse(value))
@@ -319,7 +332,7 @@ def parse_pairs(pairs: Sequence[str], settings: Mapping[str, Setting[Any]]) -> d
     return parsed
 
 
-async def policy_of(admin: Admin, topic: str) -> str:
+async def fetch_cleanup_policy(admin: Admin, topic: str) -> str:
     """Return the topic's cleanup policy, or "" if the user may change it but not see it."""
     from streamlog.client import PermissionDenied
 
@@ -327,36 +340,36 @@ async def policy_of(admin: Admin, topic: str) -> str:
         config = (await admin.describe_topic(topic)).config
     except PermissionDenied:
         return ""
-    return next((each.value for each in config if each.key == POLICY), "delete")
+    return next((each.value for each in config if each.key == CLEANUP_POLICY), "delete")
 
 
 async def _confirm_retention(topic: str, overrides: Mapping[str, str], *, yes: bool) -> None:
     """Ask for confirmation if the new `overrides` would let retention delete from a compacted topic."""
     config = TopicConfig.from_stored(overrides)
     limits = [
-        f"{key} = {readable(TOPIC_SETTINGS, key, config.value_text(key))}"
+        f"{key} = {format_for_display(TOPIC_SETTINGS, key, config.value_text(key))}"
         for key in ("retention.ms", "retention.bytes")
-        if config.deletes and config.value_text(key) != str(UNLIMITED)
+        if config.has_delete_policy and config.value_text(key) != str(UNLIMITED)
     ]
     if limits:
         beyond = " or ".join(limits)
-        note(f"with this policy, even the latest record of a key is deleted beyond {beyond}")
+        print_note(f"with this policy, even the latest record of a key is deleted beyond {beyond}")
         await confirm(f"let retention delete the records of {topic}?", yes=yes)
 
 
-def _note_odd_retention(settings: Mapping[str, str], overrides: Mapping[str, str]) -> None:
+def _note_suspicious_retention(settings: Mapping[str, str], overrides: Mapping[str, str]) -> None:
     """Print a note if a new retention setting is probably a mistake.
 
     It is a mistake if it has no effect on a topic with these `overrides`, or if it is so small that
     its unit was probably forgotten.
     """
-    if overrides.get(POLICY) == "compact":
+    if overrides.get(CLEANUP_POLICY) == "compact":
         if any(key.startswith("retention.") for key in settings):
-            note(NO_RETENTION)
+            print_note(NO_RETENTION_NOTE)
         return
     for key, unit, example in (("retention.ms", "ms", "d"), ("retention.bytes", "bytes", "GiB")):
         if re.fullmatch("[1-9][0-9]{0,2}", text := settings.get(key, "")):
-            note(
+            print_note(
                 f"{key}={text} means {text} {unit}, so records will be deleted almost at once;"
                 f" for more, add a unit, as in {key}={text}{example}"
             )

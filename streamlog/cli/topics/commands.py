@@ -2,68 +2,68 @@
 
 from __future__ import annotations
 
-from streamlog.cli.command import Command, Group
+from streamlog.cli.command import CliCommand, CommandGroup
 from streamlog.cli.topics import change, describe
 from streamlog.cli.topics.erase import check_erasure, erase
-from streamlog.cli.topics.trim import trim
+from streamlog.cli.topics.trim import trim_topic
 
-TOPIC = Group(
+TOPIC = CommandGroup(
     "topic",
     "Create, inspect, change and delete topics.",
-    Command(
+    CliCommand(
         "create",
-        change.create,
+        change.create_topic,
         "streamlog topic create orders --partitions 6",
         "streamlog topic create audit -p 3 -r 3 -c retention.ms=unlimited -c segment.bytes=64MiB",
     ),
-    Command(
+    CliCommand(
         "list",
         describe.list_topics,
         "streamlog topic list",
         "streamlog topic list --size",
         "streamlog topic list -o json",
     ),
-    Command(
+    CliCommand(
         "describe",
-        describe.describe,
+        describe.describe_topic,
         "streamlog topic describe orders",
         "streamlog topic describe orders -o json",
     ),
-    Command(
+    CliCommand(
         "alter",
-        change.alter,
+        change.alter_topic,
         "streamlog topic alter orders --set retention.ms=30d --set segment.bytes=64MiB",
         "streamlog topic alter orders --unset retention.ms --dry-run",
         "streamlog topic alter orders --replication-factor 3",
     ),
-    Command(
+    CliCommand(
         "add-partitions",
         change.add_partitions,
         "streamlog topic add-partitions orders 12 --dry-run",
         "streamlog topic add-partitions orders 12 --yes",
     ),
-    Command(
+    CliCommand(
         "delete",
-        change.delete,
+        change.delete_topics,
         "streamlog topic delete orders --dry-run",
         "streamlog topic delete orders returns --yes",
     ),
-    Command(
+    CliCommand(
         "trim",
-        trim,
+        trim_topic,
         "streamlog topic trim orders --before -7d --dry-run",
         "streamlog topic trim orders --before 2026-01-31T00:00Z --yes",
         "streamlog topic trim orders --before 120000 --partition 0 --yes",
         "streamlog topic trim orders --before end --yes",
     ),
-    Command(
+    CliCommand(
         "erase",
         erase,
         "streamlog topic erase orders --key customer-4711 --dry-run",
         "streamlog topic erase orders --key customer-4711 --key customer-815",
         "streamlog topic erase orders --keys-from keys.txt --key-encoding hex --yes -o json",
     ),
-    Command(
+    CliCommand(
         "check-erasure",
         check_erasure,
         "streamlog topic check-erasure orders RECEIPT",
@@ -71,9 +71,9 @@ TOPIC = Group(
     ),
 )
 
-OFFSETS = Command(
+OFFSETS = CliCommand(
     "offsets",
-    describe.offsets,
+    describe.show_offsets,
     "streamlog offsets orders",
     "streamlog offsets orders --at 2026-01-31T00:00Z",
     "streamlog offsets orders --at -1h -o json",

@@ -7,42 +7,54 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 
-from streamlog.cli.completion import TopicName
+from streamlog.cli.completion import TopicArgument
 from streamlog.cli.operators.cluster import partition_row
-from streamlog.cli.operators.replicas import answer_of, replicas_of, size_of
+from streamlog.cli.operators.replicas import fetch_replicas, result_or_none, total_size_bytes
 from streamlog.cli.output import (
     Cell,
-    Output,
+    OutputFormat,
     OutputOption,
-    counted,
     echo,
-    note,
-    say,
-    show,
-    size_text,
-    table,
+    format_count,
+    format_size,
+    format_table,
+    print_note,
+    print_result,
+    print_rows,
 )
-from streamlog.cli.places import bounds_of
+from streamlog.cli.places import fetch_log_bounds
 from streamlog.cli.records.positions import parse_time
-from streamlog.cli.topics.change import NO_RETENTION
-from streamlog.cli.transactions.holds import find_holds, holds_field
-from streamlog.model.places import TIMES
-from streamlog.model.settings.setting import readable
-from streamlog.model.settings.topic import POLICY, TOPIC_SETTINGS
-from streamlog.model.text import records_text
-from streamlog.tools.doctor.cleaning import holders_of, is_held, remarks, state_of
-from streamlog.tools.doctor.replicas import by_partition, counts_records, in_sync, remote_size_of
+from streamlog.cli.topics.change import NO_RETENTION_NOTE
+from streamlog.cli.transactions.holds import blocking_transactions_field, find_blocking_transactions
+from streamlog.model.position_specs import TIME_FORMS_HELP
+from streamlog.model.settings.setting import format_for_display
+from streamlog.model.settings.topic import CLEANUP_POLICY, TOPIC_SETTINGS
+from streamlog.model.text import format_record_count
+from streamlog.tools.doctor.cleaning import (
+    cleaning_remarks,
+    cleaning_state,
+    is_postponed_by_queue,
+    queues_holding_retention,
+)
+from streamlog.tools.doctor.replicas import (
+    group_by_partition,
+    has_exact_record_counts,
+    in_sync_node_ids,
+    remote_size_of,
+)
 
 if TYPE_CHECKING:
     from streamlog.client import Admin, ReplicaDescription, TopicDescription
 
-_DENSE: Final = "dense offsets: yes (they begin at 0, and only records take offsets)"
-_HOLES: Final = "\nThe counts are upper bounds, because removed records leave holes in the offsets."
-_REWRITTEN: Final = (
+_DENSE_OFFSETS_TEXT: Final = "dense offsets: yes (they begin at 0, and only records take offsets)"
+_OFFSET_HOLES_TEXT: Final = (
+    "\nThe counts are upper bounds, because removed records leave holes in the offsets."
+)
+_REWRITTEN_RECORDS_TEXT: Final = (
     "\nThe counts are upper bounds, because the cleaner has rewritten records. Merging removes no"
     " record,\nbut a node cannot tell it from an erasure or an earlier compaction, which leave holes."
 )
-_NOT_DENSE: Final = "dense offsets: no (elections and trims take offsets too)"
+_NO_DENSE_OFFSETS_TEXT: Final = "dense offsets: no (elections and trims take offsets too)"
 
 
 async def list_topics(
@@ -50,12 +62,12 @@ async def list_topics(
     size: Annotated[
         bool, typer.Option("--size", help="Also show the disk usage, summed over all nodes.")
     ] = False,
-    output: OutputOption = Output.TABLE,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """List topics."""
     topics = await admin.list_topics()
     sizes: dict[str, list[int]] = {}
-    for replica in await replicas_of(admin) if size and topics else ():
+    for replica in await fetch_replicas(admin) if size and topics else ():
         sizes.setdefault(replica.topic, []).append(replica.size_bytes)
     rows = []
     for topic in topics:
@@ -70,10 +82,12 @@ async def list_topics(
             row["size_bytes"] = stored and sum(stored)
             row["largest_replica_bytes"] = stored and max(stored)
         rows.append(row)
-    show(rows, output, none="no topics; make one: streamlog topic create NAME")
+    print_rows(rows, output, none="no topics; make one: streamlog topic create NAME")
 
 
-async def describe(admin: Admin, topic: TopicName, output: OutputOption = Output.TABLE) -> None:
+async def describe_topic(
+    admin: Admin, topic: TopicArgument, output: OutputOption = OutputFormat.TABLE
+) -> None:
     """Show a topic's partitions, replicas, sizes and settings.
 
     Each setting shows whether its value is the topic's own or the default. A replica whose node
@@ -89,59 +103,65 @@ async def describe(admin: Admin, topic: TopicName, output: OutputOption = Output
     """
     from streamlog.client import PermissionDenied
 
-    described = await admin.describe_topic(topic)
-    rows = await _partition_rows(admin, described)
+    description = await admin.describe_topic(topic)
+    rows = await _partition_rows(admin, description)
     try:
-        stored = await replicas_of(admin, topic)
+        stored = await fetch_replicas(admin, topic)
     except PermissionDenied as error:
-        note(f"replicas and sizes are left out: {error.message}")
+        print_note(f"replicas and sizes are left out: {error.message}")
         stored = []
-    held = by_partition(stored)
-    is_exact = counts_records(stored)
+    replicas_by_partition = group_by_partition(stored)
+    is_exact = has_exact_record_counts(stored)
     under_replicated = 0
     for row in rows:
-        replicas = held.get((topic, row["partition"]), ())
-        ready = [node for node in in_sync(replicas) if node in row["replicas"]]
+        replicas = replicas_by_partition.get((topic, row["partition"]), ())
+        ready = [node for node in in_sync_node_ids(replicas) if node in row["replicas"]]
         under_replicated += len(ready) < len(row["replicas"])
         row["in_sync"] = ready if stored else None
-        row["size_bytes"] = size_of(replicas)
+        row["size_bytes"] = total_size_bytes(replicas)
         row["records"] = row["records_at_most"] if is_exact else None
     counts = [row["records_at_most"] for row in rows]
     records = None if None in counts else sum(counts)
-    size_bytes = size_of(stored)
+    size_bytes = total_size_bytes(stored)
     replica_rows = [_replica_row(each) for each in stored]
-    settings = _setting_rows(described)
+    settings = _setting_rows(description)
     count = "records" if is_exact else "records_at_most"
     columns = [
         count if name == "records_at_most" else name for name in rows[0] if name != "records"
     ]
-    policy = next((each.value for each in described.config if each.key == POLICY), "delete")
+    policy = next(
+        (each.value for each in description.config if each.key == CLEANUP_POLICY), "delete"
+    )
     may_be_held = not stored or any(r.transactions and r.transactions.open_count for r in stored)
-    holds = await find_holds(admin, lambda name, _: name == topic) if may_be_held else []
-    parts = ["\n".join([table(rows, columns), *(each.line for each in holds)])]
+    holds = (
+        await find_blocking_transactions(admin, lambda name, _: name == topic)
+        if may_be_held
+        else []
+    )
+    parts = ["\n".join([format_table(rows, columns), *(each.warning_line for each in holds)])]
     if stored:
         parts.append(
-            f"{table(replica_rows)}\n"
-            + ("" if records is None else f"{records_text(records, not is_exact)}, ")
-            + f"{size_text(size_bytes or 0)} on disk, all replicas together,"
-            f" {counted(under_replicated, 'partition')} under-replicated"
+            f"{format_table(replica_rows)}\n"
+            + ("" if records is None else f"{format_record_count(records, not is_exact)}, ")
+            + f"{format_size(size_bytes or 0)} on disk, all replicas together,"
+            f" {format_count(under_replicated, 'partition')} under-replicated"
         )
-    parts.append(_DENSE if described.dense_offsets else _NOT_DENSE)
-    if described.dense_offsets and stored and not is_exact:
-        parts[-1] += _HOLES if "compact" in policy else _REWRITTEN
-    queues = await answer_of(admin.list_queues()) if is_held(stored) else None
-    parts += _cleaning_text(stored, holders_of(topic, queues or ()))
+    parts.append(_DENSE_OFFSETS_TEXT if description.dense_offsets else _NO_DENSE_OFFSETS_TEXT)
+    if description.dense_offsets and stored and not is_exact:
+        parts[-1] += _OFFSET_HOLES_TEXT if "compact" in policy else _REWRITTEN_RECORDS_TEXT
+    queues = await result_or_none(admin.list_queues()) if is_postponed_by_queue(stored) else None
+    parts += _cleaning_text(stored, queues_holding_retention(topic, queues or ()))
     parts += _tier_text(stored)
-    parts.append(table(settings, ["setting", "value", "from"]))
+    parts.append(format_table(settings, ["setting", "value", "from"]))
     if policy == "compact":
-        parts.append(NO_RETENTION)
-    say(
+        parts.append(NO_RETENTION_NOTE)
+    print_result(
         "\n\n".join(parts),
         {
             "topic": topic,
-            "id": described.topic_id,
+            "id": description.topic_id,
             "size_bytes": size_bytes,
-            "dense_offsets": described.dense_offsets,
+            "dense_offsets": description.dense_offsets,
             "records": records if is_exact else None,
             "records_at_most": records,
             "under_replicated_partitions": under_replicated if stored else None,
@@ -149,7 +169,7 @@ async def describe(admin: Admin, topic: TopicName, output: OutputOption = Output
             "replicas": replica_rows,
             "cleaning": [
                 {"partition": r.partition, "node": r.node_id}
-                | {"state": state_of(r, held[topic, r.partition])}
+                | {"state": cleaning_state(r, replicas_by_partition[topic, r.partition])}
                 | asdict(r.cleaning)
                 for r in stored
                 if r.cleaning
@@ -160,7 +180,7 @@ async def describe(admin: Admin, topic: TopicName, output: OutputOption = Output
                 if r.tier
             ],
             "settings": settings,
-            **holds_field(holds),
+            **blocking_transactions_field(holds),
         },
         output,
     )
@@ -181,13 +201,13 @@ def _replica_row(replica: ReplicaDescription) -> dict[str, Any]:
 
 def _cleaning_text(replicas: list[ReplicaDescription], holders: list[str]) -> list[str]:
     """Return the table of the cleaned replicas with its remarks, or nothing if there are none."""
-    peers = by_partition(replicas)
+    peers = group_by_partition(replicas)
     cleaned = [(each, each.cleaning) for each in replicas if each.cleaning]
     rows = [
         {
             "partition": replica.partition,
             "node": replica.node_id,
-            "cleaner": state_of(replica, peers[replica.topic, replica.partition]),
+            "cleaner": cleaning_state(replica, peers[replica.topic, replica.partition]),
             "compacted_below": cleaning.compacted_offset if cleaning.compacts else None,
             "cleaned_bytes": cleaning.cleaned_bytes,
             "uncleaned_bytes": cleaning.uncleaned_bytes,
@@ -198,9 +218,9 @@ def _cleaning_text(replicas: list[ReplicaDescription], holders: list[str]) -> li
     lines = [
         f"partition {replica.partition}, node {replica.node_id}: {' '.join(found)}"
         for replica, cleaning in cleaned
-        if (found := remarks(cleaning, holders))
+        if (found := cleaning_remarks(cleaning, holders))
     ]
-    return ["\n".join([table(rows), *lines])] if rows else []
+    return ["\n".join([format_table(rows), *lines])] if rows else []
 
 
 def _tier_text(replicas: list[ReplicaDescription]) -> list[str]:
@@ -219,19 +239,19 @@ def _tier_text(replicas: list[ReplicaDescription]) -> list[str]:
         for replica, tier in tiered
     ]
     total = (
-        f"{size_text(remote_size_of(replicas) or 0)} in the object store, shared by all replicas"
+        f"{format_size(remote_size_of(replicas) or 0)} in the object store, shared by all replicas"
     )
     failures = [
         f"partition {r.partition}, node {r.node_id}: {t.failure}" for r, t in tiered if t.failure
     ]
-    return ["\n".join([table(rows), total, *failures])] if rows else []
+    return ["\n".join([format_table(rows), total, *failures])] if rows else []
 
 
 def _setting_rows(topic: TopicDescription) -> list[dict[str, Any]]:
     return [
         {
             "setting": entry.key,
-            "value": Cell(entry.value, readable(TOPIC_SETTINGS, entry.key, entry.value)),
+            "value": Cell(entry.value, format_for_display(TOPIC_SETTINGS, entry.key, entry.value)),
             "unit": TOPIC_SETTINGS[entry.key].unit if entry.key in TOPIC_SETTINGS else "",
             "from": "topic" if entry.overridden else "default",
         }
@@ -245,7 +265,7 @@ async def _partition_rows(admin: Admin, topic: TopicDescription) -> list[dict[st
 
     pairs = [(topic.name, p.partition) for p in topic.partitions if p.leader_node_id]
     try:
-        bounds = await bounds_of(admin, pairs) if pairs else {}
+        bounds = await fetch_log_bounds(admin, pairs) if pairs else {}
     except ClientError as error:
         if not error.retriable:
             raise
@@ -261,17 +281,17 @@ async def _partition_rows(admin: Admin, topic: TopicDescription) -> list[dict[st
     return rows
 
 
-async def offsets(
+async def show_offsets(
     admin: Admin,
-    topic: TopicName,
+    topic: TopicArgument,
     at: Annotated[
         str | None,
         typer.Option(
             metavar="TIME",
-            help=f"Also show the first offset at or after this time: {TIMES}.",
+            help=f"Also show the first offset at or after this time: {TIME_FORMS_HELP}.",
         ),
     ] = None,
-    output: OutputOption = Output.TABLE,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Show the start and end offset of each partition.
 
@@ -280,7 +300,7 @@ async def offsets(
     """
     moment = None if at is None else parse_time("--at", at)
     pairs = [(topic, each.partition) for each in (await admin.describe_topic(topic)).partitions]
-    bounds = await bounds_of(admin, pairs)
+    bounds = await fetch_log_bounds(admin, pairs)
     rows = {
         pair: {"partition": pair[1], "start": bounds[pair][0], "end": bounds[pair][1]}
         for pair in bounds
@@ -288,4 +308,4 @@ async def offsets(
     if moment is not None:
         for pair, at_time in (await admin.list_offsets(pairs, moment)).items():
             rows[pair]["at_time"] = at_time.offset
-    show(list(rows.values()), output, none="no partitions")
+    print_rows(list(rows.values()), output, none="no partitions")

@@ -11,30 +11,30 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from streamlog.cli.completion import TopicName
+from streamlog.cli.completion import TopicArgument
 from streamlog.cli.confirm import confirm
-from streamlog.cli.options import DryRun, Wait, Yes, timeout_option
-from streamlog.cli.output import Output, OutputOption, counted, note, say
-from streamlog.cli.progress import Progress, StatusLine
-from streamlog.cli.remote import client_of
-from streamlog.cli.target import Target
-from streamlog.cli.topics.change import policy_of
+from streamlog.cli.options import DryRunFlag, WaitFlag, YesFlag, timeout_option
+from streamlog.cli.output import OutputFormat, OutputOption, format_count, print_note, print_result
+from streamlog.cli.progress import ProgressDisplay, StatusLine
+from streamlog.cli.remote import new_command_client
+from streamlog.cli.target import TargetCluster
+from streamlog.cli.topics.change import fetch_cleanup_policy
 from streamlog.cli.topics.erase_keys import (
     KeyEncoding,
-    Place,
-    places_text,
-    quoted,
+    KeyOrigin,
+    guess_intended_keys,
+    json_quoted,
+    key_origins_text,
     read_keys,
-    tidied,
 )
 from streamlog.cli.topics.erase_text import (
-    NOT_COUNTED,
-    check_line,
-    last_records_text,
-    remaining,
+    NOT_COUNTED_TEXT,
+    check_erasure_command,
+    last_record_warning,
+    remaining_work,
     report_text,
 )
-from streamlog.model.cluster_version import COMPACTION, version_needed
+from streamlog.model.cluster_version import VERSION_WITH_COMPACTION, version_needed_message
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.erasure import reference_problem
 from streamlog.model.internal_topics import is_internal
@@ -42,15 +42,15 @@ from streamlog.model.internal_topics import is_internal
 if TYPE_CHECKING:
     from streamlog.client import Admin, ErasureReport
 
-POLL_S: Final = 0.5
-_STUCK: Final = frozenset({"away", "blocked"})
+POLL_INTERVAL_S: Final = 0.5
+_STUCK_NODE_STATES: Final = frozenset({"away", "blocked"})
 """The node states in an erasure report that last until an operator intervenes."""
-_AGAIN: Final = (
+_RETRY_ADVICE: Final = (
     "some partitions may have the order, and it is safe to run the command again with"
     " --allow-unmatched"
 )
 
-Patience = Annotated[
+ErasureTimeoutOption = Annotated[
     int | None,
     timeout_option(
         "How long to wait, even for nodes that are away. The cluster continues the erasure anyway. "
@@ -61,8 +61,8 @@ Patience = Annotated[
 
 async def erase(
     admin: Admin,
-    target: Target,
-    topic: TopicName,
+    target: TargetCluster,
+    topic: TopicArgument,
     key: Annotated[
         list[str] | None,
         typer.Option("--key", "-k", metavar="KEY", help="A key to erase; may be repeated."),
@@ -103,11 +103,11 @@ async def erase(
             "ticket. It must not contain a key.",
         ),
     ] = "",
-    dry_run: DryRun = False,
-    yes: Yes = False,
-    wait: Wait = True,
-    timeout: Patience = None,
-    output: OutputOption = Output.TABLE,
+    dry_run: DryRunFlag = False,
+    yes: YesFlag = False,
+    wait: WaitFlag = True,
+    timeout: ErasureTimeoutOption = None,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Erase all records of some keys from every replica.
 
@@ -117,29 +117,33 @@ async def erase(
     erasure is complete.
     """
     from streamlog.client import ClientError
-    from streamlog.client.operate.erasure_receipt import Receipt
+    from streamlog.client.operate.erasure_receipt import ErasureReceipt
 
     keys = read_keys(key or (), keys_from, key_encoding)
     if (problem := reference_problem(reference, list(keys))) is not None:
         raise CommandFailed(problem, EXIT_USAGE)
     await _check_erasable(admin, topic)
-    guesses = {each: tidied(each) for each in keys} if key_encoding is KeyEncoding.TEXT else {}
-    sought = set(keys).union(*guesses.values(), map(quoted, keys))
-    found, last_keys = await _count(target, topic, sought) if count else (None, {})
+    guesses = (
+        {each: guess_intended_keys(each) for each in keys}
+        if key_encoding is KeyEncoding.TEXT
+        else {}
+    )
+    sought = set(keys).union(*guesses.values(), map(json_quoted, keys))
+    found, last_keys = await _count_records_by_key(target, topic, sought) if count else (None, {})
     records = None if found is None else sum(found[each] for each in keys)
     unmatched = None if found is None else [keys[each] for each in keys if not found[each]]
-    _note_doubts(keys, guesses, found)
-    what = f"all records of {counted(len(keys), 'key')} from {topic}"
+    _note_suspicious_keys(keys, guesses, found)
+    what = f"all records of {format_count(len(keys), 'key')} from {topic}"
     if records is not None:
-        what += f" ({counted(records, 'record')} found)"
+        what += f" ({format_count(records, 'record')} found)"
     if unmatched:
-        missed = f"no record matches {counted(len(unmatched), 'key')}: {places_text(unmatched)}"
+        missed = f"no record matches {format_count(len(unmatched), 'key')}: {key_origins_text(unmatched)}"
         if allow_unmatched:
-            note(missed)
+            print_note(missed)
     is_refused = bool(unmatched) and not allow_unmatched
     ended = None if found is None else sorted(n for n, last in last_keys.items() if last in keys)
-    if not is_refused and ended != [] and "compact" in await policy_of(admin, topic):
-        note(last_records_text(topic, ended))
+    if not is_refused and ended != [] and "compact" in await fetch_cleanup_policy(admin, topic):
+        print_note(last_record_warning(topic, ended))
     if dry_run:
         content = {
             "topic": topic,
@@ -149,7 +153,9 @@ async def erase(
             "unmatched_key_count": None if unmatched is None else len(unmatched),
             "unmatched_keys": None if unmatched is None else list(map(str, unmatched)),
         }
-        say("would erase nothing" if is_refused else f"would erase {what}", content, output)
+        print_result(
+            "would erase nothing" if is_refused else f"would erase {what}", content, output
+        )
     if is_refused:
         raise CommandFailed(
             f"nothing was erased, because {missed}; correct the input, or add --allow-unmatched to"
@@ -161,38 +167,40 @@ async def erase(
     try:
         receipt = await admin.erase_keys(topic, keys, reference=reference)
     except asyncio.CancelledError:
-        note(f"interrupted; {_AGAIN}")
+        print_note(f"interrupted; {_RETRY_ADVICE}")
         raise
     except ClientError as error:
         if error.retriable or error.indefinite:
-            note(f"the erasure was not confirmed by all partitions; {_AGAIN}")
+            print_note(f"the erasure was not confirmed by all partitions; {_RETRY_ADVICE}")
         raise
     if unmatched is not None:
-        decoded = Receipt.decode(receipt)
+        decoded = ErasureReceipt.decode(receipt)
         receipt = decoded._replace(
             records_found=records, unmatched_key_count=len(unmatched)
         ).encode()
-    note(
-        f"the erasure is ordered, and continues without this command: {check_line(topic, receipt)}"
+    print_note(
+        f"the erasure is ordered, and continues without this command: {check_erasure_command(topic, receipt)}"
     )
-    await _follow(admin, topic, receipt, timeout if wait else 0, output, unmatched)
+    await _wait_and_print_report(admin, topic, receipt, timeout if wait else 0, output, unmatched)
 
 
 async def check_erasure(
     admin: Admin,
-    topic: TopicName,
+    topic: TopicArgument,
     receipt: Annotated[
         str, typer.Argument(metavar="RECEIPT", help="The receipt that 'topic erase' printed.")
     ],
-    wait: Wait = False,
-    timeout: Patience = None,
-    output: OutputOption = Output.TABLE,
+    wait: WaitFlag = False,
+    timeout: ErasureTimeoutOption = None,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Print the report of an earlier erasure.
 
     The command asks every node, and erases nothing. It exits with code 1 unless the erasure is complete.
     """
-    await _follow(admin, topic, receipt, timeout if wait or timeout else 0, output, None)
+    await _wait_and_print_report(
+        admin, topic, receipt, timeout if wait or timeout else 0, output, None
+    )
 
 
 async def _check_erasable(admin: Admin, topic: str) -> None:
@@ -206,12 +214,12 @@ async def _check_erasable(admin: Admin, topic: str) -> None:
         version = (await admin.describe_cluster()).cluster_version
     except PermissionDenied:
         return
-    if version < COMPACTION:
-        raise CommandFailed(version_needed("erasures", COMPACTION, version))
+    if version < VERSION_WITH_COMPACTION:
+        raise CommandFailed(version_needed_message("erasures", VERSION_WITH_COMPACTION, version))
 
 
-async def _count(
-    target: Target, topic: str, keys: Collection[bytes]
+async def _count_records_by_key(
+    target: TargetCluster, topic: str, keys: Collection[bytes]
 ) -> tuple[Counter[bytes] | None, dict[int, bytes | None]]:
     """Return the number of records of each key, and the key of each partition's last record.
 
@@ -222,51 +230,55 @@ async def _count(
     found: Counter[bytes] = Counter()
     last_keys: dict[int, bytes | None] = {}
     try:
-        async with client_of(target) as client, Progress() as progress:
+        async with new_command_client(target) as client, ProgressDisplay() as progress:
             async for record in client.read(topic):
                 progress.records += 1
                 last_keys[record.partition] = record.key
                 if record.key in keys:
                     found[record.key] += 1
     except PermissionDenied as error:
-        note(f"the topic could not be read: {error.message}")
+        print_note(f"the topic could not be read: {error.message}")
         return None, {}
     except ClientError:
-        note("nothing was erased, because the topic could not be read; --no-count skips that step")
+        print_note(
+            "nothing was erased, because the topic could not be read; --no-count skips that step"
+        )
         raise
     return found, last_keys
 
 
-def _note_doubts(
-    keys: Mapping[bytes, Place], guesses: Mapping[bytes, set[bytes]], found: Counter[bytes] | None
+def _note_suspicious_keys(
+    keys: Mapping[bytes, KeyOrigin],
+    guesses: Mapping[bytes, set[bytes]],
+    found: Counter[bytes] | None,
 ) -> None:
     """Print notes on keys that seem to have stray characters from a spreadsheet, or to lack quotes."""
     extras = "quotes, surrounding spaces, invisible characters or further columns"
     if found is None:
-        note(NOT_COUNTED)
+        print_note(NOT_COUNTED_TEXT)
         if doubtful := [keys[each] for each, others in guesses.items() if others]:
-            note(f"{extras} are taken as part of the key in {places_text(doubtful)}")
+            print_note(f"{extras} are taken as part of the key in {key_origins_text(doubtful)}")
         return
     unmatched = [each for each in guesses if not found[each]]
     if doubtful := [keys[each] for each in unmatched if any(map(found.get, guesses[each]))]:
-        note(
-            f"{places_text(doubtful)} would match records without {extras}; correct them, and give"
+        print_note(
+            f"{key_origins_text(doubtful)} would match records without {extras}; correct them, and give"
             " each key its own line or its own --key"
         )
-    if doubtful := [keys[each] for each in unmatched if found[quoted(each)]]:
-        note(
-            f"{places_text(doubtful)} would match records with double quotes around the key, as"
+    if doubtful := [keys[each] for each in unmatched if found[json_quoted(each)]]:
+        print_note(
+            f"{key_origins_text(doubtful)} would match records with double quotes around the key, as"
             " JSON has them; add the quotes"
         )
 
 
-async def _follow(
+async def _wait_and_print_report(
     admin: Admin,
     topic: str,
     receipt: str,
     timeout_s: float | None,
-    output: Output,
-    unmatched: Sequence[Place] | None,
+    output: OutputFormat,
+    unmatched: Sequence[KeyOrigin] | None,
 ) -> None:
     """Poll the nodes, and print the last report. Raises CommandFailed if it is incomplete."""
     began_s = time.monotonic()
@@ -278,21 +290,21 @@ async def _follow(
                 if timeout_s is None
                 else time.monotonic() < began_s + timeout_s
             ):
-                status.show("; ".join(remaining(report)))
-                await asyncio.sleep(POLL_S)
+                status.show("; ".join(remaining_work(report)))
+                await asyncio.sleep(POLL_INTERVAL_S)
                 report = await admin.check_erasure(topic, receipt)
     finally:  # After Ctrl-C, or if the cluster stops answering, the last report is still true.
         places = None if unmatched is None else list(map(str, unmatched))
         content = {**asdict(report), "unmatched_keys": places}
-        say(report_text(report, places_text(unmatched or ())), content, output)
+        print_result(report_text(report, key_origins_text(unmatched or ())), content, output)
     if not report.complete:
-        raise CommandFailed(f"the erasure is not complete: {'; '.join(remaining(report))}")
+        raise CommandFailed(f"the erasure is not complete: {'; '.join(remaining_work(report))}")
 
 
 def _is_advancing(report: ErasureReport) -> bool:
     """Return whether a reachable node still has erasure work that it can finish without an operator."""
-    stuck = {node.node_id for node in report.nodes if node.state in _STUCK}
-    leaderless = _without_majority(report)
+    stuck = {node.node_id for node in report.nodes if node.state in _STUCK_NODE_STATES}
+    leaderless = _partitions_without_majority(report)
     replicas = [each for each in report.replicas if each.node_id not in stuck]
     # A replica without a leader cannot learn that the order is committed, and its journal waits too.
     stuck |= {each.node_id for each in replicas if each.partition in leaderless}
@@ -302,7 +314,7 @@ def _is_advancing(report: ErasureReport) -> bool:
     ) or any(node.state != "clean" and node.node_id not in stuck for node in report.nodes)
 
 
-def _without_majority(report: ErasureReport) -> set[int]:
+def _partitions_without_majority(report: ErasureReport) -> set[int]:
     """Return the partitions of which at most half of the replicas can vote."""
     states: dict[int, list[str]] = {}
     for each in report.replicas:

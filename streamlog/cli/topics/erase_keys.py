@@ -27,12 +27,12 @@ FILE_BYTES_MAX: Final = 8 * KEY_BYTES_MAX
 _SPLIT_ADVICE: Final = "split the keys, and run the command once for each part"
 _EXPORT_ADVICE: Final = "save only the keys as plain text, one per line"
 _BINARY_ADVICE: Final = "write binary keys with --key-encoding hex or base64"
-_DOCUMENT: Final = re.compile(
+_DOCUMENT_SIGNATURE: Final = re.compile(
     rb"PK\x03\x04|\xd0\xcf\x11\xe0|\x1f\x8b|%PDF-|(\xef\xbb\xbf)?\s*<(\?xml|!doctype|html)",
     re.IGNORECASE,
 )
 """The first bytes of ZIP (.xlsx, .ods, .docx), older Office, gzip, PDF, XML and HTML files."""
-_CONTROL: Final = re.compile(r"[\x00-\x08\x0b-\x1f\x7f]")
+_CONTROL_CHARACTER: Final = re.compile(r"[\x00-\x08\x0b-\x1f\x7f]")
 _FIRST_CELL: Final = re.compile(r'\s*"((?:[^"]|"")*)"|([^,;\t|]*)')
 
 
@@ -44,17 +44,17 @@ class KeyEncoding(StrEnum):
     BASE64 = "base64"
 
 
-class Place(NamedTuple):
+class KeyOrigin(NamedTuple):
     """Where the user gave a key: the number of its line or of its `--key` option, from 1."""
 
     in_file: bool
     number: int
 
     def __str__(self) -> str:
-        return places_text([self])
+        return key_origins_text([self])
 
 
-def places_text(places: Iterable[Place]) -> str:
+def key_origins_text(places: Iterable[KeyOrigin]) -> str:
     """Name all the places, as in "--key option 2, and lines 1-8, 11 of --keys-from"."""
     parts = []
     for in_file, group in groupby(sorted(places), lambda place: place.in_file):
@@ -72,7 +72,7 @@ def places_text(places: Iterable[Place]) -> str:
     return ", and ".join(parts)
 
 
-def tidied(key: bytes) -> set[bytes]:
+def guess_intended_keys(key: bytes) -> set[bytes]:
     """Return the keys that the user may have meant, if a spreadsheet or an editor altered this one.
 
     They are used only in hints. An erasure cannot be undone, so it never acts on a guess.
@@ -83,26 +83,26 @@ def tidied(key: bytes) -> set[bytes]:
     cell = _FIRST_CELL.match(text)
     assert cell is not None
     forms = text, cell[2] if cell[1] is None else cell[1].replace('""', '"')
-    return {_bare(form).encode(errors="surrogateescape") for form in forms} - {key, b""}
+    return {_strip_quotes(form).encode(errors="surrogateescape") for form in forms} - {key, b""}
 
 
-def quoted(key: bytes) -> bytes:
+def json_quoted(key: bytes) -> bytes:
     """Return the key in double quotes, as Kafka Connect and other writers of JSON keys store it."""
     return b'"%s"' % key
 
 
 def read_keys(
     options: Sequence[str], path: str | None, encoding: KeyEncoding
-) -> dict[bytes, Place]:
+) -> dict[bytes, KeyOrigin]:
     """Return the distinct keys, each with where it was first given. Raises CommandFailed."""
-    keys: dict[bytes, Place] = {}
+    keys: dict[bytes, KeyOrigin] = {}
     for number, text in enumerate(options, start=1):
-        place = Place(in_file=False, number=number)
-        keys.setdefault(_decoded(text, encoding, place), place)
-    for number, text in enumerate(() if path is None else _lines(path), start=1):
+        place = KeyOrigin(in_file=False, number=number)
+        keys.setdefault(_decode_key(text, encoding, place), place)
+    for number, text in enumerate(() if path is None else _read_key_lines(path), start=1):
         if text.strip():
-            place = Place(in_file=True, number=number)
-            keys.setdefault(_decoded(text, encoding, place), place)
+            place = KeyOrigin(in_file=True, number=number)
+            keys.setdefault(_decode_key(text, encoding, place), place)
     if not keys:
         raise CommandFailed(
             "no key was given; use --key, or --keys-from with one key per line", EXIT_USAGE
@@ -112,25 +112,25 @@ def read_keys(
     return keys
 
 
-def _lines(path: str) -> list[str]:
+def _read_key_lines(path: str) -> list[str]:
     try:
         if path == "-":
             content = read_stream(sys.stdin.buffer, bytes_max=FILE_BYTES_MAX)
         else:
             content, _ = read_bytes(Path(path), bytes_max=FILE_BYTES_MAX, pipe=True)
-        return _text_of(content).split("\n")
+        return _decode_key_file(content).split("\n")
     except OSError as error:
         raise CommandFailed(f"cannot read --keys-from -: {error.strerror}", EXIT_USAGE) from None
     except UnusableFile as error:
-        raise CommandFailed(error.about(f"--keys-from {path}"), EXIT_USAGE) from None
+        raise CommandFailed(error.message_for(f"--keys-from {path}"), EXIT_USAGE) from None
 
 
-def _text_of(content: bytes) -> str:
+def _decode_key_file(content: bytes) -> str:
     """Decode a file of keys. Raises UnusableFile if it clearly is something else."""
-    if _DOCUMENT.match(content):
+    if _DOCUMENT_SIGNATURE.match(content):
         raise UnusableFile(f"is a workbook, a document or an archive; {_EXPORT_ADVICE}")
     text = decode_text(content)
-    if found := _CONTROL.search(text):
+    if found := _CONTROL_CHARACTER.search(text):
         line = text.count("\n", 0, found.start()) + 1
         raise UnusableFile(
             f"has a control character in line {line}; {_EXPORT_ADVICE}, and {_BINARY_ADVICE}"
@@ -138,16 +138,16 @@ def _text_of(content: bytes) -> str:
     return text
 
 
-def _bare(text: str) -> str:
+def _strip_quotes(text: str) -> str:
     return text.strip().strip(QUOTES).strip()
 
 
-def _decoded(text: str, encoding: KeyEncoding, place: Place) -> bytes:
+def _decode_key(text: str, encoding: KeyEncoding, place: KeyOrigin) -> bytes:
     try:
         if encoding is KeyEncoding.HEX:
-            key = bytes.fromhex(_bare(text))
+            key = bytes.fromhex(_strip_quotes(text))
         elif encoding is KeyEncoding.BASE64:
-            key = base64.b64decode(_bare(text), validate=True)
+            key = base64.b64decode(_strip_quotes(text), validate=True)
         else:
             key = text.encode() if place.in_file else os.fsencode(text)
     except ValueError:

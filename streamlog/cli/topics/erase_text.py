@@ -8,28 +8,28 @@ from collections.abc import Sequence
 from dataclasses import asdict
 from typing import TYPE_CHECKING, Final
 
-from streamlog.cli.output import counted, table, time_text
+from streamlog.cli.output import format_count, format_table, time_text
 
 if TYPE_CHECKING:
     from streamlog.client import ErasureReport
 
-NOT_COUNTED: Final = (
+NOT_COUNTED_TEXT: Final = (
     "The records were not counted, so a misspelt key would go unnoticed. They are counted only"
     " by 'streamlog topic erase' without --no-count, and only if the user may read the topic."
 )
-_COMPLETE: Final = (
+_COMPLETE_TEXT: Final = (
     "COMPLETE means that every node (server) of the cluster has confirmed that its files no longer"
     " hold any record that this topic had under these exact keys when the erasure was ordered."
 )
-_NOT_COMPLETE: Final = (
+_NOT_COMPLETE_TEXT: Final = (
     "NOT COMPLETE means that some nodes (servers) of the cluster may still hold records of these"
     " keys."
 )
-_REPLICAS: Final = (
+_REPLICAS_EXPLANATION: Final = (
     "A topic is divided into partitions, and a replica is one node's copy of a partition. A replica"
     " is 'erased' when its files hold none of the records."
 )
-_NODES: Final = (
+_NODES_EXPLANATION: Final = (
     "A node also writes records to a recovery file, its journal. A node is 'clean' when neither its"
     " journal nor a leftover replica holds any of the records."
 )
@@ -37,47 +37,51 @@ _NODES: Final = (
 
 def report_text(report: ErasureReport, unmatched: str) -> str:
     """Return the text of the report. `unmatched` says where the keys without records were given."""
-    outcome = "COMPLETE" if report.complete else f"NOT COMPLETE ({'; '.join(remaining(report))})"
+    outcome = (
+        "COMPLETE" if report.complete else f"NOT COMPLETE ({'; '.join(remaining_work(report))})"
+    )
     if report.records_found is None:
         outcome += ", records not counted"
     elif report.records_found == 0:
         outcome += ", but NO RECORD MATCHED"
     elif report.unmatched_key_count:
         joint = "but" if report.complete else "and"
-        outcome += f", {joint} {counted(report.unmatched_key_count, 'key')} MATCHED NO RECORD"
+        outcome += f", {joint} {format_count(report.unmatched_key_count, 'key')} MATCHED NO RECORD"
     by = f" by {report.ordered_by}" if report.ordered_by else ""
-    steps = [] if report.complete else ["", "What to do:", *map(_item, _next_steps(report))]
+    steps = [] if report.complete else ["", "What to do:", *map(_bullet_item, _next_steps(report))]
     return "\n".join(
         [
-            f"Erasure of {counted(report.key_count, 'key')} from topic {report.topic}: {outcome}",
+            f"Erasure of {format_count(report.key_count, 'key')} from topic {report.topic}: {outcome}",
             *([f"Reference: {report.reference}"] if report.reference else []),
             f"Cluster: {report.cluster_id}, topic id {report.topic_id}",
             f"Ordered: {time_text(report.ordered_at_ms)}{by}",
             f"Checked: {time_text(report.checked_at_ms)}",
             "",
-            _wrapped(_counts_text(report, unmatched)),
-            _wrapped(_COMPLETE if report.complete else _NOT_COMPLETE),
+            _wrap_text(_counts_text(report, unmatched)),
+            _wrap_text(_COMPLETE_TEXT if report.complete else _NOT_COMPLETE_TEXT),
             *steps,
             "",
-            _wrapped(_REPLICAS),
-            table([asdict(each) for each in report.replicas], ["partition", "node_id", "state"]),
+            _wrap_text(_REPLICAS_EXPLANATION),
+            format_table(
+                [asdict(each) for each in report.replicas], ["partition", "node_id", "state"]
+            ),
             "",
-            _wrapped(_NODES),
-            table([asdict(each) for each in report.nodes]),
+            _wrap_text(_NODES_EXPLANATION),
+            format_table([asdict(each) for each in report.nodes]),
             "",
             "This erasure does not cover:",
-            *map(_item, report.not_covered),
+            *map(_bullet_item, report.not_covered),
             "",
-            f"To check again without erasing: {check_line(report.topic, report.receipt)}",
+            f"To check again without erasing: {check_erasure_command(report.topic, report.receipt)}",
         ]
     )
 
 
-def remaining(report: ErasureReport) -> list[str]:
+def remaining_work(report: ErasureReport) -> list[str]:
     """Describe what keeps the erasure from being complete."""
     states = Counter(each.state for each in report.replicas)
     parts = [
-        f"{counted(number, 'replica')} {state}"
+        f"{format_count(number, 'replica')} {state}"
         for state, number in states.items()
         if state != "erased"
     ]
@@ -87,24 +91,27 @@ def remaining(report: ErasureReport) -> list[str]:
     return parts
 
 
-def check_line(topic: str, receipt: str) -> str:
+def check_erasure_command(topic: str, receipt: str) -> str:
     """Return the command that checks an erasure."""
     return f"streamlog topic check-erasure {topic} {receipt}"
 
 
-def last_records_text(topic: str, partitions: Sequence[int] | None) -> str:
+def last_record_warning(topic: str, partitions: Sequence[int] | None) -> str:
     """Return a warning that the erasure removes the last record of these partitions.
 
     `partitions` is None if they are not known. The example command in the warning suits both programs
     that it names: Faust decodes each key as JSON, and Quix Streams refuses a record without the header.
     """
     if partitions is None:
-        what, where = "may remove the last record of a partition", "each partition"
+        what = "may remove the last record of a partition"
+        where = "each partition"
     elif len(partitions) == 1:
-        what, where = f"removes the last record of partition {partitions[0]}", "that partition"
+        what = f"removes the last record of partition {partitions[0]}"
+        where = "that partition"
     else:
         numbers = ", ".join(map(str, partitions))
-        what, where = f"removes the last record of partitions {numbers}", "each of them"
+        what = f"removes the last record of partitions {numbers}"
+        where = "each of them"
     return (
         f"{topic} is compacted, and the erasure {what}. A program that restores its state from the"
         " topic, such as Faust or Quix Streams, then waits until another record is produced. To"
@@ -116,15 +123,13 @@ def last_records_text(topic: str, partitions: Sequence[int] | None) -> str:
 
 def _counts_text(report: ErasureReport, unmatched: str) -> str:
     if report.records_found is None:
-        return NOT_COUNTED
-    text = (
-        f"Before the erasure, the topic had {counted(report.records_found, 'record')} of the keys."
-    )
+        return NOT_COUNTED_TEXT
+    text = f"Before the erasure, the topic had {format_count(report.records_found, 'record')} of the keys."
     if not report.unmatched_key_count:
         return f"{text} Every key had at least one."
     places = f" ({unmatched})" if unmatched else ""
     return (
-        f"{text} {counted(report.unmatched_key_count, 'key')} had none{places}. If such a key was"
+        f"{text} {format_count(report.unmatched_key_count, 'key')} had none{places}. If such a key was"
         " misspelt, the records of the intended key are still there."
     )
 
@@ -158,9 +163,9 @@ def _next_steps(report: ErasureReport) -> list[str]:
     return [*steps, f"{first} check again with the command at the end of this report."]
 
 
-def _item(text: str) -> str:
-    return _wrapped(f"- {text}", indent="  ")
+def _bullet_item(text: str) -> str:
+    return _wrap_text(f"- {text}", indent="  ")
 
 
-def _wrapped(text: str, indent: str = "") -> str:
+def _wrap_text(text: str, indent: str = "") -> str:
     return textwrap.fill(text, 100, subsequent_indent=indent, break_on_hyphens=False)

@@ -6,26 +6,26 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from streamlog.cli.operators.waiting import wait_until
+from streamlog.cli.operators.waiting import poll_until_done
 from streamlog.cli.options import timeout_option
-from streamlog.cli.output import counted, note
+from streamlog.cli.output import format_count, print_note
 
 if TYPE_CHECKING:
     from streamlog.client import Admin, TopicDescription
 
 LEADERS_TIMEOUT_S: Final = 30
-AFTERWARDS: Final = (
+TIMEOUT_ADVICE: Final = (
     "the partitions were created, and will get leaders when a majority of their nodes is "
     "running; see 'streamlog cluster status'"
 )
 
-LeadersWait = Annotated[
+LeadersWaitFlag = Annotated[
     bool,
     typer.Option(
         "--wait/--no-wait", help="Wait until every partition has a leader, or return at once."
     ),
 ]
-LeadersTimeout = Annotated[
+LeadersTimeoutOption = Annotated[
     int, timeout_option("How long to wait for leaders before exiting with code 1.")
 ]
 
@@ -41,8 +41,8 @@ async def note_dead_nodes(admin: Admin, topic: TopicDescription) -> None:
     touched = [p for p in topic.partitions if dead.intersection(p.replica_node_ids)]
     if touched:
         holders = sorted({node for p in touched for node in p.replica_node_ids} & dead)
-        note(
-            f"{len(touched)} of {counted(len(topic.partitions), 'partition')} lack "
+        print_note(
+            f"{len(touched)} of {format_count(len(topic.partitions), 'partition')} lack "
             "a live replica for now and tolerate fewer failures, because too few nodes "
             f"are up (down: {', '.join(map(str, holders))}); those nodes get their copies "
             "when they return"
@@ -53,16 +53,16 @@ async def await_leaders(admin: Admin, topic: TopicDescription, timeout_s: int) -
     """Wait until every partition has a leader. Raises CommandFailed or ClientError."""
     from streamlog.client import PermissionDenied
 
-    async def look() -> str | None:
+    async def poll_leaderless() -> str | None:
         seen = (await admin.describe_topic(topic.name)).partitions
         led = sum(partition.leader_node_id != 0 for partition in seen)
         # A node that is asked may not know of the newest partitions yet.
         missing = len(topic.partitions) - led
         if missing <= 0:
             return None
-        return f"{missing} of {counted(len(topic.partitions), 'partition')} without a leader"
+        return f"{missing} of {format_count(len(topic.partitions), 'partition')} without a leader"
 
     try:
-        await wait_until(look, timeout_s=timeout_s, afterwards=AFTERWARDS)
+        await poll_until_done(poll_leaderless, timeout_s=timeout_s, afterwards=TIMEOUT_ADVICE)
     except PermissionDenied as error:
-        note(f"not waiting for leaders: {error.message}")
+        print_note(f"not waiting for leaders: {error.message}")

@@ -6,40 +6,50 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from streamlog.cli.completion import TopicName
+from streamlog.cli.completion import TopicArgument
 from streamlog.cli.confirm import confirm
-from streamlog.cli.operators.replicas import answer_of
-from streamlog.cli.options import DryRun, Partitions, Yes
-from streamlog.cli.output import Output, OutputOption, note, say, table
-from streamlog.cli.places import Bounds, Offsets, bounds_of, offsets_at
+from streamlog.cli.operators.replicas import result_or_none
+from streamlog.cli.options import DryRunFlag, PartitionsOption, YesFlag
+from streamlog.cli.output import OutputFormat, OutputOption, format_table, print_note, print_result
+from streamlog.cli.places import (
+    BoundsByPartition,
+    OffsetsByPartition,
+    fetch_log_bounds,
+    resolve_offsets,
+)
 from streamlog.cli.records.positions import parse_place
-from streamlog.cli.target import Target
-from streamlog.cli.topics.change import policy_of
+from streamlog.cli.target import TargetCluster
+from streamlog.cli.topics.change import fetch_cleanup_policy
 from streamlog.model.command_failure import CommandFailed
-from streamlog.model.places import PLACES, Place, TopicChoice, clipped
-from streamlog.model.text import first_of, records_text
-from streamlog.tools.doctor.replicas import counts_records
-from streamlog.tools.records.selection import pairs_of
+from streamlog.model.position_specs import (
+    POSITION_FORMS_HELP,
+    PartitionSelection,
+    PositionSpec,
+    clamp_offset,
+)
+from streamlog.model.text import format_record_count, join_first_few
+from streamlog.tools.doctor.replicas import has_exact_record_counts
+from streamlog.tools.records.selection import selected_partitions
 
 if TYPE_CHECKING:
     from streamlog.client import Admin
 
 
-async def trim(
+async def trim_topic(
     admin: Admin,
-    target: Target,
-    topic: TopicName,
+    target: TargetCluster,
+    topic: TopicArgument,
     before: Annotated[
         str,
         typer.Option(
             metavar="PLACE",
-            help=f"Delete the records before this position: {PLACES}.",
+            help=f"Delete the records before this position: {POSITION_FORMS_HELP}.",
         ),
     ],
-    partitions: Partitions = None,
-    dry_run: DryRun = False,
-    yes: Yes = False,
-    output: OutputOption = Output.TABLE,
+    partitions: PartitionsOption = None,
+    dry_run: DryRunFlag = False,
+    yes: YesFlag = False,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Delete the oldest records of a topic.
 
@@ -49,38 +59,40 @@ async def trim(
     The amount is an upper bound if the offsets may have gaps, as in a compacted topic.
     """
     place = parse_place("--before", before)
-    chosen = TopicChoice(topic, tuple(dict.fromkeys(partitions or ())) or None)
-    bounds = await bounds_of(admin, await pairs_of(admin, [chosen]))
-    starts = await new_starts(admin, target, bounds, place)
+    chosen = PartitionSelection(topic, tuple(dict.fromkeys(partitions or ())) or None)
+    bounds = await fetch_log_bounds(admin, await selected_partitions(admin, [chosen]))
+    starts = await resolve_new_start_offsets(admin, target, bounds, place)
     doomed = {pair: start for pair, start in starts.items() if start > bounds[pair][0]}
-    if doomed and "compact" in await policy_of(admin, topic):
-        note(f"{topic} is compacted, so a trim also deletes the latest records of keys")
+    if doomed and "compact" in await fetch_cleanup_policy(admin, topic):
+        print_note(f"{topic} is compacted, so a trim also deletes the latest records of keys")
     # Ask before the trim, which may delete the only records that have holes between them.
-    replicas = await answer_of(admin.describe_replicas(topic)) if doomed else None
-    is_bound = not counts_records(replicas or ())
+    replicas = await result_or_none(admin.describe_replicas(topic)) if doomed else None
+    is_bound = not has_exact_record_counts(replicas or ())
     if doomed and not dry_run:
-        rows, offsets = _rows(bounds, doomed)
+        rows, offsets = _rows_and_total(bounds, doomed)
         if not yes:
-            typer.echo(table(rows), err=True)
+            typer.echo(format_table(rows), err=True)
         await confirm(
-            f"permanently delete {records_text(offsets, is_bound)} of {topic} at "
+            f"permanently delete {format_record_count(offsets, is_bound)} of {topic} at "
             f"{target.bootstrap}?",
             yes=yes,
         )
         for pair, start in (await admin.trim(doomed)).items():
             starts[pair] = start
-    rows, offsets = _rows(bounds, starts)
-    summary = f"{'would delete' if dry_run else 'deleted'} {records_text(offsets, is_bound)}"
+    rows, offsets = _rows_and_total(bounds, starts)
+    summary = f"{'would delete' if dry_run else 'deleted'} {format_record_count(offsets, is_bound)}"
     if not offsets:
         summary = "nothing is before that"
-    say(
-        f"{table(rows)}\n{summary}",
+    print_result(
+        f"{format_table(rows)}\n{summary}",
         {"topic": topic, "dry_run": dry_run, "let_go": offsets, "partitions": rows},
         output,
     )
 
 
-def _rows(bounds: Bounds, starts: Offsets) -> tuple[list[dict[str, Any]], int]:
+def _rows_and_total(
+    bounds: BoundsByPartition, starts: OffsetsByPartition
+) -> tuple[list[dict[str, Any]], int]:
     """Return one row per partition, and the total number of deleted offsets."""
     rows = []
     for pair, new_start in starts.items():
@@ -98,13 +110,15 @@ def _rows(bounds: Bounds, starts: Offsets) -> tuple[list[dict[str, Any]], int]:
     return rows, sum(row["let_go"] for row in rows)
 
 
-async def new_starts(admin: Admin, target: Target, bounds: Bounds, place: Place) -> Offsets:
+async def resolve_new_start_offsets(
+    admin: Admin, target: TargetCluster, bounds: BoundsByPartition, place: PositionSpec
+) -> OffsetsByPartition:
     """Return the new start offset of each partition. Raises CommandFailed or ClientError.
 
     An offset beyond the end of a partition is refused, because it is probably a mistake. The
     position `end` deletes everything.
     """
-    wanted = await offsets_at(admin, target, place, bounds)
+    wanted = await resolve_offsets(admin, target, place, bounds)
     beyond = [
         f"{topic}/{partition} has {start} to {end}"
         for (topic, partition), (start, end) in bounds.items()
@@ -112,7 +126,7 @@ async def new_starts(admin: Admin, target: Target, bounds: Bounds, place: Place)
     ]
     if beyond:
         raise CommandFailed(
-            f"offset {place.number} is out of range: {first_of(beyond)}; use --before end "
+            f"offset {place.number} is out of range: {join_first_few(beyond)}; use --before end "
             "to delete everything, or --partition to select partitions"
         )
-    return {pair: clipped(offset, bounds[pair]) for pair, offset in wanted.items()}
+    return {pair: clamp_offset(offset, bounds[pair]) for pair, offset in wanted.items()}

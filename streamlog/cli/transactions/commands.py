@@ -8,13 +8,22 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 
-from streamlog.cli.command import Command, Group
+from streamlog.cli.command import CliCommand, CommandGroup
 from streamlog.cli.confirm import confirm
-from streamlog.cli.operators.waiting import advised
-from streamlog.cli.options import DryRun, Yes
-from streamlog.cli.output import Cell, Output, OutputOption, counted, note, say, show, table
-from streamlog.cli.target import Target
-from streamlog.model.text import duration_text
+from streamlog.cli.operators.waiting import with_error_advice
+from streamlog.cli.options import DryRunFlag, YesFlag
+from streamlog.cli.output import (
+    Cell,
+    OutputFormat,
+    OutputOption,
+    format_count,
+    format_table,
+    print_note,
+    print_result,
+    print_rows,
+)
+from streamlog.cli.target import TargetCluster
+from streamlog.model.text import format_duration
 
 if TYPE_CHECKING:
     from streamlog.client import (
@@ -25,8 +34,8 @@ if TYPE_CHECKING:
         TransactionMember,
     )
 
-TransactionalId = Annotated[str, typer.Argument(metavar="ID", help="The transactional id.")]
-_SEE_LIST: Final = "'streamlog transaction list --all' shows the transactional ids"
+TransactionalIdArgument = Annotated[str, typer.Argument(metavar="ID", help="The transactional id.")]
+_UNKNOWN_ID_ADVICE: Final = "'streamlog transaction list --all' shows the transactional ids"
 _COLUMNS: Final = (
     "transactional_id",
     "state",
@@ -43,7 +52,7 @@ async def list_transactions(
     everything: Annotated[
         bool, typer.Option("--all", help="Also list the ids that have no open transaction.")
     ] = False,
-    output: OutputOption = Output.TABLE,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """List the open transactions, oldest first.
 
@@ -52,39 +61,43 @@ async def list_transactions(
     recovery, and never times out.
     """
     found = await admin.list_transactions(include_idle=everything)
-    rows = [_row(each) for each in sorted(found, key=lambda each: -each.open_ms)]
+    rows = [_transaction_row(each) for each in sorted(found, key=lambda each: -each.open_ms)]
     none = "there are no transactional ids" if everything else "no transaction is open"
-    show(rows, output, none=none, columns=_COLUMNS)
+    print_rows(rows, output, none=none, columns=_COLUMNS)
 
 
-async def describe(
-    admin: Admin, transactional_id: TransactionalId, output: OutputOption = Output.TABLE
+async def describe_transaction(
+    admin: Admin,
+    transactional_id: TransactionalIdArgument,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Show a transaction with its partitions and groups.
 
     Committed readers of a partition get no further than the transaction's first offset there. The
     offsets that it has staged in a consumer group count only once it commits.
     """
-    with advised(UNKNOWN_TRANSACTIONAL_ID=_SEE_LIST):
+    with with_error_advice(UNKNOWN_TRANSACTIONAL_ID=_UNKNOWN_ID_ADVICE):
         found = await admin.describe_transaction(transactional_id)
-    _note_unchecked(found)
-    parts = [table([_row(found.transaction)], (*_COLUMNS, "producer_id", "serial"))]
+    _note_unchecked_partitions(found)
+    parts = [
+        format_table([_transaction_row(found.transaction)], (*_COLUMNS, "producer_id", "serial"))
+    ]
     if found.members:
-        parts.append(table(list(map(_member_row, found.members))))
-    say("\n\n".join(parts), _content(found), output)
+        parts.append(format_table(list(map(_member_row, found.members))))
+    print_result("\n\n".join(parts), _transaction_json(found), output)
 
 
-async def abort(
+async def abort_transaction(
     admin: Admin,
-    target: Target,
-    transactional_id: TransactionalId,
+    target: TargetCluster,
+    transactional_id: TransactionalIdArgument,
     lost_only: Annotated[
         bool,
         typer.Option("--lost", help="End only lost transactions, and spare a healthy running one."),
     ] = False,
-    dry_run: DryRun = False,
-    yes: Yes = False,
-    output: OutputOption = Output.TABLE,
+    dry_run: DryRunFlag = False,
+    yes: YesFlag = False,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Abort a transaction, so that its readers can continue.
 
@@ -95,22 +108,22 @@ async def abort(
     other partitions. If its coordinator still knows that, the commit is completed. Otherwise the rest
     is aborted, and you must check the application's data.
     """
-    with advised(UNKNOWN_TRANSACTIONAL_ID=_SEE_LIST):
+    with with_error_advice(UNKNOWN_TRANSACTIONAL_ID=_UNKNOWN_ID_ADVICE):
         result = await admin.abort_transaction(
             transactional_id, lost_only=lost_only, validate_only=True
         )
-        if (steps := _steps(result, done=False)) and not dry_run:
+        if (steps := _abort_clauses(result, done=False)) and not dry_run:
             await confirm(f"{' and '.join(steps)} at {target.bootstrap}?", yes=yes)
             result = await admin.abort_transaction(
                 transactional_id,
                 serial=result.before.transaction.serial if result.aborted else None,
                 lost_only=not result.aborted,
             )
-            steps = _steps(result, done=True)
-    _note_unchecked(result.before)
+            steps = _abort_clauses(result, done=True)
+    _note_unchecked_partitions(result.before)
     lost = [each for each in result.before.members if each.lost]
     if any(not each.commits for each in lost):
-        note(
+        print_note(
             "a lost transaction may have been committed elsewhere, so check the application's data"
         )
     text = f"{'would ' if dry_run else ''}{' and '.join(steps)}"
@@ -123,48 +136,50 @@ async def abort(
         "lost": list(map(asdict, lost)),
         "dry_run": dry_run,
     }
-    say(text, content, output)
+    print_result(text, content, output)
 
 
-def _steps(result: TransactionAbort, *, done: bool) -> list[str]:
+def _abort_clauses(result: TransactionAbort, *, done: bool) -> list[str]:
     """Return one phrase for each action of an abort, in the past tense if `done` is set."""
-    before, steps = result.before, []
-    name, aborts = before.transaction.transactional_id, "aborted" if done else "abort"
+    before = result.before
+    steps = []
+    name = before.transaction.transactional_id
+    aborts = "aborted" if done else "abort"
     if result.aborted:
         running = before.transaction
-        places = _places(running.partition_count, running.group_count)
-        age = duration_text(running.open_ms)
+        places = _participant_counts_text(running.partition_count, running.group_count)
+        age = format_duration(running.open_ms)
         steps.append(
             f"{aborts} the transaction of {name} (open for {age}{f' in {places}' if places else ''})"
         )
     for commits, verb in ((False, aborts), (True, "committed" if done else "commit")):
         if lost := [each for each in before.members if each.lost and each.commits == commits]:
-            steps.append(f"{verb} the lost transaction of {name} in {_named_places(lost)}")
+            steps.append(f"{verb} the lost transaction of {name} in {_participants_text(lost)}")
     return steps
 
 
-def _named_places(members: Sequence[TransactionMember]) -> str:
+def _participants_text(members: Sequence[TransactionMember]) -> str:
     partitions = sum(bool(each.topic) for each in members)
     groups = sum(bool(each.group) for each in members)
     if hidden := len(members) - partitions - groups:
-        return counted(partitions + groups + hidden, "place")
-    return _places(partitions, groups)
+        return format_count(partitions + groups + hidden, "place")
+    return _participant_counts_text(partitions, groups)
 
 
-def _places(partitions: int, groups: int) -> str:
+def _participant_counts_text(partitions: int, groups: int) -> str:
     counts = ((partitions, "partition"), (groups, "consumer group"))
-    return " and ".join(counted(count, noun) for count, noun in counts if count)
+    return " and ".join(format_count(count, noun) for count, noun in counts if count)
 
 
-def _note_unchecked(found: TransactionDescription) -> None:
+def _note_unchecked_partitions(found: TransactionDescription) -> None:
     if count := found.unchecked_partition_count:
-        note(
-            f"{counted(count, 'partition')} could not be searched for lost transactions, for lack of"
+        print_note(
+            f"{format_count(count, 'partition')} could not be searched for lost transactions, for lack of"
             " a leader; 'streamlog doctor' says why"
         )
 
 
-def _row(each: TransactionListing) -> dict[str, Any]:
+def _transaction_row(each: TransactionListing) -> dict[str, Any]:
     row = asdict(each)
     return row | {key: Cell(row[key], None) for key in _COLUMNS if not row[key]}
 
@@ -179,31 +194,31 @@ def _member_row(each: TransactionMember) -> dict[str, Any]:
     }
 
 
-def _content(found: TransactionDescription) -> dict[str, Any]:
+def _transaction_json(found: TransactionDescription) -> dict[str, Any]:
     return asdict(found.transaction) | {
         "members": list(map(asdict, found.members)),
         "unchecked_partition_count": found.unchecked_partition_count,
     }
 
 
-TRANSACTION = Group(
+TRANSACTION = CommandGroup(
     "transaction",
     "Inspect and abort transactions.",
-    Command(
+    CliCommand(
         "list",
         list_transactions,
         "streamlog transaction list",
         "streamlog transaction list --all -o json",
     ),
-    Command(
+    CliCommand(
         "describe",
-        describe,
+        describe_transaction,
         "streamlog transaction describe payments-1",
         "streamlog transaction describe payments-1 -o json",
     ),
-    Command(
+    CliCommand(
         "abort",
-        abort,
+        abort_transaction,
         "streamlog transaction abort payments-1 --dry-run",
         "streamlog transaction abort payments-1 --yes",
         "streamlog transaction abort payments-1 --lost --yes",

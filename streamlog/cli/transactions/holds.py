@@ -13,20 +13,20 @@ from dataclasses import asdict, dataclass
 from typing import TYPE_CHECKING, Any, Final
 
 from streamlog.cli.escaping import printable
-from streamlog.model.text import duration_text, first_of
+from streamlog.model.text import format_duration, join_first_few
 from streamlog.tools.doctor.finding import command
-from streamlog.tools.doctor.stalls import REMARKABLE_MS
+from streamlog.tools.doctor.stalls import TRANSACTION_WAIT_SHOWN_MS
 
 if TYPE_CHECKING:
     from streamlog.client import Admin, TransactionListing, TransactionMember
 
 LOOKUP_TIMEOUT_S: Final = 1.0
-DESCRIBED_MAX: Final = 16
+TRANSACTIONS_DESCRIBED_MAX: Final = 16
 """The most transactions that one lookup describes. Each description searches the whole cluster."""
 
 
 @dataclass(frozen=True, slots=True)
-class Hold:
+class BlockingTransaction:
     """An open transaction that blocks the readers of the described topic, queue or consumer group."""
 
     transactional_id: str
@@ -37,61 +37,69 @@ class Hold:
     has_staged_offsets: bool
 
     @property
-    def line(self) -> str:
+    def warning_line(self) -> str:
         """The line that reports this transaction in the output of a `describe` command."""
         effects = []
         if self.partitions:
-            effects.append(f"holds back records of {first_of(self.partitions)}")
+            effects.append(f"holds back records of {join_first_few(self.partitions)}")
         if self.has_staged_offsets:
             effects.append("has staged offsets, which count only once it commits")
         return printable(
             f"! held: the transaction of {self.transactional_id} ({self.state}, begun"
-            f" {duration_text(self.open_ms)} ago) {' and '.join(effects)};"
+            f" {format_duration(self.open_ms)} ago) {' and '.join(effects)};"
             f" run: {command('transaction describe', self.transactional_id)}"
         )
 
 
-def holds_field(holds: Iterable[Hold]) -> dict[str, Any]:
+def blocking_transactions_field(holds: Iterable[BlockingTransaction]) -> dict[str, Any]:
     """Return the field that reports the transactions in a JSON description."""
     return {"held_by_transactions": list(map(asdict, holds))}
 
 
-async def find_holds(
-    admin: Admin, reads: Callable[[str, int], bool], group: str | None = None
-) -> list[Hold]:
+async def find_blocking_transactions(
+    admin: Admin, is_relevant: Callable[[str, int], bool], group: str | None = None
+) -> list[BlockingTransaction]:
     """Return the lost and the long-running transactions that block readers, oldest first.
 
     Args:
         admin: The connection to the cluster.
-        reads: Whether a partition, given by its topic and its number, is of interest.
+        is_relevant: Whether a partition, given by its topic and its number, is of interest.
         group: The consumer group whose staged offsets are of interest.
     """
     from streamlog.client import ClientError
 
     holds = []
 
-    async def look_at(listed: TransactionListing) -> None:
+    async def add_if_blocking(listed: TransactionListing) -> None:
         with suppress(ClientError):
-            members = await _members_of(admin, listed)
+            members = await _fetch_open_participants(admin, listed)
             partitions = [
                 f"{each.topic}/{each.partition}"
                 for each in members
-                if each.first_offset is not None and reads(each.topic, each.partition)
+                if each.first_offset is not None and is_relevant(each.topic, each.partition)
             ]
             has_staged = any(each.group == group for each in members)
             if partitions or has_staged:
                 name = listed.transactional_id
-                holds.append(Hold(name, listed.state, listed.open_ms, partitions, has_staged))
+                holds.append(
+                    BlockingTransaction(name, listed.state, listed.open_ms, partitions, has_staged)
+                )
 
     with suppress(ClientError, TimeoutError):
         async with asyncio.timeout(LOOKUP_TIMEOUT_S):
             found = sorted(await admin.list_transactions(), key=lambda each: -each.open_ms)
-            old = [each for each in found if each.state == "lost" or each.open_ms >= REMARKABLE_MS]
-            await asyncio.gather(*map(look_at, old[:DESCRIBED_MAX]))
+            old = [
+                each
+                for each in found
+                if each.state == "lost" or each.open_ms >= TRANSACTION_WAIT_SHOWN_MS
+            ]
+            await asyncio.gather(*map(add_if_blocking, old[:TRANSACTIONS_DESCRIBED_MAX]))
     return sorted(holds, key=lambda each: -each.open_ms)
 
 
-async def _members_of(admin: Admin, listed: TransactionListing) -> list[TransactionMember]:
+async def _fetch_open_participants(
+    admin: Admin, listed: TransactionListing
+) -> list[TransactionMember]:
     """Return the partitions and groups where a transaction is still open. Raises ClientError."""
     now = await admin.describe_transaction(listed.transactional_id)
     is_lost = listed.state == "lost"

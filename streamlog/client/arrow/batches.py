@@ -23,8 +23,8 @@ _TIMESTAMP: Final = pa.timestamp("ms", "UTC")
 _HEADER: Final = pa.struct({"name": pa.string(), "value": pa.binary()})
 _HEADERS: Final = pa.list_(_HEADER)
 _NO_HEADERS: Final = pa.nulls(0, _HEADER)
-_SHAPE: Final = pa.list_(pa.null())
-SCHEMA: Final = pa.schema(
+_OFFSETS_ONLY_TYPE: Final = pa.list_(pa.null())
+RECORD_SCHEMA: Final = pa.schema(
     {
         "topic": pa.string(),
         "partition": pa.int32(),
@@ -36,10 +36,10 @@ SCHEMA: Final = pa.schema(
     }
 )
 """The Arrow columns of undecoded records, in the order of the fields of `ConsumerRecord`."""
-_RECORD: Final = pa.struct(SCHEMA)
+_RECORD: Final = pa.struct(RECORD_SCHEMA)
 
 
-def record_batch(slices: Sequence[BatchSlice]) -> pa.RecordBatch:
+def to_record_batch(slices: Sequence[BatchSlice]) -> pa.RecordBatch:
     """Convert one or more slices to one record batch, in order. Raises DataCorrupt."""
     decompressor = new_decompressor()
     parts = [
@@ -54,8 +54,8 @@ def table_of(batches: Sequence[pa.RecordBatch]) -> pa.Table:
     return pa.Table.from_batches(batches)
 
 
-def _is_large_and_whole(wanted: BatchSlice) -> bool:
-    _, batch, start, end = wanted
+def _is_large_and_whole(batch_slice: BatchSlice) -> bool:
+    _, batch, start, end = batch_slice
     is_whole = start <= batch.base_offset < end - batch.last_offset_delta
     return is_whole and batch.record_count >= SMALL_BATCH_RECORDS
 
@@ -76,16 +76,21 @@ def _from_columns(
     slices: list[BatchSlice], decompressor: zstandard.ZstdDecompressor
 ) -> pa.StructArray:
     values = _BinaryBuilder(sum(each.batch.uncompressed_bytes for each in slices))
-    topics, partitions, offsets, timestamps, keys, headers = [], [], [], [], [], []
+    topics = []
+    partitions = []
+    offsets = []
+    timestamps = []
+    keys = []
+    headers = []
     for topic, batch, _, _ in slices:
         columns = decode_columns(batch, topic, decompressor)
         topics.append((topic, columns.length))
         partitions.append(array("i", [batch.partition]) * columns.length)
         offsets.append(columns.offsets)
         timestamps.append(columns.timestamps_ms)
-        keys.append(_binary(pa.binary(), columns.keys))
+        keys.append(_binary_array(pa.binary(), columns.keys))
         values.append(columns.values)
-        headers.append(_headers(columns))
+        headers.append(_headers_array(columns))
     length = sum(count for _, count in topics)
     names = [
         pa.repeat(pa.scalar(topic, pa.string()), sum(count for _, count in run))
@@ -93,14 +98,14 @@ def _from_columns(
     ]
     fields = [
         pa.concat_arrays(names),
-        _array(pa.int32(), length, None, b"".join(partitions)),
-        _array(pa.int64(), length, None, b"".join(offsets)),
-        _array(_TIMESTAMP, length, None, b"".join(timestamps)),
+        _array_from_buffers(pa.int32(), length, None, b"".join(partitions)),
+        _array_from_buffers(pa.int64(), length, None, b"".join(offsets)),
+        _array_from_buffers(_TIMESTAMP, length, None, b"".join(timestamps)),
         pa.concat_arrays(keys),
         values.finish(),
         pa.concat_arrays(headers),
     ]
-    return _array(_RECORD, length, None, children=fields)
+    return _array_from_buffers(_RECORD, length, None, children=fields)
 
 
 class _BinaryBuilder:
@@ -117,11 +122,14 @@ class _BinaryBuilder:
         """The validity and offsets of each appended column, stored as a list of nulls without data."""
 
     def append(self, column: BinaryColumn) -> None:
-        start, self._size_bytes = self._size_bytes, self._size_bytes + len(column.data)
+        start = self._size_bytes
+        self._size_bytes = self._size_bytes + len(column.data)
         memoryview(self._data).cast("B")[start : self._size_bytes] = column.data
-        nulls = _array(pa.null(), len(column.data), None)
+        nulls = _array_from_buffers(pa.null(), len(column.data), None)
         self._shapes.append(
-            _array(_SHAPE, column.length, column.validity, column.offsets, children=[nulls])
+            _array_from_buffers(
+                _OFFSETS_ONLY_TYPE, column.length, column.validity, column.offsets, children=[nulls]
+            )
         )
 
     def finish(self) -> pa.BinaryArray:
@@ -130,22 +138,24 @@ class _BinaryBuilder:
         return pa.Array.from_buffers(pa.binary(), len(shape), [*shape.buffers()[:2], self._data])
 
 
-def _headers(columns: Columns) -> pa.ListArray:
+def _headers_array(columns: Columns) -> pa.ListArray:
     items = _NO_HEADERS
     if columns.header_names.length:
         fields = (
-            _binary(pa.string(), columns.header_names),
-            _binary(pa.binary(), columns.header_values),
+            _binary_array(pa.string(), columns.header_names),
+            _binary_array(pa.binary(), columns.header_values),
         )
-        items = _array(_HEADER, columns.header_names.length, None, children=fields)
-    return _array(_HEADERS, columns.length, None, columns.header_offsets, children=[items])
+        items = _array_from_buffers(_HEADER, columns.header_names.length, None, children=fields)
+    return _array_from_buffers(
+        _HEADERS, columns.length, None, columns.header_offsets, children=[items]
+    )
 
 
-def _binary(kind: pa.DataType, column: BinaryColumn) -> pa.Array:
-    return _array(kind, column.length, column.validity, column.offsets, column.data)
+def _binary_array(kind: pa.DataType, column: BinaryColumn) -> pa.Array:
+    return _array_from_buffers(kind, column.length, column.validity, column.offsets, column.data)
 
 
-def _array(
+def _array_from_buffers(
     kind: pa.DataType, length: int, *buffers: bytes | None, children: Sequence[pa.Array] = ()
 ) -> pa.Array:
     wrapped = [None if each is None else pa.py_buffer(each) for each in buffers]

@@ -15,30 +15,30 @@ from typing import Any, Final
 import pyarrow as pa
 
 from streamlog.client.arrow import json_types
-from streamlog.schemas.errors import InvalidPayload, shown
-from streamlog.schemas.json_text import json_scalar
+from streamlog.schemas.errors import InvalidPayload, short_repr
+from streamlog.schemas.json_text import to_json_scalar
 
-Fit = Callable[[Any], object]
+ValueConverter = Callable[[Any], object]
 """A function that converts a non-null value for an Arrow type, or raises InvalidPayload."""
 
 _NANOS_YEARS: Final = range(1678, 2262)
 
 
-def fitter(kind: pa.DataType, *, is_plain_json: bool = False) -> Fit:
+def converter_for(kind: pa.DataType, *, is_plain_json: bool = False) -> ValueConverter:
     """Return a function that converts values for an Arrow type.
 
     Raises ValueError for a type that no registered schema produces. Set `is_plain_json` for the results
     of `json_types.load`, whose numbers keep their digits.
     """
 
-    def of(kind: pa.DataType) -> Fit:
+    def of(kind: pa.DataType) -> ValueConverter:
         if pa.types.is_struct(kind):
-            return _struct(kind, [(field.name, of(field.type)) for field in kind])
+            return _struct_converter(kind, [(field.name, of(field.type)) for field in kind])
         if pa.types.is_map(kind):
-            return _map(kind, of(kind.key_type), of(kind.item_type))
+            return _map_converter(kind, of(kind.key_type), of(kind.item_type))
         if pa.types.is_list(kind):
-            return _list(kind, of(kind.value_type))
-        convert = _scalar(kind, _plain_json_text if is_plain_json else _text)
+            return _list_converter(kind, of(kind.value_type))
+        convert = _scalar_converter(kind, _plain_json_text if is_plain_json else _to_text)
 
         def fit(value: Any) -> object:
             try:
@@ -46,7 +46,7 @@ def fitter(kind: pa.DataType, *, is_plain_json: bool = False) -> Fit:
             except (ValueError, ArithmeticError):
                 converted = None
             if converted is None:
-                raise _misfit(value, kind)
+                raise _type_mismatch_error(value, kind)
             return converted
 
         return fit
@@ -54,35 +54,39 @@ def fitter(kind: pa.DataType, *, is_plain_json: bool = False) -> Fit:
     return of(kind)
 
 
-def _struct(kind: pa.DataType, fields: list[tuple[str, Fit]]) -> Fit:
+def _struct_converter(
+    kind: pa.DataType, fields: list[tuple[str, ValueConverter]]
+) -> ValueConverter:
     def fit(value: Any) -> object:
         if type(value) is not dict:
-            raise _misfit(value, kind)
-        return tuple([_inner(name, convert, value.get(name)) for name, convert in fields])
+            raise _type_mismatch_error(value, kind)
+        return tuple([_convert_nested(name, convert, value.get(name)) for name, convert in fields])
 
     return fit
 
 
-def _map(kind: pa.DataType, fit_key: Fit, fit_item: Fit) -> Fit:
+def _map_converter(
+    kind: pa.DataType, fit_key: ValueConverter, fit_item: ValueConverter
+) -> ValueConverter:
     def fit(value: Any) -> object:
         pairs = list(value.items()) if type(value) is dict else value
         if type(pairs) is not list or (pairs and type(pairs[0]) is not tuple):
-            raise _misfit(value, kind)
-        return [(fit_key(key), _inner(str(key), fit_item, item)) for key, item in pairs]
+            raise _type_mismatch_error(value, kind)
+        return [(fit_key(key), _convert_nested(str(key), fit_item, item)) for key, item in pairs]
 
     return fit
 
 
-def _list(kind: pa.DataType, fit_item: Fit) -> Fit:
+def _list_converter(kind: pa.DataType, fit_item: ValueConverter) -> ValueConverter:
     def fit(value: Any) -> object:
         if type(value) is not list:
-            raise _misfit(value, kind)
-        return [_inner(index, fit_item, item) for index, item in enumerate(value)]
+            raise _type_mismatch_error(value, kind)
+        return [_convert_nested(index, fit_item, item) for index, item in enumerate(value)]
 
     return fit
 
 
-def _inner(step: str | int, fit: Fit, value: Any) -> object:
+def _convert_nested(step: str | int, fit: ValueConverter, value: Any) -> object:
     """Convert a nested value, and add its field name or index to the path of an error."""
     try:
         return None if value is None else fit(value)
@@ -91,26 +95,26 @@ def _inner(step: str | int, fit: Fit, value: Any) -> object:
         raise
 
 
-def _misfit(value: object, kind: pa.DataType) -> InvalidPayload:
+def _type_mismatch_error(value: object, kind: pa.DataType) -> InvalidPayload:
     name = str(kind).partition("<")[0]
-    return InvalidPayload(f"is {shown(value)}, which a column of the type {name} cannot hold")
+    return InvalidPayload(f"is {short_repr(value)}, which a column of the type {name} cannot hold")
 
 
-def _scalar(kind: pa.DataType, text: Callable[[Any], str]) -> Callable[[Any], object]:
+def _scalar_converter(kind: pa.DataType, text: Callable[[Any], str]) -> Callable[[Any], object]:
     """Return a function that gives the value to store, or None if the value does not fit."""
     if pa.types.is_integer(kind):
         low = -(1 << kind.bit_width - 1) if pa.types.is_signed_integer(kind) else 0
-        return _integer(low, low + (1 << kind.bit_width))
+        return _integer_converter(low, low + (1 << kind.bit_width))
     if pa.types.is_floating(kind):
-        return lambda v: float(v) if type(v) in (float, int, json_types.Digits) else None
+        return lambda v: float(v) if type(v) in (float, int, json_types.JsonNumberText) else None
     if pa.types.is_decimal(kind):
         unit = Decimal(1).scaleb(-kind.scale)
         exact = Context(kind.precision, traps=[Inexact, InvalidOperation])
         return lambda v: exact.quantize(v, unit) if type(v) in (Decimal, int) else None
     if pa.types.is_timestamp(kind) and kind.unit == "ns":
-        return _nanos
+        return _to_nanosecond_timestamp
     if kind == pa.string():
-        return lambda v: _encodable(v if type(v) is str else text(v))
+        return lambda v: _checked_utf8(v if type(v) is str else text(v))
     if kind == pa.binary():
         return lambda v: v if type(v) is bytes else (v if type(v) is str else text(v)).encode()
     for is_kind, wanted in (
@@ -124,7 +128,7 @@ def _scalar(kind: pa.DataType, text: Callable[[Any], str]) -> Callable[[Any], ob
     raise ValueError(f"values with a registered schema cannot be read as the type {kind}")
 
 
-def _integer(low: int, end: int) -> Callable[[Any], object]:
+def _integer_converter(low: int, end: int) -> Callable[[Any], object]:
     def convert(value: Any) -> object:
         if type(value) is float and value.is_integer():  # In JSON Schema, 1.0 is an integer.
             value = int(value)
@@ -133,12 +137,12 @@ def _integer(low: int, end: int) -> Callable[[Any], object]:
     return convert
 
 
-def _nanos(value: Any) -> object:
+def _to_nanosecond_timestamp(value: Any) -> object:
     fits = type(value) is int or (type(value) is datetime and value.year in _NANOS_YEARS)
     return value if fits else None
 
 
-def _encodable(text: str) -> str:
+def _checked_utf8(text: str) -> str:
     """Return the text, or raise ValueError for a lone surrogate, which JSON can hold and Arrow cannot."""
     if not text.isascii():
         text.encode()
@@ -149,23 +153,23 @@ def _plain_json_text(value: object) -> str:
     return json_types.dump(value, None)
 
 
-def _text(value: object) -> str:
-    ready = _for_json(value)
+def _to_text(value: object) -> str:
+    ready = _to_json_value(value)
     return ready if isinstance(ready, str) else _dumps(ready)
 
 
-def _for_json(value: object) -> object:
+def _to_json_value(value: object) -> object:
     match value:
         case dict():
-            return {name: _for_json(each) for name, each in value.items()}
+            return {name: _to_json_value(each) for name, each in value.items()}
         case list() | tuple():
-            return list(map(_for_json, value))
+            return list(map(_to_json_value, value))
         case date() | time():
             return value.isoformat()
         case Decimal():
             return format(value, "f")
         case None | str() | int() | float() | bytes():
-            return json_scalar(value)
+            return to_json_scalar(value)
         case _:
             return str(value)
 

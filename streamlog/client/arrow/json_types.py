@@ -10,7 +10,7 @@ from typing import Any, Final, NoReturn
 
 import pyarrow as pa
 
-from streamlog.client.arrow.widening import common, field_count, storable
+from streamlog.client.arrow.widening import common_type, field_count, storable_type
 
 FIELDS_MAX: Final = 1_000
 """The most fields, including nested ones. Each field takes memory in every row, and objects that
@@ -20,7 +20,7 @@ DEPTH_MAX: Final = 16
 """Values that are nested deeper than this stay JSON text."""
 
 
-class Digits(str):
+class JsonNumberText(str):
     """A JSON number with a fraction or an exponent, kept as its original text."""
 
     __slots__ = ()
@@ -42,13 +42,13 @@ def dump(value: object, kind: pa.DataType | None) -> str:
     if kind == pa.string() and value is not None and type(value) is not str:
         value = dump(value, None)
     if isinstance(value, dict):
-        kinds = _fields(kind) if isinstance(kind, pa.StructType) else dict.fromkeys(value)
+        kinds = _field_types(kind) if isinstance(kind, pa.StructType) else dict.fromkeys(value)
         pairs = [f"{_encode(k)}:{dump(v, kinds[k])}" for k, v in value.items() if k in kinds]
         return f"{{{','.join(pairs)}}}"
     if isinstance(value, list):
         item = kind.value_type if isinstance(kind, pa.ListType) else None
         return f"[{','.join([dump(each, item) for each in value])}]"
-    return str(value) if isinstance(value, Digits) else _encode(value)
+    return str(value) if isinstance(value, JsonNumberText) else _encode(value)
 
 
 def type_of(value: object, depth: int = 0) -> pa.DataType:
@@ -60,22 +60,22 @@ def type_of(value: object, depth: int = 0) -> pa.DataType:
             return pa.bool_()
         case int() if -(2**63) <= value < 2**63:
             return pa.int64()
-        case Digits():
+        case JsonNumberText():
             return pa.float64()
         case dict() if depth < DEPTH_MAX:
             return pa.struct({name: type_of(each, depth + 1) for name, each in value.items()})
         case list() if depth < DEPTH_MAX:
             item = pa.null()
             for each in value:
-                item = common(item, type_of(each, depth + 1))
+                item = common_type(item, type_of(each, depth + 1))
             return pa.list_(item)
         case _:
             return pa.string()
 
 
-def widened(known: pa.StructType, found: pa.StructType) -> pa.StructType:
+def widen_struct(known: pa.StructType, found: pa.StructType) -> pa.StructType:
     """Return the type that holds both types. Raises ValueError for more than FIELDS_MAX fields."""
-    both = common(known, found)
+    both = common_type(known, found)
     if both != known and field_count(both) > FIELDS_MAX:
         raise ValueError(
             f"the JSON values have more than {FIELDS_MAX:,} different fields; name those that you"
@@ -89,25 +89,27 @@ def schema_of(known: pa.StructType) -> pa.Schema:
 
     Parquet and query engines have no types for those.
     """
-    return pa.schema({field.name: storable(field.type) for field in known})
+    return pa.schema({field.name: storable_type(field.type) for field in known})
 
 
-def _fields(kind: pa.StructType) -> dict[str, pa.DataType]:
+def _field_types(kind: pa.StructType) -> dict[str, pa.DataType]:
     return {field.name: field.type for field in kind}
 
 
-def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+def _dict_without_duplicates(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     found = dict(pairs)
     if len(found) < len(pairs):
         raise ValueError("it has two fields with the same name")
     return found
 
 
-def _constant(name: str) -> NoReturn:
+def _reject_constant(name: str) -> NoReturn:
     raise ValueError(f"JSON has no {name}")
 
 
 _DECODER: Final = json.JSONDecoder(
-    parse_float=Digits, parse_constant=_constant, object_pairs_hook=_object
+    parse_float=JsonNumberText,
+    parse_constant=_reject_constant,
+    object_pairs_hook=_dict_without_duplicates,
 )
 _encode: Final = json.JSONEncoder(ensure_ascii=False).encode

@@ -16,17 +16,17 @@ import pyarrow.json
 
 from streamlog.client.arrow import json_types
 
-STRETCH_ROWS: Final = 256
+SLICE_ROWS: Final = 256
 """The size of the slices that are parsed separately after Arrow has refused a batch.
 
 It limits how many rows one unusual value sends through the slow Python path.
 """
 
-Invalid = dict[int, str]
+ProblemsByRow = dict[int, str]
 """The problem with each invalid value, by row."""
 
 
-class JsonValues:
+class JsonValueDecoder:
     """Decodes JSON values into the columns of an Arrow schema.
 
     The constructor raises ValueError for a type that JSON cannot be read as.
@@ -41,17 +41,17 @@ class JsonValues:
         except pa.ArrowException as error:
             raise ValueError(f"{error}; a string takes any JSON value") from None
 
-    def decode(self, values: pa.BinaryArray) -> tuple[list[pa.Array], Invalid]:
+    def decode(self, values: pa.BinaryArray) -> tuple[list[pa.Array], ProblemsByRow]:
         """Return a column per field, and the invalid rows. Null and invalid values give nulls."""
-        invalid: Invalid = {}
+        invalid: ProblemsByRow = {}
         try:
             table = _parse(values, self.schema)
         except pa.ArrowInvalid:
-            parts = [self._stretch(part, first, invalid) for first, part in _stretches(values)]
+            parts = [self._decode_slice(part, first, invalid) for first, part in _slices(values)]
             table = pa.concat_tables(parts or [self._null_row[:0]])
         return [column.combine_chunks() for column in table.columns], invalid
 
-    def _stretch(self, values: pa.BinaryArray, first: int, invalid: Invalid) -> pa.Table:
+    def _decode_slice(self, values: pa.BinaryArray, first: int, invalid: ProblemsByRow) -> pa.Table:
         """Parse the slice at row `first`, rewriting its values in Python if Arrow refuses it."""
         try:
             return _parse(values, self.schema)
@@ -64,9 +64,11 @@ class JsonValues:
             except (ValueError, RecursionError) as error:
                 invalid[row] = f"is not a JSON object ({error})"
                 rewritten.append(b"{}")
-        return self._bisect(pa.array(rewritten), first, invalid)
+        return self._parse_by_bisection(pa.array(rewritten), first, invalid)
 
-    def _bisect(self, objects: pa.BinaryArray, first: int, invalid: Invalid) -> pa.Table:
+    def _parse_by_bisection(
+        self, objects: pa.BinaryArray, first: int, invalid: ProblemsByRow
+    ) -> pa.Table:
         """Parse the objects in ever smaller halves, to find the rows that do not fit the schema."""
         try:
             return _parse(objects, self.schema)
@@ -75,17 +77,19 @@ class JsonValues:
                 invalid[first] = f"does not fit the schema ({str(error).removesuffix(' in row 0')})"
                 return self._null_row
         half = len(objects) // 2
-        before = self._bisect(objects[:half], first, invalid)
-        return pa.concat_tables([before, self._bisect(objects[half:], first + half, invalid)])
+        before = self._parse_by_bisection(objects[:half], first, invalid)
+        return pa.concat_tables(
+            [before, self._parse_by_bisection(objects[half:], first + half, invalid)]
+        )
 
 
-def infer_type(values: pa.BinaryArray, known: pa.StructType) -> tuple[pa.StructType, Invalid]:
+def infer_type(values: pa.BinaryArray, known: pa.StructType) -> tuple[pa.StructType, ProblemsByRow]:
     """Widen the known type to hold these values. Raises ValueError for too many fields."""
-    invalid: Invalid = {}
-    if _fit(values, known):
+    invalid: ProblemsByRow = {}
+    if _all_fit_type(values, known):
         return known, invalid
-    for first, part in _stretches(values):
-        if _fit(part, known):
+    for first, part in _slices(values):
+        if _all_fit_type(part, known):
             continue
         for row, value in enumerate(part.fill_null(b"{}").to_pylist(), first):
             try:
@@ -93,16 +97,16 @@ def infer_type(values: pa.BinaryArray, known: pa.StructType) -> tuple[pa.StructT
             except (ValueError, RecursionError) as error:
                 invalid[row] = f"is not a JSON object ({error})"
             else:
-                known = json_types.widened(known, found)
+                known = json_types.widen_struct(known, found)
     return known, invalid
 
 
-def _stretches(values: pa.BinaryArray) -> Iterator[tuple[int, pa.BinaryArray]]:
-    for first in range(0, len(values), STRETCH_ROWS):
-        yield first, values.slice(first, STRETCH_ROWS)
+def _slices(values: pa.BinaryArray) -> Iterator[tuple[int, pa.BinaryArray]]:
+    for first in range(0, len(values), SLICE_ROWS):
+        yield first, values.slice(first, SLICE_ROWS)
 
 
-def _fit(values: pa.BinaryArray, kind: pa.StructType) -> bool:
+def _all_fit_type(values: pa.BinaryArray, kind: pa.StructType) -> bool:
     try:
         _parse(values, pa.schema(kind), other_fields="error")
     except pa.ArrowInvalid:

@@ -16,12 +16,12 @@ from typing import Any, Final, TypeVar
 
 import pyarrow as pa
 
-from streamlog.client.arguments import whole_number
+from streamlog.client.arguments import checked_int
 from streamlog.client.arrow import json_types, registered_values
-from streamlog.client.arrow.batches import record_batch
+from streamlog.client.arrow.batches import to_record_batch
 from streamlog.client.arrow.json_values import infer_type
 from streamlog.client.arrow.registered_values import load_schemas, schema_ids
-from streamlog.client.arrow.values import InvalidValue, Layout
+from streamlog.client.arrow.values import ArrowLayout, InvalidValue
 from streamlog.client.scan import BatchSlice, Scan
 from streamlog.client.schemas.cache import SchemaCache
 
@@ -38,14 +38,14 @@ ResultT = TypeVar("ResultT")
 
 
 async def record_batches(
-    scan: Scan, layout: Layout, cache: SchemaCache, threads: int | None
+    scan: Scan, layout: ArrowLayout, cache: SchemaCache, threads: int | None
 ) -> AsyncGenerator[pa.RecordBatch, None]:
     """Yield the scan as Arrow batches, at least one. Raises ClientError."""
     is_empty = True
     if layout.needs_schemas:
-        converted = _with_schemas(layout, scan, cache, threads)
+        converted = _decode_with_schemas(layout, scan, cache, threads)
     else:
-        converted = _map(layout.apply, scan, threads)
+        converted = _map_in_threads(layout.convert_batch, scan, threads)
     async with aclosing(converted) as batches:
         async for batch in batches:
             is_empty = False
@@ -64,13 +64,13 @@ async def infer_schema(scan: Scan, keep_invalid: bool, threads: int | None) -> p
             raise InvalidValue(batch, invalid)
         return found
 
-    async with aclosing(_map(infer, scan, threads)) as types:
+    async with aclosing(_map_in_threads(infer, scan, threads)) as types:
         async for found in types:
-            known = json_types.widened(known, found)
+            known = json_types.widen_struct(known, found)
     return json_types.schema_of(known)
 
 
-async def infer_registered(
+async def infer_registered_schema(
     scan: Scan, cache: SchemaCache, keep_invalid: bool, threads: int | None
 ) -> pa.Schema:
     """Return the fields of the values' registered schemas, and those of plain JSON values.
@@ -84,48 +84,52 @@ async def infer_registered(
         ids = schema_ids(batch["value"])
         return batch, ids, None if ids else ([], *infer_type(batch["value"], plain))
 
-    async with aclosing(_map(infer, scan, threads)) as batches:
+    async with aclosing(_map_in_threads(infer, scan, threads)) as batches:
         async for batch, ids, outcome in batches:
             types, found, invalid = outcome or await asyncio.to_thread(
                 registered_values.infer_type, batch["value"], await load_schemas(cache, ids), plain
             )
             if invalid and not keep_invalid:
                 raise InvalidValue(batch, invalid)
-            plain = json_types.widened(plain, found)
+            plain = json_types.widen_struct(plain, found)
             if types:
                 known = pa.struct([]) if registered is None else registered
                 registered = await asyncio.to_thread(
-                    reduce, registered_values.widened, types, known
+                    reduce, registered_values.widen_struct, types, known
                 )
     if registered is None:
         return json_types.schema_of(plain)
     return registered_values.schema_of(registered, plain)
 
 
-async def _with_schemas(
-    layout: Layout, scan: Scan, cache: SchemaCache, threads: int | None
+async def _decode_with_schemas(
+    layout: ArrowLayout, scan: Scan, cache: SchemaCache, threads: int | None
 ) -> AsyncGenerator[pa.RecordBatch, None]:
     """Yield the scan's batches, decoded with their registered schemas.
 
     One batch is converted at a time, because these values are decoded in Python, on one core.
     """
-    async with aclosing(_map(lambda b: (b, schema_ids(b["value"])), scan, threads)) as batches:
+    async with aclosing(
+        _map_in_threads(lambda b: (b, schema_ids(b["value"])), scan, threads)
+    ) as batches:
         async for batch, ids in batches:
-            yield await asyncio.to_thread(layout.apply, batch, await load_schemas(cache, ids))
+            yield await asyncio.to_thread(
+                layout.convert_batch, batch, await load_schemas(cache, ids)
+            )
 
 
-async def _map(
+async def _map_in_threads(
     function: Callable[[pa.RecordBatch], ResultT], scan: Scan, threads: int | None
 ) -> AsyncGenerator[ResultT, None]:
     """Apply a function to the scan's record batches in threads, and yield the results in order."""
     if threads is None:
-        threads = min(_cores(), DEFAULT_THREADS_MAX)
-    threads = whole_number("threads", threads, 1, THREADS_MAX)
+        threads = min(_available_cores(), DEFAULT_THREADS_MAX)
+    threads = checked_int("threads", threads, 1, THREADS_MAX)
     pool = ThreadPoolExecutor(threads, "streamlog arrow")
     pending: deque[Future[ResultT]] = deque()
     try:
         async for chunk in _chunks(scan):
-            pending.append(pool.submit(lambda slices: function(record_batch(slices)), chunk))
+            pending.append(pool.submit(lambda slices: function(to_record_batch(slices)), chunk))
             if len(pending) > threads:
                 yield await asyncio.wrap_future(pending.popleft())
         while pending:
@@ -143,12 +147,14 @@ async def _chunks(scan: Scan) -> AsyncGenerator[list[BatchSlice], None]:
         records += each.batch.record_count
         if size_bytes >= CHUNK_BYTES or records >= CHUNK_RECORDS or len(chunk) >= CHUNK_BATCHES:
             yield chunk
-            chunk, size_bytes, records = [], 0, 0
+            chunk = []
+            size_bytes = 0
+            records = 0
     if chunk:
         yield chunk
 
 
-def _cores() -> int:
+def _available_cores() -> int:
     if hasattr(os, "sched_getaffinity"):
         return len(os.sched_getaffinity(0))
     return os.cpu_count() or 1

@@ -21,14 +21,14 @@ _SCALARS: Final = {
 
 Conversion = tuple[pa.DataType, Callable[[Any], object]]
 """An Arrow type, and a function that converts a protobuf value to a Python value of that type."""
-Enters = Callable[[int, int], bool]
+MayExpand = Callable[[int, int], bool]
 """A function that decides whether a nested message is expanded into columns, or stays bytes.
 
 It takes the message's depth and its number of fields.
 """
 
 
-class ProtobufValues:
+class ProtobufValueDecoder:
     """Decodes the fields of one protobuf message type."""
 
     def __init__(self, message: type[Message]) -> None:
@@ -49,15 +49,20 @@ class ProtobufValues:
         return pa.array(rows, self._type).flatten(), invalid
 
 
-def message_conversion(descriptor: Any, enters: Enters) -> Conversion:
+def message_conversion(descriptor: Any, may_expand: MayExpand) -> Conversion:
     """Return the struct type of a message, and the function that converts a message to a row."""
-    return _struct(descriptor, (), enters)
+    return _struct_conversion(descriptor, (), may_expand)
 
 
-def _struct(descriptor: Any, parents: tuple[str, ...], enters: Enters) -> Conversion:
-    types, readers = {}, []
+def _struct_conversion(
+    descriptor: Any, parents: tuple[str, ...], may_expand: MayExpand
+) -> Conversion:
+    types = {}
+    readers = []
     for field in descriptor.fields:
-        types[field.name], convert = _field(field, (*parents, descriptor.full_name), enters)
+        types[field.name], convert = _field_conversion(
+            field, (*parents, descriptor.full_name), may_expand
+        )
         readers.append((field.name, field.has_presence, convert))
 
     def row(message: Message) -> tuple[object, ...]:
@@ -69,19 +74,21 @@ def _struct(descriptor: Any, parents: tuple[str, ...], enters: Enters) -> Conver
     return pa.struct(types), row
 
 
-def _field(field: Any, parents: tuple[str, ...], enters: Enters) -> Conversion:
+def _field_conversion(field: Any, parents: tuple[str, ...], may_expand: MayExpand) -> Conversion:
     if field.message_type is not None and field.message_type.GetOptions().map_entry:
         parts = field.message_type.fields
-        (key, _), (kind, convert) = (_single(each, parents, enters) for each in parts)
+        (key, _), (kind, convert) = (
+            _element_conversion(each, parents, may_expand) for each in parts
+        )
         return pa.map_(key, kind), lambda items: [(k, convert(items[k])) for k in sorted(items)]
-    kind, convert = _single(field, parents, enters)
+    kind, convert = _element_conversion(field, parents, may_expand)
     # Protobuf 6 replaces `label` by `is_repeated`.
     if field.is_repeated if hasattr(field, "is_repeated") else field.label == field.LABEL_REPEATED:
         return pa.list_(kind), lambda items: list(map(convert, items))
     return kind, convert
 
 
-def _single(field: Any, parents: tuple[str, ...], enters: Enters) -> Conversion:
+def _element_conversion(field: Any, parents: tuple[str, ...], may_expand: MayExpand) -> Conversion:
     if field.enum_type is not None:
         names = {each.number: each.name for each in reversed(field.enum_type.values)}
         return pa.string(), lambda number: names.get(number) or str(number)
@@ -93,7 +100,7 @@ def _single(field: Any, parents: tuple[str, ...], enters: Enters) -> Conversion:
     if nested.full_name == "google.protobuf.Timestamp":
         return pa.timestamp("us", "UTC"), lambda time: time.ToMicroseconds()
     count = len(nested.fields)
-    if nested.full_name in parents or not count or not enters(len(parents), count):
+    if nested.full_name in parents or not count or not may_expand(len(parents), count):
         # Arrow has no recursive types, Parquet no empty ones.
         return pa.binary(), lambda message: message.SerializePartialToString()
-    return _struct(nested, parents, enters)
+    return _struct_conversion(nested, parents, may_expand)

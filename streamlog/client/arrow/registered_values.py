@@ -5,7 +5,7 @@ type that covers them all. The resulting `pyarrow.Schema` carries a mark in its 
 gets it as `values`, even in another process, looks for registered schemas too.
 
 Each batch takes three steps: `schema_ids` in a thread, `load_schemas` on the event loop, and then
-`infer_type` or `RegisteredValues.decode` in a thread. The modules that need the extra `schemas` are
+`infer_type` or `RegisteredValueDecoder.decode` in a thread. The modules that need the extra `schemas` are
 imported only once a schema has been found.
 """
 
@@ -19,34 +19,34 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from streamlog.client.arrow import json_types, json_values
-from streamlog.client.arrow.fitting import Fit, fitter
-from streamlog.client.arrow.json_values import Invalid
+from streamlog.client.arrow.fitting import ValueConverter, converter_for
+from streamlog.client.arrow.json_values import ProblemsByRow
 from streamlog.client.arrow.protobuf_values import Conversion
-from streamlog.client.arrow.widening import common, field_count
+from streamlog.client.arrow.widening import common_type, field_count
 from streamlog.client.errors import PermissionDenied, SchemaRejected, SchemaUnknown
 from streamlog.client.log import LOG
 from streamlog.client.schemas.cache import RegistryAbsent, SchemaCache
 from streamlog.schemas import InvalidPayload, Schema, SchemaType, split_header
-from streamlog.schemas.errors import path_text
+from streamlog.schemas.errors import format_field_path
 from streamlog.schemas.header import HEADER_BYTES
 
-MISSES_MAX: Final = 100
+FAILED_LOOKUPS_MAX: Final = 100
 """After this many failed schema lookups in one batch, the batch's higher ids are not looked up."""
-MARK: Final = b"streamlog.values"
+REGISTRY_MARK_KEY: Final = b"streamlog.values"
 """The metadata key that marks an Arrow schema as describing values with registered schemas."""
 ONLY_SCHEMAS, ALSO_JSON = b"schema", b"schema,json"
 """The values of the mark. They say whether the first pass also saw fields of plain JSON."""
 
-Schemas = Mapping[int, Schema | str]
+SchemasById = Mapping[int, Schema | str]
 """Each schema id's schema, or the problem to report for the values that carry that id.
 
 A value with any other id is treated as having no schema header.
 """
 
 
-def mark_of(values: object) -> bytes | None:
-    """Return the `MARK` metadata of an Arrow schema, or None if `values` is not a marked schema."""
-    return (values.metadata or {}).get(MARK) if isinstance(values, pa.Schema) else None
+def registry_mark_of(values: object) -> bytes | None:
+    """Return the `REGISTRY_MARK_KEY` metadata of an Arrow schema, or None if `values` is not a marked schema."""
+    return (values.metadata or {}).get(REGISTRY_MARK_KEY) if isinstance(values, pa.Schema) else None
 
 
 def schema_ids(values: pa.BinaryArray) -> list[int]:
@@ -56,7 +56,7 @@ def schema_ids(values: pa.BinaryArray) -> list[int]:
     return sorted(found[0] for found in map(split_header, headers) if found and found[0])
 
 
-async def load_schemas(cache: SchemaCache, ids: list[int]) -> Schemas:
+async def load_schemas(cache: SchemaCache, ids: list[int]) -> SchemasById:
     """Fetch the schemas. Raises ClientError if the registry does not answer.
 
     An outage must fail the reading, because `keep_invalid` would turn it into rows without fields.
@@ -66,7 +66,7 @@ async def load_schemas(cache: SchemaCache, ids: list[int]) -> Schemas:
     for schema_id in ids:
         why = "which was not looked up, because too many other ids are unknown"
         try:
-            if misses < MISSES_MAX or cache.has(schema_id):
+            if misses < FAILED_LOOKUPS_MAX or cache.has(schema_id):
                 schemas[schema_id] = await cache.get(schema_id)
                 continue
         except RegistryAbsent:
@@ -83,7 +83,7 @@ async def load_schemas(cache: SchemaCache, ids: list[int]) -> Schemas:
 
 
 @dataclass(slots=True)
-class _Group:
+class _SchemaGroup:
     """The values of a batch that have one schema and, in Protobuf, one message."""
 
     schema_id: int
@@ -94,22 +94,22 @@ class _Group:
 
 
 def infer_type(
-    values: pa.BinaryArray, schemas: Schemas, known: pa.StructType
-) -> tuple[list[pa.StructType], pa.StructType, Invalid]:
+    values: pa.BinaryArray, schemas: SchemasById, known: pa.StructType
+) -> tuple[list[pa.StructType], pa.StructType, ProblemsByRow]:
     """Return the types of the values' schemas, the `known` type of plain JSON widened to hold the
     other values, and the invalid rows. Raises ValueError for too many fields.
     """
-    groups, plain, invalid = _sorted_out(values, schemas)
+    groups, plain, invalid = _group_by_schema(values, schemas)
     others = pa.array(map(plain.get, range(len(values))), pa.binary())
     known, not_json = json_values.infer_type(others, known)
-    return [_as_row(_conversion(group)[0]) for group in groups], known, invalid | not_json
+    return [_as_row_type(_conversion(group)[0]) for group in groups], known, invalid | not_json
 
 
-def widened(known: pa.StructType, found: pa.StructType) -> pa.StructType:
+def widen_struct(known: pa.StructType, found: pa.StructType) -> pa.StructType:
     """Return the type that holds both types. Raises ValueError for too many fields."""
     from streamlog.client.arrow.schema_types import FIELDS_MAX, TooManyFields
 
-    if field_count(both := common(known, found)) > FIELDS_MAX:
+    if field_count(both := common_type(known, found)) > FIELDS_MAX:
         raise TooManyFields
     return both
 
@@ -117,10 +117,12 @@ def widened(known: pa.StructType, found: pa.StructType) -> pa.StructType:
 def schema_of(registered: pa.StructType, plain: pa.StructType) -> pa.Schema:
     """Return the marked schema for the types of the registered schemas and of plain JSON."""
     mark = ALSO_JSON if plain.num_fields else ONLY_SCHEMAS
-    return json_types.schema_of(widened(registered, plain)).with_metadata({MARK: mark})
+    return json_types.schema_of(widen_struct(registered, plain)).with_metadata(
+        {REGISTRY_MARK_KEY: mark}
+    )
 
 
-class RegisteredValues:
+class RegisteredValueDecoder:
     """Decodes values with registered schemas into the columns of a marked Arrow schema.
 
     The constructor raises ValueError for an unsupported type.
@@ -129,35 +131,47 @@ class RegisteredValues:
     def __init__(self, schema: pa.Schema) -> None:
         self.schema = pa.schema([each.with_nullable(True) for each in schema])
         self._type = pa.struct(self.schema)
-        self._fit = fitter(self._type)
-        self._fit_json = fitter(self._type, is_plain_json=True)
+        self._convert = converter_for(self._type)
+        self._convert_plain_json = converter_for(self._type, is_plain_json=True)
         self._has_warned = False
 
-    def decode(self, values: pa.BinaryArray, schemas: Schemas) -> tuple[list[pa.Array], Invalid]:
+    def decode(
+        self, values: pa.BinaryArray, schemas: SchemasById
+    ) -> tuple[list[pa.Array], ProblemsByRow]:
         """Return a column per field, and the invalid rows. Null and invalid values give nulls."""
-        groups, plain, invalid = _sorted_out(values, schemas)
+        groups, plain, invalid = _group_by_schema(values, schemas)
         rows: list[object] = [None] * len(values)
         for group in groups:
             own, convert = _conversion(group)
-            is_row = _as_row(own) == own
-            decoded = _decoded(group, self._watching(group, own, convert), invalid)
+            is_row = _as_row_type(own) == own
+            decoded = _decode_group(
+                group, self._warn_on_dropped_fields(group, own, convert), invalid
+            )
             if group.schema.schema_type == SchemaType.PROTOBUF:
                 if own == self._type:
                     for row, value in decoded:
                         rows[row] = value
                     continue
-                messages = dict(decoded)  # Arrow turns them into the values that `fitter` takes.
+                messages = dict(
+                    decoded
+                )  # Arrow turns them into the values that `converter_for` takes.
                 decoded = zip(messages, pa.array(messages.values(), own).to_pylist(), strict=True)
             for row, value in decoded:
-                rows[row] = _fitted(self._fit, value if is_row else {"value": value}, row, invalid)
+                rows[row] = _convert_or_mark_invalid(
+                    self._convert, value if is_row else {"value": value}, row, invalid
+                )
         for row, data in plain.items():
             try:
-                rows[row] = _fitted(self._fit_json, json_types.load(data), row, invalid)
+                rows[row] = _convert_or_mark_invalid(
+                    self._convert_plain_json, json_types.load(data), row, invalid
+                )
             except (ValueError, RecursionError) as error:
                 invalid[row] = f"has no registered schema, and is not a JSON object ({error})"
         return pa.array(rows, self._type).flatten(), invalid
 
-    def _watching(self, group: _Group, own: pa.DataType, convert: Fit) -> Fit:
+    def _warn_on_dropped_fields(
+        self, group: _SchemaGroup, own: pa.DataType, convert: ValueConverter
+    ) -> ValueConverter:
         """Wrap a conversion so that it logs the first undeclared field that has no column.
 
         `own` is the Arrow type of the group's own schema.
@@ -166,18 +180,19 @@ class RegisteredValues:
         if self._has_warned or schema_type == SchemaType.AVRO:
             return convert
         # A declared field is never reported, because the caller may have chosen fewer columns.
-        known = common(self._type, _as_row(own))
-        kind = known if _as_row(own) == own else known.field("value").type
+        known = common_type(self._type, _as_row_type(own))
+        kind = known if _as_row_type(own) == own else known.field("value").type
 
         def watch(value: Any) -> object:
-            converted, what = convert(value), ""
+            converted = convert(value)
+            what = ""
             if schema_type == SchemaType.PROTOBUF:
                 size_bytes = value.ByteSize()
                 value.DiscardUnknownFields()
                 if value.ByteSize() != size_bytes:
                     what = "an unknown Protobuf field"
             elif path := _path_without_column(value, kind):
-                what = f"the property {path_text(path)!r}"
+                what = f"the property {format_field_path(path)!r}"
             if what and not self._has_warned:
                 self._has_warned = True
                 LOG.warning("field_left_out", extra={"schema_id": group.schema_id, "what": what})
@@ -213,16 +228,16 @@ def _item_type(kind: pa.DataType) -> pa.DataType:
     return kind.item_type if pa.types.is_map(kind) else kind.value_type
 
 
-def _sorted_out(
-    values: pa.BinaryArray, schemas: Schemas
-) -> tuple[list[_Group], dict[int, bytes], Invalid]:
+def _group_by_schema(
+    values: pa.BinaryArray, schemas: SchemasById
+) -> tuple[list[_SchemaGroup], dict[int, bytes], ProblemsByRow]:
     """Divide the values into groups by ascending schema id, values without a schema, and invalid ones."""
     if any(isinstance(each, Schema) for each in schemas.values()):
         from streamlog.schemas.structure import structure_of
 
-    groups: dict[tuple[int, object], _Group] = {}
+    groups: dict[tuple[int, object], _SchemaGroup] = {}
     plain: dict[int, bytes] = {}
-    invalid: Invalid = {}
+    invalid: ProblemsByRow = {}
     for row, value in enumerate(values.to_pylist()):
         if value is None:
             continue
@@ -235,26 +250,28 @@ def _sorted_out(
             try:
                 key = schema_id, structure_of(schema, payload)
             except InvalidPayload as error:
-                invalid[row] = _mismatch(schema_id, error)
+                invalid[row] = _mismatch_text(schema_id, error)
                 continue
             if key not in groups:
-                groups[key] = _Group(schema_id, schema, key[1])
+                groups[key] = _SchemaGroup(schema_id, schema, key[1])
             groups[key].payloads[row] = payload
     return sorted(groups.values(), key=lambda group: group.schema_id), plain, invalid
 
 
-def _conversion(group: _Group) -> Conversion:
+def _conversion(group: _SchemaGroup) -> Conversion:
     from streamlog.client.arrow.schema_types import conversion_of
 
     return conversion_of(group.structure)
 
 
-def _as_row(kind: pa.DataType) -> pa.StructType:
+def _as_row_type(kind: pa.DataType) -> pa.StructType:
     """Return the columns for a type. A type without fields gets the single column `value`."""
     return kind if pa.types.is_struct(kind) and kind.num_fields else pa.struct({"value": kind})
 
 
-def _decoded(group: _Group, convert: Fit, invalid: Invalid) -> Iterator[tuple[int, Any]]:
+def _decode_group(
+    group: _SchemaGroup, convert: ValueConverter, invalid: ProblemsByRow
+) -> Iterator[tuple[int, Any]]:
     from streamlog.schemas.structure import message_of
 
     schema = group.schema
@@ -266,21 +283,23 @@ def _decoded(group: _Group, convert: Fit, invalid: Invalid) -> Iterator[tuple[in
             else:
                 yield row, convert(schema.decode(payload, native=True))
         except ValueError as error:
-            invalid[row] = _mismatch(group.schema_id, error)
+            invalid[row] = _mismatch_text(group.schema_id, error)
 
 
-def _fitted(fit: Fit, value: object, row: int, invalid: Invalid) -> object:
+def _convert_or_mark_invalid(
+    fit: ValueConverter, value: object, row: int, invalid: ProblemsByRow
+) -> object:
     try:
         return None if value is None else fit(value)
     except InvalidPayload as error:
-        invalid[row] = f"does not fit the columns ({_clause(error)})"
+        invalid[row] = f"does not fit the columns ({_error_as_clause(error)})"
         return None
 
 
-def _mismatch(schema_id: int, error: ValueError) -> str:
-    return f"does not match schema {schema_id} ({_clause(error)})"
+def _mismatch_text(schema_id: int, error: ValueError) -> str:
+    return f"does not match schema {schema_id} ({_error_as_clause(error)})"
 
 
-def _clause(error: ValueError) -> str:
+def _error_as_clause(error: ValueError) -> str:
     text = str(error).removesuffix(".")
     return text[:1].lower() + text[1:]

@@ -18,18 +18,18 @@ import pyarrow as pa
 
 from streamlog.client.arrow.json_types import DEPTH_MAX
 from streamlog.client.arrow.protobuf_values import Conversion, message_conversion
-from streamlog.client.arrow.widening import common, decimal, field_count
+from streamlog.client.arrow.widening import common_type, decimal_type, field_count
 from streamlog.schemas.avro.logical import logical_type
-from streamlog.schemas.avro.types import Type
-from streamlog.schemas.json_schema.nodes import ALL_KINDS, ANYTHING, Node
-from streamlog.schemas.limits import Budget, LimitExceeded
+from streamlog.schemas.avro.types import AvroType
+from streamlog.schemas.json_schema.nodes import ACCEPT_ALL, ALL_KINDS, JsonSchemaNode
+from streamlog.schemas.limits import LimitExceeded, StepBudget
 
 FIELDS_MAX: Final = 2_000
 """The most fields of a reading, including nested ones. Each field takes memory in every row."""
 STEPS_MAX: Final = 20_000
 """The most steps that one attempt to derive an Arrow type may take."""
 
-_AVRO: Final = {
+_AVRO_TYPES: Final = {
     "null": pa.null(),
     "boolean": pa.bool_(),
     "int": pa.int32(),
@@ -51,8 +51,8 @@ _AVRO: Final = {
     "local-timestamp-micros": pa.timestamp("us"),
     "local-timestamp-nanos": pa.timestamp("ns"),
 }
-_NANOS: Final = ("timestamp-nanos", "local-timestamp-nanos")
-_JSON: Final = {
+_NANOSECOND_TYPES: Final = ("timestamp-nanos", "local-timestamp-nanos")
+_JSON_TYPES: Final = {
     "null": pa.null(),
     "boolean": pa.bool_(),
     "integer": pa.int64(),
@@ -87,10 +87,10 @@ def conversion_of(structure: Any) -> Conversion:
     The function that comes with the type converts a Protobuf message. For the other formats, it
     returns its argument.
     """
-    best = _at_depth(structure, DEPTH_MAX)
+    best = _derive_at_depth(structure, DEPTH_MAX)
     if best is None:
         for depth_max in range(1, DEPTH_MAX):  # Shallow attempts are cheap, so they come first.
-            if (deeper := _at_depth(structure, depth_max)) is None:
+            if (deeper := _derive_at_depth(structure, depth_max)) is None:
                 break
             best = deeper
     if best is None:
@@ -98,23 +98,23 @@ def conversion_of(structure: Any) -> Conversion:
     return best
 
 
-def _at_depth(structure: Any, depth_max: int) -> Conversion | None:
+def _derive_at_depth(structure: Any, depth_max: int) -> Conversion | None:
     """Return the type that is cut off at this depth, or None if it is too large."""
-    walk = _Walk(depth_max)
+    walk = _TypeDerivation(depth_max)
     found: Conversion
     try:
-        if isinstance(structure, Type):
-            found = walk.avro(structure, ()), lambda value: value
-        elif isinstance(structure, Node):
+        if isinstance(structure, AvroType):
+            found = walk.from_avro(structure, ()), lambda value: value
+        elif isinstance(structure, JsonSchemaNode):
             found = walk.json([structure], ()), lambda value: value
         else:
-            found = message_conversion(structure, walk.enters)
+            found = message_conversion(structure, walk.may_expand)
     except (LimitExceeded, RecursionError):
         return None
     return found if field_count(found[0]) <= FIELDS_MAX else None
 
 
-class _Walk:
+class _TypeDerivation:
     """One attempt to derive an Arrow type from a schema, down to a maximum depth.
 
     In its methods, `parents` identifies the enclosing types, outermost first.
@@ -122,35 +122,42 @@ class _Walk:
 
     def __init__(self, depth_max: int) -> None:
         self._depth_max = depth_max
-        self._budget = Budget(STEPS_MAX)
+        self._budget = StepBudget(STEPS_MAX)
 
-    def enters(self, depth: int, fields: int) -> bool:
+    def may_expand(self, depth: int, fields: int) -> bool:
         """Return whether a nested type gets its own fields. Raises LimitExceeded."""
         self._budget.spend(1 + fields * (depth < self._depth_max))
         return depth < self._depth_max
 
-    def avro(self, node: Type, parents: tuple[Type, ...]) -> pa.DataType:
+    def from_avro(self, node: AvroType, parents: tuple[AvroType, ...]) -> pa.DataType:
         self._budget.spend()
         if node.kind == "union":
-            return _common(self.avro(branch, parents) for branch in node.children)
-        if node.kind in _AVRO:
+            return _common_type_of_all(self.from_avro(branch, parents) for branch in node.children)
+        if node.kind in _AVRO_TYPES:
             return _avro_scalar(node)
-        if node in parents or not self.enters(len(parents), len(node.fields)):
+        if node in parents or not self.may_expand(len(parents), len(node.fields)):
             return pa.string()
         parents = (*parents, node)
         if node.kind == "record":
-            return pa.struct({name: self.avro(f.type, parents) for name, f in node.fields.items()})
-        item = self.avro(node.children[0], parents)
+            return pa.struct(
+                {name: self.from_avro(f.type, parents) for name, f in node.fields.items()}
+            )
+        item = self.from_avro(node.children[0], parents)
         return pa.list_(item) if node.kind == "array" else pa.map_(pa.string(), item)
 
-    def json(self, nodes: list[Node], parents: tuple[frozenset[Node], ...]) -> pa.DataType:
+    def json(
+        self, nodes: list[JsonSchemaNode], parents: tuple[frozenset[JsonSchemaNode], ...]
+    ) -> pa.DataType:
         """Return the type of the values that match all the nodes."""
         if frozenset(nodes) in parents:
             return pa.string()
         return self._json_choices([], nodes, (*parents, frozenset(nodes)))
 
     def _json_choices(
-        self, known: list[Node], nodes: list[Node], parents: tuple[frozenset[Node], ...]
+        self,
+        known: list[JsonSchemaNode],
+        nodes: list[JsonSchemaNode],
+        parents: tuple[frozenset[JsonSchemaNode], ...],
     ) -> pa.DataType:
         """Return the common type of all alternatives of `nodes`, each combined with the `known` nodes.
 
@@ -164,14 +171,18 @@ class _Walk:
             seen.update(node.all_of)
         branches = [each for node in added for each in (*node.any_of, *node.one_of)]
         if not branches and any(node.condition or node.dependent_schemas for node in added):
-            branches.append(ANYTHING)  # Perhaps none of the following applies.
+            branches.append(ACCEPT_ALL)  # Perhaps none of the following applies.
         for node in added:
             branches += [*(node.condition or ())[1:], *node.dependent_schemas.values()]
         if not branches:
             return self._json_type([*known, *added], parents)
-        return _common(self._json_choices([*known, *added], [b], parents) for b in branches)
+        return _common_type_of_all(
+            self._json_choices([*known, *added], [b], parents) for b in branches
+        )
 
-    def _json_type(self, nodes: list[Node], parents: tuple[frozenset[Node], ...]) -> pa.DataType:
+    def _json_type(
+        self, nodes: list[JsonSchemaNode], parents: tuple[frozenset[JsonSchemaNode], ...]
+    ) -> pa.DataType:
         kinds = ALL_KINDS.intersection(*map(_json_kinds, nodes))
         if kinds == ALL_KINDS:  # A schema that lists properties but no type means an object.
             kinds = kinds if not any(node.properties for node in nodes) else frozenset(["object"])
@@ -181,47 +192,51 @@ class _Walk:
             "array": self._json_array,
             "object": self._json_object,
         }
-        return _common(
-            _JSON[kind] if kind in _JSON else builders[kind](nodes, parents)
+        return _common_type_of_all(
+            _JSON_TYPES[kind] if kind in _JSON_TYPES else builders[kind](nodes, parents)
             for kind in sorted(kinds)
         )
 
-    def _json_array(self, nodes: list[Node], parents: tuple[frozenset[Node], ...]) -> pa.DataType:
-        if not self.enters(len(parents) - 1, 1):
+    def _json_array(
+        self, nodes: list[JsonSchemaNode], parents: tuple[frozenset[JsonSchemaNode], ...]
+    ) -> pa.DataType:
+        if not self.may_expand(len(parents) - 1, 1):
             return pa.string()
         others = [node.other_items for node in nodes if node.other_items]
         choices = [*([item] for node in nodes for item in node.prefix_items), others]
-        return pa.list_(_common(self.json(choice, parents) for choice in choices))
+        return pa.list_(_common_type_of_all(self.json(choice, parents) for choice in choices))
 
-    def _json_object(self, nodes: list[Node], parents: tuple[frozenset[Node], ...]) -> pa.DataType:
-        properties: dict[str, list[Node]] = {}
+    def _json_object(
+        self, nodes: list[JsonSchemaNode], parents: tuple[frozenset[JsonSchemaNode], ...]
+    ) -> pa.DataType:
+        properties: dict[str, list[JsonSchemaNode]] = {}
         for node in nodes:
             self._budget.spend(len(node.properties) // 8)
             for name, child in node.properties.items():
                 properties.setdefault(name, []).append(child)
-        if not self.enters(len(parents) - 1, len(properties)):
+        if not self.may_expand(len(parents) - 1, len(properties)):
             return pa.string()
         others = [node.other_properties for node in nodes if node.other_properties]
         is_map = not properties and not any(node.pattern_properties for node in nodes)
-        if is_map and others and all(node.kinds for node in others) and others != [ANYTHING]:
+        if is_map and others and all(node.kinds for node in others) and others != [ACCEPT_ALL]:
             return pa.map_(pa.string(), self.json(others, parents))
         return pa.struct({name: self.json(each, parents) for name, each in properties.items()})
 
 
-def _common(kinds: Iterable[pa.DataType]) -> pa.DataType:
-    return reduce(common, kinds, pa.null())
+def _common_type_of_all(kinds: Iterable[pa.DataType]) -> pa.DataType:
+    return reduce(common_type, kinds, pa.null())
 
 
-def _avro_scalar(node: Type) -> pa.DataType:
+def _avro_scalar(node: AvroType) -> pa.DataType:
     logical = logical_type(node)
     if logical == "decimal":
-        return decimal(node.properties["precision"], node.properties.get("scale", 0))
-    if node.kind == "long" and node.properties.get("logicalType") in _NANOS:
+        return decimal_type(node.properties["precision"], node.properties.get("scale", 0))
+    if node.kind == "long" and node.properties.get("logicalType") in _NANOSECOND_TYPES:
         logical = node.properties["logicalType"]  # Python has no such type, but Arrow has.
-    return _AVRO[logical or node.kind]
+    return _AVRO_TYPES[logical or node.kind]
 
 
-def _json_kinds(node: Node) -> frozenset[str]:
+def _json_kinds(node: JsonSchemaNode) -> frozenset[str]:
     if node.values is None or node.kinds != ALL_KINDS:
         return node.kinds
     kinds = {_JSON_KINDS[type(value)] for value in node.values.values()}

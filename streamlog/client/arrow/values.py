@@ -11,18 +11,22 @@ from typing import Final, Literal, TypeAlias
 import pyarrow as pa
 from google.protobuf.message import Message
 
-from streamlog.client.arrow.batches import SCHEMA
-from streamlog.client.arrow.json_values import JsonValues
-from streamlog.client.arrow.protobuf_values import ProtobufValues
-from streamlog.client.arrow.registered_values import RegisteredValues, Schemas, mark_of
+from streamlog.client.arrow.batches import RECORD_SCHEMA
+from streamlog.client.arrow.json_values import JsonValueDecoder
+from streamlog.client.arrow.protobuf_values import ProtobufValueDecoder
+from streamlog.client.arrow.registered_values import (
+    RegisteredValueDecoder,
+    SchemasById,
+    registry_mark_of,
+)
 from streamlog.client.errors import RecordUndecodable
 
 Values: TypeAlias = Literal["bytes", "json", "schema"] | pa.Schema | type[Message]
 
-_KEPT: Final = SCHEMA.remove(SCHEMA.get_field_index("value"))
+_COLUMNS_WITHOUT_VALUE: Final = RECORD_SCHEMA.remove(RECORD_SCHEMA.get_field_index("value"))
 _TOMBSTONE: Final = pa.field("tombstone", pa.bool_())
 _INVALID: Final = pa.field("invalid_value", pa.binary())
-_OUR_NAMES: Final = (*_KEPT.names, _TOMBSTONE.name, _INVALID.name)
+_BUILT_IN_COLUMN_NAMES: Final = (*_COLUMNS_WITHOUT_VALUE.names, _TOMBSTONE.name, _INVALID.name)
 
 
 class InvalidValue(RecordUndecodable):
@@ -44,7 +48,7 @@ class InvalidValue(RecordUndecodable):
         self.args = (self.message,)
 
 
-class Layout:
+class ArrowLayout:
     """The Arrow columns (`schema`) that a reading returns, and the conversion of batches to them.
 
     The constructor raises TypeError or ValueError.
@@ -54,18 +58,20 @@ class Layout:
         """Take the arguments of `Reading.iter_arrow`, with "json" or "schema" replaced by fields."""
         self._decoder = _decoder_of(values)
         self._keep_invalid = keep_invalid
-        self.needs_schemas = isinstance(self._decoder, RegisteredValues)
-        self.schema = SCHEMA
-        self.renamed: dict[str, str] = {}
+        self.needs_schemas = isinstance(self._decoder, RegisteredValueDecoder)
+        self.schema = RECORD_SCHEMA
+        self.renamed_fields: dict[str, str] = {}
         """The column name of each field whose own name collides with a built-in column."""
         if self._decoder is not None:
             fields = self._decoder.schema
-            names = column_names(fields.names, _OUR_NAMES)
-            self.renamed = {a: b for a, b in zip(fields.names, names, strict=True) if a != b}
-            ours = [*_KEPT, _TOMBSTONE, *([_INVALID] if keep_invalid else [])]
+            names = column_names(fields.names, _BUILT_IN_COLUMN_NAMES)
+            self.renamed_fields = {a: b for a, b in zip(fields.names, names, strict=True) if a != b}
+            ours = [*_COLUMNS_WITHOUT_VALUE, _TOMBSTONE, *([_INVALID] if keep_invalid else [])]
             self.schema = pa.schema([*ours, *zip(names, fields.types, strict=True)])
 
-    def apply(self, batch: pa.RecordBatch, schemas: Schemas | None = None) -> pa.RecordBatch:
+    def convert_batch(
+        self, batch: pa.RecordBatch, schemas: SchemasById | None = None
+    ) -> pa.RecordBatch:
         """Convert a batch whose values are bytes. Any thread may call this. Raises InvalidValue.
 
         If `needs_schemas` is set, pass the registered schemas of the batch.
@@ -73,11 +79,11 @@ class Layout:
         if self._decoder is None:
             return batch
         values = batch["value"]
-        if isinstance(self._decoder, RegisteredValues):
+        if isinstance(self._decoder, RegisteredValueDecoder):
             fields, invalid = self._decoder.decode(values, schemas or {})
         else:
             fields, invalid = self._decoder.decode(values)
-        ours = [*batch.select(_KEPT.names).columns, values.is_null()]
+        ours = [*batch.select(_COLUMNS_WITHOUT_VALUE.names).columns, values.is_null()]
         if self._keep_invalid:
             rows = [row if row in invalid else None for row in range(len(values))]
             ours.append(values.take(pa.array(rows, pa.int32())))
@@ -102,11 +108,15 @@ def column_names(fields: Sequence[str], reserved: Collection[str]) -> list[str]:
     return names
 
 
-def _decoder_of(values: object) -> JsonValues | ProtobufValues | RegisteredValues | None:
+def _decoder_of(
+    values: object,
+) -> JsonValueDecoder | ProtobufValueDecoder | RegisteredValueDecoder | None:
     if isinstance(values, pa.Schema):
-        return RegisteredValues(values) if mark_of(values) else JsonValues(values)
+        return (
+            RegisteredValueDecoder(values) if registry_mark_of(values) else JsonValueDecoder(values)
+        )
     if isinstance(values, type) and issubclass(values, Message):
-        return ProtobufValues(values)
+        return ProtobufValueDecoder(values)
     if values == "bytes":
         return None
     raise (ValueError if isinstance(values, str) else TypeError)(

@@ -19,7 +19,7 @@ _UNITS: Final = ("s", "ms", "us", "ns")
 _INTEGER_DIGITS: Final = 20
 
 
-def common(one: pa.DataType, other: pa.DataType) -> pa.DataType:
+def common_type(one: pa.DataType, other: pa.DataType) -> pa.DataType:
     """Return the narrowest type that holds both types."""
     if other in (one, pa.null()):
         return one
@@ -28,30 +28,34 @@ def common(one: pa.DataType, other: pa.DataType) -> pa.DataType:
     if pa.types.is_struct(one) and pa.types.is_struct(other):
         fields = {field.name: field.type for field in one}
         for field in other:
-            fields[field.name] = common(fields.get(field.name, pa.null()), field.type)
+            fields[field.name] = common_type(fields.get(field.name, pa.null()), field.type)
         return pa.struct(fields)
     if pa.types.is_map(one) and pa.types.is_map(other):
-        return pa.map_(common(one.key_type, other.key_type), common(one.item_type, other.item_type))
+        return pa.map_(
+            common_type(one.key_type, other.key_type), common_type(one.item_type, other.item_type)
+        )
     if pa.types.is_list(one) and pa.types.is_list(other):
-        return pa.list_(common(one.value_type, other.value_type))
+        return pa.list_(common_type(one.value_type, other.value_type))
     return _common_scalar(one, other)
 
 
-def storable(kind: pa.DataType) -> pa.DataType:
+def storable_type(kind: pa.DataType) -> pa.DataType:
     """Replace null and structs without fields by string, because Parquet has no such types."""
     empty = (pa.null(), pa.struct([]))
-    return with_leaves(kind, lambda leaf: pa.string() if leaf in empty else leaf)
+    return replace_leaf_types(kind, lambda leaf: pa.string() if leaf in empty else leaf)
 
 
-def with_leaves(kind: pa.DataType, replace: Callable[[pa.DataType], pa.DataType]) -> pa.DataType:
+def replace_leaf_types(
+    kind: pa.DataType, replace: Callable[[pa.DataType], pa.DataType]
+) -> pa.DataType:
     """Return a type in which `replace` has been applied to each part that has no fields."""
     if not kind.num_fields:
         return replace(kind)
     if pa.types.is_map(kind):
-        return pa.map_(replace(kind.key_type), with_leaves(kind.item_type, replace))
+        return pa.map_(replace(kind.key_type), replace_leaf_types(kind.item_type, replace))
     if pa.types.is_list(kind):
-        return pa.list_(with_leaves(kind.value_type, replace))
-    return pa.struct({field.name: with_leaves(field.type, replace) for field in kind})
+        return pa.list_(replace_leaf_types(kind.value_type, replace))
+    return pa.struct({field.name: replace_leaf_types(field.type, replace) for field in kind})
 
 
 def field_count(kind: pa.DataType) -> int:
@@ -59,23 +63,24 @@ def field_count(kind: pa.DataType) -> int:
     return sum(1 + field_count(kind.field(index).type) for index in range(kind.num_fields))
 
 
-def decimal(precision: int, scale: int) -> pa.DataType:
+def decimal_type(precision: int, scale: int) -> pa.DataType:
     """Return a decimal type, or string if it has too many digits."""
     return pa.decimal128(precision, scale) if precision <= DECIMAL_DIGITS_MAX else pa.string()
 
 
 def _common_scalar(one: pa.DataType, other: pa.DataType) -> pa.DataType:
-    both, types = (one, other), pa.types
+    both = (one, other)
+    types = pa.types
     if all(map(types.is_integer, both)):
         if all(map(types.is_unsigned_integer, both)):
             return pa.uint64()
-        return decimal(_INTEGER_DIGITS, 0) if pa.uint64() in both else pa.int64()
+        return decimal_type(_INTEGER_DIGITS, 0) if pa.uint64() in both else pa.int64()
     if all(types.is_integer(each) or types.is_floating(each) for each in both):
         return pa.float64()
     if all(types.is_integer(each) or types.is_decimal(each) for each in both):
         scale = max(each.scale for each in both if types.is_decimal(each))
         digits = (k.precision - k.scale if types.is_decimal(k) else _INTEGER_DIGITS for k in both)
-        return decimal(max(digits) + scale, scale)
+        return decimal_type(max(digits) + scale, scale)
     if all(map(types.is_time, both)) or (all(map(types.is_timestamp, both)) and one.tz == other.tz):
         return max(both, key=lambda each: _UNITS.index(each.unit))
     return pa.binary() if pa.binary() in both else pa.string()

@@ -6,7 +6,7 @@ import asyncio
 from dataclasses import dataclass
 from typing import Final
 
-from streamlog.client.transport import Environment, Random
+from streamlog.client.transport import ClientRandom, Environment
 
 RETRY_MS_FIRST: Final = 50
 RETRY_MS_MAX: Final = 1_000
@@ -19,7 +19,7 @@ class Backoff:
 
     first_ms: float
     limit_ms: float
-    random: Random
+    random: ClientRandom
     failures: int = 0
 
     def next_ms(self) -> float:

@@ -21,9 +21,9 @@ from typing import Final, TypeVar
 
 from google.protobuf.message import Message
 
-from streamlog.client.arguments import as_ms, check_range, texts, topic_name
+from streamlog.client.arguments import as_ms, check_range, checked_texts, topic_name
 from streamlog.client.connections.backoff import RETRY_MS_FIRST, RETRY_MS_MAX, Backoff, RetryBudget
-from streamlog.client.connections.connection import Connection, Connections, ResponseT
+from streamlog.client.connections.connection import NodeConnection, NodeConnectionPool, ResponseT
 from streamlog.client.connections.real_environment import environment_of
 from streamlog.client.errors import (
     ClientError,
@@ -31,10 +31,10 @@ from streamlog.client.errors import (
     PermissionDenied,
     TlsFailed,
     TopicUnknown,
-    copy_of,
+    copy_error,
     from_wire,
-    is_denial,
-    rejected,
+    is_access_error,
+    local_error,
 )
 from streamlog.client.records import TopicPartition
 from streamlog.client.security import Security
@@ -56,9 +56,9 @@ election.
 """
 NODE_TIMEOUT_MS_FIRST: Final = 1_000
 """The first timeout per node for a request that another node could also answer."""
-AVOID_MS: Final = 30_000
+SILENT_NODE_AVOID_MS: Final = 30_000
 """How long a node that has not answered is asked only after all others."""
-TOPICS_PER_QUESTION_MAX: Final = 1_000
+TOPICS_PER_REQUEST_MAX: Final = 1_000
 TOPIC_NAME_CHARACTERS_MAX: Final = 249
 """The longest valid topic name. A longer one could make a shared request too large."""
 
@@ -69,7 +69,7 @@ _FoundT = TypeVar("_FoundT")
 
 
 @dataclass(slots=True)
-class PartitionView:
+class CachedLeader:
     """The known leader of a partition. A node id of 0 means that none is known."""
 
     leader_node_id: int = 0
@@ -77,7 +77,7 @@ class PartitionView:
 
 
 @dataclass(slots=True)
-class TopicView:
+class CachedTopic:
     """The cached metadata of a topic."""
 
     name: str
@@ -87,7 +87,7 @@ class TopicView:
     routing_epoch: int
     retention_ms: int = 0
     """The topic's retention, or 0 if it is unlimited or unknown."""
-    partitions: list[PartitionView] = field(default_factory=list)
+    partitions: list[CachedLeader] = field(default_factory=list)
     compacted: bool = False
 
 
@@ -141,40 +141,40 @@ class ClusterMetadata:
         self.policy = call_policy(policy)
         self._bootstrap = parse_bootstrap(bootstrap)
         self.environment = environment_of(client_id, security, environment)
-        self.connections = Connections(self.environment, client_id, self._is_reported_down)
+        self.connections = NodeConnectionPool(self.environment, client_id, self._is_reported_down)
         self._addresses: dict[int, str] = {}
-        self._spare_addresses: Sequence[str] = ()
+        self._fallback_addresses: Sequence[str] = ()
         """The advertised addresses that are tried only after all others."""
-        self._live: dict[int, None] = {}
-        self._topics: dict[str, TopicView] = {}
-        self._names: dict[int, str] = {}
-        self._tracked: dict[str, None] = {}
+        self._live_node_ids: dict[int, None] = {}
+        self._topics: dict[str, CachedTopic] = {}
+        self._topic_names_by_id: dict[int, str] = {}
+        self._tracked_topics: dict[str, None] = {}
         """The topics that were found once. They are kept fresh, even if they are recreated."""
-        self._sought: dict[str, None] = {}
+        self._awaited_topics: dict[str, None] = {}
         """The topics that a caller is waiting for."""
         self._errors: dict[str, ClientError] = {}
         self._listeners: list[Callable[[], None]] = []
-        self._turn = int(self.environment.random.random() * 1024)
+        self._rotation = int(self.environment.random.random() * 1024)
         self._avoided_until_ms: dict[str, float] = {}
-        self._answers = 0
-        self._refreshes = 0
+        self._response_count = 0
+        self._refresh_count = 0
         """The number of responses that covered all tracked topics."""
-        self._unanswered: ClientError | None = None
+        self._last_attempt_error: ClientError | None = None
         """The error of the most recent attempt, if no node has answered since."""
         self._login_error: ClientError | None = None
         """The login or permission error of the last refresh, if it was refused."""
-        self._asking = asyncio.Lock()
+        self._request_lock = asyncio.Lock()
         self._refresh_wanted = asyncio.Event()
 
     # Cached values -------------------------------------------------------------------------
 
-    def known_topic(self, name: str) -> TopicView | None:
+    def known_topic(self, name: str) -> CachedTopic | None:
         """Return the topic from the cache, or None."""
         return self._topics.get(name)
 
-    def tracks(self, name: str) -> bool:
+    def is_tracked(self, name: str) -> bool:
         """Return whether this topic is kept fresh, or is being looked for."""
-        return name in self._tracked or name in self._sought
+        return name in self._tracked_topics or name in self._awaited_topics
 
     def topic_error(self, name: str) -> ClientError | None:
         """Return the error that the newest response gave for this topic, if any."""
@@ -182,9 +182,9 @@ class ClusterMetadata:
 
     def name_of(self, topic_id: int) -> str:
         """Return the name of a cached topic, or ""."""
-        return self._names.get(topic_id, "")
+        return self._topic_names_by_id.get(topic_id, "")
 
-    def denial(self, name: str) -> ClientError | None:
+    def access_error(self, name: str) -> ClientError | None:
         """Return the login or permission error that hides this topic's leaders, if any."""
         error = self._errors.get(name)
         return self._login_error or (error if isinstance(error, PermissionDenied) else None)
@@ -206,11 +206,12 @@ class ClusterMetadata:
             return False
         if address and node_id not in self._addresses:
             self._addresses[node_id] = address
-            self._live[node_id] = None
+            self._live_node_ids[node_id] = None
         is_news = (node_id, term) != (view.leader_node_id, view.leader_term)
         if term == view.leader_term and view.leader_node_id != 0:
             return False  # A term has only one leader, and we know it.
-        view.leader_node_id, view.leader_term = node_id, term
+        view.leader_node_id = node_id
+        view.leader_term = term
         return is_news
 
     def note_not_leader(self, topic_id: int, partition: int, error: ClientError) -> bool:
@@ -223,8 +224,8 @@ class ClusterMetadata:
         address = error.metadata.get("leader_address", "")
         return self.note_leader(topic_id, partition, node_id=node_id, term=term, address=address)
 
-    def _partition(self, topic_id: int, partition: int) -> PartitionView | None:
-        topic = self._topics.get(self._names.get(topic_id, ""))
+    def _partition(self, topic_id: int, partition: int) -> CachedLeader | None:
+        topic = self._topics.get(self._topic_names_by_id.get(topic_id, ""))
         if topic is None or partition >= len(topic.partitions):
             return None
         return topic.partitions[partition]
@@ -246,7 +247,7 @@ class ClusterMetadata:
         partitions: int = 0,
         since_ms: float | None = None,
         timeout_ms: float | None = None,
-    ) -> TopicView:
+    ) -> CachedTopic:
         """Return a topic, asking the cluster if it is unknown or has fewer than `partitions`.
 
         New partitions take a moment to reach every node. After `unknown_topic_wait_ms` the topic is
@@ -261,7 +262,7 @@ class ClusterMetadata:
             ValueError: The name is empty.
         """
         if len(topic_name(name)) > TOPIC_NAME_CHARACTERS_MAX:
-            raise rejected(
+            raise local_error(
                 Reason.INVALID_TOPIC_NAME,
                 f"topic name {name[:20]!r}… has {len(name)} characters; allowed are 1 to"
                 f" {TOPIC_NAME_CHARACTERS_MAX}",
@@ -271,41 +272,41 @@ class ClusterMetadata:
         total_ms = self.policy.total_timeout_ms if timeout_ms is None else timeout_ms
         deadline_ms = begun_ms + self.policy.unknown_topic_wait_ms
         backoff = Backoff(RETRY_MS_FIRST, RETRY_MS_MAX, self.environment.random)
-        seen = self._answers
+        seen = self._response_count
         try:
             while (view := self._topics.get(name)) is None or len(view.partitions) < partitions:
-                self._sought[name] = None
+                self._awaited_topics[name] = None
                 try:
-                    await self._ask(seen, begun_ms + total_ms - now_ms())
+                    await self._request_shared(seen, begun_ms + total_ms - now_ms())
                 except ClientError:
                     if name in self._topics or name not in self._errors:
                         raise
-                    raise copy_of(self._errors[name]) from None  # An earlier response says more.
-                seen = self._answers
+                    raise copy_error(self._errors[name]) from None  # An earlier response says more.
+                seen = self._response_count
                 view, error = self._topics.get(name), self._errors.get(name)
                 if view is None and error is None:
                     continue  # The shared request began before this topic was sought.
                 if now_ms() >= deadline_ms or (error and error.reason != Reason.UNKNOWN_TOPIC.name):
                     if view is None:
                         assert error is not None
-                        raise copy_of(error)
+                        raise copy_error(error)
                     break
                 if view is None or len(view.partitions) < partitions:
                     await asyncio.sleep(backoff.next_ms() / 1000)
         finally:
-            self._sought.pop(name, None)
-        self._tracked[name] = None
+            self._awaited_topics.pop(name, None)
+        self._tracked_topics[name] = None
         return view
 
-    async def by_current_ids(self, look_up: Callable[[], Awaitable[_FoundT]]) -> _FoundT:
+    async def retry_if_topic_recreated(self, look_up: Callable[[], Awaitable[_FoundT]]) -> _FoundT:
         """Run a lookup, and repeat it once if it failed because a topic was recreated with a new id."""
-        remembered = list(self._names)
+        remembered = list(self._topic_names_by_id)
         try:
             return await look_up()
         except TopicUnknown:
             if remembered:
                 await self.refresh()
-            if all(topic_id in self._names for topic_id in remembered):
+            if all(topic_id in self._topic_names_by_id for topic_id in remembered):
                 raise
         return await look_up()
 
@@ -332,47 +333,53 @@ class ClusterMetadata:
 
         Raises ClientError if no node answers within `total_timeout_ms`.
         """
-        await self._ask(self._refreshes, self.policy.total_timeout_ms, everything=True)
+        await self._request_shared(
+            self._refresh_count, self.policy.total_timeout_ms, everything=True
+        )
 
-    async def _ask(self, seen: int, timeout_ms: float, *, everything: bool = False) -> None:
+    async def _request_shared(
+        self, seen: int, timeout_ms: float, *, everything: bool = False
+    ) -> None:
         """Request the metadata of the topics that callers wait for, or with `everything` of all topics.
 
         `seen` is the number of such responses that the caller knows of. No request is sent if another has
         arrived since. Raises ClientError if no node answers in time.
         """
         try:
-            async with asyncio.timeout(max(0, timeout_ms) / 1_000), self._asking:
-                if (self._refreshes if everything else self._answers) == seen:
-                    await self._learn(
-                        {**self._sought, **self._tracked} if everything else self._sought
+            async with asyncio.timeout(max(0, timeout_ms) / 1_000), self._request_lock:
+                if (self._refresh_count if everything else self._response_count) == seen:
+                    await self._fetch_topics(
+                        {**self._awaited_topics, **self._tracked_topics}
+                        if everything
+                        else self._awaited_topics
                     )
-                    self._answers += 1
-                    self._refreshes += everything
-                    self._changed()
+                    self._response_count += 1
+                    self._refresh_count += everything
+                    self._notify_listeners()
         except TimeoutError:
-            raise self._no_answer() from None
+            raise self._no_answer_error() from None
 
-    def _changed(self) -> None:
+    def _notify_listeners(self) -> None:
         for listener in self._listeners:
             listener()
 
-    async def _learn(self, topics: Mapping[str, None]) -> None:
+    async def _fetch_topics(self, topics: Mapping[str, None]) -> None:
         """Request and cache the metadata of these topics, without a timeout."""
         names = sorted(topics)
-        relevant = {**self._sought, **self._tracked}
+        relevant = {**self._awaited_topics, **self._tracked_topics}
         self._errors = {name: error for name, error in self._errors.items() if name in relevant}
-        for first in range(0, max(1, len(names)), TOPICS_PER_QUESTION_MAX):
-            answer = await self.call_any(
-                GetMetadataRequest(topics=names[first : first + TOPICS_PER_QUESTION_MAX]),
+        for first in range(0, max(1, len(names)), TOPICS_PER_REQUEST_MAX):
+            answer = await self.call_any_node(
+                GetMetadataRequest(topics=names[first : first + TOPICS_PER_REQUEST_MAX]),
                 GetMetadataResponse,
                 idempotent=True,
                 timeout_ms=math.inf,
             )
-            self._take(answer)
+            self._apply_response(answer)
 
-    def _no_answer(self) -> ClientError:
-        if self._unanswered is not None:
-            return copy_of(self._unanswered, indefinite=False)
+    def _no_answer_error(self) -> ClientError:
+        if self._last_attempt_error is not None:
+            return copy_error(self._last_attempt_error, indefinite=False)
         return ConnectionLost("no node answered in time", code=UNAVAILABLE, retriable=True)
 
     async def keep_fresh(self) -> None:
@@ -392,14 +399,14 @@ class ClusterMetadata:
             try:
                 await self.refresh()
             except ClientError as error:
-                if is_denial(error):
+                if is_access_error(error):
                     self._login_error = error
-                    self._changed()
+                    self._notify_listeners()
                 else:
                     self._refresh_wanted.set()
             await asyncio.sleep(backoff.next_ms() / 1000)
 
-    async def call_any(
+    async def call_any_node(
         self,
         request: Message,
         response: type[ResponseT],
@@ -427,7 +434,7 @@ class ClusterMetadata:
         error: ClientError | None = None
         while True:
             only_tls = not self.connections.cluster_id
-            for connection in self.candidates():
+            for connection in self.connections_to_try():
                 remaining_ms = retries.remaining_ms
                 if remaining_ms <= 0:
                     break
@@ -437,15 +444,15 @@ class ClusterMetadata:
                     answer = await (connection.watch.wait(call) if idempotent else call)
                 except ClientError as failure:
                     if failure.code == DEADLINE_EXCEEDED and isinstance(failure, ConnectionLost):
-                        self.note_silent(connection.address)
+                        self.avoid_silent_node(connection.address)
                     if not failure.retriable or (failure.indefinite and not idempotent):
                         raise
                     if failure.indefinite and on_repeat is not None:
                         on_repeat()
                     only_tls = only_tls and isinstance(failure, TlsFailed)
-                    self._unanswered = error = _more_informative(failure, error)
+                    self._last_attempt_error = error = _more_informative_error(failure, error)
                 else:
-                    self._unanswered = self._login_error = None
+                    self._last_attempt_error = self._login_error = None
                     return answer
             if only_tls and isinstance(error, TlsFailed):
                 error.retriable = False
@@ -454,20 +461,24 @@ class ClusterMetadata:
                 on_failure(error)
             node_timeout_ms *= 2
             if not await retries.pause(error.retry_after_ms if error else 0):
-                raise error or self._no_answer()
+                raise error or self._no_answer_error()
 
-    def candidates(self) -> list[Connection]:
+    def connections_to_try(self) -> list[NodeConnection]:
         """Return the live nodes in rotating order, then the bootstrap and the spare addresses.
 
         With `bootstrap_first`, the bootstrap addresses come first. Silent nodes come last.
         """
-        self._turn += 1
-        live = [self._addresses[node_id] for node_id in self._live if node_id in self._addresses]
+        self._rotation += 1
+        live = [
+            self._addresses[node_id]
+            for node_id in self._live_node_ids
+            if node_id in self._addresses
+        ]
         order: dict[str, None] = {}
         groups = (live, self._bootstrap)
         first = reversed(groups) if self.policy.bootstrap_first else groups
-        for addresses in (*first, self._spare_addresses):
-            start = self._turn % len(addresses) if addresses else 0
+        for addresses in (*first, self._fallback_addresses):
+            start = self._rotation % len(addresses) if addresses else 0
             for address in (*addresses[start:], *addresses[:start]):
                 order[address] = None
         now_ms = self.environment.clock.monotonic_ms()
@@ -476,73 +487,75 @@ class ClusterMetadata:
         }
         return [self.connections.to(each) for each in sorted(order, key=avoided.__contains__)]
 
-    def note_silent(self, address: str) -> None:
+    def avoid_silent_node(self, address: str) -> None:
         """Try this node last for a while, because each call to a frozen node costs a timeout."""
-        self._avoided_until_ms[address] = self.environment.clock.monotonic_ms() + AVOID_MS
+        self._avoided_until_ms[address] = (
+            self.environment.clock.monotonic_ms() + SILENT_NODE_AVOID_MS
+        )
 
-    async def learn_spare_addresses(self, connection: Connection) -> None:
+    async def load_fallback_addresses(self, connection: NodeConnection) -> None:
         """Ask a node for the other nodes' addresses, as a fallback if the bootstrap addresses fail.
 
         This is for an owner that looks up no topics, and may be unable to reach the advertised
         addresses. A failure is ignored.
         """
         if (answer := await _ask_for_nodes(connection)) is not None:
-            self._spare_addresses = [node.address for node in answer.nodes if node.address]
+            self._fallback_addresses = [node.address for node in answer.nodes if node.address]
 
-    async def _is_reported_down(self, silent: Connection) -> bool:
+    async def _is_reported_down(self, silent: NodeConnection) -> bool:
         """Return whether the first other node that answers has lost contact with the silent node too."""
-        for connection in self.candidates():
+        for connection in self.connections_to_try():
             if connection is silent or (silent.node_id and connection.node_id == silent.node_id):
                 continue
             if (answer := await _ask_for_nodes(connection)) is None:
-                self.note_silent(connection.address)
+                self.avoid_silent_node(connection.address)
                 continue
             is_down = any(
                 not node.live and (node.node_id == silent.node_id or node.address == silent.address)
                 for node in answer.nodes
             )
             if is_down:
-                self.note_silent(silent.address)
+                self.avoid_silent_node(silent.address)
             return is_down
         return False
 
     # Responses -----------------------------------------------------------------------------
 
-    def _take(self, answer: GetMetadataResponse) -> None:
+    def _apply_response(self, answer: GetMetadataResponse) -> None:
         self._addresses = {node.node_id: node.address for node in answer.nodes}
-        self._live = {node.node_id: None for node in answer.nodes if node.live}
+        self._live_node_ids = {node.node_id: None for node in answer.nodes if node.live}
         for topic in answer.topics:
             if topic.HasField("error"):
                 error = self._errors[topic.name] = from_wire(topic.error)
                 if not isinstance(error, PermissionDenied):
                     # A denied topic stays cached, so that its leaders can report when the denial
                     # ends.
-                    self._drop(topic.name)
+                    self._forget_topic(topic.name)
             else:
                 self._errors.pop(topic.name, None)
-                self._take_topic(topic)
+                self._cache_topic(topic)
 
-    def _drop(self, name: str) -> None:
+    def _forget_topic(self, name: str) -> None:
         view = self._topics.pop(name, None)
         if view is not None:
-            self._names.pop(view.topic_id, None)
+            self._topic_names_by_id.pop(view.topic_id, None)
 
-    def _take_topic(self, topic: TopicMetadata) -> None:
+    def _cache_topic(self, topic: TopicMetadata) -> None:
         known = self._topics.get(topic.name)
         if known is not None and known.topic_id != topic.topic_id:
-            self._drop(topic.name)  # The topic was recreated.
+            self._forget_topic(topic.name)  # The topic was recreated.
             known = None
         count = len(topic.partitions)
-        view = known or TopicView(topic.name, topic.topic_id, 0, 0, 0)
+        view = known or CachedTopic(topic.name, topic.topic_id, 0, 0, 0)
         view.batch_bytes_max = topic.max_batch_bytes
         view.retention_ms = topic.retention_ms
         view.compacted = topic.compacted
         view.routing_partitions = topic.routing.partition_count or count
         view.routing_epoch = topic.routing.epoch
         while len(view.partitions) < count:
-            view.partitions.append(PartitionView())
+            view.partitions.append(CachedLeader())
         self._topics[topic.name] = view
-        self._names[topic.topic_id] = topic.name
+        self._topic_names_by_id[topic.topic_id] = topic.name
         for partition in topic.partitions:
             self.note_leader(
                 topic.topic_id,
@@ -552,7 +565,7 @@ class ClusterMetadata:
             )
 
 
-async def _ask_for_nodes(connection: Connection) -> GetMetadataResponse | None:
+async def _ask_for_nodes(connection: NodeConnection) -> GetMetadataResponse | None:
     try:
         return await connection.unary(
             GetMetadataRequest(), GetMetadataResponse, NODE_TIMEOUT_MS_FIRST
@@ -561,12 +574,12 @@ async def _ask_for_nodes(connection: Connection) -> GetMetadataResponse | None:
         return None
 
 
-def _more_informative(new: ClientError, old: ClientError | None) -> ClientError:
+def _more_informative_error(new: ClientError, old: ClientError | None) -> ClientError:
     """Return the newer error, unless a mere timeout would hide a TLS or token problem."""
     if old is None or type(new) is not ConnectionLost:
         return new
     if isinstance(old, TlsFailed) or old.reason == Reason.AUTHENTICATION_UNAVAILABLE.name:
-        return copy_of(old, indefinite=old.indefinite or new.indefinite)
+        return copy_error(old, indefinite=old.indefinite or new.indefinite)
     return new
 
 
@@ -584,7 +597,11 @@ def parse_bootstrap(bootstrap: str | Sequence[str]) -> tuple[str, ...]:
         raise TypeError(
             f"bootstrap is {bootstrap!r}, of type {type(bootstrap).__name__}; give {wanted}"
         )
-    parts = bootstrap.split(",") if isinstance(bootstrap, str) else texts("bootstrap", bootstrap)
+    parts = (
+        bootstrap.split(",")
+        if isinstance(bootstrap, str)
+        else checked_texts("bootstrap", bootstrap)
+    )
     addresses = tuple(part.strip() for part in parts if part.strip())
     for address in addresses:
         host, colon, port = address.rpartition(":")

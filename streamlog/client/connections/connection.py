@@ -24,13 +24,13 @@ from streamlog.client.errors import (
     ConnectionLost,
     DataCorrupt,
     from_transport,
-    rejected,
+    local_error,
 )
 from streamlog.client.transport import (
-    Channel,
-    ClientStream,
     Environment,
+    TransportChannel,
     TransportError,
+    TransportStream,
 )
 from streamlog.model.errors import DEADLINE_EXCEEDED, UNAVAILABLE, Reason
 from streamlog.model.version import VERSION
@@ -49,7 +49,7 @@ ResponseT = TypeVar("ResponseT", bound=Message)
 
 
 @dataclass(frozen=True, slots=True)
-class NodeLimits:
+class NodeHandshake:
     """The identity and the size limits that a node reported in its handshake."""
 
     node_id: int
@@ -59,20 +59,20 @@ class NodeLimits:
     produce_inflight_bytes_max: int
 
 
-class Connection:
+class NodeConnection:
     """The channel to one address, with the state of its handshake."""
 
-    def __init__(self, address: str, channel: Channel, pool: Connections) -> None:
+    def __init__(self, address: str, channel: TransportChannel, pool: NodeConnectionPool) -> None:
         self.address = address
         self._channel = channel
         self._pool = pool
-        self._limits: NodeLimits | None = None
+        self._limits: NodeHandshake | None = None
         self._handshake_lock = asyncio.Lock()
         self.node_id = 0
         """The id that the node gave in its last handshake, or 0 before the first."""
         self.watch = NodeWatch(address, self._answers_ping, partial(pool.is_reported_down, self))
 
-    async def ready(self) -> NodeLimits:
+    async def ready(self) -> NodeHandshake:
         """Make the handshake if necessary. Raises a ClientError that is never indefinite."""
         if self._limits is None:
             async with self._handshake_lock:
@@ -106,7 +106,7 @@ class Connection:
                 raise ConnectionLost(message, code=DEADLINE_EXCEEDED, retriable=True) from None
         return await self._call(request, response, timeout_ms)
 
-    async def stream(self, method: str) -> ClientStream:
+    async def stream(self, method: str) -> TransportStream:
         """Open a stream after the handshake. Raises ClientError."""
         await self.ready()
         return self._channel.stream(method)
@@ -119,7 +119,8 @@ class Connection:
     async def _call(
         self, request: Message, response: type[ResponseT], timeout_ms: float
     ) -> ResponseT:
-        method, encoded = method_of(request), request.SerializeToString(deterministic=True)
+        method = method_of(request)
+        encoded = request.SerializeToString(deterministic=True)
         try:
             answer = await self._channel.unary(method, encoded, timeout_ms)
         except TransportError as failure:
@@ -127,7 +128,7 @@ class Connection:
             if isinstance(error, ConnectionLost):
                 self.forget_handshake()
             raise error from None
-        self.watch.is_heard = True
+        self.watch.has_responded = True
         try:
             return response.FromString(answer)
         except DecodeError:
@@ -150,7 +151,7 @@ class Connection:
             return not isinstance(error, ConnectionLost)
         return True
 
-    async def _handshake(self) -> NodeLimits:
+    async def _handshake(self) -> NodeHandshake:
         try:
             answer = await self.watch.wait(
                 self._call(self._handshake_request(), HandshakeResponse, HANDSHAKE_TIMEOUT_MS)
@@ -160,7 +161,7 @@ class Connection:
             raise
         self._pool.check_cluster(answer.cluster_id, self.address)
         self.node_id = answer.node_id
-        return NodeLimits(
+        return NodeHandshake(
             node_id=answer.node_id,
             cluster_id=answer.cluster_id,
             batch_bytes_max=answer.max_batch_bytes or BATCH_BYTES_MAX_DEFAULT,
@@ -170,11 +171,11 @@ class Connection:
         )
 
 
-async def _never_reported_down(_: Connection) -> bool:
+async def _never_reported_down(_: NodeConnection) -> bool:
     return False
 
 
-class Connections:
+class NodeConnectionPool:
     """A client's connections by address. Each is created on first use.
 
     `is_reported_down` returns whether another node has lost contact with a connection's node.
@@ -184,21 +185,22 @@ class Connections:
         self,
         environment: Environment,
         client_id: str = "",
-        is_reported_down: Callable[[Connection], Awaitable[bool]] = _never_reported_down,
+        is_reported_down: Callable[[NodeConnection], Awaitable[bool]] = _never_reported_down,
     ) -> None:
         check_text(client_id=client_id)
-        self.client_id, self.is_reported_down = client_id, is_reported_down
+        self.client_id = client_id
+        self.is_reported_down = is_reported_down
         self._environment = environment
-        self._by_address: dict[str, Connection] = {}
+        self._by_address: dict[str, NodeConnection] = {}
         self.cluster_id = ""
         """The id of the cluster, or "" until a node has answered."""
 
-    def to(self, address: str) -> Connection:
+    def to(self, address: str) -> NodeConnection:
         """Return the connection to "host:port"."""
         connection = self._by_address.get(address)
         if connection is None:
             channel = self._environment.connector.connect(address)
-            connection = self._by_address[address] = Connection(address, channel, self)
+            connection = self._by_address[address] = NodeConnection(address, channel, self)
         return connection
 
     def check_cluster(self, cluster_id: str, address: str) -> None:
@@ -210,13 +212,14 @@ class Connections:
                 f"{address} belongs to cluster {cluster_id}, "
                 f"the other nodes to cluster {self.cluster_id}"
             )
-            raise rejected(Reason.CLUSTER_MISMATCH, message)
+            raise local_error(Reason.CLUSTER_MISMATCH, message)
 
     async def close(self) -> None:
         """Close every connection."""
         for connection in list(self._by_address.values()):
             await connection.watch.close()  # A check may open further connections.
-        connections, self._by_address = list(self._by_address.values()), {}
+        connections = list(self._by_address.values())
+        self._by_address = {}
         for connection in connections:
             await connection.close()
 
@@ -239,23 +242,24 @@ async def all_pages(request: Any, call: Callable[[], Awaitable[ResponseT]]) -> l
     return pages
 
 
-async def received(
-    stream: ClientStream,
-    connection: Connection,
+async def receive_until_closed(
+    stream: TransportStream,
+    connection: NodeConnection,
     response: type[ResponseT],
-    take: Callable[[ResponseT, int], None],
+    on_message: Callable[[ResponseT, int], None],
     is_waiting: Callable[[], bool] = lambda: True,
 ) -> ClientError:
-    """Pass each message and its size to `take` until the stream ends, and return why it ended.
+    """Pass each message and its size to `on_message` until the stream ends, and return why it ended.
 
     The stream also ends if its node is down. `is_waiting` says whether a message is expected.
     """
-    address, watch = connection.address, connection.watch
+    address = connection.address
+    watch = connection.watch
 
     async def read() -> None:
         while (data := await stream.receive()) is not None:
-            watch.is_heard = True
-            take(response.FromString(data), len(data))
+            watch.has_responded = True
+            on_message(response.FromString(data), len(data))
 
     try:
         await watch.wait(read(), is_waiting)

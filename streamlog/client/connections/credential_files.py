@@ -18,19 +18,19 @@ from streamlog.client.security import File
 from streamlog.files.small_files import (
     UnusableFile,
     decode_text,
-    password_in,
-    pem_in,
+    normalize_pem,
+    parse_password_file,
+    parse_token_file,
     read_bytes,
-    token_in,
 )
 
-LOOK_MS: Final = 1_000
+REREAD_INTERVAL_MS: Final = 1_000
 """The time after which the next call reads the credential files again."""
 
 ContentT = TypeVar("ContentT")
 
 
-def located(file: File) -> Path:
+def absolute_path(file: File) -> Path:
     """Return an absolute path, which stays valid after the program has changed its directory."""
     try:
         return Path(file).expanduser().absolute()
@@ -38,29 +38,31 @@ def located(file: File) -> Path:
         return Path(file)
 
 
-def read_file(name: str, path: Path, *, secret: bool = False, once: bool = False) -> bytes:
+def read_pem_file(name: str, path: Path, *, secret: bool = False, once: bool = False) -> bytes:
     """Return a PEM file. A `secret` must not be readable by everybody."""
-    decode = partial(pem_in, opened_by_name=name != "ca_file")
-    return read_as(decode, name, path, secret=secret, once=once)
+    decode = partial(normalize_pem, opened_by_name=name != "ca_file")
+    return read_and_decode(decode, name, path, secret=secret, once=once)
 
 
 def read_secret(name: str, path: Path, *, once: bool = False) -> str:
     """Return the text of a file with several secrets, such as a list of API keys."""
     # Comments may be in any encoding.
-    return read_as(partial(decode_text, fallback="latin-1"), name, path, secret=True, once=once)
+    return read_and_decode(
+        partial(decode_text, fallback="latin-1"), name, path, secret=True, once=once
+    )
 
 
 def read_password(name: str, path: Path, *, once: bool = False) -> str:
     """Return the password in a file."""
-    return read_as(password_in, name, path, secret=True, once=once)
+    return read_and_decode(parse_password_file, name, path, secret=True, once=once)
 
 
 def read_token(name: str, path: Path, *, once: bool = False) -> str:
     """Return the API key or the JWT in a file."""
-    return read_as(token_in, name, path, secret=True, once=once)
+    return read_and_decode(parse_token_file, name, path, secret=True, once=once)
 
 
-def read_as(
+def read_and_decode(
     decode: Callable[[bytes], ContentT],
     name: str,
     path: Path,

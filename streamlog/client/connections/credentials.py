@@ -12,21 +12,21 @@ from typing import Final
 
 from google.protobuf.message import DecodeError
 
-from streamlog.client.callbacks import log_failure, name_of, own_error
+from streamlog.client.callbacks import as_application_error, log_failure, name_of
 from streamlog.client.connections.credential_files import (
-    LOOK_MS,
-    located,
+    REREAD_INTERVAL_MS,
+    absolute_path,
     read_password,
     read_token,
 )
 from streamlog.client.security import Security, TokenFunction, checked_password, checked_token
 from streamlog.client.transport import (
-    LOGIN,
-    Channel,
-    ClientStream,
+    LOGIN_METHOD,
     Environment,
     NotSent,
+    TransportChannel,
     TransportError,
+    TransportStream,
 )
 from streamlog.files.small_files import password_warning
 from streamlog.model import status_details
@@ -39,15 +39,15 @@ FUNCTION_TIMEOUT_MS: Final = 30_000
 """The timeout for a token function that is a coroutine. A thread cannot be cancelled."""
 FUNCTION_PAUSE_MS: Final = 1_000
 """The pause before a token function that has failed is called again."""
-RENEW_AT: Final = 0.8
+RENEW_AT_FRACTION: Final = 0.8
 """The fraction of a session's lifetime after which the client logs in again."""
 NONCE_BYTES: Final = 24
 
-Issued = tuple[str, float]
+IssuedToken = tuple[str, float]
 """A token, and the milliseconds after which to get the next one."""
 
 
-def refusal(reason: Reason, message: str, retry_after_ms: int = 0) -> NotSent:
+def login_error(reason: Reason, message: str, retry_after_ms: int = 0) -> NotSent:
     """Build a client-side login error in the form in which a node would send it."""
     details = status_details.encode(reason, message, None, retry_after_ms)
     return NotSent(reason.info.code, message, details)
@@ -63,15 +63,17 @@ class _Secret:
         checked: Callable[[str, object], str],
         environment: Environment,
     ) -> None:
-        self._name, self._checked, self._offload = f"{name}_file", checked, environment.offload
+        self._name = f"{name}_file"
+        self._validate = checked
+        self._offload = environment.offload
         self._read_file = read_password if name == "password" else read_token
         file = getattr(security, self._name)
-        self._path = located(file) if file else None
+        self._path = absolute_path(file) if file else None
         self._value = self._read() if file else checked(name, getattr(security, name))
 
     def _read(self) -> str:
         assert self._path is not None
-        return self._checked(self.origin, self._read_file(self._name, self._path))
+        return self._validate(self.origin, self._read_file(self._name, self._path))
 
     @property
     def origin(self) -> str:
@@ -85,29 +87,30 @@ class _Secret:
         return self._value
 
 
-class StoredToken:
+class StoredTokenSource:
     """Provides a fixed API key or JWT, or the one in a file. Raises ValueError for a file without one."""
 
     def __init__(self, security: Security, environment: Environment) -> None:
         self._secret = _Secret(security, "token", checked_token, environment)
 
-    async def issue(self) -> Issued:
+    async def issue(self) -> IssuedToken:
         """Return the token, reading its file again if it has one."""
-        return await self._secret.newest(), LOOK_MS
+        return await self._secret.newest(), REREAD_INTERVAL_MS
 
 
-class CalledToken:
+class FunctionTokenSource:
     """Provides tokens by calling a function of the application."""
 
     def __init__(self, function: TokenFunction, environment: Environment) -> None:
-        self._function, self._offload = function, environment.offload
-        self._failure = Reason.AUTHENTICATION_FAILED
+        self._function = function
+        self._offload = environment.offload
+        self._failure_reason = Reason.AUTHENTICATION_FAILED
         """The reason to report when the function fails.
 
         It is a permanent error until the function has worked once, and a temporary one afterwards.
         """
 
-    async def issue(self) -> Issued:
+    async def issue(self) -> IssuedToken:
         """Call the function and return its token. Raises NotSent."""
         name = f"the token function {name_of(self._function)}"
         try:
@@ -116,35 +119,36 @@ class CalledToken:
                 async with asyncio.timeout(FUNCTION_TIMEOUT_MS / 1_000):
                     result = await result
         except BaseException as error:
-            if isinstance(error, asyncio.CancelledError) and own_error(error) is None:
+            if isinstance(error, asyncio.CancelledError) and as_application_error(error) is None:
                 raise
             log_failure(self._function)
             message = f"{name} raised {type(error).__name__}; the log has the traceback"
-            raise refusal(self._failure, message, FUNCTION_PAUSE_MS) from None
+            raise login_error(self._failure_reason, message, FUNCTION_PAUSE_MS) from None
         try:
             token = checked_token(f"the result of {name}", result)
         except (TypeError, ValueError) as error:
-            raise refusal(self._failure, str(error), FUNCTION_PAUSE_MS) from None
-        self._failure = Reason.AUTHENTICATION_UNAVAILABLE
+            raise login_error(self._failure_reason, str(error), FUNCTION_PAUSE_MS) from None
+        self._failure_reason = Reason.AUTHENTICATION_UNAVAILABLE
         return token, math.inf
 
 
-class Password:
+class ScramTokenSource:
     """Provides session tokens through SCRAM. Raises ValueError for a file without a password."""
 
     def __init__(self, security: Security, environment: Environment) -> None:
-        self._user, self._mechanism = security.user or "", security.mechanism
+        self._user = security.user or ""
+        self._mechanism = security.mechanism
         self._secret = _Secret(security, "password", checked_password, environment)
         self._environment = environment
-        self._salted = lru_cache(maxsize=1)(partial(salted_password, self._mechanism))
+        self._salt_password = lru_cache(maxsize=1)(partial(salted_password, self._mechanism))
 
-    async def issue(self, channel: Channel, address: str) -> Issued:
+    async def issue(self, channel: TransportChannel, address: str) -> IssuedToken:
         """Log in at one node. Raises TransportError."""
         password = await self._secret.newest()
-        stream = channel.stream(LOGIN)
+        stream = channel.stream(LOGIN_METHOD)
         try:
             async with asyncio.timeout(LOGIN_TIMEOUT_MS / 1_000):
-                return await self._exchange(stream, password)
+                return await self._run_scram_exchange(stream, password)
         except TimeoutError:
             message = f"the login was not answered within {LOGIN_TIMEOUT_MS} ms"
             raise NotSent(DEADLINE_EXCEEDED, message) from None
@@ -153,28 +157,32 @@ class Password:
             warning = self._secret.origin and password_warning(password)
             if warning and details and details.reason == Reason.AUTHENTICATION_FAILED.name:
                 message = f"{error.message}; {self._secret.origin} {warning}"
-                raise refusal(
+                raise login_error(
                     Reason.AUTHENTICATION_FAILED, message, details.retry_after_ms or 0
                 ) from None
             raise
         except (ScramFailed, DecodeError, ValueError) as error:
             message = f"{address} did not prove that it is a node of the user's cluster: {error}"
-            raise refusal(Reason.AUTHENTICATION_FAILED, message) from None
+            raise login_error(Reason.AUTHENTICATION_FAILED, message) from None
         finally:
             stream.cancel()
 
-    async def _exchange(self, stream: ClientStream, password: str) -> Issued:
-        world = self._environment
-        scram = ScramClient(self._mechanism, self._user, world.random_bytes(NONCE_BYTES))
-        first = await _step(stream, LoginRequest(mechanism=self._mechanism, message=scram.first))
-        salt, iterations = scram.challenge(first.message)
-        salted = await world.offload(partial(self._salted, password, salt, iterations))
-        final = await _step(stream, LoginRequest(message=scram.final(salted)))
+    async def _run_scram_exchange(self, stream: TransportStream, password: str) -> IssuedToken:
+        environment = self._environment
+        scram = ScramClient(self._mechanism, self._user, environment.random_bytes(NONCE_BYTES))
+        first = await _login_round_trip(
+            stream, LoginRequest(mechanism=self._mechanism, message=scram.first_message)
+        )
+        salt, iterations = scram.read_challenge(first.message)
+        salted = await environment.offload(partial(self._salt_password, password, salt, iterations))
+        final = await _login_round_trip(stream, LoginRequest(message=scram.final_message(salted)))
         scram.verify(final.message)
-        return checked_token("its token", final.session_token), final.lifetime_ms * RENEW_AT
+        return checked_token(
+            "its token", final.session_token
+        ), final.lifetime_ms * RENEW_AT_FRACTION
 
 
-async def _step(stream: ClientStream, request: LoginRequest) -> LoginResponse:
+async def _login_round_trip(stream: TransportStream, request: LoginRequest) -> LoginResponse:
     """Send one message of the login exchange, and return the node's response."""
     await stream.send(request.SerializeToString())
     answer = await stream.receive()

@@ -22,18 +22,18 @@ from weakref import WeakSet
 import grpc
 import grpc.aio
 
-from streamlog.client.connections.process import Forks
-from streamlog.client.connections.tls import Pem, TlsFiles, diagnose
+from streamlog.client.connections.process import ForkGuard
+from streamlog.client.connections.tls import PemContents, TlsFiles, diagnose
 from streamlog.client.transport import (
-    LOGIN,
+    LOGIN_METHOD,
     AuthorizingChannel,
-    ClientStream,
     TlsError,
     TransportError,
+    TransportStream,
 )
 from streamlog.model.errors import FAILED_PRECONDITION
 from streamlog.model.hosts import is_loopback
-from streamlog.model.key_types import OWN_KEYS_TEXT
+from streamlog.model.key_types import ENDPOINT_KEY_TYPES_TEXT
 
 MESSAGE_BYTES_MAX: Final = 80 * 1024 * 1024
 """The largest message in either direction. A batch of 64 MiB fits with its headers."""
@@ -57,7 +57,7 @@ CHANNEL_OPTIONS: Final[Options] = (
     ("grpc.enable_http_proxy", 0),
     ("grpc.use_local_subchannel_pool", 1),
 )
-RENEW_S: Final = 5.0
+RECREATE_AFTER_S: Final = 5.0
 """A channel is recreated after this long without an answer. gRPC itself retries a name that did not
 resolve, as while a pod restarts, less and less often, up to two minutes apart.
 """
@@ -65,32 +65,32 @@ _DETAILS_TRAILER: Final = "grpc-status-details-bin"
 _CANCELLED: Final[int] = grpc.StatusCode.CANCELLED.value[0]
 _UNAVAILABLE: Final[int] = grpc.StatusCode.UNAVAILABLE.value[0]
 _CLOSED: Final = "the channel is closed"
-_WRITE_CUT: Final = "Internal error from Core"
+_INTERRUPTED_WRITE_TEXT: Final = "Internal error from Core"
 """The text that gRPC reports instead of the status when a node refuses a stream during a write."""
 _NOT_CONNECTED: Final = "failed to connect"
-_HUNG_UP: Final = (
+_HUNG_UP_HINT: Final = (
     "it hung up at once, like a node that has reached its connection limit (open.connections,"
     " ulimit -n)"
 )
-_HUNG_UP_ON_TLS: Final = (
-    f"{_HUNG_UP}, or one whose certificate has a key other than {OWN_KEYS_TEXT}; its log says which"
-)
+_HUNG_UP_TLS_HINT: Final = f"{_HUNG_UP_HINT}, or one whose certificate has a key other than {ENDPOINT_KEY_TYPES_TEXT}; its log says which"
 """The hint for a closed TLS connection.
 
 A server with a recent gRPC hangs up without sending a certificate whose key it cannot use.
 """
-_KAFKA_PORT: Final = "this may be a port for Kafka's clients, and this client needs the native port"
-_LIKELY: Final = {
-    "Socket closed": f"{_HUNG_UP}. Or {_KAFKA_PORT}",
-    "Connection reset": f"{_HUNG_UP}. Or {_KAFKA_PORT}",
-    "missing selected ALPN": _KAFKA_PORT,
+_KAFKA_PORT_HINT: Final = (
+    "this may be a port for Kafka's clients, and this client needs the native port"
+)
+_LIKELY_CAUSES: Final = {
+    "Socket closed": f"{_HUNG_UP_HINT}. Or {_KAFKA_PORT_HINT}",
+    "Connection reset": f"{_HUNG_UP_HINT}. Or {_KAFKA_PORT_HINT}",
+    "missing selected ALPN": _KAFKA_PORT_HINT,
     "Too many open files": "this process is at its limit: raise ulimit -n, or share a Client",
 }
 """The likely cause behind each phrase in gRPC's connection errors."""
-_PERHAPS_TLS: Final = re.compile(
+_POSSIBLE_TLS_ERROR: Final = re.compile(
     "socket closed|reset|broken pipe|handshake|ssl|verif|peer name", re.IGNORECASE
 )
-DIAGNOSIS_KEPT_S: Final = 2.0
+DIAGNOSIS_CACHE_S: Final = 2.0
 
 AnswerT = TypeVar("AnswerT")
 
@@ -101,18 +101,20 @@ def _transport_error(code: grpc.StatusCode, message: str | None, trailers: Any) 
         if key == _DETAILS_TRAILER and isinstance(value, bytes):
             details = value
     message = message or ""
-    if message == _WRITE_CUT:
+    if message == _INTERRUPTED_WRITE_TEXT:
         return TransportError(_UNAVAILABLE, "the call ended while a message was sent")
     if message.startswith(_NOT_CONNECTED):
-        message += "".join(f" ({likely})" for words, likely in _LIKELY.items() if words in message)
+        message += "".join(
+            f" ({likely})" for words, likely in _LIKELY_CAUSES.items() if words in message
+        )
     return TransportError(code.value[0], message, details)
 
 
-def _failure(error: grpc.aio.AioRpcError) -> TransportError:
+def _from_rpc_error(error: grpc.aio.AioRpcError) -> TransportError:
     return _transport_error(error.code(), error.details(), error.trailing_metadata())
 
 
-async def _outcome(answer: Awaitable[AnswerT]) -> AnswerT | TransportError:
+async def _result_or_error(answer: Awaitable[AnswerT]) -> AnswerT | TransportError:
     """Await a gRPC operation, and return its result or its error.
 
     The error is returned, for the caller to raise. A raised error would keep gRPC's frames alive,
@@ -121,7 +123,7 @@ async def _outcome(answer: Awaitable[AnswerT]) -> AnswerT | TransportError:
     try:
         return await answer
     except grpc.aio.AioRpcError as error:
-        return _failure(error)
+        return _from_rpc_error(error)
     except grpc.aio.UsageError as error:
         return TransportError(_CANCELLED, str(error))
     except asyncio.CancelledError as cancelled:
@@ -138,33 +140,34 @@ class _GrpcStream:
     """One bidirectional call. The call is None if it could not begin or the channel was closed."""
 
     def __init__(
-        self, call: Any | None, explained: Callable[[TransportError], Awaitable[TransportError]]
+        self, call: Any | None, diagnose: Callable[[TransportError], Awaitable[TransportError]]
     ) -> None:
-        self._call, self._explained = call, explained
+        self._call = call
+        self._diagnose = diagnose
         self._has_begun = False
 
     async def send(self, message: bytes) -> None:
-        if (error := await _outcome(self._write(message))) is not None:
-            raise await self._explained(error)
+        if (error := await _result_or_error(self._write(message))) is not None:
+            raise await self._diagnose(error)
 
     async def receive(self) -> bytes | None:
-        message = await _outcome(self._of_call().read())
+        message = await _result_or_error(self._require_call().read())
         if isinstance(message, TransportError):
-            raise await self._explained(message)
+            raise await self._diagnose(message)
         if message is grpc.aio.EOF:
             return None
         assert isinstance(message, bytes)
         return message
 
     async def done_sending(self) -> None:
-        await self._of_call().done_writing()
+        await self._require_call().done_writing()
 
     def cancel(self) -> None:
         if self._call is not None:
             self._call.cancel()
 
     @property
-    def lives(self) -> bool:
+    def is_running(self) -> bool:
         """Whether the call is still running."""
         return self._call is not None and not self._call.done()
 
@@ -173,13 +176,13 @@ class _GrpcStream:
         self.cancel()
         self._call = None
 
-    def _of_call(self) -> Any:
+    def _require_call(self) -> Any:
         if self._call is None:
             raise TransportError(_CANCELLED, _CLOSED)
         return self._call
 
     async def _write(self, message: bytes) -> TransportError | None:
-        call = self._of_call()
+        call = self._require_call()
         if not self._has_begun:
             await _wait_to_begin(call)
             self._has_begun = True
@@ -203,7 +206,7 @@ async def _wait_to_begin(call: Any) -> None:
     """
 
     async def begin() -> None:
-        await _outcome(call.wait_for_connection())
+        await _result_or_error(call.wait_for_connection())
 
     # A done callback would form a reference cycle with the call, which keeps the socket open.
     waits = asyncio.ensure_future(begin()), asyncio.ensure_future(call.code())
@@ -218,16 +221,21 @@ class _GrpcChannel:
     """A gRPC channel that connects on first use, and again after a loss or a fork."""
 
     def __init__(self, address: str, options: Options, tls: TlsFiles | None) -> None:
-        self._address, self._options, self._tls = address, options, tls
-        self._is_private = tls is not None or is_loopback(address.rpartition(":")[0].strip("[]"))
-        self._pem = Pem()
+        self._address = address
+        self._options = options
+        self._tls = tls
+        self._may_send_credentials = tls is not None or is_loopback(
+            address.rpartition(":")[0].strip("[]")
+        )
+        self._pem = PemContents()
         """The certificates with which the channel was created."""
-        self._diagnosis, self._diagnosed_s = "", -math.inf
-        self._diagnosing = asyncio.Lock()
+        self._diagnosis = ""
+        self._diagnosed_s = -math.inf
+        self._diagnosis_lock = asyncio.Lock()
         self._channel: grpc.aio.Channel | None = None
-        self._unary: dict[str, Any] = {}
+        self._unary_methods: dict[str, Any] = {}
         self._streams: WeakSet[_GrpcStream] = WeakSet()
-        self._asked = 0
+        self._unary_calls_in_flight = 0
         """The number of unary calls in progress."""
         self._idle = asyncio.Event()
         self._lost_at_s: float | None = None
@@ -238,7 +246,7 @@ class _GrpcChannel:
         self.loop = asyncio.get_running_loop()
         _FORKS.add(self)
 
-    def _opened(self) -> grpc.aio.Channel:
+    def _ensure_open(self) -> grpc.aio.Channel:
         if self._channel is not None:
             return self._channel
         if self._tls is None:
@@ -250,7 +258,7 @@ class _GrpcChannel:
         return self._channel
 
     def _metadata(self, method: str, authorization: str) -> tuple[tuple[str, str]] | None:
-        if not self._is_private and (authorization or method == LOGIN):
+        if not self._may_send_credentials and (authorization or method == LOGIN_METHOD):
             raise TlsError(
                 FAILED_PRECONDITION,
                 "without TLS, credentials are sent only to loopback addresses;"
@@ -262,93 +270,104 @@ class _GrpcChannel:
         self, method: str, request: bytes, timeout_ms: float, *, authorization: str = ""
     ) -> bytes:
         metadata = self._metadata(method, authorization)
-        await self._renew()
+        await self._drop_channel_if_stale()
         if self._resumed is not None:
             await self._resumed.wait()
         if self._closed:
             raise TransportError(_CANCELLED, _CLOSED)
-        self._asked += 1
+        self._unary_calls_in_flight += 1
         try:
-            outcome = await _outcome(
-                self._method(method)(request, timeout=timeout_ms / 1000, metadata=metadata)
+            outcome = await _result_or_error(
+                self._unary_method(method)(request, timeout=timeout_ms / 1000, metadata=metadata)
             )
         finally:
-            self._asked -= 1
-            if not self._asked:
+            self._unary_calls_in_flight -= 1
+            if not self._unary_calls_in_flight:
                 self._idle.set()
         if not isinstance(outcome, TransportError) or outcome.details:
             self._lost_at_s = None
         elif outcome.code == _UNAVAILABLE and self._lost_at_s is None:
             self._lost_at_s = self.loop.time()
         if isinstance(outcome, TransportError):
-            raise await self._explained(outcome)
+            raise await self._with_tls_diagnosis(outcome)
         assert isinstance(outcome, bytes)
         return outcome
 
-    async def _explained(self, error: TransportError) -> TransportError:
+    async def _with_tls_diagnosis(self, error: TransportError) -> TransportError:
         """Return the error, with a diagnosis if TLS caused it."""
-        if not (error.message.startswith(_NOT_CONNECTED) and _PERHAPS_TLS.search(error.message)):
+        if not (
+            error.message.startswith(_NOT_CONNECTED) and _POSSIBLE_TLS_ERROR.search(error.message)
+        ):
             return error
-        async with self._diagnosing:  # Calls that fail together all get the result.
-            if self.loop.time() - self._diagnosed_s >= DIAGNOSIS_KEPT_S:
+        async with self._diagnosis_lock:  # Calls that fail together all get the result.
+            if self.loop.time() - self._diagnosed_s >= DIAGNOSIS_CACHE_S:
                 self._diagnosis = await diagnose(self._address, self._tls)
                 self._diagnosed_s = self.loop.time()
         if self._diagnosis:
             return TlsError(error.code, self._diagnosis)
-        if self._tls is not None and _HUNG_UP in error.message:
-            return TransportError(error.code, error.message.replace(_HUNG_UP, _HUNG_UP_ON_TLS))
+        if self._tls is not None and _HUNG_UP_HINT in error.message:
+            return TransportError(
+                error.code, error.message.replace(_HUNG_UP_HINT, _HUNG_UP_TLS_HINT)
+            )
         return error
 
-    async def _login_failed(self, error: TransportError) -> TransportError:
+    async def _on_login_failed(self, error: TransportError) -> TransportError:
         """Return the diagnosed error of a login stream, and recreate the channel if that is due.
 
         Unary calls usually recreate the channel, but none is made before a login succeeds.
         """
         if error.code == _UNAVAILABLE and not error.details:
             self._lost_at_s = self._lost_at_s or self.loop.time()
-            await self._renew()
-        return await self._explained(error)
+            await self._drop_channel_if_stale()
+        return await self._with_tls_diagnosis(error)
 
-    async def _renew(self) -> None:
+    async def _drop_channel_if_stale(self) -> None:
         """Drop the gRPC channel if it is idle and has long been unreachable, or has old certificates.
 
         In the second case, its streams end as they do after a lost connection.
         """
         if self._tls is not None:
             await self._tls.refresh()
-            if self._tls.pem is not self._pem and not self._asked:
+            if self._tls.pem is not self._pem and not self._unary_calls_in_flight:
                 self._diagnosis = ""
-                await self._end()
-        if self._lost_at_s is None or self.loop.time() - self._lost_at_s < RENEW_S or self._asked:
+                await self._close_grpc_channel()
+        if (
+            self._lost_at_s is None
+            or self.loop.time() - self._lost_at_s < RECREATE_AFTER_S
+            or self._unary_calls_in_flight
+        ):
             return
-        if not any(stream.lives for stream in self._streams):
+        if not any(stream.is_running for stream in self._streams):
             self._lost_at_s = None
-            await self._end()
+            await self._close_grpc_channel()
 
-    def _method(self, name: str) -> Any:
-        found = self._unary.get(name)
+    def _unary_method(self, name: str) -> Any:
+        found = self._unary_methods.get(name)
         if found is None:
-            found = self._unary[name] = self._opened().unary_unary(name)
+            found = self._unary_methods[name] = self._ensure_open().unary_unary(name)
         return found
 
-    def stream(self, method: str, *, authorization: str = "") -> ClientStream:
+    def stream(self, method: str, *, authorization: str = "") -> TransportStream:
         metadata = self._metadata(method, authorization)
-        explained = self._login_failed if method == LOGIN else self._explained
+        explained = self._on_login_failed if method == LOGIN_METHOD else self._with_tls_diagnosis
         if self._closed:
             raise TransportError(_CANCELLED, _CLOSED)
         if self._resumed is not None:
             return _GrpcStream(None, explained)
-        stream = _GrpcStream(self._opened().stream_stream(method)(metadata=metadata), explained)
+        stream = _GrpcStream(
+            self._ensure_open().stream_stream(method)(metadata=metadata), explained
+        )
         self._streams.add(stream)
         return stream
 
     async def close(self) -> None:
         self._closed = True
-        await self._end()
+        await self._close_grpc_channel()
 
-    async def _end(self) -> None:
-        channel, self._channel = self._channel, None
-        self._unary.clear()
+    async def _close_grpc_channel(self) -> None:
+        channel = self._channel
+        self._channel = None
+        self._unary_methods.clear()
         for stream in list(self._streams):
             stream.release()
         if channel is not None:
@@ -367,11 +386,11 @@ class _GrpcChannel:
         """Hold new calls, wait up to `within_s` for unary calls, and close the gRPC channel."""
         self.hold()
         self._idle.clear()
-        if self._asked:
+        if self._unary_calls_in_flight:
             with suppress(TimeoutError):
                 async with asyncio.timeout(within_s):
                     await self._idle.wait()
-        await self._end()
+        await self._close_grpc_channel()
 
     def resume(self) -> None:
         if self._resumed is not None:
@@ -385,7 +404,8 @@ class GrpcConnector:
     def __init__(self, client_id: str = "", tls: TlsFiles | None = None) -> None:
         """Prepare the options. Nodes read `client_id` from the user agent."""
         _FORKS.check()
-        self._options, self._tls = CHANNEL_OPTIONS, tls
+        self._options = CHANNEL_OPTIONS
+        self._tls = tls
         if client_id:
             self._options += (("grpc.primary_user_agent", quote(client_id, safe=" ")),)
 
@@ -394,7 +414,7 @@ class GrpcConnector:
         return _GrpcChannel(address, self._options, self._tls)
 
 
-_FORKS: Final = Forks()
+_FORKS: Final = ForkGuard()
 os.register_at_fork(
     before=_FORKS.before,
     after_in_parent=_FORKS.after_in_parent,

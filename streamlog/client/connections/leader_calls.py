@@ -8,12 +8,18 @@ from typing import Protocol, TypeVar
 
 from streamlog.client.connections.backoff import RetryBudget
 from streamlog.client.connections.cluster_metadata import ClusterMetadata, PartitionId
-from streamlog.client.connections.connection import Connection
-from streamlog.client.errors import ClientError, copy_of, from_wire, naming_topic, no_leader
+from streamlog.client.connections.connection import NodeConnection
+from streamlog.client.errors import (
+    ClientError,
+    copy_error,
+    from_wire,
+    no_leader_error,
+    with_topic_name,
+)
 from streamlog.v1.error_pb2 import Error
 
 
-class Answer(Protocol):
+class LeaderPartitionAnswer(Protocol):
     """A leader's protobuf answer for one partition."""
 
     topic_id: int
@@ -26,14 +32,14 @@ class Answer(Protocol):
 
 
 QuestionT = TypeVar("QuestionT")
-AnswerT = TypeVar("AnswerT", bound=Answer)
+AnswerT = TypeVar("AnswerT", bound=LeaderPartitionAnswer)
 
 
-Ask = Callable[[Connection, Sequence[QuestionT], float], Awaitable[Sequence[AnswerT]]]
+CallLeader = Callable[[NodeConnection, Sequence[QuestionT], float], Awaitable[Sequence[AnswerT]]]
 """A function that calls one leader, with a timeout in milliseconds. It raises ClientError."""
 
 
-class LeaderCalls:
+class LeaderRouter:
     """Routes and retries the calls that partition leaders answer."""
 
     def __init__(self, metadata: ClusterMetadata) -> None:
@@ -42,7 +48,7 @@ class LeaderCalls:
     async def each(
         self,
         questions: Mapping[PartitionId, QuestionT],
-        ask: Ask[QuestionT, AnswerT],
+        ask: CallLeader[QuestionT, AnswerT],
         within_ms: float | None = None,
     ) -> dict[PartitionId, AnswerT]:
         """Return an answer for each partition, or with `within_ms` those that arrive in time.
@@ -63,12 +69,12 @@ class LeaderCalls:
                     continue
                 address = self._metadata.leader_address(*partition)
                 if address is None:
-                    error = no_leader(f"no leader of partition {partition[1]} is known")
+                    error = no_leader_error(f"no leader of partition {partition[1]} is known")
                     continue
                 by_leader.setdefault(address, []).append(question)
             failures = await asyncio.gather(
                 *(
-                    self._ask(address, asked, ask, found, total_timeout_ms)
+                    self._call_leader(address, asked, ask, found, total_timeout_ms)
                     for address, asked in by_leader.items()
                 )
             )
@@ -81,14 +87,14 @@ class LeaderCalls:
                 return found
             await self._metadata.refresh()
             for topic_id, _ in questions:
-                if denial := self._metadata.denial(self._metadata.name_of(topic_id)):
-                    raise copy_of(denial, indefinite=error.indefinite)
+                if denial := self._metadata.access_error(self._metadata.name_of(topic_id)):
+                    raise copy_error(denial, indefinite=error.indefinite)
 
-    async def _ask(
+    async def _call_leader(
         self,
         address: str,
         questions: Sequence[QuestionT],
-        ask: Ask[QuestionT, AnswerT],
+        ask: CallLeader[QuestionT, AnswerT],
         found: dict[PartitionId, AnswerT],
         total_timeout_ms: float,
     ) -> ClientError | None:
@@ -106,7 +112,7 @@ class LeaderCalls:
             if answer.HasField("error"):
                 answered = from_wire(answer.error)
                 if not answered.retriable:
-                    raise naming_topic(answered, self._metadata.name_of(answer.topic_id))
+                    raise with_topic_name(answered, self._metadata.name_of(answer.topic_id))
                 self._metadata.note_not_leader(answer.topic_id, answer.partition, answered)
                 retry = answered
             else:

@@ -17,49 +17,50 @@ from functools import partial
 from typing import Final, cast
 
 from streamlog.client.connections.credentials import (
-    CalledToken,
-    Issued,
-    Password,
-    StoredToken,
-    refusal,
+    FunctionTokenSource,
+    IssuedToken,
+    ScramTokenSource,
+    StoredTokenSource,
+    login_error,
 )
 from streamlog.client.errors import CANCELLED
 from streamlog.client.security import Security
 from streamlog.client.transport import (
     AuthorizingChannel,
-    Channel,
-    ClientStream,
-    Clock,
+    ClientClock,
     Environment,
     NotSent,
+    TransportChannel,
     TransportError,
+    TransportStream,
 )
 from streamlog.model import status_details
 from streamlog.model.errors import DEADLINE_EXCEEDED, UNAUTHENTICATED, UNAVAILABLE, Reason
 
-_Attempt = asyncio.Task[str | TransportError]
+_TokenAttempt = asyncio.Task[str | TransportError]
 """A task that returns the value of the `authorization` metadata, or the error that prevents it."""
-_GIVEN_UP: Final = "the client cancelled the call"
+_CANCELLED_TEXT: Final = "the client cancelled the call"
 
 
-class _Bearer:
+class _TokenCache:
     """Caches the current bearer token. Concurrent callers share one attempt to get the next token."""
 
-    def __init__(self, issue: Callable[[], Awaitable[Issued]], clock: Clock) -> None:
-        self._issue, self._clock = issue, clock
-        self._attempt: _Attempt | None = None
+    def __init__(self, issue: Callable[[], Awaitable[IssuedToken]], clock: ClientClock) -> None:
+        self._issue = issue
+        self._clock = clock
+        self._attempt: _TokenAttempt | None = None
         self._renew_at_ms = -math.inf
         self.channels = 0
         """The number of open channels that use this token."""
 
-    def current(self) -> _Attempt:
+    def current_attempt(self) -> _TokenAttempt:
         """Return the task that provides the token, starting a new one if the token is due for renewal."""
         attempt = self._attempt
         if attempt is None or (attempt.done() and self._clock.monotonic_ms() >= self._renew_at_ms):
-            attempt = self._attempt = asyncio.get_running_loop().create_task(self._get())
+            attempt = self._attempt = asyncio.get_running_loop().create_task(self._fetch_token())
         return attempt
 
-    async def _get(self) -> str | TransportError:
+    async def _fetch_token(self) -> str | TransportError:
         begun_ms = self._clock.monotonic_ms()
         try:
             token, for_ms = await self._issue()
@@ -67,11 +68,11 @@ class _Bearer:
             details = status_details.decode(error.details)
             pause_ms = details.retry_after_ms if details else 0
             self._renew_at_ms = self._clock.monotonic_ms() + pause_ms
-            return _not_sent(error)
+            return _as_not_sent(error)
         self._renew_at_ms = begun_ms + for_ms
         return f"Bearer {token}"
 
-    def refused(self, attempt: _Attempt) -> None:
+    def on_token_refused(self, attempt: _TokenAttempt) -> None:
         """Expire the token of this attempt, because a node has refused it."""
         if attempt is self._attempt:
             self._renew_at_ms = -math.inf
@@ -82,67 +83,69 @@ class _Bearer:
             await asyncio.wait([self._attempt])
 
 
-def _not_sent(error: TransportError) -> NotSent:
+def _as_not_sent(error: TransportError) -> NotSent:
     """Copy an error as NotSent, without its traceback."""
     kind = type(error) if isinstance(error, NotSent) else NotSent
     return kind(error.code, error.message, error.details)
 
 
-def _authorization(attempt: _Attempt) -> str:
+def _authorization(attempt: _TokenAttempt) -> str:
     """Return the result of a finished attempt. Raises NotSent."""
     if attempt.cancelled():
-        raise NotSent(CANCELLED, _GIVEN_UP)
+        raise NotSent(CANCELLED, _CANCELLED_TEXT)
     outcome = attempt.result()
     if isinstance(outcome, TransportError):
-        raise _not_sent(outcome)
+        raise _as_not_sent(outcome)
     return outcome
 
 
-class _Stream:
+class _AuthenticatedStream:
     """A stream that opens once its token is available."""
 
-    def __init__(self, channel: AuthorizingChannel, method: str, bearer: _Bearer) -> None:
-        self._channel, self._method, self._bearer = channel, method, bearer
-        self._attempt = bearer.current()
+    def __init__(self, channel: AuthorizingChannel, method: str, bearer: _TokenCache) -> None:
+        self._channel = channel
+        self._method = method
+        self._bearer = bearer
+        self._attempt = bearer.current_attempt()
         self._cancelled: asyncio.Future[str | TransportError] = (
             asyncio.get_running_loop().create_future()
         )
-        self._stream: ClientStream | None = None
+        self._stream: TransportStream | None = None
 
-    async def _begun(self) -> ClientStream:
+    async def _ensure_open(self) -> TransportStream:
         if not self._attempt.done():
             await asyncio.wait(
                 [self._attempt, self._cancelled], return_when=asyncio.FIRST_COMPLETED
             )
         if self._stream is None:
             if self._cancelled.done():
-                raise NotSent(CANCELLED, _GIVEN_UP)
+                raise NotSent(CANCELLED, _CANCELLED_TEXT)
             authorization = _authorization(self._attempt)
             self._stream = self._channel.stream(self._method, authorization=authorization)
         return self._stream
 
     async def send(self, message: bytes) -> None:
-        stream = self._stream or await self._begun()
+        stream = self._stream or await self._ensure_open()
         try:
             await stream.send(message)
         except TransportError as error:
-            raise self._ended(error) from None
+            raise self._translate_error(error) from None
 
     async def receive(self) -> bytes | None:
-        stream = self._stream or await self._begun()
+        stream = self._stream or await self._ensure_open()
         try:
             return await stream.receive()
         except TransportError as error:
-            raise self._ended(error) from None
+            raise self._translate_error(error) from None
 
-    def _ended(self, error: TransportError) -> TransportError:
+    def _translate_error(self, error: TransportError) -> TransportError:
         if error.code != UNAUTHENTICATED:
             return error
-        self._bearer.refused(self._attempt)
+        self._bearer.on_token_refused(self._attempt)
         return TransportError(UNAVAILABLE, error.message)
 
     async def done_sending(self) -> None:
-        await (await self._begun()).done_sending()
+        await (await self._ensure_open()).done_sending()
 
     def cancel(self) -> None:
         self._cancelled.cancel()
@@ -150,13 +153,20 @@ class _Stream:
             self._stream.cancel()
 
 
-class _Channel:
+class _AuthenticatedChannel:
     """A channel to one address that adds the token to each call."""
 
     def __init__(
-        self, channel: AuthorizingChannel, bearer: _Bearer, clock: Clock, *, has_sessions: bool
+        self,
+        channel: AuthorizingChannel,
+        bearer: _TokenCache,
+        clock: ClientClock,
+        *,
+        has_sessions: bool,
     ) -> None:
-        self._channel, self._bearer, self._clock = channel, bearer, clock
+        self._channel = channel
+        self._bearer = bearer
+        self._clock = clock
         self._has_sessions = has_sessions
         bearer.channels += 1
 
@@ -174,17 +184,18 @@ class _Channel:
             if self._has_sessions or not details or details.reason != Reason.SESSION_EXPIRED.name:
                 raise
             message = "the token has expired, and the client has no newer one; give it one"
-            raise refusal(Reason.AUTHENTICATION_FAILED, message) from None
+            raise login_error(Reason.AUTHENTICATION_FAILED, message) from None
 
     async def _call(self, method: str, request: bytes, deadline_ms: float) -> bytes:
-        attempt, now_ms = self._bearer.current(), self._clock.monotonic_ms
+        attempt = self._bearer.current_attempt()
+        now_ms = self._clock.monotonic_ms
         if not attempt.done():
             await asyncio.wait([attempt], timeout=max(0, deadline_ms - now_ms()) / 1_000)
         if not attempt.done():
             if self._has_sessions:
                 raise NotSent(DEADLINE_EXCEEDED, "the login was not answered in time")
             message = "the token function, or the token_file, has not given a token in time"
-            raise refusal(Reason.AUTHENTICATION_UNAVAILABLE, message)
+            raise login_error(Reason.AUTHENTICATION_UNAVAILABLE, message)
         authorization = _authorization(attempt)
         try:
             return await self._channel.unary(
@@ -192,11 +203,11 @@ class _Channel:
             )
         except TransportError as error:
             if error.code == UNAUTHENTICATED:
-                self._bearer.refused(attempt)
+                self._bearer.on_token_refused(attempt)
             raise
 
-    def stream(self, method: str) -> ClientStream:
-        return _Stream(self._channel, method, self._bearer)
+    def stream(self, method: str) -> TransportStream:
+        return _AuthenticatedStream(self._channel, method, self._bearer)
 
     async def close(self) -> None:
         await self._bearer.release()
@@ -207,19 +218,22 @@ class LoginConnector:
     """Adds a login to the environment's channels. Raises ValueError for an unusable secret file."""
 
     def __init__(self, environment: Environment, security: Security) -> None:
-        self._connector, self._clock = environment.connector, environment.session_clock
-        self._source: Password | _Bearer
+        self._connector = environment.connector
+        self._clock = environment.session_clock
+        self._source: ScramTokenSource | _TokenCache
         if security.user:
-            self._source = Password(security, environment)
+            self._source = ScramTokenSource(security, environment)
         elif callable(security.token):
-            self._source = _Bearer(CalledToken(security.token, environment).issue, self._clock)
+            self._source = _TokenCache(
+                FunctionTokenSource(security.token, environment).issue, self._clock
+            )
         else:
-            self._source = _Bearer(StoredToken(security, environment).issue, self._clock)
+            self._source = _TokenCache(StoredTokenSource(security, environment).issue, self._clock)
 
-    def connect(self, address: str) -> Channel:
+    def connect(self, address: str) -> TransportChannel:
         """Return a channel to "host:port" without connecting yet."""
         channel = cast("AuthorizingChannel", self._connector.connect(address))
-        if isinstance(self._source, _Bearer):
-            return _Channel(channel, self._source, self._clock, has_sessions=False)
-        session = _Bearer(partial(self._source.issue, channel, address), self._clock)
-        return _Channel(channel, session, self._clock, has_sessions=True)
+        if isinstance(self._source, _TokenCache):
+            return _AuthenticatedChannel(channel, self._source, self._clock, has_sessions=False)
+        session = _TokenCache(partial(self._source.issue, channel, address), self._clock)
+        return _AuthenticatedChannel(channel, session, self._clock, has_sessions=True)

@@ -5,7 +5,7 @@ proves nothing either, because a stream may be idle or throttled. So the client 
 silent while somebody waits for it. It gives the node up only if the ping gets no answer, *and*
 another node reports that it has lost contact too. A slow node therefore keeps its full timeouts.
 
-All of this runs on a timer. A response only sets `is_heard`, and a busy node is never pinged.
+All of this runs on a timer. A response only sets `has_responded`, and a busy node is never pinged.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ TICK_S: Final = 0.5
 """The interval of the watch's timer. Silence is counted in ticks, so a blocked event loop counts once."""
 SILENT_TICKS: Final = 2
 """A node is pinged after this many ticks without a response."""
-REST_TICKS: Final = 6
+PING_PAUSE_TICKS: Final = 6
 """The pause after a ping that was answered. It limits the load that idle clients cause."""
 
 ResultT = TypeVar("ResultT")
@@ -30,22 +30,24 @@ ResultT = TypeVar("ResultT")
 class NodeWatch:
     """Watches one node for as long as calls or streams wait for it.
 
-    `answers` pings the node. `is_reported_down` asks another node about it. Neither may raise.
+    `ping` pings the node. `is_reported_down` asks another node about it. Neither may raise.
     """
 
     def __init__(
         self,
         address: str,
-        answers: Callable[[], Awaitable[bool]],
+        ping: Callable[[], Awaitable[bool]],
         is_reported_down: Callable[[], Awaitable[bool]],
     ) -> None:
-        self._address, self._answers, self._is_reported_down = address, answers, is_reported_down
-        self.is_heard = False
+        self._address = address
+        self._ping = ping
+        self._is_reported_down = is_reported_down
+        self.has_responded = False
         """Whether the node has responded since the last tick. The reader of a response sets it."""
         self._waits: dict[asyncio.Timeout, Callable[[], bool]] = {}
-        self._silent_ticks = self._rest_ticks = 0
+        self._silent_ticks = self._ping_pause_ticks = 0
         self._timer: asyncio.TimerHandle | None = None
-        self._checking: asyncio.Task[None] | None = None
+        self._check_task: asyncio.Task[None] | None = None
 
     async def wait(
         self, work: Awaitable[ResultT], is_waiting: Callable[[], bool] = lambda: True
@@ -71,37 +73,43 @@ class NodeWatch:
             ) from None
         finally:
             self._waits.pop(limit, None)
-            if not self._waits and self._checking is not None:
-                self._checking.cancel()
+            if not self._waits and self._check_task is not None:
+                self._check_task.cancel()
 
     async def close(self) -> None:
         """Stop the timer and a check that is running."""
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
-        if self._checking is not None:
-            self._checking.cancel()
-            await asyncio.wait([self._checking])
+        if self._check_task is not None:
+            self._check_task.cancel()
+            await asyncio.wait([self._check_task])
 
     def _tick(self) -> None:
         loop = asyncio.get_running_loop()
         self._timer = loop.call_later(TICK_S, self._tick) if self._waits else None
-        is_silent = not self.is_heard and any(is_waiting() for is_waiting in self._waits.values())
-        self.is_heard = False
+        is_silent = not self.has_responded and any(
+            is_waiting() for is_waiting in self._waits.values()
+        )
+        self.has_responded = False
         self._silent_ticks = self._silent_ticks + 1 if is_silent else 0
-        self._rest_ticks = max(0, self._rest_ticks - 1)
-        if self._silent_ticks >= SILENT_TICKS and not self._rest_ticks and self._checking is None:
-            self._checking = loop.create_task(self._check())
-            self._checking.add_done_callback(self._checked)
+        self._ping_pause_ticks = max(0, self._ping_pause_ticks - 1)
+        if (
+            self._silent_ticks >= SILENT_TICKS
+            and not self._ping_pause_ticks
+            and self._check_task is None
+        ):
+            self._check_task = loop.create_task(self._end_waits_if_down())
+            self._check_task.add_done_callback(self._on_check_done)
 
-    async def _check(self) -> None:
-        if await self._answers():
-            self._rest_ticks = REST_TICKS
-        elif await self._is_reported_down() and self._silent_ticks and not self.is_heard:
+    async def _end_waits_if_down(self) -> None:
+        if await self._ping():
+            self._ping_pause_ticks = PING_PAUSE_TICKS
+        elif await self._is_reported_down() and self._silent_ticks and not self.has_responded:
             now_s = asyncio.get_running_loop().time()
             for limit in self._waits:
                 if not limit.expired():
                     limit.reschedule(now_s)
 
-    def _checked(self, _: asyncio.Task[None]) -> None:
-        self._checking = None
+    def _on_check_done(self, _: asyncio.Task[None]) -> None:
+        self._check_task = None

@@ -6,8 +6,8 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from streamlog.client.connections.cluster_metadata import PartitionId
-from streamlog.client.connections.connection import Connection
-from streamlog.client.connections.leader_calls import LeaderCalls
+from streamlog.client.connections.connection import NodeConnection
+from streamlog.client.connections.leader_calls import LeaderRouter
 from streamlog.v1.log_service_pb2 import (
     OFFSET_SPEC_EARLIEST,
     OFFSET_SPEC_LATEST,
@@ -34,7 +34,7 @@ class OffsetAtTime(NamedTuple):
     timestamp_ms: int | None
 
 
-class RecordAt(NamedTuple):
+class RecordAtOffset(NamedTuple):
     """The first record at or after an offset, with the bounds of its log."""
 
     offset: int
@@ -51,11 +51,11 @@ class RecordAt(NamedTuple):
     """The offset at which an open transaction blocks committed readers, if there is one."""
 
 
-Position = str | int
+OffsetTarget = str | int
 """The target of an offset lookup: Unix milliseconds, "earliest" or "latest"."""
 
 
-def _spec(position: Position) -> tuple[OffsetSpec, int]:
+def _offset_spec(position: OffsetTarget) -> tuple[OffsetSpec, int]:
     if position == "earliest":
         return OFFSET_SPEC_EARLIEST, 0
     if position == "latest":
@@ -68,32 +68,32 @@ def _spec(position: Position) -> tuple[OffsetSpec, int]:
 class OffsetLookup:
     """Calls ListOffsets for many partitions at once."""
 
-    def __init__(self, calls: LeaderCalls) -> None:
+    def __init__(self, calls: LeaderRouter) -> None:
         self._calls = calls
 
-    async def find(
-        self, partitions: Sequence[PartitionId], position: Position
+    async def find_offsets(
+        self, partitions: Sequence[PartitionId], position: OffsetTarget
     ) -> list[OffsetAtTime]:
-        """Return the offsets in the order of `partitions`. Raises as `LeaderCalls.each` does."""
-        return list(map(_at, await self.answers(partitions, position)))
+        """Return the offsets in the order of `partitions`. Raises as `LeaderRouter.each` does."""
+        return list(map(_offset_at_time, await self.list_offsets(partitions, position)))
 
-    async def answers(
-        self, partitions: Sequence[PartitionId], position: Position
+    async def list_offsets(
+        self, partitions: Sequence[PartitionId], position: OffsetTarget
     ) -> list[OffsetAnswer]:
         """Return the leaders' complete ListOffsets answers, in the order of `partitions`."""
-        spec, timestamp_ms = _spec(position)
+        spec, timestamp_ms = _offset_spec(position)
         queries = {
             (topic_id, partition): OffsetQuery(
                 topic_id=topic_id, partition=partition, spec=spec, timestamp_ms=timestamp_ms
             )
             for topic_id, partition in partitions
         }
-        found = await self._calls.each(queries, _ask)
+        found = await self._calls.each(queries, _list_offsets_at_leader)
         return [found[partition] for partition in partitions]
 
     async def records_at(
         self, offsets: Mapping[PartitionId, int], timeout_ms: float
-    ) -> dict[PartitionId, RecordAt]:
+    ) -> dict[PartitionId, RecordAtOffset]:
         """Return the first record at or after each offset, for the leaders that answer in time.
 
         Raises ClientError for a failure that a retry would not fix.
@@ -104,12 +104,12 @@ class OffsetLookup:
             )
             for (topic_id, partition), offset in offsets.items()
         }
-        found = await self._calls.each(queries, _ask, timeout_ms)
+        found = await self._calls.each(queries, _list_offsets_at_leader, timeout_ms)
         return {partition: _record_at(answer) for partition, answer in found.items()}
 
 
-async def _ask(
-    leader: Connection, queries: Sequence[OffsetQuery], timeout_ms: float
+async def _list_offsets_at_leader(
+    leader: NodeConnection, queries: Sequence[OffsetQuery], timeout_ms: float
 ) -> Sequence[OffsetAnswer]:
     response = await leader.unary(
         ListOffsetsRequest(queries=queries), ListOffsetsResponse, timeout_ms
@@ -117,14 +117,14 @@ async def _ask(
     return response.answers
 
 
-def _at(answer: OffsetAnswer) -> OffsetAtTime:
+def _offset_at_time(answer: OffsetAnswer) -> OffsetAtTime:
     stamp_ms = answer.timestamp_ms if answer.HasField("timestamp_ms") else None
     return OffsetAtTime(answer.offset, stamp_ms)
 
 
-def _record_at(answer: OffsetAnswer) -> RecordAt:
+def _record_at(answer: OffsetAnswer) -> RecordAtOffset:
     stamp_ms = answer.timestamp_ms if answer.HasField("timestamp_ms") else None
-    return RecordAt(
+    return RecordAtOffset(
         answer.offset,
         stamp_ms,
         answer.log_start_offset,

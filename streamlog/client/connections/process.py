@@ -31,16 +31,16 @@ SUSPEND_TIMEOUT_S: Final = 2.0
 """How long a fork waits for calls to end."""
 END_TIMEOUT_S: Final = 0.5
 """How long a fork then waits for gRPC to shut down. Other code may still be using it."""
-LOOK_S: Final = 0.001
-LOOKS_BEFORE_COLLECTING: Final = 20
-POLLER: Final = "_poll_wrapper"
+POLL_INTERVAL_S: Final = 0.001
+POLLS_BEFORE_GC: Final = 20
+POLLER_THREAD_NAME: Final = "_poll_wrapper"
 """A part of the name of the thread that gRPC's asyncio stack runs while it has work."""
 
 CORE_THREADS: Final = ("event_engine", "grpc_", "default-exec", "resolver-exec", "lifeguard")
 """The prefixes of the names of gRPC's core threads."""
 
 
-class Suspendable(Protocol):
+class SuspendableChannel(Protocol):
     """A channel that can end its calls before a fork and reconnect afterwards."""
 
     loop: asyncio.AbstractEventLoop
@@ -64,21 +64,21 @@ class Suspendable(Protocol):
         ...
 
 
-class Forks:
+class ForkGuard:
     """Suspends and resumes the process's channels around a fork."""
 
     def __init__(self) -> None:
-        self._begin()
-        self._is_stranded = False
+        self._reset()
+        self._is_grpc_broken = False
         """Whether gRPC is unusable, because it was running when this process was forked."""
 
-    def _begin(self) -> None:
+    def _reset(self) -> None:
         self._lock = threading.Lock()
-        self._channels: WeakSet[Suspendable] = WeakSet()
-        self._suspended: list[Suspendable] = []
-        self._is_forking = self._grpc_runs = False
+        self._channels: WeakSet[SuspendableChannel] = WeakSet()
+        self._suspended: list[SuspendableChannel] = []
+        self._is_forking = self._was_grpc_running = False
 
-    def add(self, channel: Suspendable) -> None:
+    def add(self, channel: SuspendableChannel) -> None:
         """Register a new channel."""
         with self._lock:
             self._channels.add(channel)
@@ -89,7 +89,7 @@ class Forks:
     def check(self) -> None:
         """Raise WrongUse if gRPC cannot work in this process."""
         refuse_greenlets()
-        if self._is_stranded:
+        if self._is_grpc_broken:
             raise WrongUse(
                 f"process {os.getpid()} was forked while its parent used an asynchronous client, or"
                 " gRPC in another way, and gRPC does not work in such a fork; start the process"
@@ -102,7 +102,7 @@ class Forks:
         with self._lock:
             self._is_forking = True
             channels = list(self._channels)
-        self._suspended += [channel for channel in channels if _runs_elsewhere(channel.loop)]
+        self._suspended += [channel for channel in channels if _runs_in_other_thread(channel.loop)]
         wait(
             [
                 asyncio.run_coroutine_threadsafe(channel.suspend(SUSPEND_TIMEOUT_S), channel.loop)
@@ -111,22 +111,23 @@ class Forks:
             2 * SUSPEND_TIMEOUT_S,
         )
         if not any(channel.is_open for channel in channels):
-            await_grpc_end()
-        self._grpc_runs = _grpc_runs()
+            wait_for_grpc_shutdown()
+        self._was_grpc_running = _is_grpc_running()
 
     def after_in_parent(self) -> None:
         """Let the suspended channels reconnect."""
         with self._lock:
             self._is_forking = False
-            suspended, self._suspended = self._suspended, []
+            suspended = self._suspended
+            self._suspended = []
         for channel in suspended:
             with suppress(RuntimeError):  # its loop was closed meanwhile
                 channel.loop.call_soon_threadsafe(channel.resume)
 
     def after_in_child(self) -> None:
         """Forget the parent's channels."""
-        self._is_stranded = self._is_stranded or self._grpc_runs
-        self._begin()
+        self._is_grpc_broken = self._is_grpc_broken or self._was_grpc_running
+        self._reset()
 
 
 def refuse_greenlets() -> None:
@@ -134,11 +135,14 @@ def refuse_greenlets() -> None:
 
     gRPC's own thread would then block all of them forever.
     """
-    gevent, eventlet = sys.modules.get("gevent.monkey"), sys.modules.get("eventlet.patcher")
+    gevent = sys.modules.get("gevent.monkey")
+    eventlet = sys.modules.get("eventlet.patcher")
     if gevent is not None and gevent.is_module_patched("threading"):
-        name, remedy = "gevent", "monkey.patch_all(thread=False) or a thread-based worker"
+        name = "gevent"
+        remedy = "monkey.patch_all(thread=False) or a thread-based worker"
     elif eventlet is not None and eventlet.is_monkey_patched("thread"):
-        name, remedy = "eventlet", "monkey_patch(thread=False) or a thread-based worker"
+        name = "eventlet"
+        remedy = "monkey_patch(thread=False) or a thread-based worker"
     else:
         return
     raise WrongUse(f"{name} has replaced this process's threads, and gRPC needs them; use {remedy}")
@@ -155,7 +159,7 @@ def on_loop_error(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> N
         loop.default_exception_handler(context)
 
 
-def _runs_elsewhere(loop: asyncio.AbstractEventLoop) -> bool:
+def _runs_in_other_thread(loop: asyncio.AbstractEventLoop) -> bool:
     """Return whether the loop runs in another thread, so that it can work while this one waits."""
     try:
         return loop.is_running() and asyncio.get_running_loop() is not loop
@@ -163,20 +167,20 @@ def _runs_elsewhere(loop: asyncio.AbstractEventLoop) -> bool:
         return True
 
 
-def await_grpc_end() -> None:
+def wait_for_grpc_shutdown() -> None:
     """Wait briefly for gRPC's threads to end after clients closed. Other code may keep them."""
     pause = threading.Event()
-    for look in range(round(END_TIMEOUT_S / LOOK_S)):
-        if not _grpc_runs():
+    for look in range(round(END_TIMEOUT_S / POLL_INTERVAL_S)):
+        if not _is_grpc_running():
             return
-        if look == LOOKS_BEFORE_COLLECTING:
+        if look == POLLS_BEFORE_GC:
             gc.collect()
-        pause.wait(LOOK_S)
+        pause.wait(POLL_INTERVAL_S)
 
 
-def _grpc_runs() -> bool:
+def _is_grpc_running() -> bool:
     """Return whether gRPC is running, or is still shutting down in its core threads."""
-    if any(POLLER in thread.name for thread in threading.enumerate()):
+    if any(POLLER_THREAD_NAME in thread.name for thread in threading.enumerate()):
         return True
     for name in Path("/proc/self/task").glob("*/comm"):  # Linux only
         with suppress(OSError):  # it has ended

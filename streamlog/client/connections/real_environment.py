@@ -10,7 +10,7 @@ from dataclasses import replace
 
 from streamlog.client.arguments import check_text
 from streamlog.client.connections.shared_channels import SharedChannels
-from streamlog.client.connections.threads import in_thread
+from streamlog.client.connections.threads import run_in_daemon_thread
 from streamlog.client.connections.tls import TlsFiles
 from streamlog.client.security import Security
 from streamlog.client.transport import Environment
@@ -28,7 +28,7 @@ class SystemClock:
         return time.time_ns() // 1_000_000
 
 
-class WakingClock(SystemClock):
+class BootTimeClock(SystemClock):
     """A clock that also counts the time during which the machine was suspended."""
 
     _SOURCE = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
@@ -45,7 +45,9 @@ def real_environment(client_id: str = "", tls: TlsFiles | None = None) -> Enviro
     from streamlog.client.connections.grpc_transport import GrpcConnector
 
     connector = GrpcConnector(client_id, tls)
-    return Environment(connector, SystemClock(), random.SystemRandom(), WakingClock(), in_thread)
+    return Environment(
+        connector, SystemClock(), random.SystemRandom(), BootTimeClock(), run_in_daemon_thread
+    )
 
 
 def environment_of(

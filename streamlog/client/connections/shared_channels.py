@@ -2,19 +2,19 @@
 
 from __future__ import annotations
 
-from streamlog.client.transport import Channel, ClientStream, Connector
+from streamlog.client.transport import Connector, TransportChannel, TransportStream
 
 
-class _Lent:
+class _SharedChannelHandle:
     """One object's handle on a shared channel. Closing the handle leaves the channel open."""
 
-    def __init__(self, channel: Channel) -> None:
+    def __init__(self, channel: TransportChannel) -> None:
         self._channel = channel
 
     async def unary(self, method: str, request: bytes, timeout_ms: float) -> bytes:
         return await self._channel.unary(method, request, timeout_ms)
 
-    def stream(self, method: str) -> ClientStream:
+    def stream(self, method: str) -> TransportStream:
         return self._channel.stream(method)
 
     async def close(self) -> None:
@@ -26,17 +26,18 @@ class SharedChannels:
 
     def __init__(self, connector: Connector) -> None:
         self._connector = connector
-        self._by_address: dict[str, Channel] = {}
+        self._by_address: dict[str, TransportChannel] = {}
 
-    def connect(self, address: str) -> Channel:
+    def connect(self, address: str) -> TransportChannel:
         """Return a handle on the shared channel to "host:port"."""
         channel = self._by_address.get(address)
         if channel is None:
             channel = self._by_address[address] = self._connector.connect(address)
-        return _Lent(channel)
+        return _SharedChannelHandle(channel)
 
     async def close(self) -> None:
         """Close all channels."""
-        channels, self._by_address = list(self._by_address.values()), {}
+        channels = list(self._by_address.values())
+        self._by_address = {}
         for channel in channels:
             await channel.close()

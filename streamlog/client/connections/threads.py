@@ -11,7 +11,7 @@ from typing import TypeVar
 ResultT = TypeVar("ResultT")
 
 
-async def in_thread(work: Callable[[], ResultT]) -> ResultT:
+async def run_in_daemon_thread(work: Callable[[], ResultT]) -> ResultT:
     """Run a function in a new daemon thread, and return its result.
 
     The loop's executor does not fit. It refuses work while the program exits, when producers still

@@ -15,12 +15,16 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Final, NoReturn
 
-from streamlog.client.connections.credential_files import LOOK_MS, located, read_file
-from streamlog.client.connections.threads import in_thread
+from streamlog.client.connections.credential_files import (
+    REREAD_INTERVAL_MS,
+    absolute_path,
+    read_pem_file,
+)
+from streamlog.client.connections.threads import run_in_daemon_thread
 from streamlog.client.security import File
 from streamlog.model import key_types
 
-DIAGNOSIS_S: Final = 0.9
+DIAGNOSIS_TIMEOUT_S: Final = 0.9
 _WRONG_NAME: Final = "use a name that the certificate has, or issue one that has this name"
 _REMEDIES: Final = {
     9: "compare the clocks",
@@ -33,7 +37,7 @@ _CERTIFICATE: Final = re.compile(rb"-----BEGIN CERTIFICATE-----([^-]*)")
 
 
 @dataclass(frozen=True, slots=True)
-class Pem:
+class PemContents:
     """A snapshot of the contents of the certificate files."""
 
     ca: bytes | None = None
@@ -49,7 +53,7 @@ class Pem:
     @property
     def key_problem(self) -> str:
         """Why gRPC cannot prove the client's identity with this certificate, or "" if it can."""
-        return key_types.own_key_problem(self.leaf) if self.leaf else ""
+        return key_types.endpoint_key_problem(self.leaf) if self.leaf else ""
 
 
 class TlsFiles:
@@ -60,42 +64,43 @@ class TlsFiles:
     ) -> None:
         """Read the files. Without `ca_file`, use the system's CAs, or else those of gRPC."""
         files = (ca_file or ssl.get_default_verify_paths().cafile, cert_file, key_file)
-        self._ca, self._cert, self._key = (located(each) if each else None for each in files)
+        self._ca, self._cert, self._key = (absolute_path(each) if each else None for each in files)
         self.pem = self._read()
-        self.context = self._checked(self.pem)
-        self._looked_s = time.monotonic()
+        self.context = self._build_context(self.pem)
+        self._last_read_s = time.monotonic()
 
     async def refresh(self) -> None:
         """Read the files again if that is due. Half-replaced files are left for the next time."""
-        if time.monotonic() - self._looked_s >= LOOK_MS / 1_000:
-            self._looked_s = time.monotonic()
-            await in_thread(self._reload)
+        if time.monotonic() - self._last_read_s >= REREAD_INTERVAL_MS / 1_000:
+            self._last_read_s = time.monotonic()
+            await run_in_daemon_thread(self._reload)
 
     def _reload(self) -> None:
         with suppress(ValueError):
             pem = self._read()
             if pem != self.pem and (self.pem.key_problem or not pem.key_problem):
-                self.context, self.pem = self._checked(pem), pem
+                self.context = self._build_context(pem)
+                self.pem = pem
 
-    def _read(self) -> Pem:
-        cert = read_file("cert_file", self._cert) if self._cert else None
+    def _read(self) -> PemContents:
+        cert = read_pem_file("cert_file", self._cert) if self._cert else None
         if cert is not None and b"BEGIN CERTIFICATE" not in cert:
             raise ValueError(
                 f"cert_file {self._cert} holds no certificate in PEM; is it swapped with key_file?"
             )
-        return Pem(
-            read_file("ca_file", self._ca) if self._ca else None,
+        return PemContents(
+            read_pem_file("ca_file", self._ca) if self._ca else None,
             cert,
-            read_file("key_file", self._key, secret=True) if self._key else None,
+            read_pem_file("key_file", self._key, secret=True) if self._key else None,
         )
 
-    def _checked(self, pem: Pem) -> ssl.SSLContext:
+    def _build_context(self, pem: PemContents) -> ssl.SSLContext:
         """Build an SSL context from the files' contents. Raises ValueError if they are unusable."""
 
         def encrypted() -> NoReturn:
             raise ValueError(f"key_file {self._key} is encrypted; decrypt it with 'openssl pkey'")
 
-        context = _context()
+        context = _new_ssl_context()
         try:
             if pem.ca is not None:
                 context.load_verify_locations(cadata=pem.ca.decode("ascii", "ignore"))
@@ -110,12 +115,12 @@ class TlsFiles:
                 " in PEM; do they belong to different pairs?"
             ) from None
         # gRPC loads the key types of CAs, too, and fails only if a server asks for the certificate.
-        if pem.leaf and key_types.key_type(pem.leaf) not in key_types.ISSUER_KEYS:
+        if pem.leaf and key_types.key_type(pem.leaf) not in key_types.ISSUER_KEY_TYPES:
             raise ValueError(f"cert_file {self._cert} {pem.key_problem}")
         return context
 
 
-def _context() -> ssl.SSLContext:
+def _new_ssl_context() -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.set_alpn_protocols(["h2"])
     return context
@@ -124,9 +129,11 @@ def _context() -> ssl.SSLContext:
 async def diagnose(address: str, tls: TlsFiles | None) -> str:
     """Return the TLS problem that prevents a connection, with advice, or "" if none is found."""
     try:
-        async with asyncio.timeout(DIAGNOSIS_S):
-            certificate, is_greeted = await _connect(address, tls.context if tls else _context())
-        if certificate and (problem := key_types.own_key_problem(certificate)):
+        async with asyncio.timeout(DIAGNOSIS_TIMEOUT_S):
+            certificate, is_greeted = await _probe_server(
+                address, tls.context if tls else _new_ssl_context()
+            )
+        if certificate and (problem := key_types.endpoint_key_problem(certificate)):
             return f"its certificate {problem}; give the server another certificate"
         if tls and tls.pem.key_problem:
             return f"the certificate in cert_file {tls.pem.key_problem}; give another cert_file"
@@ -151,7 +158,7 @@ async def diagnose(address: str, tls: TlsFiles | None) -> str:
     return "it hung up after the TLS handshake: it wants a certificate; give cert_file and key_file"
 
 
-async def _connect(address: str, context: ssl.SSLContext) -> tuple[bytes, bool]:
+async def _probe_server(address: str, context: ssl.SSLContext) -> tuple[bytes, bool]:
     """Return the server's certificate in DER, and whether the server accepts the client.
 
     An HTTP/2 server sends the first bytes to a client that it accepts. Raises the handshake's OSError.

@@ -14,7 +14,12 @@ from typing import NamedTuple
 import zstandard
 
 from streamlog.client import compiled
-from streamlog.client.consume.decoding import base_of, corrupt, parsed_records, stored_records
+from streamlog.client.consume.decoding import (
+    corrupt_batch_error,
+    decompress_records,
+    delta_base_of,
+    parse_records,
+)
 from streamlog.client.records import ConsumerRecord
 from streamlog.model.batch import CONTROL
 from streamlog.model.record_set import MalformedPayload
@@ -55,36 +60,36 @@ def decode_columns(
 ) -> Columns:
     """Verify the checksum, and decode all records. A control batch has none. Raises DataCorrupt."""
     if batch.format_and_flags & CONTROL:
-        return _columns([])
-    serialized = stored_records(batch, topic, decompressor)
+        return _to_columns([])
+    serialized = decompress_records(batch, topic, decompressor)
     if compiled.codec is not None:
-        fields = compiled.codec.decode_columns(serialized, base_of(batch))
+        fields = compiled.codec.decode_columns(serialized, delta_base_of(batch))
         if fields is not None:
             return Columns._make(
                 BinaryColumn._make(each) if isinstance(each, tuple) else each for each in fields
             )
     try:
-        return _columns(parsed_records(batch, topic, serialized))
+        return _to_columns(parse_records(batch, topic, serialized))
     except OverflowError:
         error = MalformedPayload("a record's offset or timestamp does not fit in 64 bits")
-        raise corrupt(batch, topic, error) from None
+        raise corrupt_batch_error(batch, topic, error) from None
 
 
-def _columns(records: Sequence[ConsumerRecord]) -> Columns:
+def _to_columns(records: Sequence[ConsumerRecord]) -> Columns:
     headers = [header for record in records for header in record.headers]
     return Columns(
         len(records),
         array("q", [record.offset for record in records]).tobytes(),
         array("q", [record.timestamp_ms for record in records]).tobytes(),
-        _binary([record.key for record in records]),
-        _binary([record.value for record in records]),
+        _binary_column([record.key for record in records]),
+        _binary_column([record.value for record in records]),
         _offsets([len(record.headers) for record in records]),
-        _binary([name.encode() for name, _ in headers]),
-        _binary([value for _, value in headers]),
+        _binary_column([name.encode() for name, _ in headers]),
+        _binary_column([value for _, value in headers]),
     )
 
 
-def _binary(items: Sequence[bytes | None]) -> BinaryColumn:
+def _binary_column(items: Sequence[bytes | None]) -> BinaryColumn:
     validity = None
     if None in items:
         bits = "".join(["0" if item is None else "1" for item in reversed(items)])

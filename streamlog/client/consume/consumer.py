@@ -24,29 +24,29 @@ from streamlog.client.arguments import (
     check_functions,
     check_range,
     check_text,
-    whole_number,
+    checked_int,
 )
 from streamlog.client.connections.cluster_metadata import (
     CallPolicy,
     ClusterMetadata,
     parse_bootstrap,
 )
-from streamlog.client.connections.leader_calls import LeaderCalls
+from streamlog.client.connections.leader_calls import LeaderRouter
 from streamlog.client.connections.offset_lookup import OffsetLookup
 from streamlog.client.consume.fetch_stream import FetchPolicy
 from streamlog.client.consume.fetcher import Fetcher
-from streamlog.client.consume.held_watch import HeldWatch
-from streamlog.client.consume.placement import Placement
+from streamlog.client.consume.held_watch import OpenTransactionWatch
+from streamlog.client.consume.placement import StartOffsetResolver
 from streamlog.client.consume.record_source import Deserializer, RecordSource
-from streamlog.client.consume.starting import Policy, PositionPolicies, PositionReset
+from streamlog.client.consume.starting import PositionPolicies, PositionReset, ResetPolicy
 from streamlog.client.errors import ClientError, RecordUndecodable, WrongUse
-from streamlog.client.groups.calls import GroupCalls
-from streamlog.client.groups.options import GroupOptions, OnPartitions, subscription
-from streamlog.client.home import Home
+from streamlog.client.groups.calls import ConsumerGroupMethods
+from streamlog.client.groups.options import GroupOptions, OnPartitions, checked_subscription
+from streamlog.client.loop_guard import LoopGuard
 from streamlog.client.produce.producer import Producer
 from streamlog.client.records import ConsumerBatch, ConsumerRecord, TopicPartition
 from streamlog.client.security import Security
-from streamlog.client.tracing_option import environment_with, tracing_of
+from streamlog.client.tracing_option import environment_with_tracing, tracing_of
 from streamlog.client.transport import Environment
 from streamlog.v1.batch_pb2 import RecordBatch
 
@@ -55,7 +55,7 @@ if TYPE_CHECKING:
 
 TakenT = TypeVar("TakenT")
 
-_NUMBERS: Final = (int, float)
+_NUMBER_TYPES: Final = (int, float)
 
 
 class StoredBatch(NamedTuple):
@@ -73,7 +73,7 @@ class StoredBatch(NamedTuple):
         return self.batch.base_offset + self.batch.last_offset_delta + 1
 
 
-class Consumer(GroupCalls):
+class Consumer(ConsumerGroupMethods):
     """Reads records from partitions, alone or as a member of a consumer group.
 
     With `group` and `topics`, the members of the consumer group share the partitions, and each
@@ -176,9 +176,9 @@ class Consumer(GroupCalls):
         min_bytes: int = 0,
         max_wait_ms: Milliseconds = 500,
         rack: str = "",
-        no_position: Policy = "earliest",
-        below_start: Policy = "error",
-        above_end: Policy = "error",
+        no_position: ResetPolicy = "earliest",
+        below_start: ResetPolicy = "error",
+        above_end: ResetPolicy = "error",
         on_reset: Callable[[PositionReset], None] | None = None,
         key_deserializer: Deserializer | None = None,
         value_deserializer: Deserializer | None = None,
@@ -191,10 +191,10 @@ class Consumer(GroupCalls):
         check_text(rack=rack)
         check_range("the length of rack", len(rack), 0, 255)
         fetch_policy = FetchPolicy(
-            response_bytes=whole_number("response_bytes", response_bytes, 1, 16 * 1024 * 1024),
-            credit_bytes=whole_number("prefetch_bytes", prefetch_bytes, 64 * 1024, 1024**3),
-            min_bytes=whole_number("min_bytes", min_bytes, 0, 64 * 1024 * 1024),
-            max_wait_ms=whole_number("max_wait_ms", as_ms(max_wait_ms), 0, 60_000),
+            response_bytes=checked_int("response_bytes", response_bytes, 1, 16 * 1024 * 1024),
+            credit_bytes=checked_int("prefetch_bytes", prefetch_bytes, 64 * 1024, 1024**3),
+            min_bytes=checked_int("min_bytes", min_bytes, 0, 64 * 1024 * 1024),
+            max_wait_ms=checked_int("max_wait_ms", as_ms(max_wait_ms), 0, 60_000),
             rack=rack,
         )
         check_functions(
@@ -207,7 +207,7 @@ class Consumer(GroupCalls):
         if group is not None:
             options = GroupOptions(
                 group,
-                subscription(topics, pattern),
+                checked_subscription(topics, pattern),
                 instance_id,
                 assignor,
                 as_ms(session_timeout_ms),  # type: ignore[arg-type]  # It refuses a fraction.
@@ -226,22 +226,27 @@ class Consumer(GroupCalls):
             bootstrap,
             client_id=client_id,
             policy=policy,
-            environment=environment_with(tracing, bootstrap, client_id, security, environment),
+            environment=environment_with_tracing(
+                tracing, bootstrap, client_id, security, environment
+            ),
         )
         environment = self._metadata.environment
         self._make_producer = partial(
             Producer, bootstrap, client_id=client_id, policy=policy, environment=environment
         )
-        self._tracing, self._group_name = tracing_of(environment), group or ""
-        self._home = Home("consumer")
-        lookup = self._lookup = OffsetLookup(LeaderCalls(self._metadata))
-        self._placement = Placement(self._metadata, lookup, environment.clock, policies, on_reset)
+        self._tracing = tracing_of(environment)
+        self._group_name = group or ""
+        self._loop_guard = LoopGuard("consumer")
+        lookup = self._lookup = OffsetLookup(LeaderRouter(self._metadata))
+        self._start_resolver = StartOffsetResolver(
+            self._metadata, lookup, environment.clock, policies, on_reset
+        )
         self._fetcher = Fetcher(
             self._metadata,
             fetch_policy,
-            self._placement.out_of_range,
+            self._start_resolver.on_out_of_range,
         )
-        self._placement.fetcher = self._fetcher
+        self._start_resolver.fetcher = self._fetcher
         self._source = RecordSource(self._fetcher, key_deserializer, value_deserializer)
         self._group = None
         if options is not None:
@@ -252,16 +257,16 @@ class Consumer(GroupCalls):
                 options,
                 self._metadata,
                 self._fetcher,
-                self._placement,
+                self._start_resolver,
                 self._source,
             )
         self._closed = self._closing = False
-        self._held = HeldWatch(self._placement, environment.clock)
+        self._transaction_watch = OpenTransactionWatch(self._start_resolver, environment.clock)
         self._returns_at_gaps = False
         """Whether a poll also ends at offsets without records. `prepare_bounded_read` sets this."""
 
     async def __aenter__(self) -> Self:
-        self._enter()
+        self._check_and_end_iteration()
         self._fetcher.start()
         if self._group is not None:
             self._group.start()
@@ -292,7 +297,7 @@ class Consumer(GroupCalls):
         """
         if self._closed or self._closing:
             return
-        self._home.check()
+        self._loop_guard.check()
         self._closing = True
         try:
             if self._group is not None:
@@ -332,12 +337,12 @@ class Consumer(GroupCalls):
             # taken, so nothing else needs to be recorded.
             self._check_usable()
             if asyncio.get_running_loop().time() < lease.until_s:
-                record = self._source.one_more()
+                record = self._source.next_in_iteration()
                 if record is not None:
                     return record
             else:
-                self._source.settle()
-        return await self._when_there(timeout_ms, self._source.one)
+                self._source.end_iteration()
+        return await self._wait_and_take(timeout_ms, self._source.one)
 
     async def getmany(
         self, *, max_records: int = 10_000, timeout_ms: Milliseconds = 0
@@ -365,8 +370,8 @@ class Consumer(GroupCalls):
             ```
         """
         taken: dict[TopicPartition, list[ConsumerRecord]] = {}
-        left = whole_number("max_records", max_records, 1, OFFSET_MAX)
-        batch = await self._next(timeout_ms, left)
+        left = checked_int("max_records", max_records, 1, OFFSET_MAX)
+        batch = await self._next_batch(timeout_ms, left)
         while batch is not None:
             pair = TopicPartition(batch.topic, batch.partition)
             known = taken.get(pair)
@@ -378,11 +383,11 @@ class Consumer(GroupCalls):
             if left <= 0:
                 break
             try:
-                batch = self._source.take(left)
+                batch = self._source.take_batch(left)
             except RecordUndecodable:
                 break  # The next call raises it.
             except ClientError as error:
-                self._fetcher.report(error)
+                self._fetcher.report_error(error)
                 break
         return taken
 
@@ -402,7 +407,7 @@ class Consumer(GroupCalls):
         Raises:
             ClientError: Reading failed for one of the reasons listed at `getone`.
         """
-        return await self._when_there(timeout_ms, self._source.iterate)
+        return await self._wait_and_take(timeout_ms, self._source.iterate)
 
     async def batches(self) -> AsyncIterator[ConsumerBatch]:
         """Yield records in batches as they arrive, forever.
@@ -414,7 +419,7 @@ class Consumer(GroupCalls):
             ClientError: Reading failed for one of the reasons listed at `getone`.
         """
         while True:
-            batch = await self._next(None, None)
+            batch = await self._next_batch(None, None)
             if batch is not None:
                 yield batch
 
@@ -452,7 +457,7 @@ class Consumer(GroupCalls):
             raise TypeError(f"record is {record!r:.200}; give one ConsumerRecord")
         if self._tracing is None:
             return nullcontext()
-        return self._tracing.processing(record, self._group_name, nested=True)
+        return self._tracing.process_span(record, self._group_name, nested=True)
 
     async def stored_batches(self) -> AsyncIterator[StoredBatch]:
         """Yield undecoded batches forever, for programs that only forward them.
@@ -466,35 +471,35 @@ class Consumer(GroupCalls):
             ClientError: Reading failed.
         """
         while True:
-            await self._prepare()
+            await self._prepare_to_read()
             gate = self._source.gate
-            current = self._fetcher.current() if gate is None or gate.is_open() else None
+            current = self._fetcher.peek_batch() if gate is None or gate.is_open() else None
             if current is None:
                 self._check_assigned()
-                await self._fetcher.arrival()
+                await self._fetcher.wait_for_arrival()
                 continue
             state, batch = current
             assert state.position is not None
             stored = StoredBatch(state.topic, state.partition, state.position, batch)
-            self._fetcher.taken()
+            self._fetcher.advance_past_batch()
             if gate is not None:
-                gate.handed_out(TopicPartition(state.topic, state.partition))
+                gate.on_records_returned(TopicPartition(state.topic, state.partition))
             yield stored
 
-    async def _next(
+    async def _next_batch(
         self, timeout_ms: Milliseconds | None, limit: int | None
     ) -> ConsumerBatch | None:
         """Return the next batch, or None if none arrived within the timeout."""
-        return await self._when_there(timeout_ms, partial(self._source.take, limit))
+        return await self._wait_and_take(timeout_ms, partial(self._source.take_batch, limit))
 
-    async def _when_there(
+    async def _wait_and_take(
         self, timeout_ms: Milliseconds | None, take: Callable[[], TakenT | None]
     ) -> TakenT | None:
         """Return the first result of `take` that is not None, or None after the timeout."""
         timeout_ms = as_ms(timeout_ms)
-        if timeout_ms is not None and not isinstance(timeout_ms, _NUMBERS):
+        if timeout_ms is not None and not isinstance(timeout_ms, _NUMBER_TYPES):
             check_range("timeout_ms", timeout_ms, -inf, inf, none=True)
-        await self._prepare()
+        await self._prepare_to_read()
         taken = take()
         if taken is not None or timeout_ms == 0:
             return taken
@@ -502,46 +507,46 @@ class Consumer(GroupCalls):
             self._check_assigned()
         try:
             if self._group is not None:
-                self._group.progress.waits(1)
+                self._group.progress.add_waiting_readers(1)
             async with asyncio.timeout(None if timeout_ms is None else timeout_ms / 1_000):
                 while taken is None:
                     if self._returns_at_gaps and self._fetcher.passed_gap:
                         self._fetcher.passed_gap = False
                         break
-                    await self._fetcher.arrival()
-                    await self._prepare()
+                    await self._fetcher.wait_for_arrival()
+                    await self._prepare_to_read()
                     taken = take()
         except TimeoutError:
             pass  # No record arrived.
         finally:
             if self._group is not None:
-                self._group.progress.waits(-1)
+                self._group.progress.add_waiting_readers(-1)
         return taken
 
     def _check_assigned(self) -> None:
         """Raise WrongUse if an unlimited wait could never return a record."""
-        if (self._group is None or not self._group.is_member) and self._placement.is_empty:
+        if (self._group is None or not self._group.is_member) and self._start_resolver.is_empty:
             raise WrongUse(
                 "the consumer would wait forever: nothing is assigned to it; call assign, or"
                 " name a group and topics when you make it"
             )
 
-    async def _prepare(self) -> None:
+    async def _prepare_to_read(self) -> None:
         """Mark earlier records as processed, and find start offsets, before records are taken."""
         self._check_usable()
         if self._group is not None:
-            self._group.asked()
+            self._group.before_read()
             if self._group.is_member:
                 return
-        await self._placement.place_allowed()
+        await self._start_resolver.resolve_permitted_starts()
 
 
-def prepare_bounded_read(consumer: Consumer) -> HeldWatch:
+def prepare_bounded_read(consumer: Consumer) -> OpenTransactionWatch:
     """Prepare a consumer for a reader that stops at end offsets. This is not for applications.
 
     A poll then also returns when a position has passed offsets without records, because the reader
     may have reached its end. Only the reader knows which partitions it still waits for, so it reports
-    them to the returned `HeldWatch`.
+    them to the returned `OpenTransactionWatch`.
     """
     consumer._returns_at_gaps = True  # noqa: SLF001 - a method would be part of the public API
-    return consumer._held  # noqa: SLF001
+    return consumer._transaction_watch  # noqa: SLF001

@@ -1,6 +1,6 @@
 """Decodes stored batches into records.
 
-This is the consumer's hot path. The compiled codec does the work where it can, and `parsed_records`
+This is the consumer's hot path. The compiled codec does the work where it can, and `parse_records`
 is the reference implementation. It builds records with `tuple.__new__`, because a NamedTuple's own
 constructor would double the cost.
 """
@@ -27,7 +27,7 @@ from streamlog.model.batch import (
     payload_crc32c,
 )
 from streamlog.model.errors import DATA_LOSS, UNIMPLEMENTED, Reason
-from streamlog.model.record_set import MalformedPayload, inflate
+from streamlog.model.record_set import MalformedPayload, decompress_payload
 from streamlog.v1.batch_pb2 import RecordBatch
 from streamlog.v1.record_pb2 import Record, RecordSet
 
@@ -41,12 +41,12 @@ def checked_payload(batch: RecordBatch, topic: str) -> bytes:
     """
     flags = batch.format_and_flags
     if flags & VERSION_MASK > FORMAT_VERSION or flags & ENCRYPTED:
-        message = f"{_place(batch, topic)}: format {flags:#x} is newer than this client; update it"
+        message = f"{_location_text(batch, topic)}: format {flags:#x} is newer than this client; update it"
         raise DataCorrupt(message, reason=Reason.UNSUPPORTED_VERSION.name, code=UNIMPLEMENTED)
     payload = batch.payload
     if payload_crc32c(batch, payload) != batch.payload_crc32c:
         raise DataCorrupt(
-            f"{_place(batch, topic)}: the payload fails its checksum",
+            f"{_location_text(batch, topic)}: the payload fails its checksum",
             reason=Reason.CORRUPT_BATCH.name,
             code=DATA_LOSS,
             retriable=True,
@@ -54,15 +54,15 @@ def checked_payload(batch: RecordBatch, topic: str) -> bytes:
     return payload
 
 
-def stored_records(
+def decompress_records(
     batch: RecordBatch, topic: str, decompressor: zstandard.ZstdDecompressor
 ) -> bytes:
     """Return the uncompressed, serialized RecordSet of a data batch. Raises DataCorrupt."""
     payload = checked_payload(batch, topic)
     try:
-        return inflate(payload, codec_of(batch), batch.uncompressed_bytes, decompressor)
+        return decompress_payload(payload, codec_of(batch), batch.uncompressed_bytes, decompressor)
     except MalformedPayload as error:
-        raise corrupt(batch, topic, error) from None
+        raise corrupt_batch_error(batch, topic, error) from None
 
 
 def codec_of(batch: RecordBatch) -> int:
@@ -70,20 +70,20 @@ def codec_of(batch: RecordBatch) -> int:
     return (batch.format_and_flags & CODEC_MASK) >> CODEC_SHIFT
 
 
-def base_of(batch: RecordBatch) -> compiled.Base:
+def delta_base_of(batch: RecordBatch) -> compiled.DeltaBase:
     """Return the fields of the batch's header that the compiled codec needs."""
     if batch.format_and_flags & APPEND_TIME:
         return batch.base_offset, batch.max_timestamp_ms, True
     return batch.base_offset, batch.first_timestamp_ms, False
 
 
-def corrupt(batch: RecordBatch, topic: str, error: MalformedPayload) -> DataCorrupt:
+def corrupt_batch_error(batch: RecordBatch, topic: str, error: MalformedPayload) -> DataCorrupt:
     """Return the error for a payload that its producer built incorrectly."""
-    message = f"{_place(batch, topic)}: {error}"
+    message = f"{_location_text(batch, topic)}: {error}"
     return DataCorrupt(message, reason=Reason.CORRUPT_BATCH.name, code=DATA_LOSS)
 
 
-def _place(batch: RecordBatch, topic: str) -> str:
+def _location_text(batch: RecordBatch, topic: str) -> str:
     return f"{topic}/{batch.partition} at offset {batch.base_offset}"
 
 
@@ -99,28 +99,30 @@ def decode_records(
     """
     if batch.format_and_flags & CONTROL:
         return []
-    serialized = stored_records(batch, topic, decompressor)
+    serialized = decompress_records(batch, topic, decompressor)
     records = None
     if compiled.codec is not None:
         records = compiled.codec.decode_records(
-            serialized, base_of(batch), ConsumerRecord, topic, batch.partition
+            serialized, delta_base_of(batch), ConsumerRecord, topic, batch.partition
         )
     if records is None:
-        records = parsed_records(batch, topic, serialized)
+        records = parse_records(batch, topic, serialized)
     if batch.base_offset < from_offset:
         records = [record for record in records if record.offset >= from_offset]
     return records
 
 
-def parsed_records(batch: RecordBatch, topic: str, serialized: bytes) -> list[ConsumerRecord]:
+def parse_records(batch: RecordBatch, topic: str, serialized: bytes) -> list[ConsumerRecord]:
     """Decode a RecordSet with the protobuf library. Raises DataCorrupt."""
     try:
         decoded = RecordSet.FromString(serialized).records
     except DecodeError as error:
-        message = f"{_place(batch, topic)}: the payload is not a RecordSet: {error}"
+        message = f"{_location_text(batch, topic)}: the payload is not a RecordSet: {error}"
         raise DataCorrupt(message, reason=Reason.CORRUPT_BATCH.name, code=DATA_LOSS) from None
-    partition, base = batch.partition, batch.base_offset
-    new, kind = tuple.__new__, ConsumerRecord
+    partition = batch.partition
+    base = batch.base_offset
+    new = tuple.__new__
+    kind = ConsumerRecord
     if batch.format_and_flags & APPEND_TIME:
         stamp_ms = batch.max_timestamp_ms
         records = [

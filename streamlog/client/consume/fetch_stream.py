@@ -16,10 +16,14 @@ from functools import partial
 from typing import Final, NamedTuple, Protocol
 
 from streamlog.client.connections.backoff import Backoff
-from streamlog.client.connections.connection import LOG_SERVICE, Connection, received
+from streamlog.client.connections.connection import (
+    LOG_SERVICE,
+    NodeConnection,
+    receive_until_closed,
+)
 from streamlog.client.errors import ClientError, from_transport
 from streamlog.client.tasks import Tasks
-from streamlog.client.transport import ClientStream, TransportError
+from streamlog.client.transport import TransportError, TransportStream
 from streamlog.v1.log_service_pb2 import (
     FetchPartition,
     FetchRemoval,
@@ -27,8 +31,8 @@ from streamlog.v1.log_service_pb2 import (
     FetchResponse,
 )
 
-CREDIT_PARTS: Final = 4
-"""Credit is returned to the node once 1/`CREDIT_PARTS` of it has been used, not for every response."""
+CREDIT_RETURN_DIVISOR: Final = 4
+"""Credit is returned to the node once 1/`CREDIT_RETURN_DIVISOR` of it has been used, not for every response."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,31 +109,32 @@ class FetchOwner(Protocol):
 class FetchCall:
     """One gRPC Fetch call, with the flow-control credit that the client has yet to grant to the node."""
 
-    def __init__(self, call: ClientStream, wake: asyncio.Event, credit_bytes: int) -> None:
+    def __init__(self, call: TransportStream, wake: asyncio.Event, credit_bytes: int) -> None:
         self.call = call
-        self.lost = False
+        self.is_lost = False
         self._wake = wake
         self._credit_bytes = credit_bytes
         self._owed_bytes = credit_bytes
 
-    def give_back(self, size_bytes: int) -> None:
+    def return_credit(self, size_bytes: int) -> None:
         """Return the credit of a response that was taken or dropped."""
         self._owed_bytes += size_bytes
-        if self._owed_bytes * CREDIT_PARTS >= self._credit_bytes and not self.lost:
+        if self._owed_bytes * CREDIT_RETURN_DIVISOR >= self._credit_bytes and not self.is_lost:
             self._wake.set()
 
     def take_credit(self) -> int:
         """Return the credit to grant now, or 0 if it is too little to be worth a message."""
-        if self._owed_bytes * CREDIT_PARTS < self._credit_bytes:
+        if self._owed_bytes * CREDIT_RETURN_DIVISOR < self._credit_bytes:
             return 0
-        owed, self._owed_bytes = self._owed_bytes, 0
+        owed = self._owed_bytes
+        self._owed_bytes = 0
         return owed
 
 
 class FetchStream:
     """Fetches partitions from one node, and opens a call whenever one is needed."""
 
-    def __init__(self, connection: Connection, owner: FetchOwner, policy: FetchPolicy) -> None:
+    def __init__(self, connection: NodeConnection, owner: FetchOwner, policy: FetchPolicy) -> None:
         self.address = connection.address
         self._connection = connection
         self._owner = owner
@@ -177,24 +182,24 @@ class FetchStream:
             self._wake.clear()
             if self._call is None and not self._states:
                 continue
-            call = await self._opened()
+            call = await self._ensure_call()
             if call is None:
                 continue
-            request = self._request(call)
+            request = self._build_request(call)
             if request is None:
                 continue
             try:
                 await call.call.send(request.SerializeToString())
             except TransportError as error:
-                self._lose(call, from_transport(error, self.address))
+                self._on_call_lost(call, from_transport(error, self.address))
 
-    async def _opened(self) -> FetchCall | None:
+    async def _ensure_call(self) -> FetchCall | None:
         if self._call is not None:
             return self._call
         try:
             stream = await self._connection.stream(LOG_SERVICE + "Fetch")
         except ClientError as error:
-            self._drop_all(error)
+            self._drop_all_partitions(error)
             return None
         call = self._call = FetchCall(stream, self._wake, self._policy.credit_bytes)
         self._removed.clear()
@@ -202,9 +207,11 @@ class FetchStream:
         self._tasks.start(self._receive_loop(call))
         return call
 
-    def _request(self, call: FetchCall) -> FetchRequest | None:
-        added, self._added = self._added, {}
-        removed, self._removed = self._removed, {}
+    def _build_request(self, call: FetchCall) -> FetchRequest | None:
+        added = self._added
+        self._added = {}
+        removed = self._removed
+        self._removed = {}
         credit_bytes = call.take_credit()
         if not (added or removed or credit_bytes):
             return None
@@ -229,22 +236,22 @@ class FetchStream:
         return request
 
     async def _receive_loop(self, call: FetchCall) -> None:
-        take = partial(self._take, call)
-        why = await received(
+        take = partial(self._on_response, call)
+        why = await receive_until_closed(
             call.call, self._connection, FetchResponse, take, lambda: bool(self._states)
         )
-        self._lose(call, why)
+        self._on_call_lost(call, why)
 
-    def _take(self, call: FetchCall, response: FetchResponse, size_bytes: int) -> None:
+    def _on_response(self, call: FetchCall, response: FetchResponse, size_bytes: int) -> None:
         key = (response.topic_id, response.partition)
         state = self._states.get(key)
         is_redirect = bool(response.follower_address)  # A redirect applies to any position.
         if (
-            call.lost
+            call.is_lost
             or not state
             or not (is_redirect or state.session_epoch == response.session_epoch)
         ):
-            call.give_back(size_bytes)
+            call.return_credit(size_bytes)
             return
         if response.HasField("error"):
             del self._states[key]  # the node dropped it
@@ -252,17 +259,18 @@ class FetchStream:
             state.stream = None
         self._owner.on_response(call, state, response, size_bytes)
 
-    def _lose(self, call: FetchCall, error: ClientError) -> None:
-        if call.lost:
+    def _on_call_lost(self, call: FetchCall, error: ClientError) -> None:
+        if call.is_lost:
             return
-        call.lost = True
+        call.is_lost = True
         if self._call is call:
             self._call = None
         self._connection.forget_handshake()
-        self._drop_all(error)
+        self._drop_all_partitions(error)
 
-    def _drop_all(self, error: ClientError) -> None:
-        states, self._states = list(self._states.values()), {}
+    def _drop_all_partitions(self, error: ClientError) -> None:
+        states = list(self._states.values())
+        self._states = {}
         self._added.clear()
         self._removed.clear()
         for state in states:

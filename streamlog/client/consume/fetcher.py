@@ -34,11 +34,11 @@ from streamlog.client.errors import (
     NotLeader,
     OffsetOutOfRange,
     TopicUnknown,
-    copy_of,
-    defect,
+    client_defect_error,
+    copy_error,
     from_wire,
-    is_denial,
-    naming_topic,
+    is_access_error,
+    with_topic_name,
 )
 from streamlog.client.log import LOG
 from streamlog.client.records import TopicPartition
@@ -46,18 +46,18 @@ from streamlog.client.tasks import Tasks
 from streamlog.v1.batch_pb2 import RecordBatch
 from streamlog.v1.log_service_pb2 import FetchResponse
 
-ROUTE_MS_FIRST: Final = 20
-ROUTE_MS_MAX: Final = 1_000
+REROUTE_MS_FIRST: Final = 20
+REROUTE_MS_MAX: Final = 1_000
 WARN_AFTER_MS: Final = 3_000
 DENIED_PAUSE_MS: Final = 2_000
 """The pause before a denied request is repeated."""
 
 OnOutOfRange = Callable[[PartitionFetch, OffsetOutOfRange], None]
-"""Handles a position that is outside the log, by calling `move`, `remove` or `failed`."""
+"""Handles a position that is outside the log, by calling `seek`, `remove` or `fail_partition`."""
 
 
 @dataclass(slots=True)
-class _Fetched:
+class _QueuedResponse:
     """A response that waits to be taken."""
 
     state: PartitionFetch
@@ -82,15 +82,15 @@ class Fetcher:
         self._on_out_of_range = on_out_of_range
         self._states: dict[TopicPartition, PartitionFetch] = {}
         self._streams: dict[str, FetchStream] = {}
-        self._fetched: deque[_Fetched] = deque()
+        self._responses: deque[_QueuedResponse] = deque()
         self._errors: deque[ClientError] = deque()
         self._arrived = asyncio.Event()
         self._tasks = Tasks(self.on_defect)
-        self._gone: dict[PartitionFetch, TopicUnknown] = {}
+        self._deleted_partitions: dict[PartitionFetch, TopicUnknown] = {}
         """The partitions whose topic was deleted, with the error that reported it."""
-        self._denied: dict[str, tuple[float, ClientError]] = {}
+        self._denials: dict[str, tuple[float, ClientError]] = {}
         """The last denial that was raised to the application for each topic, with its time."""
-        self._broken: ClientError | None = None
+        self._fatal_error: ClientError | None = None
         self.follows_group = False
         """Whether a consumer group assigns the partitions. A partition that its leader does not
         know is then either new or about to be revoked, so the fetch is retried.
@@ -111,7 +111,7 @@ class Fetcher:
         self._closed = True
         self._arrived.set()
         for state in self._states.values():
-            self._unblock(state)
+            self._cancel_retry(state)
         for stream in self._streams.values():
             await stream.close()
         await self._tasks.close()
@@ -136,20 +136,20 @@ class Fetcher:
         self, pair: TopicPartition, topic_id: int, offset: int, *, paused: bool = False
     ) -> PartitionFetch:
         """Start fetching a partition at an offset. With `paused`, wait for `resume` first."""
-        backoff = Backoff(ROUTE_MS_FIRST, ROUTE_MS_MAX, self._metadata.environment.random)
+        backoff = Backoff(REROUTE_MS_FIRST, REROUTE_MS_MAX, self._metadata.environment.random)
         state = PartitionFetch(pair.topic, topic_id, pair.partition, backoff)
         state.paused = paused
         self._states[pair] = state
-        self.move(state, offset)
+        self.seek(state, offset)
         return state
 
     def remove(self, pair: TopicPartition) -> None:
         """Stop fetching a partition, and forget its responses and its position."""
         self.detach(self._states.pop(pair))
 
-    def move(self, state: PartitionFetch, offset: int) -> None:
+    def seek(self, state: PartitionFetch, offset: int) -> None:
         """Continue a partition from another offset."""
-        self._gone.pop(state, None)
+        self._deleted_partitions.pop(state, None)
         state.generation += 1
         state.position = state.fetch_offset = offset
         if not state.paused:
@@ -157,9 +157,9 @@ class Fetcher:
 
     def detach(self, state: PartitionFetch) -> None:
         """Stop fetching a partition, and drop its responses."""
-        self._gone.pop(state, None)
+        self._deleted_partitions.pop(state, None)
         state.generation += 1
-        self._unblock(state)
+        self._cancel_retry(state)
         if state.stream is not None:
             state.stream.remove(state)
 
@@ -178,49 +178,51 @@ class Fetcher:
 
     # Taking batches.
 
-    def current(self) -> tuple[PartitionFetch, RecordBatch] | None:
-        """Return the next batch, or None. The same batch is returned until `taken` is called.
+    def peek_batch(self) -> tuple[PartitionFetch, RecordBatch] | None:
+        """Return the next batch, or None. The same batch is returned until `advance_past_batch` is called.
 
         A partition's error is raised once. A deleted topic or a bug in the client is raised on
         every call.
         """
-        while self._fetched:
-            fetched = self._fetched[0]
-            state, response = fetched.state, fetched.response
+        while self._responses:
+            fetched = self._responses[0]
+            state = fetched.state
+            response = fetched.response
             if fetched.generation != state.generation:
-                self._drop_first()
+                self._drop_first_response()
             elif fetched.next_batch == len(response.batches):
                 if response.next_offset > (state.position or 0):
-                    state.position, self.passed_gap = response.next_offset, True
-                self._drop_first()
+                    state.position = response.next_offset
+                    self.passed_gap = True
+                self._drop_first_response()
             else:
                 return state, response.batches[fetched.next_batch]
         if self._errors:
             raise self._errors.popleft()
-        if self._gone:
-            raise self._of_topic(*next(iter(self._gone.items())))
-        if self._broken is not None:
-            raise self._broken
+        if self._deleted_partitions:
+            raise self._topic_deleted_error(*next(iter(self._deleted_partitions.items())))
+        if self._fatal_error is not None:
+            raise self._fatal_error
         return None
 
-    def taken(self) -> None:
+    def advance_past_batch(self) -> None:
         """Advance past the current batch."""
-        fetched = self._fetched[0]
+        fetched = self._responses[0]
         batch = fetched.response.batches[fetched.next_batch]
         fetched.next_batch += 1
         state = fetched.state
         state.position = max(state.position or 0, batch.base_offset + batch.last_offset_delta + 1)
 
-    def failed(self, state: PartitionFetch, error: ClientError) -> None:
+    def fail_partition(self, state: PartitionFetch, error: ClientError) -> None:
         """Stop fetching a partition that cannot be read, and queue its error."""
         self.detach(state)
-        self.report(error)
+        self.report_error(error)
 
-    def is_gone(self, pair: TopicPartition) -> bool:
+    def is_topic_deleted(self, pair: TopicPartition) -> bool:
         """Return whether the partition's topic was deleted since it was assigned."""
-        return self._states.get(pair) in self._gone
+        return self._states.get(pair) in self._deleted_partitions
 
-    def _of_topic(self, state: PartitionFetch, error: TopicUnknown) -> TopicUnknown:
+    def _topic_deleted_error(self, state: PartitionFetch, error: TopicUnknown) -> TopicUnknown:
         """Add the topic's name to the error, because the node knows only its id."""
         self._metadata.request_refresh()
         known = self._metadata.known_topic(state.topic)
@@ -234,7 +236,7 @@ class Fetcher:
             metadata={**error.metadata, "topic": state.topic},
         )
 
-    def report(self, error: ClientError) -> None:
+    def report_error(self, error: ClientError) -> None:
         """Queue an error to be raised to the application once."""
         self._errors.append(error)
         self._arrived.set()
@@ -242,42 +244,42 @@ class Fetcher:
     def denied(self, topic: str, error: ClientError) -> None:
         """Report a denied topic at once, and then periodically while the denial lasts."""
         now_ms = self._metadata.environment.clock.monotonic_ms()
-        denial = self._denied.get(topic)
+        denial = self._denials.get(topic)
         if denial is None or now_ms - denial[0] >= self._metadata.policy.total_timeout_ms:
             self.forget_denial(topic)
-            error = copy_of(naming_topic(error, topic))
-            self._denied[topic] = now_ms, error
-            self.report(error)
+            error = copy_error(with_topic_name(error, topic))
+            self._denials[topic] = now_ms, error
+            self.report_error(error)
 
     def forget_denial(self, topic: str) -> None:
         """Withdraw a topic's denial, because it has ended or no longer matters."""
-        denial = self._denied.pop(topic, None)
+        denial = self._denials.pop(topic, None)
         if denial is not None and denial[1] in self._errors:
             self._errors.remove(denial[1])
 
-    async def arrival(self) -> None:
-        """Wait for a response or an error. Call it after `current` has returned None."""
+    async def wait_for_arrival(self) -> None:
+        """Wait for a response or an error. Call it after `peek_batch` has returned None."""
         self._arrived.clear()
         await self._arrived.wait()
 
     def wake(self) -> None:
-        """End the wait in `arrival`, because something else has changed."""
+        """End the wait in `wait_for_arrival`, because something else has changed."""
         self._arrived.set()
 
-    def _drop_first(self) -> None:
-        fetched = self._fetched.popleft()
-        fetched.call.give_back(fetched.size_bytes)
+    def _drop_first_response(self) -> None:
+        fetched = self._responses.popleft()
+        fetched.call.return_credit(fetched.size_bytes)
 
     # Routing.
 
-    def _unblock(self, state: PartitionFetch) -> None:
+    def _cancel_retry(self, state: PartitionFetch) -> None:
         if state.blocked is not None:
             state.blocked.cancel()
             state.blocked = None
 
     def _route(self, state: PartitionFetch) -> None:
         """Request a partition from its leader, or retry soon if no leader is known."""
-        self._unblock(state)
+        self._cancel_retry(state)
         if (
             self._closed
             or state.paused
@@ -299,7 +301,7 @@ class Fetcher:
         stream.add(state)
 
     def _route_later(self, state: PartitionFetch, at_least_ms: float = 0) -> None:
-        self._unblock(state)
+        self._cancel_retry(state)
         self._metadata.request_refresh()
         wait_ms = max(state.backoff.next_ms(), at_least_ms)
         loop = asyncio.get_running_loop()
@@ -308,7 +310,7 @@ class Fetcher:
     def _on_metadata(self) -> None:
         """Report a denied metadata request for partitions that have no leader to report it."""
         for state in self._states.values():
-            if state.blocked is not None and (denial := self._metadata.denial(state.topic)):
+            if state.blocked is not None and (denial := self._metadata.access_error(state.topic)):
                 self.denied(state.topic, denial)
 
     # FetchOwner.
@@ -318,23 +320,25 @@ class Fetcher:
     ) -> None:
         """Handle batches, a redirect or an error for a partition."""
         if response.HasField("error"):
-            call.give_back(size_bytes)
-            self._refused(state, from_wire(response.error))
+            call.return_credit(size_bytes)
+            self._on_partition_error(state, from_wire(response.error))
             return
         self.forget_denial(state.topic)
         if response.follower_address:
-            call.give_back(size_bytes)
+            call.return_credit(size_bytes)
             state.follower_address = response.follower_address
             self._route(state)
             return
         state.backoff.reset()
-        state.damaged_since_ms, state.refusal, state.has_warned = None, None, False
+        state.damaged_since_ms = None
+        state.refusal = None
+        state.has_warned = False
         state.fetch_offset = response.next_offset
         state.high_watermark = response.high_watermark
-        self._fetched.append(_Fetched(state, state.generation, call, response, size_bytes))
+        self._responses.append(_QueuedResponse(state, state.generation, call, response, size_bytes))
         self._arrived.set()
 
-    def _refused(self, state: PartitionFetch, error: ClientError) -> None:
+    def _on_partition_error(self, state: PartitionFetch, error: ClientError) -> None:
         """Handle a node's error for a partition: route the partition again, retry later, or give up."""
         if state.follower_address:
             state.follower_address = ""
@@ -346,8 +350,8 @@ class Fetcher:
         elif isinstance(error, OffsetOutOfRange):
             self._on_out_of_range(state, error)
         elif isinstance(error, DataCorrupt):
-            self._damaged(state, error)
-        elif is_denial(error):
+            self._on_damaged_data(state, error)
+        elif is_access_error(error):
             self.denied(state.topic, error)
             self._route_later(state, DENIED_PAUSE_MS)
         elif error.retriable or (self.follows_group and isinstance(error, TopicUnknown)):
@@ -355,10 +359,10 @@ class Fetcher:
             self._route_later(state, error.retry_after_ms)
         elif isinstance(error, TopicUnknown):
             self.detach(state)
-            self._gone[state] = error
+            self._deleted_partitions[state] = error
             self._arrived.set()
         else:
-            self.failed(state, error)
+            self.fail_partition(state, error)
 
     def _warn_if_lasting(self, state: PartitionFetch, error: ClientError) -> None:
         """Log a retriable error once if it persists, so that it does not look like an idle topic."""
@@ -370,7 +374,7 @@ class Fetcher:
             where = {"topic": state.topic, "partition": state.partition}
             LOG.warning("fetch_keeps_failing", extra={**where, "error": str(error)})
 
-    def _damaged(self, state: PartitionFetch, error: DataCorrupt) -> None:
+    def _on_damaged_data(self, state: PartitionFetch, error: DataCorrupt) -> None:
         """Retry a damaged position, and report it if the damage lasts.
 
         Most damage is repaired within seconds. Lasting damage must not look like an idle topic.
@@ -381,7 +385,7 @@ class Fetcher:
         elif now_ms - state.damaged_since_ms >= self._metadata.policy.total_timeout_ms:
             state.damaged_since_ms = now_ms
             where = f"{state.topic}/{state.partition} cannot be read from offset {state.fetch_offset} on"
-            self.report(
+            self.report_error(
                 DataCorrupt(f"{where}: {error.message}", reason=error.reason, code=error.code)
             )
         self._route_later(state, error.retry_after_ms)
@@ -390,12 +394,12 @@ class Fetcher:
         """Route partitions again after their connection broke."""
         for state in states:
             state.follower_address = ""
-            if is_denial(error):
-                self._refused(state, error)
+            if is_access_error(error):
+                self._on_partition_error(state, error)
             else:
                 self._route_later(state, error.retry_after_ms)
 
     def on_defect(self, error: BaseException) -> None:
         """Fail all readers, because a task has died."""
-        self._broken = self._broken or defect("consumer", error)
+        self._fatal_error = self._fatal_error or client_defect_error("consumer", error)
         self._arrived.set()

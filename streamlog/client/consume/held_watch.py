@@ -6,38 +6,40 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import Final
 
-from streamlog.client.consume.placement import Placement
+from streamlog.client.consume.placement import StartOffsetResolver
 from streamlog.client.errors import ClientError
 from streamlog.client.log import LOG
 from streamlog.client.records import TopicPartition
-from streamlog.client.transport import Clock
+from streamlog.client.transport import ClientClock
 
-PATIENCE_MS: Final = 3_000
-LOOKUP_MS: Final = 1_000
+STALLED_AFTER_MS: Final = 3_000
+LOOKUP_TIMEOUT_MS: Final = 1_000
 
 
-class HeldWatch:
+class OpenTransactionWatch:
     """Logs `reading_awaits_transaction` once for each position that an open transaction blocks."""
 
-    def __init__(self, placement: Placement, clock: Clock) -> None:
-        self._placement, self._clock = placement, clock
+    def __init__(self, placement: StartOffsetResolver, clock: ClientClock) -> None:
+        self._placement = placement
+        self._clock = clock
         self._positions: dict[TopicPartition, int] = {}
-        self._ask_at_ms: float | None = None
+        self._check_at_ms: float | None = None
 
-    async def waits_for(self, pairs: Iterable[TopicPartition]) -> None:
+    async def note_unfinished(self, pairs: Iterable[TopicPartition]) -> None:
         """Note that these partitions have not reached their ends. Call this after every poll."""
         states = ((pair, self._placement.fetcher.state_of(pair)) for pair in pairs)
         positions = {pair: state.fetch_offset for pair, state in states if state is not None}
         now_ms = self._clock.monotonic_ms()
         if positions != self._positions:
-            self._positions, self._ask_at_ms = positions, now_ms + PATIENCE_MS
-        elif self._ask_at_ms is not None and now_ms >= self._ask_at_ms:
-            self._ask_at_ms = None
+            self._positions = positions
+            self._check_at_ms = now_ms + STALLED_AFTER_MS
+        elif self._check_at_ms is not None and now_ms >= self._check_at_ms:
+            self._check_at_ms = None
             with suppress(ClientError):  # The reading reports whatever affects it too.
-                await self._log_held()
+                await self._log_blocked_partitions()
 
-    async def _log_held(self) -> None:
-        found = await self._placement.records_at(self._positions, LOOKUP_MS)
+    async def _log_blocked_partitions(self) -> None:
+        found = await self._placement.records_at(self._positions, LOOKUP_TIMEOUT_MS)
         if held := [pair for pair, at in found.items() if at.held_by_transaction]:
             names = [f"{topic}/{number}" for topic, number in sorted(held)]
             LOG.warning("reading_awaits_transaction", extra={"partitions": names})

@@ -14,7 +14,7 @@ from streamlog.client.consume.consumer import Consumer, prepare_bounded_read
 from streamlog.client.records import ConsumerRecord, TopicPartition
 
 POLL_MS: Final = 500
-RECORDS_AT_ONCE: Final = 5_000
+RECORDS_PER_POLL: Final = 5_000
 STEP_OFFSETS: Final = 1_000
 """How many offsets the search first goes further back, if gaps have left it short of records."""
 
@@ -31,27 +31,31 @@ class BoundedReading:
 
     def __init__(self, consumer: Consumer, ends: Mapping[TopicPartition, int]) -> None:
         self._consumer = consumer
-        self._held = prepare_bounded_read(consumer)
+        self._transaction_watch = prepare_bounded_read(consumer)
         self._ends = ends
-        self._open = dict(ends)
+        self._unreached_ends = dict(ends)
         """The ends of the partitions that have not reached them yet."""
 
-    async def is_read(self) -> bool:
+    async def check_finished(self) -> bool:
         """Pause the partitions that have reached their end, and return whether all have."""
-        for pair, end in list(self._open.items()):
+        for pair, end in list(self._unreached_ends.items()):
             if await self._consumer.position(pair) >= end:
                 self._consumer.pause(pair)
-                del self._open[pair]
-        await self._held.waits_for(self._open)
-        return not self._open
+                del self._unreached_ends[pair]
+        await self._transaction_watch.note_unfinished(self._unreached_ends)
+        return not self._unreached_ends
 
-    def within(self, pair: TopicPartition, records: list[ConsumerRecord]) -> list[ConsumerRecord]:
+    def records_before_end(
+        self, pair: TopicPartition, records: list[ConsumerRecord]
+    ) -> list[ConsumerRecord]:
         """Return the records that are before their partition's end."""
         end = self._ends[pair]
         return [record for record in records if record.offset < end]
 
 
-async def last_records(consumer: Consumer, bounds: Bounds, count: int) -> dict[TopicPartition, int]:
+async def find_last_records_start(
+    consumer: Consumer, bounds: Bounds, count: int
+) -> dict[TopicPartition, int]:
     """Return the offset of each partition's last `count` records, or its start if it has fewer.
 
     This changes the consumer's assignment and positions. Raises ClientError.
@@ -59,20 +63,20 @@ async def last_records(consumer: Consumer, bounds: Bounds, count: int) -> dict[T
     places = {pair: end for pair, (_, end) in bounds.items()}
     missing = dict.fromkeys(bounds, count)
     step = 0
-    while stretches := {
+    while ranges := {
         pair: (max(bounds[pair][0], places[pair] - max(number, step)), places[pair])
         for pair, number in missing.items()
         if number and places[pair] > bounds[pair][0]
     }:
-        for pair, (found, offsets) in (await _read(consumer, stretches, missing)).items():
-            places[pair] = offsets[0] if found > missing[pair] else stretches[pair][0]
+        for pair, (found, offsets) in (await _count_records(consumer, ranges, missing)).items():
+            places[pair] = offsets[0] if found > missing[pair] else ranges[pair][0]
             missing[pair] = max(0, missing[pair] - found)
         step = step * 2 or STEP_OFFSETS
     return places
 
 
-async def _read(
-    consumer: Consumer, stretches: Bounds, wanted: Mapping[TopicPartition, int]
+async def _count_records(
+    consumer: Consumer, ranges: Bounds, wanted: Mapping[TopicPartition, int]
 ) -> dict[TopicPartition, tuple[int, deque[int]]]:
     """Read an offset range of each partition, and count its records.
 
@@ -80,18 +84,18 @@ async def _read(
     """
     found = {
         pair: (0, deque[int](maxlen=wanted[pair] if high - low > wanted[pair] else 0))
-        for pair, (low, high) in stretches.items()
+        for pair, (low, high) in ranges.items()
     }
-    consumer.assign(stretches)
-    for pair, (low, _) in stretches.items():
+    consumer.assign(ranges)
+    for pair, (low, _) in ranges.items():
         await consumer.seek(pair, low)
-    reading = BoundedReading(consumer, {pair: high for pair, (_, high) in stretches.items()})
-    while not await reading.is_read():
-        polled = await consumer.getmany(max_records=RECORDS_AT_ONCE, timeout_ms=POLL_MS)
+    reading = BoundedReading(consumer, {pair: high for pair, (_, high) in ranges.items()})
+    while not await reading.check_finished():
+        polled = await consumer.getmany(max_records=RECORDS_PER_POLL, timeout_ms=POLL_MS)
         for pair, records in polled.items():
             number, last = found[pair]
-            offsets = [record.offset for record in reading.within(pair, records)]
+            offsets = [record.offset for record in reading.records_before_end(pair, records)]
             last.extend(offsets)
             found[pair] = (number + len(offsets), last)
-    consumer.resume(*stretches)
+    consumer.resume(*ranges)
     return found

@@ -12,14 +12,14 @@ from datetime import datetime, timedelta
 from numbers import Real
 from typing import Literal
 
-from streamlog.client.arguments import offset_number
-from streamlog.client.callbacks import notify
+from streamlog.client.arguments import checked_offset
+from streamlog.client.callbacks import call_and_log_errors
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
 from streamlog.client.connections.offset_lookup import (
     OffsetAtTime,
     OffsetLookup,
-    Position,
-    RecordAt,
+    OffsetTarget,
+    RecordAtOffset,
 )
 from streamlog.client.consume.fetch_stream import PartitionFetch
 from streamlog.client.consume.fetcher import DENIED_PAUSE_MS, Fetcher
@@ -27,23 +27,23 @@ from streamlog.client.consume.starting import (
     GroupStart,
     PositionPolicies,
     PositionReset,
-    Start,
+    StartPosition,
     as_milliseconds,
     check_time,
 )
 from streamlog.client.errors import OffsetOutOfRange, PermissionDenied, PositionUnknown
 from streamlog.client.log import LOG
 from streamlog.client.records import TopicPartition
-from streamlog.client.transport import Clock
+from streamlog.client.transport import ClientClock
 from streamlog.model.errors import FAILED_PRECONDITION
 
 
-class Placement:
+class StartOffsetResolver:
     """Turns assigned partitions into the start offsets that the fetcher needs."""
 
     fetcher: Fetcher
     """The fetcher. It is set once, right after both objects are created."""
-    recall: (
+    fetch_committed: (
         Callable[[Sequence[TopicPartition]], Awaitable[Mapping[TopicPartition, GroupStart]]] | None
     )
     """A function that returns the committed starts of partitions.
@@ -56,7 +56,7 @@ class Placement:
     It is set if there is a consumer group. Without that commit, a later owner would apply the policy
     again, and skip the records in between.
     """
-    on_placed: Callable[[TopicPartition, int], None] | None
+    on_start_resolved: Callable[[TopicPartition, int], None] | None
     """A callback that receives a partition's start offset, also after a policy has reset it."""
     on_removed: Callable[[TopicPartition], None] | None
     """A callback that receives a partition that is being removed, while its position is still known."""
@@ -65,7 +65,7 @@ class Placement:
         self,
         metadata: ClusterMetadata,
         lookup: OffsetLookup,
-        clock: Clock,
+        clock: ClientClock,
         policies: PositionPolicies,
         on_reset: Callable[[PositionReset], None] | None,
     ) -> None:
@@ -74,35 +74,37 @@ class Placement:
         self._clock = clock
         self._policies = policies
         self._on_reset = on_reset
-        self._wanted: dict[TopicPartition, Start] = {}
+        self._unresolved_starts: dict[TopicPartition, StartPosition] = {}
         """The assigned partitions that have no start offset yet."""
-        self._lost: dict[TopicPartition, tuple[int, Literal["below_start", "above_end"]]] = {}
+        self._out_of_range_positions: dict[
+            TopicPartition, tuple[int, Literal["below_start", "above_end"]]
+        ] = {}
         """The partitions whose position was out of range, with that position and the policy's name."""
         self._paused: dict[TopicPartition, None] = {}
         """The partitions that the application has paused."""
-        self._held: dict[TopicPartition, None] = {}
+        self._held_by_group: dict[TopicPartition, None] = {}
         """The partitions that the consumer group holds back, because they are arriving or leaving.
         """
         self._denied_timer: asyncio.TimerHandle | None = None
         """The timer for the next attempt, while all partitions without a start were recently denied."""
-        self._is_outdated = False
+        self._is_metadata_stale = False
         """Whether a topic was deleted, so that its cached metadata is stale."""
-        self.missing = asyncio.Event()
+        self.start_needed = asyncio.Event()
         """An event that is set when a partition may need a start offset, which a member then looks up."""
-        self.recall = self.keep = None
-        self.on_placed = self.on_removed = None
+        self.fetch_committed = self.keep = None
+        self.on_start_resolved = self.on_removed = None
 
     @property
     def assignment(self) -> list[TopicPartition]:
         """The partitions that are being read or are waiting for a start offset."""
-        return [*self.fetcher.partitions, *self._wanted]
+        return [*self.fetcher.partitions, *self._unresolved_starts]
 
     @property
     def is_empty(self) -> bool:
         """Whether nothing is assigned."""
-        return self.fetcher.is_empty and not self._wanted
+        return self.fetcher.is_empty and not self._unresolved_starts
 
-    def without_position(self) -> Start:
+    def default_start(self) -> StartPosition:
         """Return the start for a partition without a position. Raises PositionUnknown."""
         if self._policies.no_position == "error":
             raise PositionUnknown(
@@ -111,15 +113,19 @@ class Placement:
             )
         return self._policies.no_position
 
-    def assign(self, pairs: Sequence[TopicPartition], start: Start | None) -> None:
+    def assign(self, pairs: Sequence[TopicPartition], start: StartPosition | None) -> None:
         """Replace the assignment. Raises PositionUnknown."""
-        allowed = ("earliest", "latest", *(("committed",) if self.recall is not None else ()))
+        allowed = (
+            "earliest",
+            "latest",
+            *(("committed",) if self.fetch_committed is not None else ()),
+        )
         if start is None:
-            start = "committed" if self.recall is not None else self.without_position()
+            start = "committed" if self.fetch_committed is not None else self.default_start()
         elif isinstance(start, timedelta | datetime):
             check_time("start", start)
         elif isinstance(start, Real):
-            start = offset_number(start)
+            start = checked_offset(start)
         elif start not in allowed:
             raise ValueError(
                 f"start is {start!r}; allowed are {', '.join(map(repr, allowed))}, an offset, a"
@@ -129,25 +135,25 @@ class Placement:
         for pair in self.assignment:
             self.fetcher.forget_denial(pair.topic)
         for pair in self.fetcher.partitions:
-            is_gone = self.fetcher.is_gone(pair)
+            is_gone = self.fetcher.is_topic_deleted(pair)
             if is_gone or pair not in assigned:
                 self.remove(pair)
-            self._is_outdated |= is_gone
+            self._is_metadata_stale |= is_gone
         known = dict.fromkeys(self.fetcher.partitions)
-        self._wanted = {pair: start for pair in pairs if pair not in known}
-        self._lost.clear()
+        self._unresolved_starts = {pair: start for pair in pairs if pair not in known}
+        self._out_of_range_positions.clear()
         self._paused = {pair: None for pair in self._paused if pair in assigned}
-        self._try_again()
+        self._end_denial_pause()
 
     # Changes by the consumer group.
 
-    def expect(self, pair: TopicPartition, start: GroupStart) -> None:
+    def add_held(self, pair: TopicPartition, start: GroupStart) -> None:
         """Add a held partition, which starts where the consumer group says once it is released."""
-        self._wanted[pair] = self._by_group(start)
-        self._held[pair] = None
+        self._unresolved_starts[pair] = self._from_group_start(start)
+        self._held_by_group[pair] = None
 
-    def _by_group(self, start: GroupStart) -> Start:
-        """Convert the consumer group's start of a partition to a `Start`.
+    def _from_group_start(self, start: GroupStart) -> StartPosition:
+        """Convert the consumer group's start of a partition to a `StartPosition`.
 
         The result "committed" means that `no_position` must decide. With the policy "error", a partition
         younger than the consumer group is an error too.
@@ -158,7 +164,7 @@ class Placement:
 
     def hold(self, pair: TopicPartition) -> None:
         """Return no records of a partition until it is released or removed."""
-        self._held[pair] = None
+        self._held_by_group[pair] = None
         state = self.fetcher.state_of(pair)
         if state is not None:
             self.fetcher.pause(state)
@@ -168,11 +174,11 @@ class Placement:
 
         Raises PositionUnknown if it has no start, and the partition then waits for a `seek`.
         """
-        self._held.pop(pair, None)
-        self.missing.set()
-        if self._wanted.get(pair) == "committed":
+        self._held_by_group.pop(pair, None)
+        self.start_needed.set()
+        if self._unresolved_starts.get(pair) == "committed":
             try:
-                self._wanted[pair] = self.without_position()
+                self._unresolved_starts[pair] = self.default_start()
             except PositionUnknown as error:
                 error.message = f"{pair.topic}/{pair.partition}: {error.message}"
                 error.args = (error.message,)
@@ -183,7 +189,12 @@ class Placement:
 
     def remove(self, pair: TopicPartition) -> None:
         """Remove a partition from the assignment."""
-        for kept in (self._wanted, self._lost, self._paused, self._held):
+        for kept in (
+            self._unresolved_starts,
+            self._out_of_range_positions,
+            self._paused,
+            self._held_by_group,
+        ):
             kept.pop(pair, None)
         if self.on_removed is not None:
             self.on_removed(pair)
@@ -191,12 +202,13 @@ class Placement:
             self.fetcher.remove(pair)
 
     @property
-    def unplaced(self) -> list[TopicPartition]:
+    def unresolved_partitions(self) -> list[TopicPartition]:
         """The readable partitions without a start offset, except those that wait for a `seek`."""
         return [
             pair
-            for pair, start in self._wanted.items()
-            if pair not in self._held and (start != "committed" or self.recall is not None)
+            for pair, start in self._unresolved_starts.items()
+            if pair not in self._held_by_group
+            and (start != "committed" or self.fetch_committed is not None)
         ]
 
     # Changes by the application.
@@ -214,21 +226,21 @@ class Placement:
         self._check_assigned(pair)
         self._paused.pop(pair, None)
         state = self.fetcher.state_of(pair)
-        if state is not None and pair not in self._held:
+        if state is not None and pair not in self._held_by_group:
             self.fetcher.resume(state)
 
     def _check_assigned(self, pair: TopicPartition) -> None:
-        if pair not in self._wanted:
+        if pair not in self._unresolved_starts:
             self.state_of(pair)
 
     def seek(self, pair: TopicPartition, offset: int) -> None:
         """Move a partition to an offset. Raises ValueError if it is not assigned."""
-        if pair in self._wanted:
-            self._wanted[pair] = offset
-            self._lost.pop(pair, None)
+        if pair in self._unresolved_starts:
+            self._unresolved_starts[pair] = offset
+            self._out_of_range_positions.pop(pair, None)
             self.fetcher.wake()
         else:
-            self.fetcher.move(self.state_of(pair), offset)
+            self.fetcher.seek(self.state_of(pair), offset)
 
     def state_of(self, pair: TopicPartition) -> PartitionFetch:
         """Return a partition's fetch state. Raises ValueError if it has none."""
@@ -237,25 +249,25 @@ class Placement:
             raise ValueError(f"{pair.topic}/{pair.partition} is not assigned")
         return state
 
-    async def place_allowed(self) -> None:
+    async def resolve_permitted_starts(self) -> None:
         """Find start offsets as `place` does, but let no denied topic delay the others."""
-        if not self._wanted or self._denied_timer is not None:
+        if not self._unresolved_starts or self._denied_timer is not None:
             return
         try:
             await self.place()
         except PermissionDenied:
-            for name in dict.fromkeys(pair.topic for pair in self._wanted):
+            for name in dict.fromkeys(pair.topic for pair in self._unresolved_starts):
                 try:
                     topic_id = (await self._metadata.topic(name)).topic_id
                     await self.place(
-                        {pair: topic_id for pair in self._wanted if pair.topic == name}
+                        {pair: topic_id for pair in self._unresolved_starts if pair.topic == name}
                     )
                 except PermissionDenied as error:
                     self.fetcher.denied(name, error)
             loop = asyncio.get_running_loop()
-            self._denied_timer = loop.call_later(DENIED_PAUSE_MS / 1_000, self._try_again)
+            self._denied_timer = loop.call_later(DENIED_PAUSE_MS / 1_000, self._end_denial_pause)
 
-    def _try_again(self) -> None:
+    def _end_denial_pause(self) -> None:
         self._denied_timer = None
         self.fetcher.wake()
 
@@ -265,39 +277,41 @@ class Placement:
         With `topic_ids`, place only those partitions, and only if their topics still have these
         ids.
         """
-        if not self._wanted:
+        if not self._unresolved_starts:
             return
-        if self._is_outdated:
+        if self._is_metadata_stale:
             await self._metadata.refresh()
-            self._is_outdated = False
-        by_start: dict[Start, list[TopicPartition]] = {}
-        for pair, start in (await self._starts(topic_ids)).items():
+            self._is_metadata_stale = False
+        by_start: dict[StartPosition, list[TopicPartition]] = {}
+        for pair, start in (await self._pending_starts(topic_ids)).items():
             by_start.setdefault(start, []).append(pair)
         for start, pairs in by_start.items():
             if isinstance(start, int):
                 offsets = dict.fromkeys(pairs, start)
             else:
-                found = await self.offsets(pairs, self._position(start))
+                found = await self.offsets(pairs, self._lookup_target(start))
                 offsets = {pair: at.offset for pair, at in found.items()}
-                await self._keep(start, offsets)
+                await self._commit_chosen_starts(start, offsets)
             for pair in pairs:
                 topic = await self._metadata.topic(pair.topic)
                 if topic_ids is not None and topic_ids[pair] != topic.topic_id:
                     continue
-                now = self._wanted.get(pair)
+                now = self._unresolved_starts.get(pair)
                 if now is None:
                     continue  # The partition was removed meanwhile.
-                del self._wanted[pair]
+                del self._unresolved_starts[pair]
                 offset = now if isinstance(now, int) else offsets[pair]
-                paused = pair in self._paused or pair in self._held
+                paused = pair in self._paused or pair in self._held_by_group
                 self.fetcher.add(pair, topic.topic_id, offset, paused=paused)
-                if self.on_placed is not None:
-                    self.on_placed(pair, offset)
-                if pair in self._lost:
-                    before, why = self._lost.pop(pair)
-                    self._report(pair, before, offset, why)
+                if self.on_start_resolved is not None:
+                    self.on_start_resolved(pair, offset)
+                if pair in self._out_of_range_positions:
+                    before, why = self._out_of_range_positions.pop(pair)
+                    self._report_reset(pair, before, offset, why)
 
-    async def _keep(self, start: Start, offsets: Mapping[TopicPartition, int]) -> None:
+    async def _commit_chosen_starts(
+        self, start: StartPosition, offsets: Mapping[TopicPartition, int]
+    ) -> None:
         """Commit the offsets that a policy chose.
 
         "earliest" is safe to apply again later, so it is committed only to replace an invalid
@@ -306,72 +320,74 @@ class Placement:
         fresh = {
             pair: offset
             for pair, offset in offsets.items()
-            if not isinstance(self._wanted.get(pair, offset), int)
-            and (start != "earliest" or pair in self._lost)
+            if not isinstance(self._unresolved_starts.get(pair, offset), int)
+            and (start != "earliest" or pair in self._out_of_range_positions)
         }
         if fresh and self.keep is not None:
-            self._wanted.update(fresh)  # A concurrent `place` must not apply the policy again.
+            self._unresolved_starts.update(
+                fresh
+            )  # A concurrent `place` must not apply the policy again.
             await self.keep(fresh)
 
-    async def _starts(
+    async def _pending_starts(
         self, topic_ids: Mapping[TopicPartition, int] | None
-    ) -> dict[TopicPartition, Start]:
+    ) -> dict[TopicPartition, StartPosition]:
         """Return the start of each wanted partition, after looking up committed offsets."""
         starts = {
             pair: start
-            for pair, start in self._wanted.items()
+            for pair, start in self._unresolved_starts.items()
             if topic_ids is None or pair in topic_ids
         }
         committed = [pair for pair, start in starts.items() if start == "committed"]
         if committed:
-            found = {} if self.recall is None else await self.recall(committed)
+            found = {} if self.fetch_committed is None else await self.fetch_committed(committed)
             for pair in committed:
-                start = self._by_group(found.get(pair))
-                starts[pair] = self.without_position() if start == "committed" else start
+                start = self._from_group_start(found.get(pair))
+                starts[pair] = self.default_start() if start == "committed" else start
         return starts
 
-    def _position(self, start: Start) -> Position:
+    def _lookup_target(self, start: StartPosition) -> OffsetTarget:
         if isinstance(start, timedelta | datetime):
             return as_milliseconds(start, self._clock.wall_ms())
         return start  # a policy
 
     async def offsets(
-        self, pairs: Sequence[TopicPartition], position: Position
+        self, pairs: Sequence[TopicPartition], position: OffsetTarget
     ) -> dict[TopicPartition, OffsetAtTime]:
         """Look up a position in partitions. Raises TopicUnknown, ValueError or ConnectionLost."""
         ids = await self._metadata.partition_ids(pairs)
-        found = await self._lookup.find(list(ids.values()), position)
+        found = await self._lookup.find_offsets(list(ids.values()), position)
         return dict(zip(ids, found, strict=True))
 
     async def records_at(
         self, offsets: Mapping[TopicPartition, int], timeout_ms: float
-    ) -> dict[TopicPartition, RecordAt]:
+    ) -> dict[TopicPartition, RecordAtOffset]:
         """Look up the record at each offset, for the leaders that answer in time. Raises ClientError."""
         ids = await self._metadata.partition_ids(list(offsets))
         found = await self._lookup.records_at({ids[p]: offsets[p] for p in ids}, timeout_ms)
         return {pair: found[each] for pair, each in ids.items() if each in found}
 
-    def out_of_range(self, state: PartitionFetch, error: OffsetOutOfRange) -> None:
+    def on_out_of_range(self, state: PartitionFetch, error: OffsetOutOfRange) -> None:
         """Apply the policy to a position that is outside the leader's log."""
-        error = _of_partition(state, error)
+        error = _with_partition_name(state, error)
         try:
             first = int(error.metadata["log_start_offset"])
         except (KeyError, ValueError):
-            self.fetcher.failed(state, error)
+            self.fetcher.fail_partition(state, error)
             return
         offset = state.fetch_offset
         policy, why = self._policies.for_offset(offset, first)
         pair = TopicPartition(state.topic, state.partition)
         if policy == "error":
-            self.fetcher.failed(state, error)
+            self.fetcher.fail_partition(state, error)
         else:
             self.fetcher.remove(pair)
-            self._wanted[pair] = policy
-            self._lost[pair] = offset, why
+            self._unresolved_starts[pair] = policy
+            self._out_of_range_positions[pair] = offset, why
             self.fetcher.wake()
-            self.missing.set()
+            self.start_needed.set()
 
-    def _report(
+    def _report_reset(
         self, pair: TopicPartition, before: int, to: int, why: Literal["below_start", "above_end"]
     ) -> None:
         reset = PositionReset(pair.topic, pair.partition, before, to, why)
@@ -386,10 +402,10 @@ class Placement:
             },
         )
         if self._on_reset is not None:
-            notify(self._on_reset, reset)
+            call_and_log_errors(self._on_reset, reset)
 
 
-def _of_partition(state: PartitionFetch, error: OffsetOutOfRange) -> OffsetOutOfRange:
+def _with_partition_name(state: PartitionFetch, error: OffsetOutOfRange) -> OffsetOutOfRange:
     """Add the partition to the error, so that the application knows which one to seek."""
     return OffsetOutOfRange(
         f"{state.topic}/{state.partition}: {error.message}",

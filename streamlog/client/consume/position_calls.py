@@ -11,39 +11,41 @@ from typing import TYPE_CHECKING
 from streamlog.client.arguments import (
     Partitions,
     TimeMs,
-    by_partition,
-    milliseconds,
-    offset_number,
+    checked_by_partition,
+    checked_offset,
+    checked_time_ms,
     topic_name,
     topic_partition,
     topic_partitions,
 )
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
-from streamlog.client.connections.offset_lookup import OffsetAtTime, Position
+from streamlog.client.connections.offset_lookup import OffsetAtTime, OffsetTarget
 from streamlog.client.consume.fetcher import Fetcher
-from streamlog.client.consume.placement import Placement
+from streamlog.client.consume.placement import StartOffsetResolver
 from streamlog.client.consume.record_source import RecordSource
-from streamlog.client.consume.starting import Start
-from streamlog.client.errors import closed
-from streamlog.client.home import Home
+from streamlog.client.consume.starting import StartPosition
+from streamlog.client.errors import closed_error
+from streamlog.client.loop_guard import LoopGuard
 from streamlog.client.records import TopicPartition
 
 if TYPE_CHECKING:
     from streamlog.client.groups.consumer_group import ConsumerGroup
 
 
-class PositionCalls:
+class ConsumerPositionMethods:
     """The base class of `Consumer` for assignment and seeking. `Consumer` sets its attributes."""
 
-    _home: Home
+    _loop_guard: LoopGuard
     _metadata: ClusterMetadata
-    _placement: Placement
+    _start_resolver: StartOffsetResolver
     _fetcher: Fetcher
     _source: RecordSource
     _group: ConsumerGroup | None
     _closed: bool
 
-    def assign(self, partitions: Iterable[tuple[str, int]], *, start: Start | None = None) -> None:
+    def assign(
+        self, partitions: Iterable[tuple[str, int]], *, start: StartPosition | None = None
+    ) -> None:
         """Replace the set of partitions that this consumer reads.
 
         Partitions that were already assigned keep their positions.
@@ -64,11 +66,11 @@ class PositionCalls:
             consumer.assign([("orders", number) for number in numbers], start="earliest")
             ```
         """
-        self._enter()
+        self._check_and_end_iteration()
         pairs = topic_partitions(partitions)
         if self._group is not None:
-            self._group.assigning()
-        self._placement.assign(pairs, start)
+            self._group.before_manual_assign()
+        self._start_resolver.assign(pairs, start)
 
     async def partitions_for(self, topic: str) -> list[int]:
         """Return the partition numbers of a topic.
@@ -83,13 +85,13 @@ class PositionCalls:
             TopicUnknown: The topic does not exist.
             ConnectionLost: No node answered.
         """
-        self._enter()
+        self._check_and_end_iteration()
         return list(range(len((await self._metadata.topic(topic_name(topic))).partitions)))
 
     @property
     def assignment(self) -> list[TopicPartition]:
         """The partitions that are currently assigned to this consumer."""
-        return self._placement.assignment
+        return self._start_resolver.assignment
 
     async def seek(self, partition: tuple[str, int], offset: int) -> None:
         """Move the position of an assigned partition.
@@ -101,8 +103,8 @@ class PositionCalls:
         Raises:
             ValueError: The partition is not assigned, or the offset is negative.
         """
-        self._enter()
-        self._seek(topic_partition(partition), offset_number(offset))
+        self._check_and_end_iteration()
+        self._seek(topic_partition(partition), checked_offset(offset))
 
     async def seek_to_beginning(self, *partitions: Partitions) -> None:
         """Move assigned partitions to their oldest record.
@@ -131,20 +133,20 @@ class PositionCalls:
             times_ms: The time for each (topic, number) pair, as Unix milliseconds or a datetime
                 with a time zone.
         """
-        for time_ms, pairs in _by_time(by_partition("times_ms", times_ms)).items():
+        for time_ms, pairs in _group_by_time(checked_by_partition("times_ms", times_ms)).items():
             await self._seek_all(pairs, time_ms)
 
-    async def _seek_all(self, partitions: Sequence[Partitions], to: Position) -> None:
-        self._enter()
-        pairs = topic_partitions(partitions) or self._placement.assignment
-        found = await self._placement.offsets(pairs, to)
+    async def _seek_all(self, partitions: Sequence[Partitions], to: OffsetTarget) -> None:
+        self._check_and_end_iteration()
+        pairs = topic_partitions(partitions) or self._start_resolver.assignment
+        found = await self._start_resolver.offsets(pairs, to)
         for pair in pairs:
             self._seek(pair, found[pair].offset)
 
     def _seek(self, pair: TopicPartition, offset: int) -> None:
-        self._placement.seek(pair, offset)
+        self._start_resolver.seek(pair, offset)
         if self._group is not None:
-            self._group.progress.moved(pair)
+            self._group.progress.on_seek(pair)
 
     async def position(self, partition: tuple[str, int]) -> int:
         """Return the position of an assigned partition.
@@ -158,15 +160,15 @@ class PositionCalls:
         Raises:
             ValueError: The partition is not assigned.
         """
-        self._enter()
+        self._check_and_end_iteration()
         pair = topic_partition(partition)
         if self._group is None or not self._group.is_member:
-            await self._placement.place_allowed()
-            if self._placement.fetcher.state_of(pair) is None:
-                await self._placement.place()  # This raises the reason why it has no position.
+            await self._start_resolver.resolve_permitted_starts()
+            if self._start_resolver.fetcher.state_of(pair) is None:
+                await self._start_resolver.place()  # This raises the reason why it has no position.
         else:
-            await self._group.placed(pair)
-        position = self._placement.state_of(pair).position
+            await self._group.ensure_start_offset(pair)
+        position = self._start_resolver.state_of(pair).position
         assert position is not None
         return position
 
@@ -181,7 +183,7 @@ class PositionCalls:
         Returns:
             The first offset that each partition still stores.
         """
-        return await self._ends_of(partitions, "earliest")
+        return await self._boundary_offsets(partitions, "earliest")
 
     async def end_offsets(self, partitions: Iterable[tuple[str, int]]) -> dict[TopicPartition, int]:
         """Return the end offsets of partitions. They need not be assigned.
@@ -192,14 +194,14 @@ class PositionCalls:
         Returns:
             The offset after the last committed entry (the high watermark) of each partition.
         """
-        return await self._ends_of(partitions, "latest")
+        return await self._boundary_offsets(partitions, "latest")
 
-    async def _ends_of(
-        self, partitions: Iterable[tuple[str, int]], which: Position
+    async def _boundary_offsets(
+        self, partitions: Iterable[tuple[str, int]], which: OffsetTarget
     ) -> dict[TopicPartition, int]:
-        self._enter()
+        self._check_and_end_iteration()
         pairs = topic_partitions(partitions)
-        found = await self._placement.offsets(pairs, which)
+        found = await self._start_resolver.offsets(pairs, which)
         return {pair: at.offset for pair, at in found.items()}
 
     async def offsets_for_times(
@@ -214,11 +216,11 @@ class PositionCalls:
         Returns:
             The first offset at or after the time in each partition, or its end if there is none.
         """
-        self._enter()
-        times = by_partition("times_ms", times_ms)
+        self._check_and_end_iteration()
+        times = checked_by_partition("times_ms", times_ms)
         found: dict[TopicPartition, OffsetAtTime] = {}
-        for time_ms, pairs in _by_time(times).items():
-            found |= await self._placement.offsets(pairs, time_ms)
+        for time_ms, pairs in _group_by_time(times).items():
+            found |= await self._start_resolver.offsets(pairs, time_ms)
         return {pair: found[pair] for pair in times}
 
     def pause(self, *partitions: Partitions) -> None:
@@ -227,9 +229,9 @@ class PositionCalls:
         Args:
             *partitions: (topic, number) pairs, or one collection of pairs.
         """
-        self._enter()
+        self._check_and_end_iteration()
         for pair in topic_partitions(partitions):
-            self._placement.pause(pair)
+            self._start_resolver.pause(pair)
 
     def resume(self, *partitions: Partitions) -> None:
         """Continue reading paused partitions.
@@ -237,24 +239,24 @@ class PositionCalls:
         Args:
             *partitions: (topic, number) pairs, or one collection of pairs.
         """
-        self._enter()
+        self._check_and_end_iteration()
         for pair in topic_partitions(partitions):
-            self._placement.resume(pair)
+            self._start_resolver.resume(pair)
 
-    def _enter(self) -> None:
+    def _check_and_end_iteration(self) -> None:
         """Check that the consumer is usable, and end any iteration, before a position is used."""
         self._check_usable()
-        self._source.settle()
+        self._source.end_iteration()
 
     def _check_usable(self) -> None:
-        self._home.check()
+        self._loop_guard.check()
         if self._closed:
-            raise closed("consumer")
+            raise closed_error("consumer")
 
 
-def _by_time(times: Mapping[TopicPartition, TimeMs]) -> dict[int, list[TopicPartition]]:
+def _group_by_time(times: Mapping[TopicPartition, TimeMs]) -> dict[int, list[TopicPartition]]:
     """Group partitions by Unix milliseconds, so that those with one time share a request."""
     by_time: dict[int, list[TopicPartition]] = {}
     for pair, time in times.items():
-        by_time.setdefault(milliseconds("time", time), []).append(pair)
+        by_time.setdefault(checked_time_ms("time", time), []).append(pair)
     return by_time

@@ -1,6 +1,6 @@
 """Decodes and deserializes fetched batches, and cuts them to the size that the caller wants.
 
-Invariant: a partition's position is the offset after the last record that `take` returned, even
+Invariant: a partition's position is the offset after the last record that `take_batch` returned, even
 while the rest of a decoded batch waits here.
 """
 
@@ -30,7 +30,7 @@ from streamlog.model.record_set import new_decompressor
 from streamlog.v1.batch_pb2 import RecordBatch
 
 if TYPE_CHECKING:
-    from streamlog.client.consume.schema_wait import SchemaWait
+    from streamlog.client.consume.schema_wait import SchemaPrefetcher
 
 CORRUPT_RETRIES_MAX: Final = 3
 """How often a batch that fails its checksum is fetched again before that becomes an error."""
@@ -39,18 +39,18 @@ Deserializer = Callable[[bytes], Any]
 """Converts bytes to a key or value. It is not called for None."""
 
 
-class Gate(Protocol):
+class DeliveryGate(Protocol):
     """Decides whether records may be returned, and tracks the partitions that they came from."""
 
     def is_open(self) -> bool:
         """Return whether records may be returned now."""
         ...
 
-    def handed_out(self, pair: TopicPartition) -> None:
+    def on_records_returned(self, pair: TopicPartition) -> None:
         """Note that records of this partition were returned, or are being iterated over."""
         ...
 
-    def settled(self, pair: TopicPartition, in_hand_from: int) -> None:
+    def on_iteration_ended(self, pair: TopicPartition, in_hand_from: int) -> None:
         """Note that an iteration has ended, and that its last record had the offset `in_hand_from`."""
         ...
 
@@ -58,9 +58,9 @@ class Gate(Protocol):
 class RecordSource:
     """Takes batches from the fetcher and decodes them when the application asks for records."""
 
-    gate: Gate | None = None
+    gate: DeliveryGate | None = None
     """The gate of a consumer with a consumer group. It is set once, before anything is taken."""
-    as_stored = False
+    skips_deserialization = False
     """Whether keys and values are returned as bytes, for a caller that calls `deserialize` itself.
     """
 
@@ -72,19 +72,20 @@ class RecordSource:
     ) -> None:
         self._fetcher = fetcher
         self._decompressor = new_decompressor()
-        self._of_key, self._of_value = key_deserializer, value_deserializer
-        self._deserializes = key_deserializer is not None or value_deserializer is not None
-        self._schemas: SchemaWait | None = None
+        self._key_deserializer = key_deserializer
+        self._value_deserializer = value_deserializer
+        self._has_deserializer = key_deserializer is not None or value_deserializer is not None
+        self._schemas: SchemaPrefetcher | None = None
         of_key = getattr(key_deserializer, "_schema_deserializer", None)
         of_value = getattr(value_deserializer, "_schema_deserializer", None)
         if of_key or of_value:
             # This import is late because only the schema registry's deserializers need it.
             from streamlog.client.consume import schema_wait
 
-            self._schemas = schema_wait.SchemaWait(of_key, of_value, fetcher.wake)
-        self._rest: ConsumerBatch | None = None
+            self._schemas = schema_wait.SchemaPrefetcher(of_key, of_value, fetcher.wake)
+        self._leftover_batch: ConsumerBatch | None = None
         """The records of a decoded batch that were not taken yet. They are not deserialized."""
-        self._iterating: tuple[ConsumerBatch, Iterator[ConsumerRecord]] | None = None
+        self._iteration: tuple[ConsumerBatch, Iterator[ConsumerRecord]] | None = None
         """The batch that is being iterated over, before deserialization, and its iterator."""
 
     async def close(self) -> None:
@@ -92,51 +93,51 @@ class RecordSource:
         if self._schemas is not None:
             await self._schemas.close()
 
-    def take(self, limit: int | None) -> ConsumerBatch | None:
+    def take_batch(self, limit: int | None) -> ConsumerBatch | None:
         """Return the next batch of at most `limit` records, or None if none has arrived.
 
         Raises a partition's fetch error, RecordUndecodable or ClientDefect.
         """
-        return self._take(limit)[1]
+        return self._take_raw_and_deserialized(limit)[1]
 
     def iterate(self) -> Iterator[ConsumerRecord] | None:
         """Return an iterator over the next batch, or None. Any other read ends it early."""
-        raw, batch = self._take(None)
+        raw, batch = self._take_raw_and_deserialized(None)
         if raw is None or batch is None:
             return None
         iterator = iter(batch.records)
-        self._iterating = raw._replace(records=raw.records[: len(batch.records)]), iterator
+        self._iteration = raw._replace(records=raw.records[: len(batch.records)]), iterator
         return iterator
 
     def one(self) -> ConsumerRecord | None:
         """Return the next record, or None if none has arrived."""
-        record = self.one_more()
+        record = self.next_in_iteration()
         if record is None:
             records = self.iterate()
             record = None if records is None else next(records)
         elif self.gate is not None:
-            self.gate.handed_out(TopicPartition(record.topic, record.partition))
+            self.gate.on_records_returned(TopicPartition(record.topic, record.partition))
         return record
 
-    def one_more(self) -> ConsumerRecord | None:
+    def next_in_iteration(self) -> ConsumerRecord | None:
         """Return the next record of the current iteration, or None."""
-        return None if self._iterating is None else next(self._iterating[1], None)
+        return None if self._iteration is None else next(self._iteration[1], None)
 
-    def settle(self) -> None:
+    def end_iteration(self) -> None:
         """End the current iteration, and keep its remaining records for the next read.
 
         Call this before a position is read or moved.
         """
-        if self._iterating is None:
+        if self._iteration is None:
             return
-        (batch, iterator), self._iterating = self._iterating, None
+        (batch, iterator), self._iteration = self._iteration, None
         left = length_hint(iterator)
         if left:
             deque(iterator, maxlen=0)
             self._put_back(batch._replace(records=batch.records[-left:]))
         if self.gate is not None and left < len(batch.records):
             pair = TopicPartition(batch.topic, batch.partition)
-            self.gate.settled(pair, batch.records[-left - 1].offset)
+            self.gate.on_iteration_ended(pair, batch.records[-left - 1].offset)
 
     # The state of the current iteration.
 
@@ -145,18 +146,18 @@ class RecordSource:
         state = self._fetcher.state_of(pair)
         if state is None:
             return None
-        if self._iterating is not None:
-            batch, iterator = self._iterating
+        if self._iteration is not None:
+            batch, iterator = self._iteration
             left = length_hint(iterator)
             if left and pair == (batch.topic, batch.partition):
                 return batch.records[-left].offset
         return state.position
 
-    def iterated_at(self, pair: TopicPartition) -> int | None:
+    def last_iterated_offset(self, pair: TopicPartition) -> int | None:
         """Return the offset last taken in the current iteration, if it is over this partition."""
-        if self._iterating is None:
+        if self._iteration is None:
             return None
-        batch, iterator = self._iterating
+        batch, iterator = self._iteration
         left = length_hint(iterator)
         if left == len(batch.records) or pair != (batch.topic, batch.partition):
             return None
@@ -165,49 +166,64 @@ class RecordSource:
     @property
     def left_to_iterate(self) -> int:
         """The number of records that remain in the current iteration."""
-        return 0 if self._iterating is None else length_hint(self._iterating[1])
+        return 0 if self._iteration is None else length_hint(self._iteration[1])
 
-    def forget(self, pair: TopicPartition) -> None:
+    def drop_leftovers(self, pair: TopicPartition) -> None:
         """Drop the decoded records that are kept for this partition."""
-        if self._rest is not None and pair == (self._rest.topic, self._rest.partition):
-            self._rest = None
+        if self._leftover_batch is not None and pair == (
+            self._leftover_batch.topic,
+            self._leftover_batch.partition,
+        ):
+            self._leftover_batch = None
 
-    def _take(self, limit: int | None) -> tuple[ConsumerBatch | None, ConsumerBatch | None]:
+    def _take_raw_and_deserialized(
+        self, limit: int | None
+    ) -> tuple[ConsumerBatch | None, ConsumerBatch | None]:
         """Return the next batch as it was stored, and as far as it could be deserialized."""
-        self.settle()
+        self.end_iteration()
         gate = self.gate
         if gate is not None and not gate.is_open():
             return None, None
-        batch = self._next()
+        batch = self._next_decoded_batch()
         if batch is None:
             return None, None
         if limit is not None and len(batch.records) > limit:
-            batch = self._keep(batch, limit)
-        if self._schemas is not None and not (batch := self._ready(batch, self._schemas)).records:
+            batch = self._take_prefix(batch, limit)
+        if (
+            self._schemas is not None
+            and not (batch := self._prefix_with_schemas(batch, self._schemas)).records
+        ):
             return None, None
-        made = batch if self.as_stored or not self._deserializes else self._deserialized(batch)
+        made = (
+            batch
+            if self.skips_deserialization or not self._has_deserializer
+            else self._deserialize_batch(batch)
+        )
         if gate is not None:
-            gate.handed_out(TopicPartition(batch.topic, batch.partition))
+            gate.on_records_returned(TopicPartition(batch.topic, batch.partition))
         return batch, made
 
-    def _ready(self, batch: ConsumerBatch, schemas: SchemaWait) -> ConsumerBatch:
+    def _prefix_with_schemas(
+        self, batch: ConsumerBatch, schemas: SchemaPrefetcher
+    ) -> ConsumerBatch:
         """Return the first records whose schemas have arrived, and put the others back."""
         try:
             count = schemas.ready(batch.records)
         except BaseException:
             self._put_back(batch)
             raise
-        return batch if count == len(batch.records) else self._keep(batch, count)
+        return batch if count == len(batch.records) else self._take_prefix(batch, count)
 
-    def _next(self) -> ConsumerBatch | None:
-        if self._rest is not None:
-            batch, self._rest = self._rest, None
+    def _next_decoded_batch(self) -> ConsumerBatch | None:
+        if self._leftover_batch is not None:
+            batch = self._leftover_batch
+            self._leftover_batch = None
             state = self._fetcher.state_of(TopicPartition(batch.topic, batch.partition))
             # It may have been moved, paused or removed since.
             if state is not None and not state.paused and state.position == batch.records[0].offset:
                 state.position = batch.records[-1].offset + 1
                 return batch
-        while (current := self._fetcher.current()) is not None:
+        while (current := self._fetcher.peek_batch()) is not None:
             records = self._decode(*current)
             if records:
                 state = current[0]
@@ -215,7 +231,7 @@ class RecordSource:
             self._fetcher.passed_gap = True
         return None
 
-    def _keep(self, batch: ConsumerBatch, count: int) -> ConsumerBatch:
+    def _take_prefix(self, batch: ConsumerBatch, count: int) -> ConsumerBatch:
         """Return the first `count` records, and put the others back."""
         self._put_back(batch._replace(records=batch.records[count:]))
         return batch._replace(records=batch.records[:count])
@@ -223,10 +239,10 @@ class RecordSource:
     def _put_back(self, batch: ConsumerBatch) -> None:
         """Keep records for the next read, in front of those that are already kept."""
         pair = TopicPartition(batch.topic, batch.partition)
-        if self._rest is not None:
-            assert pair == (self._rest.topic, self._rest.partition)
-            batch = batch._replace(records=batch.records + self._rest.records)
-        self._rest = batch
+        if self._leftover_batch is not None:
+            assert pair == (self._leftover_batch.topic, self._leftover_batch.partition)
+            batch = batch._replace(records=batch.records + self._leftover_batch.records)
+        self._leftover_batch = batch
         state = self._fetcher.state_of(pair)
         if state is not None:
             state.position = batch.records[0].offset
@@ -238,12 +254,12 @@ class RecordSource:
         except DataCorrupt as error:
             state.corrupt_count += 1
             if error.retriable and state.corrupt_count <= CORRUPT_RETRIES_MAX:
-                self._fetcher.move(state, state.position)
+                self._fetcher.seek(state, state.position)
             else:
-                self._fetcher.failed(state, error)
+                self._fetcher.fail_partition(state, error)
             return []
         state.corrupt_count = 0
-        self._fetcher.taken()
+        self._fetcher.advance_past_batch()
         return records
 
     def deserialize(self, record: ConsumerRecord) -> ConsumerRecord:
@@ -251,11 +267,11 @@ class RecordSource:
         topic, partition, offset, timestamp_ms, key, value, headers = record
         part = "key"
         try:
-            if key is not None and self._of_key is not None:
-                key = self._of_key(key)
+            if key is not None and self._key_deserializer is not None:
+                key = self._key_deserializer(key)
             part = "value"
-            if value is not None and self._of_value is not None:
-                value = self._of_value(value)
+            if value is not None and self._value_deserializer is not None:
+                value = self._value_deserializer(value)
         except Exception as error:
             remedy = ""
             if isinstance(error, SchemaMismatch | SchemaUnknown):
@@ -266,14 +282,14 @@ class RecordSource:
         fields = (topic, partition, offset, timestamp_ms, key, value, headers)
         return tuple.__new__(ConsumerRecord, fields)
 
-    def _deserialized(self, batch: ConsumerBatch) -> ConsumerBatch:
+    def _deserialize_batch(self, batch: ConsumerBatch) -> ConsumerBatch:
         """Deserialize the records up to the first that fails, and put the rest back."""
         records: list[ConsumerRecord] = []
         try:
             for record in batch.records:
                 records.append(self.deserialize(record))  # noqa: PERF401 - keeps partial results
         except RecordUndecodable:
-            if not self._keep(batch, len(records)).records:
+            if not self._take_prefix(batch, len(records)).records:
                 raise
         except BaseException:
             self._put_back(batch)

@@ -16,7 +16,7 @@ from collections.abc import Callable, Sequence
 from operator import attrgetter
 from typing import Final, Protocol
 
-from streamlog.client.errors import ClientError, defect
+from streamlog.client.errors import ClientError, client_defect_error
 from streamlog.client.log import LOG
 from streamlog.client.records import ConsumerRecord
 from streamlog.client.tasks import Tasks
@@ -25,27 +25,29 @@ from streamlog.schemas.header import HEADER_BYTES
 RETRY_S: Final = 1.0
 
 
-class SchemaDeserializer(Protocol):
+class SchemaFetchingDeserializer(Protocol):
     """The part of the schema registry's deserializer that a consumer needs."""
 
-    def _lacks(self, header: bytes) -> bool: ...
-    async def _fetch(self, header: bytes) -> None: ...
+    def _lacks_schema(self, header: bytes) -> bool: ...
+    async def _fetch_schema(self, header: bytes) -> None: ...
 
 
-class SchemaWait:
+class SchemaPrefetcher:
     """Fetches the schemas that one consumer's records need, one schema at a time."""
 
     def __init__(
         self,
-        of_key: SchemaDeserializer | None,
-        of_value: SchemaDeserializer | None,
+        of_key: SchemaFetchingDeserializer | None,
+        of_value: SchemaFetchingDeserializer | None,
         wake: Callable[[], None],
     ) -> None:
         """Take the deserializers of keys and values, and a function to call when a fetch has ended."""
         parts = {"key": of_key, "value": of_value}
-        self._parts = [(attrgetter(name), each) for name, each in parts.items() if each]
+        self._deserializers = [(attrgetter(name), each) for name, each in parts.items() if each]
         self._wake = wake
-        self._tasks = Tasks(lambda error: self._end(defect("consumer", error)))
+        self._tasks = Tasks(
+            lambda error: self._finish_fetch(client_defect_error("consumer", error))
+        )
         self._is_fetching = False
         self._header = b""
         """The header whose schema was fetched last."""
@@ -57,12 +59,12 @@ class SchemaWait:
         Raises the ClientError of the last fetch once, if the first record still needs that schema.
         """
         count = len(records)
-        for part_of, deserializer in self._parts:
+        for part_of, deserializer in self._deserializers:
             headers = [(part_of(record) or b"")[:HEADER_BYTES] for record in records[:count]]
             # The headers are checked in the order of their first use.
-            lacking = next(filter(deserializer._lacks, dict.fromkeys(headers)), None)
+            lacking = next(filter(deserializer._lacks_schema, dict.fromkeys(headers)), None)
             if lacking is not None and not (count := headers.index(lacking)):
-                self._begin(deserializer, lacking, records[0])
+                self._start_fetch(deserializer, lacking, records[0])
                 break
         return count
 
@@ -70,21 +72,23 @@ class SchemaWait:
         """End a fetch that is running."""
         await self._tasks.close()
 
-    def _begin(
-        self, deserializer: SchemaDeserializer, header: bytes, first: ConsumerRecord
+    def _start_fetch(
+        self, deserializer: SchemaFetchingDeserializer, header: bytes, first: ConsumerRecord
     ) -> None:
-        error, self._error = self._error, None
+        error = self._error
+        self._error = None
         if error is not None and header == self._header:
             error.add_note(f"needed for {first.topic}/{first.partition} at offset {first.offset}")
             raise error
         if not self._is_fetching:
-            self._is_fetching, self._header = True, header
+            self._is_fetching = True
+            self._header = header
             self._tasks.start(self._fetch(deserializer, header))
 
-    async def _fetch(self, deserializer: SchemaDeserializer, header: bytes) -> None:
+    async def _fetch(self, deserializer: SchemaFetchingDeserializer, header: bytes) -> None:
         failure = None
         try:
-            await deserializer._fetch(header)
+            await deserializer._fetch_schema(header)
         except ClientError as error:
             if error.retriable:
                 values = {"schema_id": int.from_bytes(header), "error": str(error)}
@@ -92,8 +96,9 @@ class SchemaWait:
                 await asyncio.sleep(RETRY_S)
             else:
                 failure = error
-        self._end(failure)
+        self._finish_fetch(failure)
 
-    def _end(self, error: ClientError | None) -> None:
-        self._is_fetching, self._error = False, error
+    def _finish_fetch(self, error: ClientError | None) -> None:
+        self._is_fetching = False
+        self._error = error
         self._wake()

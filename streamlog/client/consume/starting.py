@@ -11,16 +11,16 @@ from dataclasses import dataclass
 from datetime import datetime, timedelta
 from typing import Literal
 
-from streamlog.client.arguments import milliseconds
+from streamlog.client.arguments import checked_time_ms
 
-Policy = Literal["earliest", "latest", "error"] | timedelta | datetime
+ResetPolicy = Literal["earliest", "latest", "error"] | timedelta | datetime
 """Where to continue without a valid position: the log's start, its committed end, an error, or a time.
 
 A time refers to the records' timestamps. A timedelta means this long ago.
 """
 
-Start = Literal["earliest", "latest", "committed"] | timedelta | datetime | int
-"""Where a partition starts: as in `Policy`, at an offset, or at the committed offset."""
+StartPosition = Literal["earliest", "latest", "committed"] | timedelta | datetime | int
+"""Where a partition starts: as in `ResetPolicy`, at an offset, or at the committed offset."""
 
 
 GroupStart = Literal["earliest"] | int | None
@@ -57,9 +57,9 @@ class PositionReset:
 class PositionPolicies:
     """A consumer's three position policies. Raises ValueError for an unknown policy."""
 
-    no_position: Policy
-    below_start: Policy
-    above_end: Policy
+    no_position: ResetPolicy
+    below_start: ResetPolicy
+    above_end: ResetPolicy
 
     def __post_init__(self) -> None:
         for name in ("no_position", "below_start", "above_end"):
@@ -74,7 +74,7 @@ class PositionPolicies:
 
     def for_offset(
         self, offset: int, start: int
-    ) -> tuple[Policy, Literal["below_start", "above_end"]]:
+    ) -> tuple[ResetPolicy, Literal["below_start", "above_end"]]:
         """Return the policy, and its name, for an offset outside a log that begins at `start`."""
         if offset < start:
             return self.below_start, "below_start"
@@ -84,7 +84,7 @@ class PositionPolicies:
 def check_time(name: str, time: timedelta | datetime) -> None:
     """Raise ValueError for a negative timedelta, or for a datetime without a time zone."""
     if isinstance(time, datetime):
-        milliseconds(name, time)
+        checked_time_ms(name, time)
     elif time < timedelta(0):
         raise ValueError(f"{name} is {time}; a time span must not be negative")
 
@@ -92,5 +92,5 @@ def check_time(name: str, time: timedelta | datetime) -> None:
 def as_milliseconds(time: timedelta | datetime, now_ms: int) -> int:
     """Convert a datetime, or a timedelta before now, to Unix milliseconds."""
     if isinstance(time, datetime):
-        return milliseconds("time", time)
+        return checked_time_ms("time", time)
     return now_ms - int(time.total_seconds() * 1_000)

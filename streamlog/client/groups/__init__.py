@@ -9,9 +9,9 @@ Each part calls only the parts below it:
             committing          decides what is committed
               member, progress, commits   track what is owned, processed and pending
 
-A lower part signals upwards through an `asyncio.Event`. `Commits.due` means that there may be
-something to send. `Progress.advanced` means that the application has finished its current records.
-`Placement.missing` means that a partition may need a start offset.
+A lower part signals upwards through an `asyncio.Event`. `Commits.send_needed` means that there may be
+something to send. `ConsumerProgress.advanced` means that the application has finished its current records.
+`StartOffsetResolver.start_needed` means that a partition may need a start offset.
 
 A record is "in hand" from when it is returned to the application until the application asks for
 more or commits it. It is "done" afterwards.
@@ -23,13 +23,13 @@ more or commits it. It is "done" afterwards.
 | `options` | The application's options, and the values that are reported to it. |
 | `membership_stream` | Joins, sends heartbeats, and rejoins at a new coordinator. |
 | `rebalance` | Assigns, revokes and drops partitions, and runs the callbacks in order. |
-| `placer` | Finds start offsets in the background. |
+| `start_lookup` | Finds start offsets in the background. |
 | `committing` | Decides what is committed, when, and under which epoch. |
 | `commits` | Queues commits, so that one is sent at a time (no I/O). |
 | `answer_timeouts` | Times out awaited commits with one timer. |
 | `progress` | Tracks which records are in hand and which are done (no I/O). |
 | `member` | Tracks the owned partitions, their epochs and the session (no I/O). |
-| `held` | Reports slow records in heartbeats. |
+| `slow_records` | Reports slow records in heartbeats. |
 | `committed_offsets` | Fetches and stores committed offsets with unary calls. |
 | `coordinator_calls` | Finds a consumer group's coordinator and calls it. |
 | `worker` | Runs handlers concurrently, in order per key, and commits what is done. |

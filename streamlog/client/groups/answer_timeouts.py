@@ -12,25 +12,25 @@ from typing import Any, TypeVar
 AnswerT = TypeVar("AnswerT")
 
 
-class AnswerTimeouts:
+class CommitTimeouts:
     """Awaits futures for at most `timeout_ms` each."""
 
     def __init__(self, timeout_ms: float) -> None:
         self.timeout_ms = timeout_ms
-        self._due_s: dict[asyncio.Future[Any], float] = {}
+        self._deadlines_s: dict[asyncio.Future[Any], float] = {}
         """The deadline of each awaited future, oldest first."""
         self._timer: asyncio.TimerHandle | None = None
 
     async def wait(self, answer: asyncio.Future[AnswerT]) -> AnswerT:
         """Return the future's result. If it comes too late, the future fails with TimeoutError."""
         loop = answer.get_loop()
-        due_s = self._due_s[answer] = loop.time() + self.timeout_ms / 1_000
+        due_s = self._deadlines_s[answer] = loop.time() + self.timeout_ms / 1_000
         if self._timer is None:
             self._timer = loop.call_at(due_s, self._expire, due_s)
         try:
             return await answer
         finally:
-            del self._due_s[answer]
+            del self._deadlines_s[answer]
 
     def close(self) -> None:
         """Stop the timer. The caller must complete the futures that are still awaited."""
@@ -40,7 +40,7 @@ class AnswerTimeouts:
 
     def _expire(self, now_s: float) -> None:
         self._timer = None
-        for answer, due_s in self._due_s.items():
+        for answer, due_s in self._deadlines_s.items():
             if due_s > now_s:
                 self._timer = answer.get_loop().call_at(due_s, self._expire, due_s)
                 return

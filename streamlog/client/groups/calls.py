@@ -6,27 +6,27 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from streamlog.client.arguments import (
-    by_partition,
     check_functions,
     check_text,
-    offset_number,
+    checked_by_partition,
+    checked_offset,
     topic_partitions,
 )
-from streamlog.client.consume.position_calls import PositionCalls
+from streamlog.client.consume.position_calls import ConsumerPositionMethods
 from streamlog.client.errors import WrongUse
 from streamlog.client.groups.options import (
     MembershipView,
     OffsetAndMetadata,
     OnCommit,
-    subscription,
+    checked_subscription,
 )
 from streamlog.client.records import ConsumerRecord, TopicPartition
 
 if TYPE_CHECKING:
-    from streamlog.client.groups.committing import Staging
+    from streamlog.client.groups.committing import TransactionOffsets
     from streamlog.client.groups.consumer_group import ConsumerGroup
-    from streamlog.client.groups.member import Lease
-    from streamlog.client.groups.rebalance import Listener
+    from streamlog.client.groups.member import SessionLease
+    from streamlog.client.groups.rebalance import RebalanceListener
     from streamlog.client.produce.producer import Producer
 
 OffsetsToCommit = (
@@ -36,7 +36,7 @@ OffsetsToCommit = (
 """The offset of the next record to read in each partition, optionally with metadata."""
 
 
-class GroupCalls(PositionCalls):
+class ConsumerGroupMethods(ConsumerPositionMethods):
     """The base class of `Consumer` for everything that involves a consumer group."""
 
     _make_producer: Callable[..., Producer]
@@ -58,7 +58,7 @@ class GroupCalls(PositionCalls):
             ValueError: Neither topics nor a pattern are given.
         """
         self._check_usable()
-        await self._of_group("subscribe").subscribe(subscription(topics, pattern))
+        await self._require_group("subscribe").subscribe(checked_subscription(topics, pattern))
 
     async def commit(self, offsets: OffsetsToCommit | None = None) -> None:
         """Commit offsets atomically, and wait until they are durable.
@@ -86,7 +86,7 @@ class GroupCalls(PositionCalls):
             ```
         """
         self._check_usable()
-        await self._of_group("commit").committing.commit(_by_pair(offsets))
+        await self._require_group("commit").committer.commit(_checked_offsets(offsets))
 
     def commit_nowait(
         self, offsets: OffsetsToCommit | None = None, on_commit: OnCommit | None = None
@@ -105,7 +105,7 @@ class GroupCalls(PositionCalls):
         """
         self._check_usable()
         check_functions(on_commit=on_commit)
-        self._of_group("commit").committing.commit_nowait(_by_pair(offsets), on_commit)
+        self._require_group("commit").committer.commit_nowait(_checked_offsets(offsets), on_commit)
 
     async def committed(
         self, partitions: Iterable[tuple[str, int]]
@@ -125,7 +125,7 @@ class GroupCalls(PositionCalls):
         """
         self._check_usable()
         pairs = topic_partitions(partitions)
-        found = await self._of_group("committed").committed.of(pairs)
+        found = await self._require_group("committed").committed.of(pairs)
         return {pair: found.get(pair) for pair in pairs}
 
     def lag(self) -> dict[TopicPartition, int]:
@@ -147,9 +147,9 @@ class GroupCalls(PositionCalls):
     @property
     def membership(self) -> MembershipView:
         """This consumer's view of its membership. Raises WrongUse if it has no `group`."""
-        return self._of_group("membership").membership
+        return self._require_group("membership").membership
 
-    def listen(self, listener: Listener | None) -> None:
+    def listen(self, listener: RebalanceListener | None) -> None:
         """Register a listener for revoked and lost partitions. `Worker` uses this.
 
         Args:
@@ -158,7 +158,7 @@ class GroupCalls(PositionCalls):
         Raises:
             WrongUse: The consumer has no `group`, or it commits automatically.
         """
-        self._of_group("listen").listen(listener)
+        self._require_group("listen").listen(listener)
 
     def new_producer(self, **options: Any) -> Producer:
         """Create a producer for the same cluster. `Worker` uses this for dead letters.
@@ -177,8 +177,8 @@ class GroupCalls(PositionCalls):
         Args:
             as_stored: If True, keys and values are returned as bytes from now on.
         """
-        self._source.settle()
-        self._source.as_stored = as_stored
+        self._source.end_iteration()
+        self._source.skips_deserialization = as_stored
 
     def deserialize(self, record: ConsumerRecord) -> ConsumerRecord:
         """Apply the deserializers to a record that was returned as bytes.
@@ -195,7 +195,7 @@ class GroupCalls(PositionCalls):
         return self._source.deserialize(record)
 
     @property
-    def lease(self) -> Lease | None:
+    def lease(self) -> SessionLease | None:
         """The time until which the member's session is confirmed, or None for a non-member.
 
         Iterators and `Worker` deliver no records after this time.
@@ -210,33 +210,38 @@ class GroupCalls(PositionCalls):
         Args:
             record: The unprocessed record.
         """
-        self._source.settle()
+        self._source.end_iteration()
         if self._group is not None:
             self._group.take_back(record)
 
-    async def _staging(self, offsets: OffsetsToCommit | None) -> Staging:
+    async def _offsets_for_transaction(self, offsets: OffsetsToCommit | None) -> TransactionOffsets:
         """Return the offsets that `Transaction.commit_offsets` must stage for this consumer."""
         self._check_usable()
-        return await self._of_group("commit_offsets").committing.staging(_by_pair(offsets))
+        return await self._require_group("commit_offsets").committer.offsets_for_transaction(
+            _checked_offsets(offsets)
+        )
 
-    def _of_group(self, what: str) -> ConsumerGroup:
+    def _require_group(self, what: str) -> ConsumerGroup:
         """Return the consumer group, or raise WrongUse for the operation `what` if there is none."""
         if self._group is None:
             raise WrongUse(f"{what}: the consumer has no group; make it with group=...")
         return self._group
 
 
-def _by_pair(
+def _checked_offsets(
     offsets: OffsetsToCommit | None,
 ) -> dict[TopicPartition, OffsetAndMetadata] | None:
     if offsets is None:
         return None
-    return {pair: _position(at) for pair, at in by_partition("offsets", offsets).items()}
+    return {
+        pair: _to_offset_and_metadata(at)
+        for pair, at in checked_by_partition("offsets", offsets).items()
+    }
 
 
-def _position(at: object) -> OffsetAndMetadata:
+def _to_offset_and_metadata(at: object) -> OffsetAndMetadata:
     if not isinstance(at, tuple):
-        return OffsetAndMetadata(offset_number(at))
+        return OffsetAndMetadata(checked_offset(at))
     offset, metadata = OffsetAndMetadata(*at[:2])  # Kafka's clients add an epoch as a third field.
     check_text(metadata=metadata or "")
-    return OffsetAndMetadata(offset_number(offset), metadata or "")
+    return OffsetAndMetadata(checked_offset(offset), metadata or "")

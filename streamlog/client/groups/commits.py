@@ -25,17 +25,17 @@ from streamlog.client.errors import (
     ClientClosed,
     ClientError,
     CommitRefused,
-    copy_of,
-    is_denial,
+    copy_error,
+    is_access_error,
 )
-from streamlog.client.groups.coordinator_calls import may_help
+from streamlog.client.groups.coordinator_calls import is_worth_retrying
 from streamlog.client.groups.member import PartitionId
 from streamlog.client.groups.options import OffsetAndMetadata
 from streamlog.client.records import TopicPartition
 from streamlog.model.errors import FAILED_PRECONDITION, RESOURCE_EXHAUSTED
 from streamlog.v1 import group_service_pb2 as pb
 
-WAITING_MAX: Final = 1_000
+WAITING_COMMITS_MAX: Final = 1_000
 CALLBACKS_MAX: Final = 10_000
 """The most requests that are merged into one commit."""
 
@@ -43,14 +43,14 @@ OnOutcome = Callable[[ClientError | None], None]
 
 
 @dataclass(slots=True, eq=False)
-class Commit:
+class PendingCommit:
     """One offset commit under one member epoch, with the callbacks that receive its outcome."""
 
     epoch: int
     offsets: dict[PartitionId, OffsetAndMetadata]
-    names: dict[PartitionId, TopicPartition]
+    partitions_by_id: dict[PartitionId, TopicPartition]
     callbacks: list[OnOutcome]
-    merges: bool
+    may_merge: bool
     """Whether newer offsets may be merged into this commit, because nobody awaits it."""
     sequence: int = 0
     """The sequence number under which the commit was last sent."""
@@ -67,19 +67,20 @@ class Commit:
 
     def end(self, error: ClientError | None) -> None:
         """Report the outcome to all callbacks."""
-        callbacks, self.callbacks = self.callbacks, []
+        callbacks = self.callbacks
+        self.callbacks = []
         for callback in callbacks:
             callback(error)
 
 
 @dataclass(slots=True)
-class Commits:
+class OffsetCommitQueue:
     """The queue of a consumer's unsent offset commits, and the one commit that is in flight."""
 
-    due: asyncio.Event = field(default_factory=asyncio.Event)
+    send_needed: asyncio.Event = field(default_factory=asyncio.Event)
     """An event that is set when there may be something to send to the coordinator."""
-    _waiting: deque[Commit] = field(default_factory=deque)
-    _on_the_way: Commit | None = None
+    _waiting: deque[PendingCommit] = field(default_factory=deque)
+    _in_flight: PendingCommit | None = None
     _sequence: int = 0
 
     def add(
@@ -90,61 +91,64 @@ class Commits:
         on_outcome: OnOutcome,
         *,
         merges: bool,
-    ) -> Commit:
+    ) -> PendingCommit:
         """Queue an atomic commit of these offsets. Raises BufferFull."""
         last = self._waiting[-1] if self._waiting else None
-        if merges and last is not None and last.merges and last.epoch == epoch:
+        if merges and last is not None and last.may_merge and last.epoch == epoch:
             if len(last.callbacks) >= CALLBACKS_MAX:
-                raise _full(len(last.callbacks), CALLBACKS_MAX)
+                raise _queue_full_error(len(last.callbacks), CALLBACKS_MAX)
             last.offsets.update(offsets)
-            last.names.update(names)
+            last.partitions_by_id.update(names)
             last.callbacks.append(on_outcome)
             return last
-        if len(self._waiting) >= WAITING_MAX:
-            raise _full(len(self._waiting), WAITING_MAX)
-        commit = Commit(epoch, dict(offsets), dict(names), [on_outcome], merges)
+        if len(self._waiting) >= WAITING_COMMITS_MAX:
+            raise _queue_full_error(len(self._waiting), WAITING_COMMITS_MAX)
+        commit = PendingCommit(epoch, dict(offsets), dict(names), [on_outcome], merges)
         self._waiting.append(commit)
-        self.due.set()
+        self.send_needed.set()
         return commit
 
-    def next(self) -> Commit | None:
+    def next(self) -> PendingCommit | None:
         """Return the commit to send now, if any. It is in flight until it is answered."""
-        if self._on_the_way is not None or not self._waiting:
+        if self._in_flight is not None or not self._waiting:
             return None
         self._sequence += 1
-        commit = self._on_the_way = self._waiting.popleft()
-        commit.sequence, commit.was_sent, commit.merges = self._sequence, True, False
+        commit = self._in_flight = self._waiting.popleft()
+        commit.sequence = self._sequence
+        commit.was_sent = True
+        commit.may_merge = False
         return commit
 
-    def answered(self, sequence: int, error: ClientError | None) -> bool:
+    def on_response(self, sequence: int, error: ClientError | None) -> bool:
         """Handle an answer. Return False if the commit must be sent again after a pause."""
-        commit = self._on_the_way
+        commit = self._in_flight
         if commit is None or commit.sequence != sequence:
             return True
-        self._on_the_way = None
-        if error is not None and may_help(error):
+        self._in_flight = None
+        if error is not None and is_worth_retrying(error):
             self._waiting.appendleft(commit)
             return False
-        commit.end(None if error is None else refused(error, commit.names))
+        commit.end(None if error is None else commit_refused_error(error, commit.partitions_by_id))
         if self._waiting:
-            self.due.set()
+            self.send_needed.set()
         return True
 
-    def failed(self, sequence: int, error: ClientError) -> None:
+    def on_retries_exhausted(self, sequence: int, error: ClientError) -> None:
         """End the commit in flight with an error, because its retries are used up."""
-        commit = self._on_the_way
+        commit = self._in_flight
         if commit is not None and commit.sequence == sequence:
-            self._on_the_way = None
+            self._in_flight = None
             commit.end(error)
-            self.due.set()
+            self.send_needed.set()
 
-    def stream_lost(self) -> None:
+    def on_stream_lost(self) -> None:
         """Put the commit in flight back at the front of the queue."""
-        commit, self._on_the_way = self._on_the_way, None
+        commit = self._in_flight
+        self._in_flight = None
         if commit is not None:
             self._waiting.appendleft(commit)
 
-    def abandon(self, commit: Commit) -> None:
+    def abandon(self, commit: PendingCommit) -> None:
         """Drop a commit that nobody awaits any more, unless it has been sent."""
         if commit in self._waiting and not commit.was_sent:
             self._waiting.remove(commit)
@@ -153,8 +157,8 @@ class Commits:
     def refuse_all(self, error: ClientError) -> None:
         """Fail all commits, because none of them can succeed any more."""
         for commit in self._take_all():
-            refusal = refused(error, commit.names)
-            refusal.indefinite |= commit.was_sent and is_denial(error)
+            refusal = commit_refused_error(error, commit.partitions_by_id)
+            refusal.indefinite |= commit.was_sent and is_access_error(error)
             commit.end(refusal)
 
     def close(self) -> None:
@@ -169,34 +173,39 @@ class Commits:
             )
 
     @property
-    def pairs(self) -> list[TopicPartition]:
+    def pending_partitions(self) -> list[TopicPartition]:
         """The partitions that have unanswered commits."""
-        return [pair for commit in self._unanswered for pair in commit.names.values()]
+        return [pair for commit in self._unanswered for pair in commit.partitions_by_id.values()]
 
-    def mentions(self, partitions: Iterable[PartitionId]) -> bool:
+    def has_pending_for(self, partitions: Iterable[PartitionId]) -> bool:
         """Return whether any of these partitions has an unanswered commit."""
-        asked = dict.fromkeys(partitions)
-        return any(not asked.keys().isdisjoint(commit.offsets) for commit in self._unanswered)
+        partition_ids = dict.fromkeys(partitions)
+        return any(
+            not partition_ids.keys().isdisjoint(commit.offsets) for commit in self._unanswered
+        )
 
     @property
-    def _unanswered(self) -> list[Commit]:
+    def _unanswered(self) -> list[PendingCommit]:
         """The unanswered commits, oldest first."""
-        sent = [] if self._on_the_way is None else [self._on_the_way]
+        sent = [] if self._in_flight is None else [self._in_flight]
         return [*sent, *self._waiting]
 
-    def _take_all(self) -> list[Commit]:
-        commits, self._on_the_way = self._unanswered, None
+    def _take_all(self) -> list[PendingCommit]:
+        commits = self._unanswered
+        self._in_flight = None
         self._waiting.clear()
         return commits
 
 
-def refused(error: ClientError, names: Mapping[PartitionId, TopicPartition]) -> ClientError:
+def commit_refused_error(
+    error: ClientError, names: Mapping[PartitionId, TopicPartition]
+) -> ClientError:
     """Return a CommitRefused with the partitions that the coordinator named, or else with all.
 
     A login or permission error keeps its class, because continuing to read would not help.
     """
-    if is_denial(error):
-        return copy_of(error)
+    if is_access_error(error):
+        return copy_error(error)
     by_text = {f"{topic_id}/{number}": pair for (topic_id, number), pair in names.items()}
     named = [
         by_text[text] for text in error.metadata.get("partitions", "").split(",") if text in by_text
@@ -212,7 +221,7 @@ def refused(error: ClientError, names: Mapping[PartitionId, TopicPartition]) -> 
     )
 
 
-def _full(count: int, most: int) -> BufferFull:
+def _queue_full_error(count: int, most: int) -> BufferFull:
     return BufferFull(
         f"{count} of at most {most} commits wait for the coordinator",
         code=RESOURCE_EXHAUSTED,

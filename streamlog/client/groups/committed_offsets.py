@@ -6,32 +6,36 @@ from collections.abc import Sequence
 
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
 from streamlog.client.consume.starting import GroupStart
-from streamlog.client.groups.commits import Commit
-from streamlog.client.groups.coordinator_calls import CoordinatorCalls
+from streamlog.client.groups.commits import PendingCommit
+from streamlog.client.groups.coordinator_calls import CoordinatorRouter
 from streamlog.client.groups.options import OffsetAndMetadata
 from streamlog.client.records import TopicPartition
 from streamlog.v1 import group_service_pb2 as pb
 
 
-class CommittedOffsets:
+class CommittedOffsetsClient:
     """Calls FetchOffsets and CommitOffsets for one consumer group."""
 
-    def __init__(self, group: str, calls: CoordinatorCalls, metadata: ClusterMetadata) -> None:
-        self._group, self._calls, self._metadata = group, calls, metadata
+    def __init__(self, group: str, calls: CoordinatorRouter, metadata: ClusterMetadata) -> None:
+        self._group = group
+        self._calls = calls
+        self._metadata = metadata
 
     async def of(self, pairs: Sequence[TopicPartition]) -> dict[TopicPartition, OffsetAndMetadata]:
         """Return the committed offsets that exist. Raises ClientError or ValueError."""
-        return (await self._find(pairs))[0]
+        return (await self._fetch_pages(pairs))[0]
 
-    async def starts_of(self, pairs: Sequence[TopicPartition]) -> dict[TopicPartition, GroupStart]:
+    async def fetch_starts(
+        self, pairs: Sequence[TopicPartition]
+    ) -> dict[TopicPartition, GroupStart]:
         """Return where the consumer group starts each partition, leaving out those without a start."""
-        found, from_start = await self._find(pairs)
+        found, from_start = await self._fetch_pages(pairs)
         return {
             **dict.fromkeys(from_start, "earliest"),
             **{pair: at.offset for pair, at in found.items()},
         }
 
-    async def _find(
+    async def _fetch_pages(
         self, pairs: Sequence[TopicPartition]
     ) -> tuple[dict[TopicPartition, OffsetAndMetadata], list[TopicPartition]]:
         """Return the committed offsets, and the partitions that must be read from their start."""
@@ -57,7 +61,7 @@ class CommittedOffsets:
             request.page_token = page.next_page_token
         return found, from_start
 
-    async def store(self, commit: Commit) -> None:
+    async def store(self, commit: PendingCommit) -> None:
         """Commit as a non-member, which needs an empty consumer group. Raises ClientError."""
         await self._calls.call(
             self._group,

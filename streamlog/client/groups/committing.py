@@ -14,9 +14,9 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 
-from streamlog.client.callbacks import notify
+from streamlog.client.callbacks import call_and_log_errors
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
-from streamlog.client.consume.placement import Placement
+from streamlog.client.consume.placement import StartOffsetResolver
 from streamlog.client.consume.starting import GroupStart
 from streamlog.client.errors import (
     ClientError,
@@ -25,17 +25,17 @@ from streamlog.client.errors import (
     TopicUnknown,
     WrongUse,
 )
-from streamlog.client.groups.answer_timeouts import AnswerTimeouts
-from streamlog.client.groups.commits import Commit, Commits, OnOutcome
-from streamlog.client.groups.committed_offsets import CommittedOffsets
-from streamlog.client.groups.coordinator_calls import may_help
-from streamlog.client.groups.member import Member, PartitionId
+from streamlog.client.groups.answer_timeouts import CommitTimeouts
+from streamlog.client.groups.commits import OffsetCommitQueue, OnOutcome, PendingCommit
+from streamlog.client.groups.committed_offsets import CommittedOffsetsClient
+from streamlog.client.groups.coordinator_calls import is_worth_retrying
+from streamlog.client.groups.member import LocalMemberState, PartitionId
 from streamlog.client.groups.options import OffsetAndMetadata, OnCommit
-from streamlog.client.groups.progress import Progress, Sent
+from streamlog.client.groups.progress import ConsumerProgress, SentOffset
 from streamlog.client.log import LOG
 from streamlog.client.records import TopicPartition
 from streamlog.client.tasks import Tasks
-from streamlog.client.transport import Clock
+from streamlog.client.transport import ClientClock
 from streamlog.model.errors import DEADLINE_EXCEEDED, Reason
 from streamlog.v1.transaction_service_pb2 import StageOffsetsRequest
 
@@ -43,26 +43,26 @@ Offsets = Mapping[TopicPartition, OffsetAndMetadata]
 
 
 @dataclass(frozen=True, slots=True)
-class Staging:
+class TransactionOffsets:
     """The offsets that a consumer commits as part of a transaction."""
 
     requests: list[StageOffsetsRequest]
     """One request for each member epoch. The transaction fills in its own identity."""
-    notes: list[Callable[[], None]]
+    commit_callbacks: list[Callable[[], None]]
     """The functions that update the consumer's progress once the transaction has committed."""
 
     def note_committed(self) -> None:
         """Let the consumer know that the transaction has committed."""
-        for note in self.notes:
+        for note in self.commit_callbacks:
             note()
 
 
-class Committing:
+class ConsumerCommitter:
     """Chooses and queues a consumer's offset commits, whether or not it is a group member."""
 
-    member: Member | None = None
+    member: LocalMemberState | None = None
     """The member's state, once the consumer has joined. The membership stream then sends the commits."""
-    is_alone = False
+    is_standalone = False
     """Whether the consumer will never join, and so sends its commits with unary calls."""
     in_callback = False
     """Whether a rebalance callback is running. Its commits leave out the records still in process."""
@@ -70,22 +70,28 @@ class Committing:
     def __init__(
         self,
         group: str,
-        commits: Commits,
-        progress: Progress,
-        placement: Placement,
-        committed: CommittedOffsets,
+        commits: OffsetCommitQueue,
+        progress: ConsumerProgress,
+        placement: StartOffsetResolver,
+        committed: CommittedOffsetsClient,
         metadata: ClusterMetadata,
-        clock: Clock,
+        clock: ClientClock,
         tasks: Tasks,
         *,
         automatic: bool,
     ) -> None:
-        self._group, self._commits, self._progress = group, commits, progress
-        self._placement, self._committed, self._metadata = placement, committed, metadata
-        self._clock, self._tasks, self._automatic = clock, tasks, automatic
-        self.timeouts = AnswerTimeouts(metadata.policy.total_timeout_ms)
+        self._group = group
+        self._commits = commits
+        self._progress = progress
+        self._placement = placement
+        self._committed = committed
+        self._metadata = metadata
+        self._clock = clock
+        self._tasks = tasks
+        self._is_auto_commit = automatic
+        self.timeouts = CommitTimeouts(metadata.policy.total_timeout_ms)
         self._answered = asyncio.Event()
-        self._refused: dict[TopicPartition, None] = {}
+        self._refused_partitions: dict[TopicPartition, None] = {}
         """The partitions whose background commits were refused in the current round of commits."""
 
     # Commits by the application.
@@ -95,7 +101,7 @@ class Committing:
 
         Raises CommitRefused, ConnectionLost or BufferFull, or ClientClosed if the consumer closes.
         """
-        chosen = self._chosen(offsets)
+        chosen = self._offsets_to_commit(offsets)
         if not chosen:
             return
         if self.member is None:
@@ -106,8 +112,8 @@ class Committing:
             if not ended.done():
                 ended.set_result(error)
 
-        added = self._add(
-            chosen, on_outcome, merges=False, by_application=self._states_progress(offsets)
+        added = self._enqueue(
+            chosen, on_outcome, merges=False, by_application=self._declares_progress(offsets)
         )
         try:
             error = await self.timeouts.wait(ended)
@@ -130,44 +136,48 @@ class Committing:
 
         Raises BufferFull, or CommitRefused if the refusal is immediate and there is no `on_commit`.
         """
-        asked: dict[TopicPartition, OffsetAndMetadata] = dict(offsets or {})
+        requested_offsets: dict[TopicPartition, OffsetAndMetadata] = dict(offsets or {})
         try:
-            chosen = self._chosen(offsets)
+            chosen = self._offsets_to_commit(offsets)
         except CommitRefused as error:
             if on_commit is None:
                 raise
-            notify(on_commit, error, asked)
+            call_and_log_errors(on_commit, error, requested_offsets)
             return
         if not chosen:
             if on_commit is not None:
-                notify(on_commit, None, {})
+                call_and_log_errors(on_commit, None, {})
             return
-        on_outcome = self._reporter(chosen, on_commit)
-        self._add(chosen, on_outcome, merges=True, by_application=self._states_progress(offsets))
+        on_outcome = self._outcome_callback(chosen, on_commit)
+        self._enqueue(
+            chosen, on_outcome, merges=True, by_application=self._declares_progress(offsets)
+        )
 
-    def _states_progress(self, offsets: Offsets | None) -> bool:
+    def _declares_progress(self, offsets: Offsets | None) -> bool:
         """Return whether a commit declares how far the application has processed its records.
 
         Every commit does, except one without explicit offsets inside a rebalance callback.
         """
         return offsets is not None or not self.in_callback
 
-    def _chosen(self, offsets: Offsets | None) -> dict[TopicPartition, OffsetAndMetadata]:
+    def _offsets_to_commit(
+        self, offsets: Offsets | None
+    ) -> dict[TopicPartition, OffsetAndMetadata]:
         """Return the offsets to commit. Raises CommitRefused."""
         if offsets is None:
-            lost = self._progress.lost_in_hand
+            lost = self._progress.lost_in_process
             if lost and not self.in_callback:
-                raise _not_held(lost, "they were lost after their records were read")
-            found = self._progress.uncommitted(self.pairs, handed=not self.in_callback)
+                raise _not_owned_error(lost, "they were lost after their records were read")
+            found = self._progress.uncommitted_offsets(self.partitions, handed=not self.in_callback)
             return {pair: OffsetAndMetadata(offset) for pair, offset in found.items()}
         if self.member is not None:
-            by_pair = self.member.by_pair
-            strange = [pair for pair in offsets if pair not in by_pair]
-            if strange:
-                raise _not_held(strange, "the consumer does not own them now")
-            stale = [pair for pair in offsets if self._progress.was_taken_before(pair)]
+            by_pair = self.member.owned_by_name
+            not_owned = [pair for pair in offsets if pair not in by_pair]
+            if not_owned:
+                raise _not_owned_error(not_owned, "the consumer does not own them now")
+            stale = [pair for pair in offsets if self._progress.was_read_before_loss(pair)]
             if stale:
-                raise _not_held(
+                raise _not_owned_error(
                     stale,
                     "they were lost and assigned again after their records were"
                     " read; to set a position, seek there first",
@@ -176,9 +186,9 @@ class Committing:
 
     # Commits in a transaction.
 
-    async def staging(self, offsets: Offsets | None) -> Staging:
+    async def offsets_for_transaction(self, offsets: Offsets | None) -> TransactionOffsets:
         """Return the offsets that a transaction must stage. Raises CommitRefused or WrongUse."""
-        if self._automatic:
+        if self._is_auto_commit:
             raise WrongUse(
                 "automatic commits would cover records whose transaction is aborted; make the"
                 " consumer with auto_commit_ms=None"
@@ -187,19 +197,22 @@ class Committing:
             # The transaction may hold results of these records, which the next owner reads again.
             if (dropped := self._progress.dropped_uncommitted) is not None:
                 why = "it was lost with uncommitted records; close this consumer, and make another"
-                raise _not_held([dropped], why)
-            found = self._chosen(None).items()
-            chosen = {pair: at for pair, at in found if self._progress.is_read_ahead(pair)}
+                raise _not_owned_error([dropped], why)
+            found = self._offsets_to_commit(None).items()
+            chosen = {pair: at for pair, at in found if self._progress.has_uncommitted_reads(pair)}
         else:
-            chosen = self._chosen(offsets)
-        notes = [self._progress.committed_elsewhere(pair, at.offset) for pair, at in chosen.items()]
+            chosen = self._offsets_to_commit(offsets)
+        notes = [
+            self._progress.transaction_commit_callback(pair, at.offset)
+            for pair, at in chosen.items()
+        ]
         if (member := self.member) is None:
             ids = await self._metadata.partition_ids(chosen)
         else:
-            ids = {pair: member.by_pair[pair].partition for pair in chosen}
+            ids = {pair: member.owned_by_name[pair].partition for pair in chosen}
         requests: dict[int, StageOffsetsRequest] = {}
         for pair, at in chosen.items():
-            epoch = member.by_pair[pair].epoch if member else 0
+            epoch = member.owned_by_name[pair].epoch if member else 0
             if epoch not in requests:
                 requests[epoch] = StageOffsetsRequest(
                     group=self._group,
@@ -209,7 +222,7 @@ class Committing:
             requests[epoch].offsets.add(
                 topic_id=ids[pair][0], partition=pair.partition, **at._asdict()
             )
-        return Staging(list(requests.values()), notes)
+        return TransactionOffsets(list(requests.values()), notes)
 
     # Automatic commits.
 
@@ -222,38 +235,41 @@ class Committing:
         }
         if not chosen:
             return  # The partitions were revoked meanwhile.
-        report, answered = self._reporter(chosen, None), asyncio.Event()
+        report = self._outcome_callback(chosen, None)
+        answered = asyncio.Event()
 
         def on_outcome(error: ClientError | None) -> None:
             report(error)
             answered.set()
 
         try:
-            self._add(chosen, on_outcome, merges=True, by_application=False)
+            self._enqueue(chosen, on_outcome, merges=True, by_application=False)
             async with asyncio.timeout(self._metadata.policy.total_timeout_ms / 1_000):
                 await answered.wait()
         except (ClientError, TimeoutError):
             pass  # Read them anyway. The next commit covers them.
 
-    async def now_and_then(self, interval_ms: int) -> None:
+    async def commit_periodically(self, interval_ms: int) -> None:
         """Commit the offsets of processed records at every interval, until cancelled."""
         while True:
             await asyncio.sleep(interval_ms / 1_000)
-            self._refused.clear()
-            self.commit_done(self.pairs)
+            self._refused_partitions.clear()
+            self.commit_processed(self.partitions)
 
-    def commit_done(self, pairs: Sequence[TopicPartition]) -> None:
+    def commit_processed(self, pairs: Sequence[TopicPartition]) -> None:
         """Queue a commit of the processed records of these partitions."""
-        offsets = self._progress.unsent(pairs)
+        offsets = self._progress.unsent_offsets(pairs)
         if not offsets:
             return
         chosen = {pair: OffsetAndMetadata(offset) for pair, offset in offsets.items()}
         try:
-            self._add(chosen, self._reporter(chosen, None), merges=True, by_application=False)
+            self._enqueue(
+                chosen, self._outcome_callback(chosen, None), merges=True, by_application=False
+            )
         except ClientError:
             return  # Too many commits are pending. The next round has newer offsets.
 
-    async def finish(self, pairs: Sequence[TopicPartition], until_ms: float) -> None:
+    async def flush_commits(self, pairs: Sequence[TopicPartition], until_ms: float) -> None:
         """Make a last automatic commit of these partitions, if automatic commits are on.
 
         Then wait until none of their commits is pending, or until `until_ms`.
@@ -261,65 +277,65 @@ class Committing:
         left_s = max(until_ms - self._clock.monotonic_ms(), 0.0) / 1_000
         try:
             async with asyncio.timeout(left_s):
-                await self.no_commit_of(pairs)
+                await self.wait_for_pending_commits(pairs)
                 while True:
-                    self._refused.clear()
-                    if self._automatic:
-                        self.commit_done(pairs)
-                    await self.no_commit_of(pairs)
-                    if self._refused.keys().isdisjoint(pairs):
+                    self._refused_partitions.clear()
+                    if self._is_auto_commit:
+                        self.commit_processed(pairs)
+                    await self.wait_for_pending_commits(pairs)
+                    if self._refused_partitions.keys().isdisjoint(pairs):
                         break
                     # Retry without the lost partitions, so that the others are committed.
-                    pairs = [pair for pair in pairs if pair not in self._refused]
+                    pairs = [pair for pair in pairs if pair not in self._refused_partitions]
         except TimeoutError:
             pass  # The next owner reads the uncommitted records again.
 
-    async def no_commit_of(self, pairs: Sequence[TopicPartition]) -> None:
+    async def wait_for_pending_commits(self, pairs: Sequence[TopicPartition]) -> None:
         """Wait until these partitions have no pending commit."""
         ids = [key for pair in pairs if (key := self._id_of(pair)) is not None]
-        while self._commits.mentions(ids):
+        while self._commits.has_pending_for(ids):
             self._answered.clear()
             await self._answered.wait()
 
     # Commits of a non-member.
 
-    def stay_alone(self) -> None:
+    def become_standalone(self) -> None:
         """Become a non-member, because the application assigned or committed without joining."""
-        if not self.is_alone:
-            self.is_alone = True
-            self._placement.recall = self._starts_of
-            self._tasks.start(self._store())
+        if not self.is_standalone:
+            self.is_standalone = True
+            self._placement.fetch_committed = self._starts_of
+            self._tasks.start(self._send_standalone_commits())
 
     async def _starts_of(self, pairs: Sequence[TopicPartition]) -> dict[TopicPartition, GroupStart]:
         """Return the consumer group's starts, after waiting for pending commits."""
-        await self.no_commit_of(pairs)
-        return await self._committed.starts_of(pairs)
+        await self.wait_for_pending_commits(pairs)
+        return await self._committed.fetch_starts(pairs)
 
-    async def _store(self) -> None:
+    async def _send_standalone_commits(self) -> None:
         """Send the queued commits with unary calls, until cancelled."""
         while True:
-            await self._commits.due.wait()
-            self._commits.due.clear()
+            await self._commits.send_needed.wait()
+            self._commits.send_needed.clear()
             while (commit := self._commits.next()) is not None:
                 try:
                     await self._committed.store(commit)
-                    self._commits.answered(commit.sequence, None)
+                    self._commits.on_response(commit.sequence, None)
                 except ClientError as error:
-                    if may_help(error):
-                        self._commits.failed(commit.sequence, error)
+                    if is_worth_retrying(error):
+                        self._commits.on_retries_exhausted(commit.sequence, error)
                     else:
-                        self._commits.answered(commit.sequence, error)
+                        self._commits.on_response(commit.sequence, error)
 
     # Queueing commits.
 
-    def _add(
+    def _enqueue(
         self,
         offsets: Mapping[TopicPartition, OffsetAndMetadata],
         on_outcome: OnOutcome,
         *,
         merges: bool,
         by_application: bool,
-    ) -> list[Commit]:
+    ) -> list[PendingCommit]:
         """Queue one commit per epoch. Only partitions that are being revoked have an older one."""
         by_epoch: dict[int, dict[PartitionId, TopicPartition]] = {}
         for pair in offsets:
@@ -330,16 +346,17 @@ class Committing:
                     " `commit`",
                     reason=Reason.UNKNOWN_TOPIC.name,
                 )
-            epoch = 0 if self.member is None else self.member.by_pair[pair].epoch
+            epoch = 0 if self.member is None else self.member.owned_by_name[pair].epoch
             by_epoch.setdefault(epoch, {})[key] = pair
-        left, first = len(by_epoch), None
-        sent: dict[TopicPartition, Sent | None] = {}
+        left = len(by_epoch)
+        first = None
+        sent: dict[TopicPartition, SentOffset | None] = {}
 
         def on_epoch_outcome(error: ClientError | None, pairs: list[TopicPartition]) -> None:
             nonlocal left, first
             for pair in pairs:
                 maybe = error is not None and error.indefinite
-                self._progress.ended(pair, sent[pair], stored=error is None, maybe=maybe)
+                self._progress.on_commit_ended(pair, sent[pair], stored=error is None, maybe=maybe)
             left -= 1
             first = first or error
             if not left:
@@ -347,8 +364,8 @@ class Committing:
             self._answered.set()
 
         if self.member is None:
-            self.stay_alone()
-        added: list[Commit] = []
+            self.become_standalone()
+        added: list[PendingCommit] = []
         for epoch, names in by_epoch.items():
             pairs = list(names.values())
             added.append(
@@ -361,20 +378,20 @@ class Committing:
                 )
             )
             for pair in pairs:
-                sent[pair] = self._progress.sent(
+                sent[pair] = self._progress.on_commit_sent(
                     pair, offsets[pair].offset, by_application=by_application
                 )
         return added
 
-    def _reporter(
+    def _outcome_callback(
         self, chosen: dict[TopicPartition, OffsetAndMetadata], on_commit: OnCommit | None
     ) -> OnOutcome:
         def on_outcome(error: ClientError | None) -> None:
             if on_commit is not None:
-                notify(on_commit, error, chosen)
+                call_and_log_errors(on_commit, error, chosen)
             elif error is not None:
                 if isinstance(error, CommitRefused):
-                    self._refused.update(dict.fromkeys(error.partitions))
+                    self._refused_partitions.update(dict.fromkeys(error.partitions))
                 LOG.warning(
                     "group_commit_failed",
                     extra={"group": self._group, "reason": error.reason, "error": error.message},
@@ -383,19 +400,21 @@ class Committing:
         return on_outcome
 
     @property
-    def pairs(self) -> list[TopicPartition]:
+    def partitions(self) -> list[TopicPartition]:
         """The partitions that the consumer reads."""
-        return self._placement.assignment if self.member is None else list(self.member.by_pair)
+        return (
+            self._placement.assignment if self.member is None else list(self.member.owned_by_name)
+        )
 
     def _id_of(self, pair: TopicPartition) -> PartitionId | None:
         if self.member is not None:
-            hold = self.member.by_pair.get(pair)
+            hold = self.member.owned_by_name.get(pair)
             return None if hold is None else hold.partition
         topic = self._metadata.known_topic(pair.topic)
         return None if topic is None else (topic.topic_id, pair.partition)
 
 
-def _not_held(pairs: Sequence[TopicPartition], why: str) -> CommitRefused:
+def _not_owned_error(pairs: Sequence[TopicPartition], why: str) -> CommitRefused:
     named = ", ".join(f"{pair.topic}/{pair.partition}" for pair in pairs[:10])
     return CommitRefused(
         f"nothing was committed, because of {named}: {why}",

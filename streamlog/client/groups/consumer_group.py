@@ -14,23 +14,23 @@ from typing import Final
 
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
 from streamlog.client.consume.fetcher import Fetcher
-from streamlog.client.consume.placement import Placement
+from streamlog.client.consume.placement import StartOffsetResolver
 from streamlog.client.consume.record_source import RecordSource
 from streamlog.client.errors import WrongUse
-from streamlog.client.groups.commits import Commits
-from streamlog.client.groups.committed_offsets import CommittedOffsets
-from streamlog.client.groups.committing import Committing
-from streamlog.client.groups.coordinator_calls import CoordinatorCalls
-from streamlog.client.groups.member import Lease, Member
+from streamlog.client.groups.commits import OffsetCommitQueue
+from streamlog.client.groups.committed_offsets import CommittedOffsetsClient
+from streamlog.client.groups.committing import ConsumerCommitter
+from streamlog.client.groups.coordinator_calls import CoordinatorRouter
+from streamlog.client.groups.member import LocalMemberState, SessionLease
 from streamlog.client.groups.membership_stream import MembershipStream
-from streamlog.client.groups.options import GroupOptions, MembershipView, Subscription
-from streamlog.client.groups.placer import Placer
-from streamlog.client.groups.progress import Progress
-from streamlog.client.groups.rebalance import Listener, Rebalancer
+from streamlog.client.groups.options import GroupOptions, MembershipView, MemberSubscription
+from streamlog.client.groups.progress import ConsumerProgress
+from streamlog.client.groups.rebalance import RebalanceListener, Rebalancer
+from streamlog.client.groups.start_lookup import MemberStartLookup
 from streamlog.client.log import LOG
 from streamlog.client.records import ConsumerRecord, TopicPartition
 from streamlog.client.tasks import Tasks
-from streamlog.client.transport import Random
+from streamlog.client.transport import ClientRandom
 
 CLOSE_TIMEOUT_MS: Final = 10_000.0
 """The timeout for the last commits, and again for leaving the consumer group."""
@@ -44,27 +44,28 @@ class ConsumerGroup:
         options: GroupOptions,
         metadata: ClusterMetadata,
         fetcher: Fetcher,
-        placement: Placement,
+        placement: StartOffsetResolver,
         source: RecordSource,
     ) -> None:
         self._options = options
-        self._fetcher, self._placement = fetcher, placement
+        self._fetcher = fetcher
+        self._placement = placement
         random = metadata.environment.random
         self._clock = clock = metadata.environment.session_clock
         self._tasks = tasks = Tasks(self._on_defect)
         self._is_started = False
         self._is_broken = False
-        self._parting: asyncio.Timeout | None = None
-        self._member = member = Member(
-            lambda: _draw_id(random),
+        self._shutdown_timeout: asyncio.Timeout | None = None
+        self._member = member = LocalMemberState(
+            lambda: _random_member_id(random),
             options.session_timeout_ms,
             options.rebalance_timeout_ms,
         )
-        calls = CoordinatorCalls(metadata)
-        self._commits = commits = Commits()
-        self.progress = progress = source.gate = Progress(source, self._is_open)
-        self.committed = CommittedOffsets(options.group, calls, metadata)
-        self.committing = Committing(
+        calls = CoordinatorRouter(metadata)
+        self._commits = commits = OffsetCommitQueue()
+        self.progress = progress = source.gate = ConsumerProgress(source, self._may_return_records)
+        self.committed = CommittedOffsetsClient(options.group, calls, metadata)
+        self.committer = ConsumerCommitter(
             options.group,
             commits,
             progress,
@@ -75,9 +76,9 @@ class ConsumerGroup:
             tasks,
             automatic=options.auto_commit_ms is not None,
         )
-        self._placer = Placer(placement, metadata, member)
+        self._start_lookup = MemberStartLookup(placement, metadata, member)
         self._rebalancer = Rebalancer(
-            options, member, placement, source, progress, commits, self.committing, clock
+            options, member, placement, source, progress, commits, self.committer, clock
         )
         self._stream = MembershipStream(
             options,
@@ -90,8 +91,9 @@ class ConsumerGroup:
             progress,
             fetcher,
         )
-        placement.keep = self.committing.keep
-        placement.on_placed, placement.on_removed = self._placed, progress.drop
+        placement.keep = self.committer.keep
+        placement.on_start_resolved = self._on_start_resolved
+        placement.on_removed = progress.drop_partition
 
     def start(self) -> None:
         """Join if there is a subscription, and start automatic commits. Repeats do nothing."""
@@ -101,29 +103,31 @@ class ConsumerGroup:
         if self._options.subscription and not self.is_member:
             self._join()
         if self._options.auto_commit_ms is not None:
-            self._tasks.start(self.committing.now_and_then(self._options.auto_commit_ms))
+            self._tasks.start(self.committer.commit_periodically(self._options.auto_commit_ms))
 
     def _join(self) -> None:
         self._fetcher.follows_group = True
-        self.committing.member = self._member
-        self._tasks.start(self._placer.run())
+        self.committer.member = self._member
+        self._tasks.start(self._start_lookup.run())
         self._tasks.start(self._rebalancer.run())
         self._stream.start()
 
-    def assigning(self) -> None:
+    def before_manual_assign(self) -> None:
         """Prepare for a manual assignment. Raises WrongUse for a member."""
         if self.is_member:
             raise WrongUse(
                 "the group assigns what this consumer reads; to assign partitions and commit their"
                 " positions, make one with a group, and without topics and pattern"
             )
-        if self.committing.is_alone and self._options.auto_commit_ms is not None:
-            self.committing.commit_done(self.committing.pairs)  # The new assignment may drop some.
-        self.committing.stay_alone()
+        if self.committer.is_standalone and self._options.auto_commit_ms is not None:
+            self.committer.commit_processed(
+                self.committer.partitions
+            )  # The new assignment may drop some.
+        self.committer.become_standalone()
 
-    async def subscribe(self, subscription: Subscription) -> None:
+    async def subscribe(self, subscription: MemberSubscription) -> None:
         """Join, or change the subscription. Raises WrongUse or the coordinator's refusal."""
-        if self.committing.is_alone:
+        if self.committer.is_standalone:
             raise WrongUse(
                 "the consumer is not a group member: it was assigned partitions, or committed"
                 " without any; make another to subscribe"
@@ -143,30 +147,30 @@ class ConsumerGroup:
         until its session expires, which suits a static member that will return.
         """
         if finished:
-            self.progress.finish()
+            self.progress.mark_done_on_close()
         try:
             if not self._is_broken:
-                async with asyncio.timeout(None) as self._parting:
-                    await self._part(leave=leave)
+                async with asyncio.timeout(None) as self._shutdown_timeout:
+                    await self._release_and_leave(leave=leave)
         except TimeoutError:
             pass  # A task has died, so the shutdown cannot finish.
         finally:
             self._stream.stop()
             await self._tasks.close()
             self._commits.close()
-            self.committing.timeouts.close()
+            self.committer.timeouts.close()
             # No read is left that could raise the errors of the last callbacks.
-            for raised in self._rebalancer.raised:
+            for raised in self._rebalancer.callback_errors:
                 LOG.error("callback_failed", exc_info=raised)
 
-    async def _part(self, *, leave: bool) -> None:
+    async def _release_and_leave(self, *, leave: bool) -> None:
         if self.is_member:
             await self._rebalancer.close()
-        if (self.is_member or self.committing.is_alone) and self._is_open():
+        if (self.is_member or self.committer.is_standalone) and self._may_return_records():
             until_ms = self._clock.monotonic_ms() + CLOSE_TIMEOUT_MS
             # A non-member may commit partitions that it does not read.
-            pairs = dict.fromkeys([*self.committing.pairs, *self._commits.pairs])
-            await self.committing.finish(list(pairs), until_ms)
+            pairs = dict.fromkeys([*self.committer.partitions, *self._commits.pending_partitions])
+            await self.committer.flush_commits(list(pairs), until_ms)
         if self.is_member and leave:
             await self._stream.leave(CLOSE_TIMEOUT_MS)
 
@@ -176,23 +180,23 @@ class ConsumerGroup:
         The cause is a bug, or the end of the whole event loop, as after `sys.exit` in a callback.
         """
         self._fetcher.on_defect(error)
-        if not self._is_broken and self._parting is not None:
-            self._parting.reschedule(asyncio.get_running_loop().time())
+        if not self._is_broken and self._shutdown_timeout is not None:
+            self._shutdown_timeout.reschedule(asyncio.get_running_loop().time())
         self._is_broken = True
 
     # Reading.
 
     @property
-    def lease(self) -> Lease | None:
+    def lease(self) -> SessionLease | None:
         """The session lease to check before each record, or None for a non-member."""
         return self._member.lease if self.is_member else None
 
     @property
     def is_member(self) -> bool:
         """Whether the coordinator assigns the partitions."""
-        return self.committing.member is not None
+        return self.committer.member is not None
 
-    def listen(self, listener: Listener | None) -> None:
+    def listen(self, listener: RebalanceListener | None) -> None:
         """Set the listener. Raises WrongUse if automatic commits would cover its unfinished work."""
         if listener is not None and self._options.auto_commit_ms is not None:
             raise WrongUse(
@@ -201,25 +205,26 @@ class ConsumerGroup:
             )
         self._rebalancer.listener = listener
 
-    def asked(self) -> None:
+    def before_read(self) -> None:
         """Mark the records returned so far as processed, because the application asks for more.
 
         Raises a callback's pending exception, or the error that keeps the consumer from joining.
         """
-        self.progress.asked()
-        if self._rebalancer.raised:
-            raise self._rebalancer.raised.pop(0)
+        self.progress.on_read_requested()
+        if self._rebalancer.callback_errors:
+            raise self._rebalancer.callback_errors.pop(0)
         if self._rebalancer.failure is not None:
             raise self._rebalancer.failure
-        unreached, self._rebalancer.unreached = self._rebalancer.unreached, None
+        unreached = self._rebalancer.unreachable_error
+        self._rebalancer.unreachable_error = None
         if unreached is not None:
             raise unreached
-        if self.is_member and self._placement.unplaced:
-            self._placement.missing.set()
+        if self.is_member and self._placement.unresolved_partitions:
+            self._placement.start_needed.set()
 
-    async def placed(self, pair: TopicPartition) -> None:
+    async def ensure_start_offset(self, pair: TopicPartition) -> None:
         """Find the start offset of a partition now, if it has none."""
-        hold = self._member.by_pair.get(pair)
+        hold = self._member.owned_by_name.get(pair)
         if hold is not None and self._fetcher.state_of(pair) is None:
             await self._placement.place({pair: hold.partition[0]})
 
@@ -228,29 +233,29 @@ class ConsumerGroup:
         pair = TopicPartition(record.topic, record.partition)
         state = self._fetcher.state_of(pair)
         if state is not None:
-            self._fetcher.move(state, record.offset)
+            self._fetcher.seek(state, record.offset)
 
     @property
     def membership(self) -> MembershipView:
         """The member's view of itself. Raises WrongUse if the consumer only commits."""
-        if self.committing.is_alone:
+        if self.committer.is_standalone:
             raise WrongUse("the consumer is not a group member: it only commits positions")
-        held = self._member.holds.values()
+        held = self._member.owned_by_id.values()
         return MembershipView(
             self._member.member_id,
             self._member.epoch,
-            tuple(hold.pair for hold in held if not hold.revoking),
+            tuple(hold.topic_partition for hold in held if not hold.is_revoking),
             self._member.phase(self._clock.monotonic_ms()),
         )
 
-    def _is_open(self) -> bool:
+    def _may_return_records(self) -> bool:
         return not self.is_member or not self._member.is_fenced(self._clock.monotonic_ms())
 
-    def _placed(self, pair: TopicPartition, offset: int) -> None:
-        hold = self._member.by_pair.get(pair)
-        self.progress.begin(pair, offset, None if hold is None else hold.committed)
+    def _on_start_resolved(self, pair: TopicPartition, offset: int) -> None:
+        hold = self._member.owned_by_name.get(pair)
+        self.progress.start_partition(pair, offset, None if hold is None else hold.committed)
 
 
-def _draw_id(random: Random) -> str:
+def _random_member_id(random: ClientRandom) -> str:
     """Return a member id of 104 random bits."""
     return "".join(f"{int(random.random() * 2**52):013x}" for _ in range(2))

@@ -13,8 +13,8 @@ from google.protobuf.message import Message
 
 from streamlog.client.connections.backoff import RetryBudget
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
-from streamlog.client.connections.connection import Connection, ResponseT
-from streamlog.client.errors import ClientError, ConnectionLost, no_leader
+from streamlog.client.connections.connection import NodeConnection, ResponseT
+from streamlog.client.errors import ClientError, ConnectionLost, no_leader_error
 from streamlog.model.errors import DEADLINE_EXCEEDED, UNAVAILABLE, Reason
 from streamlog.v1.group_service_pb2 import FindCoordinatorRequest, FindCoordinatorResponse
 from streamlog.v1.transaction_service_pb2 import (
@@ -23,43 +23,47 @@ from streamlog.v1.transaction_service_pb2 import (
 )
 
 GROUP_SERVICE: Final = "/streamlog.v1.GroupService/"
-KNOWN_MAX: Final = 1_000
+CACHED_COORDINATORS_MAX: Final = 1_000
 """The most coordinators that are cached."""
-_PASSING: Final = (Reason.OVERLOADED.name, Reason.QUOTA_EXCEEDED.name, Reason.SESSION_EXPIRED.name)
+_TRANSIENT_REASONS: Final = (
+    Reason.OVERLOADED.name,
+    Reason.QUOTA_EXCEEDED.name,
+    Reason.SESSION_EXPIRED.name,
+)
 
 
-class CoordinatorCalls:
+class CoordinatorRouter:
     """Routes and retries the calls about consumer groups."""
 
     def __init__(self, metadata: ClusterMetadata) -> None:
         self._metadata = metadata
-        self._known: dict[str, str] = {}
+        self._addresses: dict[str, str] = {}
         """The address of each consumer group's coordinator."""
 
-    async def find(self, group: str) -> Connection:
+    async def find_coordinator(self, group: str) -> NodeConnection:
         """Return a connection to the last known coordinator, asking a node if none is cached.
 
         Raises ConnectionLost, or a ClientError with INVALID_GROUP_NAME or LEADER_NOT_AVAILABLE.
         """
-        address = self._known.get(group)
+        address = self._addresses.get(group)
         if address is None:
-            address = await self._ask_address(group)
-            self._remember(group, address)
+            address = await self._look_up_address(group)
+            self._cache_address(group, address)
         return self._metadata.connections.to(address)
 
-    async def _ask_address(self, name: str) -> str:
-        found = await self._metadata.call_any(
+    async def _look_up_address(self, name: str) -> str:
+        found = await self._metadata.call_any_node(
             FindCoordinatorRequest(group=name), FindCoordinatorResponse, idempotent=True
         )
         if not found.leader_address:
-            raise no_leader(f"no coordinator of group {name} is known now")
+            raise no_leader_error(f"no coordinator of group {name} is known now")
         return found.leader_address
 
-    def failed(self, group: str, error: ClientError) -> None:
+    def on_call_failed(self, group: str, error: ClientError) -> None:
         """Forget the cached coordinator after an error, and use the error's hint if it has one."""
-        self._known.pop(group, None)
+        self._addresses.pop(group, None)
         if error.reason == Reason.NOT_LEADER.name and error.metadata.get("leader_address"):
-            self._remember(group, error.metadata["leader_address"])
+            self._cache_address(group, error.metadata["leader_address"])
 
     async def call(
         self,
@@ -81,7 +85,7 @@ class CoordinatorCalls:
         while True:
             connection = None
             try:
-                connection = await self.find(group)
+                connection = await self.find_coordinator(group)
                 answer = connection.unary(
                     request, response, min(max(retries.remaining_ms, 1), policy.request_timeout_ms)
                 )
@@ -89,33 +93,33 @@ class CoordinatorCalls:
             except ClientError as error:
                 if on_failure is not None and connection is not None:
                     on_failure(error)
-                if not may_help(error) or (error.indefinite and not idempotent):
+                if not is_worth_retrying(error) or (error.indefinite and not idempotent):
                     raise
-                self.failed(group, error)
+                self.on_call_failed(group, error)
                 if not await retries.pause(error.retry_after_ms):
                     raise
 
-    def _remember(self, group: str, address: str) -> None:
-        if len(self._known) >= KNOWN_MAX:
-            del self._known[next(iter(self._known))]
-        self._known[group] = address
+    def _cache_address(self, group: str, address: str) -> None:
+        if len(self._addresses) >= CACHED_COORDINATORS_MAX:
+            del self._addresses[next(iter(self._addresses))]
+        self._addresses[group] = address
 
 
-class TransactionCalls(CoordinatorCalls):
+class TransactionCoordinatorRouter(CoordinatorRouter):
     """Routes and retries the calls about transactional ids."""
 
-    async def _ask_address(self, name: str) -> str:
-        found = await self._metadata.call_any(
+    async def _look_up_address(self, name: str) -> str:
+        found = await self._metadata.call_any_node(
             FindTransactionCoordinatorRequest(transactional_id=name),
             FindTransactionCoordinatorResponse,
             idempotent=True,
         )
         if not found.leader_address:
-            raise no_leader(f"no coordinator of transactional id {name} is known now")
+            raise no_leader_error(f"no coordinator of transactional id {name} is known now")
         return found.leader_address
 
 
-def may_help(error: ClientError) -> bool:
+def is_worth_retrying(error: ClientError) -> bool:
     """Return whether a prompt retry may succeed by itself.
 
     An error that lasts until someone acts, such as a non-empty consumer group, goes to the caller.
@@ -123,5 +127,5 @@ def may_help(error: ClientError) -> bool:
     if not error.retriable:
         return False
     return error.code in {UNAVAILABLE, DEADLINE_EXCEEDED} or (
-        isinstance(error, ConnectionLost) or error.reason in _PASSING
+        isinstance(error, ConnectionLost) or error.reason in _TRANSIENT_REASONS
     )

@@ -19,33 +19,33 @@ from typing import Final
 
 from streamlog.client.connections.backoff import Backoff
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
-from streamlog.client.connections.connection import Connection, received
+from streamlog.client.connections.connection import NodeConnection, receive_until_closed
 from streamlog.client.consume.fetcher import Fetcher
 from streamlog.client.errors import (
     ClientError,
     ConnectionLost,
     PermissionDenied,
-    closed,
+    closed_error,
     from_transport,
     from_wire,
 )
-from streamlog.client.groups.commits import Commits
-from streamlog.client.groups.coordinator_calls import GROUP_SERVICE, CoordinatorCalls
-from streamlog.client.groups.held import HeldReport
-from streamlog.client.groups.member import Member
-from streamlog.client.groups.options import GroupOptions, Subscription
-from streamlog.client.groups.progress import Progress
+from streamlog.client.groups.commits import OffsetCommitQueue
+from streamlog.client.groups.coordinator_calls import GROUP_SERVICE, CoordinatorRouter
+from streamlog.client.groups.member import LocalMemberState
+from streamlog.client.groups.options import GroupOptions, MemberSubscription
+from streamlog.client.groups.progress import ConsumerProgress
 from streamlog.client.groups.rebalance import Rebalancer
+from streamlog.client.groups.slow_records import SlowRecordTracker
 from streamlog.client.log import LOG
 from streamlog.client.tasks import Tasks
-from streamlog.client.transport import ClientStream, TransportError
+from streamlog.client.transport import TransportError, TransportStream
 from streamlog.model.errors import Reason
 from streamlog.v1 import group_service_pb2 as pb
 
 REJOIN_MS_FIRST: Final = 20.0
 REJOIN_MS_MAX: Final = 1_000.0
 COMMIT_RETRY_MS: Final = 100.0
-NO_MEMBER: Final = frozenset(
+MEMBERSHIP_LOST_REASONS: Final = frozenset(
     {
         Reason.UNKNOWN_MEMBER.name,
         Reason.STALE_MEMBER_EPOCH.name,
@@ -55,14 +55,15 @@ NO_MEMBER: Final = frozenset(
 """The reasons that mean the member is unknown or replaced. It then rejoins with a new id."""
 
 
-class _Call:
+class _MembershipCall:
     """The state of one open stream."""
 
-    def __init__(self, stream: ClientStream, connection: Connection) -> None:
-        self.stream, self.connection = stream, connection
-        self.over = False
-        self.next_beat_ms = 0.0
-        self.subscribing: int | None = None
+    def __init__(self, stream: TransportStream, connection: NodeConnection) -> None:
+        self.stream = stream
+        self.connection = connection
+        self.has_ended = False
+        self.next_heartbeat_ms = 0.0
+        self.subscription_sequence: int | None = None
         """The sequence number of the heartbeat that was sent after a new subscription.
 
         An answer to that heartbeat means that the coordinator has accepted the subscription.
@@ -77,52 +78,58 @@ class MembershipStream:
     def __init__(
         self,
         options: GroupOptions,
-        member: Member,
-        commits: Commits,
-        calls: CoordinatorCalls,
+        member: LocalMemberState,
+        commits: OffsetCommitQueue,
+        calls: CoordinatorRouter,
         metadata: ClusterMetadata,
         tasks: Tasks,
         rebalancer: Rebalancer,
-        progress: Progress,
+        progress: ConsumerProgress,
         fetcher: Fetcher,
     ) -> None:
-        self._options, self._member, self._commits = options, member, commits
-        self._calls, self._clock, self._tasks = calls, metadata.environment.session_clock, tasks
+        self._options = options
+        self._member = member
+        self._commits = commits
+        self._calls = calls
+        self._clock = metadata.environment.session_clock
+        self._tasks = tasks
         self._policy = metadata.policy
-        self._rebalancer, self._progress, self._fetcher = rebalancer, progress, fetcher
+        self._rebalancer = rebalancer
+        self._progress = progress
+        self._fetcher = fetcher
         self._backoff = Backoff(REJOIN_MS_FIRST, REJOIN_MS_MAX, metadata.environment.random)
-        self._subscription = self._joined_with = options.subscription
-        self._wanted: tuple[Subscription, asyncio.Future[None]] | None = None
+        self._subscription = self._join_subscription = options.subscription
+        self._pending_subscription: tuple[MemberSubscription, asyncio.Future[None]] | None = None
         """A subscription that the coordinator has not accepted yet, and the future of its caller.
         """
-        self._call: _Call | None = None
-        self._wake = commits.due
+        self._call: _MembershipCall | None = None
+        self._wake = commits.send_needed
         self._commit_after_ms = 0.0
         self._leaving = False
         self._joined = asyncio.Event()
         self._ended = asyncio.Event()
-        self._alone_since_ms: float | None = None
-        self._asked_ms = 0.0
+        self._unreachable_since_ms: float | None = None
+        self._attempt_started_ms = 0.0
         """When the latest attempt to open a stream began.
 
         If the process was suspended, the attempt's answer may be much older than it seems.
         """
         self._refused_since_ms: float | None = None
         self._was_member = False
-        self._held = HeldReport()
+        self._slow_records = SlowRecordTracker()
 
     def start(self) -> None:
         """Join the consumer group, and stay in it in the background."""
         self._tasks.start(self._run())
 
-    async def subscribe(self, subscription: Subscription) -> None:
+    async def subscribe(self, subscription: MemberSubscription) -> None:
         """Change the subscription, one change at a time. Raises the coordinator's refusal."""
-        if self._wanted is not None:
-            await asyncio.wait([self._wanted[1]])
+        if self._pending_subscription is not None:
+            await asyncio.wait([self._pending_subscription[1]])
         taken = asyncio.get_running_loop().create_future()
-        self._wanted = subscription, taken
+        self._pending_subscription = subscription, taken
         if self._call is not None:
-            self._call.subscribing = None
+            self._call.subscription_sequence = None
         self._wake.set()
         await taken
 
@@ -135,7 +142,7 @@ class MembershipStream:
             return False
         try:
             async with asyncio.timeout(timeout_ms / 1_000):
-                while not self._member.joined and not self._ended.is_set():
+                while not self._member.is_joined and not self._ended.is_set():
                     self._joined.clear()
                     await self._joined.wait()
                 self._leaving = True
@@ -148,39 +155,39 @@ class MembershipStream:
     def stop(self) -> None:
         """End the stream. The member stays in the consumer group until its session expires."""
         self._leaving = True
-        self._not_subscribed(closed("consumer"))
+        self._fail_pending_subscription(closed_error("consumer"))
         call = self._call
         if call is not None:
-            call.over = True
+            call.has_ended = True
             call.stream.cancel()
 
     # Receiving.
 
     async def _run(self) -> None:
-        self._alone_since_ms = self._clock.monotonic_ms()
+        self._unreachable_since_ms = self._clock.monotonic_ms()
         while not self._leaving:
-            error = await self._live()
-            self._commits.stream_lost()
+            error = await self._run_one_stream()
+            self._commits.on_stream_lost()
             if self._leaving:
                 break
-            pause_ms = self._after(error)
+            pause_ms = self._on_stream_ended(error)
             if pause_ms is None:
                 break
             await asyncio.sleep(pause_ms / 1_000)
         self._ended.set()
         self._joined.set()
 
-    async def _live(self) -> ClientError:
+    async def _run_one_stream(self) -> ClientError:
         """Run one stream from its opening to its end, and return why it ended."""
-        self._asked_ms = self._clock.monotonic_ms()
+        self._attempt_started_ms = self._clock.monotonic_ms()
         try:
-            call = await self._open()
+            call = await self._open_and_join()
         except ClientError as error:
             return error
         self._tasks.start(self._send_loop(call))
-        take = partial(self._take, call)
-        why = await received(call.stream, call.connection, pb.MemberResponse, take)
-        call.over = True
+        take = partial(self._on_response, call)
+        why = await receive_until_closed(call.stream, call.connection, pb.MemberResponse, take)
+        call.has_ended = True
         self._call = None
         self._wake.set()
         call.stream.cancel()
@@ -188,23 +195,28 @@ class MembershipStream:
             call.connection.forget_handshake()
         return why
 
-    async def _open(self) -> _Call:
+    async def _open_and_join(self) -> _MembershipCall:
         """Open a stream to the coordinator, and send the join. Raises ClientError."""
-        connection = await self._calls.find(self._options.group)
-        call = _Call(await connection.stream(GROUP_SERVICE + "Membership"), connection)
-        self._member.joining(self._clock.monotonic_ms())
-        self._joined_with = self._subscription if self._wanted is None else self._wanted[0]
+        connection = await self._calls.find_coordinator(self._options.group)
+        call = _MembershipCall(await connection.stream(GROUP_SERVICE + "Membership"), connection)
+        self._member.on_join_sent(self._clock.monotonic_ms())
+        self._join_subscription = (
+            self._subscription
+            if self._pending_subscription is None
+            else self._pending_subscription[0]
+        )
         try:
-            await call.stream.send(self._join(self._joined_with).SerializeToString())
+            await call.stream.send(self._join_request(self._join_subscription).SerializeToString())
         except TransportError as failure:
             connection.forget_handshake()
             raise from_transport(failure, connection.address) from None
-        call.next_beat_ms = self._clock.monotonic_ms() + self._member.heartbeat_interval_ms
+        call.next_heartbeat_ms = self._clock.monotonic_ms() + self._member.heartbeat_interval_ms
         self._call = call
         return call
 
-    def _join(self, subscription: Subscription) -> pb.MemberRequest:
-        options, member = self._options, self._member
+    def _join_request(self, subscription: MemberSubscription) -> pb.MemberRequest:
+        options = self._options
+        member = self._member
         return pb.MemberRequest(
             join=pb.MemberJoin(
                 group=options.group,
@@ -219,86 +231,94 @@ class MembershipStream:
                 member_epoch=member.epoch,
                 grants=[
                     pb.HeldGrant(topic_id=topic_id, partition=number, grant_epoch=hold.grant_epoch)
-                    for (topic_id, number), hold in member.holds.items()
+                    for (topic_id, number), hold in member.owned_by_id.items()
                 ],
             )
         )
 
-    def _take(self, call: _Call, response: pb.MemberResponse, _: int) -> None:
-        if call.over:
+    def _on_response(self, call: _MembershipCall, response: pb.MemberResponse, _: int) -> None:
+        if call.has_ended:
             return
         match response.WhichOneof("response"):
             case "assignment":
                 self._on_assignment(call, response.assignment)
             case "heartbeat":
-                self._member.confirmed(response.heartbeat.sequence)
-                if response.heartbeat.sequence == call.subscribing:
-                    self._subscribed()
+                self._member.on_heartbeat_answered(response.heartbeat.sequence)
+                if response.heartbeat.sequence == call.subscription_sequence:
+                    self._on_subscription_accepted()
                 self._fetcher.wake()  # A member that was fenced may return records again.
                 self._wake.set()
             case "commit":
-                self._committed(call, response.commit)
+                self._on_commit_response(call, response.commit)
             case "error":
-                self._answered_with(call, from_wire(response.error))
+                self._on_error_response(call, from_wire(response.error))
             case None:
                 pass  # Ignore a kind of message that only newer nodes know.
 
-    def _on_assignment(self, call: _Call, assignment: pb.MemberAssignment) -> None:
-        first = not self._member.joined
+    def _on_assignment(self, call: _MembershipCall, assignment: pb.MemberAssignment) -> None:
+        first = not self._member.is_joined
         change = self._member.apply_assignment(assignment, self._clock.monotonic_ms())
         if first:
             self._was_member = True
-            self._rebalancer.unreached = None
+            self._rebalancer.unreachable_error = None
             self._joined.set()
-            self._alone_since_ms = self._refused_since_ms = None
+            self._unreachable_since_ms = self._refused_since_ms = None
             self._backoff.reset()
-            call.next_beat_ms = self._clock.monotonic_ms() + self._member.heartbeat_interval_ms
-            self._watch(call)
-            if self._wanted is not None and self._wanted[0] is self._joined_with:
-                self._subscribed()
-        self._member.released.update(dict.fromkeys(change.given_up))
+            call.next_heartbeat_ms = self._clock.monotonic_ms() + self._member.heartbeat_interval_ms
+            self._check_timers(call)
+            if (
+                self._pending_subscription is not None
+                and self._pending_subscription[0] is self._join_subscription
+            ):
+                self._on_subscription_accepted()
+        self._member.unacknowledged_releases.update(dict.fromkeys(change.given_up))
         self._rebalancer.changed(change)
         self._wake.set()
 
-    def _subscribed(self) -> None:
-        if self._wanted is not None:
-            (self._subscription, taken), self._wanted = self._wanted, None
+    def _on_subscription_accepted(self) -> None:
+        if self._pending_subscription is not None:
+            (self._subscription, taken), self._pending_subscription = (
+                self._pending_subscription,
+                None,
+            )
             if not taken.done():
                 taken.set_result(None)
 
-    def _not_subscribed(self, error: ClientError) -> bool:
+    def _fail_pending_subscription(self, error: ClientError) -> bool:
         """Fail the pending subscription, if there is one. The member keeps its previous one."""
-        if self._wanted is None:
+        if self._pending_subscription is None:
             return False
-        (_, taken), self._wanted = self._wanted, None
+        (_, taken), self._pending_subscription = self._pending_subscription, None
         if not taken.done():
             taken.set_exception(error)
         return True
 
-    def _committed(self, call: _Call, answer: pb.MemberCommitAnswer) -> None:
+    def _on_commit_response(self, call: _MembershipCall, answer: pb.MemberCommitAnswer) -> None:
         error = from_wire(answer.error) if answer.HasField("error") else None
-        if not self._commits.answered(answer.sequence, error):
+        if not self._commits.on_response(answer.sequence, error):
             pause_ms = max(COMMIT_RETRY_MS, 0 if error is None else error.retry_after_ms)
             self._commit_after_ms = self._clock.monotonic_ms() + pause_ms
-            self._watch(call)
+            self._check_timers(call)
 
-    def _answered_with(self, call: _Call, error: ClientError) -> None:
+    def _on_error_response(self, call: _MembershipCall, error: ClientError) -> None:
         """Handle a refused subscription change, or a refused acknowledgement.
 
         The second needs no action, because a new assignment follows it.
         """
-        if call.subscribing is not None and (self._waits(error) or self._not_subscribed(error)):
-            call.subscribing = None
+        if call.subscription_sequence is not None and (
+            self._try_await_missing_topic(error) or self._fail_pending_subscription(error)
+        ):
+            call.subscription_sequence = None
             self._wake.set()
 
-    def _waits(self, error: ClientError) -> bool:
+    def _try_await_missing_topic(self, error: ClientError) -> bool:
         """Return whether to wait for a missing topic, and if so subscribe to it by pattern.
 
         A topic that the member already read is always awaited, because it may be recreated while
         the member is away. A new topic is awaited only with `wait_for_topics`.
         """
         missing = error.metadata.get("topic", "").strip("'")
-        wanted = None if self._wanted is None else self._wanted[0]
+        wanted = None if self._pending_subscription is None else self._pending_subscription[0]
         subscription = wanted or self._subscription
         by_request = self._options.wait_for_topics
         if (
@@ -308,35 +328,39 @@ class MembershipStream:
         ):
             return False
         LOG.warning("topic_awaited", extra={"group": self._options.group, "topic": missing})
-        if self._wanted is None:
-            self._subscription = subscription.awaiting(missing)
+        if self._pending_subscription is None:
+            self._subscription = subscription.with_topic_as_pattern(missing)
         else:
-            self._wanted = subscription.awaiting(missing), self._wanted[1]
+            self._pending_subscription = (
+                subscription.with_topic_as_pattern(missing),
+                self._pending_subscription[1],
+            )
         return True
 
-    def _after(self, error: ClientError) -> float | None:
+    def _on_stream_ended(self, error: ClientError) -> float | None:
         """Handle the error that ended a stream. Return the pause in milliseconds, or None to give up."""
         now_ms = self._clock.monotonic_ms()
-        joined, self._member.joined = self._member.joined, False
-        if error.reason in NO_MEMBER:
-            self._begin_anew(error)
+        joined = self._member.is_joined
+        self._member.is_joined = False
+        if error.reason in MEMBERSHIP_LOST_REASONS:
+            self._on_membership_lost(error)
             return self._backoff.next_ms()
         if error.reason == Reason.INSTANCE_ID_IN_USE.name:
-            return self._rival(error)
+            return self._on_instance_id_in_use(error)
         if not error.retriable:
-            return self._refused(error)
-        self._calls.failed(self._options.group, error)
+            return self._on_refused(error)
+        self._calls.on_call_failed(self._options.group, error)
         self._refused_since_ms = None
-        if joined or self._alone_since_ms is None:
-            self._alone_since_ms = now_ms
-        if now_ms - self._alone_since_ms >= self._policy.total_timeout_ms:
-            self._alone_since_ms = now_ms
+        if joined or self._unreachable_since_ms is None:
+            self._unreachable_since_ms = now_ms
+        if now_ms - self._unreachable_since_ms >= self._policy.total_timeout_ms:
+            self._unreachable_since_ms = now_ms
             self._rebalancer.unreachable(error)
         if joined and error.reason == Reason.NOT_LEADER.name:
             return 0.0  # The error named the new coordinator.
         return max(self._backoff.next_ms(), error.retry_after_ms)
 
-    def _begin_anew(self, error: ClientError) -> None:
+    def _on_membership_lost(self, error: ClientError) -> None:
         LOG.warning(
             "group_membership_lost",
             extra={
@@ -345,11 +369,11 @@ class MembershipStream:
                 "reason": error.reason,
             },
         )
-        change = self._member.forget()
+        change = self._member.reset_membership()
         self._commits.refuse_all(error)
         self._rebalancer.changed(change)
 
-    def _rival(self, error: ClientError) -> float | None:
+    def _on_instance_id_in_use(self, error: ClientError) -> float | None:
         """Handle a join that was refused because another member has the instance id.
 
         The join is retried for one session timeout. A predecessor that has just died expires within
@@ -367,16 +391,17 @@ class MembershipStream:
             return None
         return max(self._backoff.next_ms(), error.retry_after_ms)
 
-    def _refused(self, error: ClientError) -> float | None:
-        if self._waits(error):
+    def _on_refused(self, error: ClientError) -> float | None:
+        if self._try_await_missing_topic(error):
             return 0.0
         # A denied change of subscription ends the stream. The next stream shows whether the old
         # subscription is still allowed.
-        is_of_wanted = self._wanted is not None and (
-            self._wanted[0] is self._joined_with or isinstance(error, PermissionDenied)
+        is_of_wanted = self._pending_subscription is not None and (
+            self._pending_subscription[0] is self._join_subscription
+            or isinstance(error, PermissionDenied)
         )
         if is_of_wanted and self._was_member:
-            self._not_subscribed(error)
+            self._fail_pending_subscription(error)
             return 0.0
         is_unknown = error.reason == Reason.UNKNOWN_TOPIC.name
         if is_unknown and self._refused_for_ms() < self._policy.unknown_topic_wait_ms:
@@ -389,24 +414,25 @@ class MembershipStream:
         """Return the time from the first refusal to the start of the latest refused attempt."""
         if self._refused_since_ms is None:
             self._refused_since_ms = self._clock.monotonic_ms()
-        return self._asked_ms - self._refused_since_ms
+        return self._attempt_started_ms - self._refused_since_ms
 
     def _give_up(self, error: ClientError) -> None:
-        error.fatal, error.retriable = True, False
-        change = self._member.forget()
+        error.fatal = True
+        error.retriable = False
+        change = self._member.reset_membership()
         self._commits.refuse_all(error)
-        self._not_subscribed(error)
+        self._fail_pending_subscription(error)
         self._rebalancer.changed(change)
-        self._rebalancer.refused(error)
+        self._rebalancer.on_member_refused(error)
 
     # Sending.
 
-    async def _send_loop(self, call: _Call) -> None:
-        self._watch(call)
+    async def _send_loop(self, call: _MembershipCall) -> None:
+        self._check_timers(call)
         try:
-            while not call.over:
+            while not call.has_ended:
                 self._wake.clear()
-                for request in self._due(call, self._clock.monotonic_ms()):
+                for request in self._due_requests(call, self._clock.monotonic_ms()):
                     await call.stream.send(request.SerializeToString())
                 await self._wake.wait()
         except TransportError:
@@ -415,7 +441,7 @@ class MembershipStream:
             if call.timer is not None:
                 call.timer.cancel()
 
-    def _watch(self, call: _Call) -> None:
+    def _check_timers(self, call: _MembershipCall) -> None:
         """Wake the sender when a heartbeat is due, and cancel the stream of a silent coordinator.
 
         This works even while a send is blocked. It needs one timer per heartbeat, however many
@@ -423,35 +449,38 @@ class MembershipStream:
         """
         if call.timer is not None:
             call.timer.cancel()
-        if call.over:
+        if call.has_ended:
             return
         now_ms = self._clock.monotonic_ms()
-        if self._member.is_silent(now_ms):
+        if self._member.is_coordinator_silent(now_ms):
             call.stream.cancel()
             return
         self._wake.set()
         due_ms = (
-            call.next_beat_ms,
+            call.next_heartbeat_ms,
             self._commit_after_ms,
             now_ms + self._member.heartbeat_interval_ms,
         )
         # A timer that fires a little early must not make this spin.
         wait_ms = max(min(at for at in due_ms if at > now_ms) - now_ms, 1.0)
-        call.timer = asyncio.get_running_loop().call_later(wait_ms / 1_000, self._watch, call)
+        call.timer = asyncio.get_running_loop().call_later(
+            wait_ms / 1_000, self._check_timers, call
+        )
 
-    def _due(self, call: _Call, now_ms: float) -> list[pb.MemberRequest]:
+    def _due_requests(self, call: _MembershipCall, now_ms: float) -> list[pb.MemberRequest]:
         """Return the requests to send now, in order."""
-        member, due = self._member, []
-        if not member.joined:
-            if now_ms >= call.next_beat_ms:  # The join has yet to be answered.
-                call.next_beat_ms = now_ms + member.heartbeat_interval_ms
+        member = self._member
+        due = []
+        if not member.is_joined:
+            if now_ms >= call.next_heartbeat_ms:  # The join has yet to be answered.
+                call.next_heartbeat_ms = now_ms + member.heartbeat_interval_ms
             return []
-        if self._wanted is not None and call.subscribing is None:
-            due.append(self._join(self._wanted[0]))
-            due.append(self._beat(call, now_ms))
-            call.subscribing = due[-1].heartbeat.sequence
-        elif now_ms >= call.next_beat_ms:
-            due.append(self._beat(call, now_ms))
+        if self._pending_subscription is not None and call.subscription_sequence is None:
+            due.append(self._join_request(self._pending_subscription[0]))
+            due.append(self._heartbeat_request(call, now_ms))
+            call.subscription_sequence = due[-1].heartbeat.sequence
+        elif now_ms >= call.next_heartbeat_ms:
+            due.append(self._heartbeat_request(call, now_ms))
         if now_ms >= self._commit_after_ms and not member.is_fenced(now_ms):
             commit = self._commits.next()
             if commit is not None:
@@ -464,8 +493,9 @@ class MembershipStream:
                         )
                     )
                 )
-        if member.released:
-            revoked, member.released = member.released, {}
+        if member.unacknowledged_releases:
+            revoked = member.unacknowledged_releases
+            member.unacknowledged_releases = {}
             due.append(
                 pb.MemberRequest(
                     acknowledge=pb.MemberAcknowledge(
@@ -482,9 +512,9 @@ class MembershipStream:
             due.append(pb.MemberRequest(leave=pb.MemberLeave()))
         return due
 
-    def _beat(self, call: _Call, now_ms: float) -> pb.MemberRequest:
-        call.next_beat_ms = now_ms + self._member.heartbeat_interval_ms
-        sequence, epoch, count = self._member.beat(now_ms)
+    def _heartbeat_request(self, call: _MembershipCall, now_ms: float) -> pb.MemberRequest:
+        call.next_heartbeat_ms = now_ms + self._member.heartbeat_interval_ms
+        sequence, epoch, count = self._member.next_heartbeat(now_ms)
         holder = self._rebalancer.listener or self._progress
         return pb.MemberRequest(
             heartbeat=pb.MemberHeartbeat(
@@ -492,6 +522,6 @@ class MembershipStream:
                 member_epoch=epoch,
                 assigned_count=count,
                 handled_count=self._progress.handled_count(),
-                held=self._held.next(holder, self._member.by_pair),
+                held=self._slow_records.next(holder, self._member.owned_by_name),
             )
         )

@@ -10,9 +10,9 @@ from streamlog.client.arguments import (
     check_functions,
     check_range,
     check_text,
-    several,
+    checked_int,
+    checked_list,
     topic_name,
-    whole_number,
 )
 from streamlog.client.errors import ClientError
 from streamlog.client.records import TopicPartition
@@ -62,7 +62,7 @@ class MembershipView:
 
 
 @dataclass(frozen=True, slots=True)
-class Subscription:
+class MemberSubscription:
     """The topics that a member subscribes to, by name and by pattern."""
 
     topics: tuple[str, ...] = ()
@@ -71,7 +71,7 @@ class Subscription:
     def __bool__(self) -> bool:
         return bool(self.topics or self.pattern)
 
-    def awaiting(self, topic: str) -> Subscription:
+    def with_topic_as_pattern(self, topic: str) -> MemberSubscription:
         """Return a subscription in which this topic is matched by the pattern instead of by name.
 
         A coordinator refuses names that do not exist, but assigns a matching topic once it does.
@@ -79,14 +79,14 @@ class Subscription:
         rest = tuple(name for name in self.topics if name != topic)
         known = self.pattern.removeprefix("^").removesuffix("$")
         pattern = topic.replace(".", r"\.")
-        return Subscription(rest, f"{known}|{pattern}" if known else pattern)
+        return MemberSubscription(rest, f"{known}|{pattern}" if known else pattern)
 
 
-def subscription(topics: Sequence[str] | None, pattern: str) -> Subscription:
+def checked_subscription(topics: Sequence[str] | None, pattern: str) -> MemberSubscription:
     """Build a subscription without duplicates. Raises TypeError, also for a single string."""
-    names = [] if topics is None else several("topics", topics, "a list of names")
+    names = [] if topics is None else checked_list("topics", topics, "a list of names")
     check_text(pattern=pattern)
-    return Subscription(tuple(sorted(set(map(topic_name, names)))), pattern)
+    return MemberSubscription(tuple(sorted(set(map(topic_name, names)))), pattern)
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,7 +94,7 @@ class GroupOptions:
     """The validated group options of a consumer. Raises TypeError or ValueError."""
 
     group: str
-    subscription: Subscription = field(default_factory=Subscription)
+    subscription: MemberSubscription = field(default_factory=MemberSubscription)
     instance_id: str = ""
     assignor: str = ""
     session_timeout_ms: int = 0
@@ -111,7 +111,7 @@ class GroupOptions:
         if not self.group:
             raise ValueError("group is empty; name one, or leave it out to read by assignment")
         for name, high in (("session_timeout_ms", 1_800_000), ("rebalance_timeout_ms", 3_600_000)):
-            timeout_ms = whole_number(name, getattr(self, name), 1_000, high, zero=True)
+            timeout_ms = checked_int(name, getattr(self, name), 1_000, high, zero=True)
             object.__setattr__(self, name, timeout_ms)
         check_range("auto_commit_ms", self.auto_commit_ms, 1, AUTO_COMMIT_MS_MAX, none=True)
         check_functions(

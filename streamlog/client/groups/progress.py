@@ -9,7 +9,7 @@ Invariants:
 - An automatic commit never moves a committed offset back, except after a seek or a reset. An offset
   that the application committed itself stands until the application reads on.
 - A partition that is lost and assigned again starts afresh. Only the fact that records were taken
-  before is kept (`was_taken_before`), until records are taken again.
+  before is kept (`was_read_before_loss`), until records are taken again.
 """
 
 from __future__ import annotations
@@ -22,185 +22,195 @@ from typing import Any, Final, NamedTuple
 from streamlog.client.consume.record_source import RecordSource
 from streamlog.client.records import TopicPartition
 
-TAKEN_BEFORE_MAX: Final = 100_000
-"""The most lost partitions for which `was_taken_before` is remembered."""
-NOWHERE: Final = -1
+READ_BEFORE_LOSS_MAX: Final = 100_000
+"""The most lost partitions for which `was_read_before_loss` is remembered."""
+NO_OFFSET: Final = -1
 """The value for "no offset". It is below every real offset."""
 
 
 @dataclass(slots=True, eq=False)
-class _Run:
+class _ProgressSinceSeek:
     """A partition's progress from one start, seek or reset until the next, or until it is lost.
 
     Within one run, automatic commits only move forward.
     """
 
-    done: int
+    done_offset: int
     """The offset after the last record that the application has finished."""
-    committed: int = NOWHERE
+    committed: int = NO_OFFSET
     """The confirmed committed offset. It starts as NOWHERE, so that the start is committed too."""
-    floor: int = NOWHERE
+    pending_offset_max: int = NO_OFFSET
     """The highest offset that a pending commit may still store. Automatic commits must exceed it.
     """
-    on_the_way: int = 0
+    commits_in_flight: int = 0
     """The number of the partition's commits that are not answered yet."""
-    turns: int = 0
+    finish_count: int = 0
     """How often the application has finished its current records of the partition."""
-    stated_at: int | None = None
+    declared_position: int | None = None
     """The partition's position when the application last declared its progress with a commit."""
 
 
-class Sent(NamedTuple):
+class SentOffset(NamedTuple):
     """An offset in a pending commit, with the application's progress when it was sent."""
 
-    run: _Run
+    run: _ProgressSinceSeek
     offset: int
-    turns: int
-    handed: int | None
+    finish_count: int
+    returned_offset: int | None
     by_application: bool
 
 
-class Progress:
-    """Tracks the application's progress in each partition. It is the `Gate` of a `RecordSource`."""
+class ConsumerProgress:
+    """Tracks the application's progress in each partition. It is the `DeliveryGate` of a `RecordSource`."""
 
     def __init__(self, source: RecordSource, is_open: Callable[[], bool]) -> None:
         """Track a source. `is_open` returns whether records may be returned now."""
         self._source = source
         self._is_open = is_open
-        self._runs: dict[TopicPartition, _Run] = {}
-        self._in_hand: dict[TopicPartition, None] = {}
+        self._by_partition: dict[TopicPartition, _ProgressSinceSeek] = {}
+        self._in_process: dict[TopicPartition, None] = {}
         """The partitions that were read or moved since the application last asked for records."""
         self._moved: dict[TopicPartition, None] = {}
         """The partitions whose position was moved since the application last asked for records."""
-        self._lost_in_hand: dict[TopicPartition, None] = {}
-        self._taken: dict[TopicPartition, None] = {}
-        self._taken_before: dict[TopicPartition, None] = {}
-        self._uncovered: dict[TopicPartition, int] = {}
+        self._lost_in_process: dict[TopicPartition, None] = {}
+        self._read_partitions: dict[TopicPartition, None] = {}
+        self._read_before_loss: dict[TopicPartition, None] = {}
+        self._not_in_transaction: dict[TopicPartition, int] = {}
         """The partitions with returned records that no transaction has committed.
 
         Each value is the number of the read call that last returned records of the partition.
         """
         self.dropped_uncommitted: TopicPartition | None = None
         """A partition that was dropped while it had returned but uncommitted records, if any ever was."""
-        self._asking: asyncio.Task[Any] | None = None
-        self._asks = 0
-        self._seen: tuple[int, int] = (0, 0)
-        self._handled = 0
-        self._waiting = 0
+        self._reading_task: asyncio.Task[Any] | None = None
+        self._read_count = 0
+        self._last_activity: tuple[int, int] = (0, 0)
+        self._activity_count = 0
+        self._waiting_readers = 0
         self.advanced = asyncio.Event()
         """An event that is set when the application may have finished its current records."""
 
-    # The `Gate` interface, which `RecordSource` calls.
+    # The `DeliveryGate` interface, which `RecordSource` calls.
 
     def is_open(self) -> bool:
         """Return whether records may be returned now."""
         return self._is_open()
 
-    def handed_out(self, pair: TopicPartition) -> None:
+    def on_records_returned(self, pair: TopicPartition) -> None:
         """Note that records of this partition were returned, or are being iterated over."""
-        self._in_hand[pair] = self._taken[pair] = None
-        self._uncovered[pair] = self._asks
-        if self._taken_before:
-            self._taken_before.pop(pair, None)
+        self._in_process[pair] = self._read_partitions[pair] = None
+        self._not_in_transaction[pair] = self._read_count
+        if self._read_before_loss:
+            self._read_before_loss.pop(pair, None)
 
-    def settled(self, pair: TopicPartition, in_hand_from: int) -> None:
+    def on_iteration_ended(self, pair: TopicPartition, in_hand_from: int) -> None:
         """Note that an iteration ended, and that the last record taken had this offset."""
-        run = self._runs.get(pair)
-        if run is not None and pair in self._in_hand and not self._was_stated(pair):
-            run.done = in_hand_from
+        run = self._by_partition.get(pair)
+        if run is not None and pair in self._in_process and not self._is_progress_declared(pair):
+            run.done_offset = in_hand_from
 
     # Events from the consumer.
 
-    def begin(self, pair: TopicPartition, offset: int, committed: int | None) -> None:
+    def start_partition(self, pair: TopicPartition, offset: int, committed: int | None) -> None:
         """Start tracking a partition at an offset, given its committed offset.
 
         If the application is still processing records of it, the new start takes effect when the
         application asks for more.
         """
-        run = self._runs.get(pair)
-        if run is not None and pair in self._in_hand:
+        run = self._by_partition.get(pair)
+        if run is not None and pair in self._in_process:
             self._moved[pair] = None
             return
         if run is not None:
             committed = run.committed
-        self._runs[pair] = _Run(offset, offset if committed == offset else NOWHERE)
+        self._by_partition[pair] = _ProgressSinceSeek(
+            offset, offset if committed == offset else NO_OFFSET
+        )
 
-    def moved(self, pair: TopicPartition) -> None:
+    def on_seek(self, pair: TopicPartition) -> None:
         """Note a seek. It takes effect for commits when the application next asks for records."""
-        if pair in self._runs:
-            self._in_hand[pair] = self._moved[pair] = None
-        self._taken_before.pop(pair, None)
+        if pair in self._by_partition:
+            self._in_process[pair] = self._moved[pair] = None
+        self._read_before_loss.pop(pair, None)
 
-    def drop(self, pair: TopicPartition) -> None:
+    def drop_partition(self, pair: TopicPartition) -> None:
         """Stop tracking a partition. Call this while its position is still known."""
-        if self.is_in_hand(pair):
-            self._lost_in_hand[pair] = None
-        if self.is_read_ahead(pair):
+        if self.has_records_in_process(pair):
+            self._lost_in_process[pair] = None
+        if self.has_uncommitted_reads(pair):
             self.dropped_uncommitted = pair
-        for kept in (self._runs, self._in_hand, self._moved, self._uncovered):
+        for kept in (self._by_partition, self._in_process, self._moved, self._not_in_transaction):
             kept.pop(pair, None)
-        if pair in self._taken:
-            del self._taken[pair]
-            if len(self._taken_before) >= TAKEN_BEFORE_MAX:
-                del self._taken_before[next(iter(self._taken_before))]
-            self._taken_before[pair] = None
+        if pair in self._read_partitions:
+            del self._read_partitions[pair]
+            if len(self._read_before_loss) >= READ_BEFORE_LOSS_MAX:
+                del self._read_before_loss[next(iter(self._read_before_loss))]
+            self._read_before_loss[pair] = None
 
-    def asked(self) -> None:
+    def on_read_requested(self) -> None:
         """Mark the records returned so far as done, because the application asks for more."""
-        self._asks += 1
-        self._asking = asyncio.current_task()
-        self._lost_in_hand.clear()
-        if self._in_hand:
-            self._take_as_done(self._in_hand)
+        self._read_count += 1
+        self._reading_task = asyncio.current_task()
+        self._lost_in_process.clear()
+        if self._in_process:
+            self._mark_done(self._in_process)
             self.advanced.set()
 
-    def finish(self) -> None:
+    def mark_done_on_close(self) -> None:
         """Mark the records returned so far as done, because the application is closing the consumer.
 
         Records are left out if another running task took them, or if the application has declared its
         progress with a commit.
         """
-        asking = self._asking
+        asking = self._reading_task
         if asking is None or asking.done() or asking is asyncio.current_task():
-            self._take_as_done([pair for pair in self._in_hand if not self._was_stated(pair)])
+            self._mark_done(
+                [pair for pair in self._in_process if not self._is_progress_declared(pair)]
+            )
 
-    def _take_as_done(self, pairs: Iterable[TopicPartition]) -> None:
+    def _mark_done(self, pairs: Iterable[TopicPartition]) -> None:
         for pair in pairs:
-            position, run = self._source.position_of(pair), self._runs.get(pair)
+            position = self._source.position_of(pair)
+            run = self._by_partition.get(pair)
             if position is None or run is None:
                 continue
             if pair in self._moved:
-                self._runs[pair] = _Run(position)
+                self._by_partition[pair] = _ProgressSinceSeek(position)
             else:
-                run.done, run.turns = position, run.turns + 1
-        self._in_hand.clear()
+                run.done_offset = position
+                run.finish_count = run.finish_count + 1
+        self._in_process.clear()
         self._moved.clear()
 
-    def waits(self, more: int) -> None:
+    def add_waiting_readers(self, more: int) -> None:
         """Add `more`, which may be negative, to the number of callers that wait for records."""
-        self._waiting += more
+        self._waiting_readers += more
 
     def handled_count(self) -> int:
         """Return the counter with which heartbeats show that the application is alive.
 
         It has grown since the last call if the application has read records or is waiting for some.
         """
-        seen = (self._asks, self._source.left_to_iterate)
-        if seen != self._seen or self._waiting:
-            self._seen = seen
-            self._handled += 1
-        return self._handled
+        seen = (self._read_count, self._source.left_to_iterate)
+        if seen != self._last_activity or self._waiting_readers:
+            self._last_activity = seen
+            self._activity_count += 1
+        return self._activity_count
 
     # Queries.
 
-    def is_in_hand(self, pair: TopicPartition) -> bool:
+    def has_records_in_process(self, pair: TopicPartition) -> bool:
         """Return whether the application may be working on records of this partition."""
-        return pair in self._in_hand and self.done(pair) != self.handed(pair)
+        return pair in self._in_process and self.done_offset(pair) != self.returned_offset(pair)
 
-    def is_read_ahead(self, pair: TopicPartition) -> bool:
+    def has_uncommitted_reads(self, pair: TopicPartition) -> bool:
         """Return whether records were taken from the partition, and its position is not committed."""
-        run = self._runs.get(pair)
-        return run is not None and pair in self._uncovered and self.handed(pair) != run.committed
+        run = self._by_partition.get(pair)
+        return (
+            run is not None
+            and pair in self._not_in_transaction
+            and self.returned_offset(pair) != run.committed
+        )
 
     def unfinished(self) -> dict[TopicPartition, range]:
         """Return the offsets of the records that the application is still processing.
@@ -210,67 +220,70 @@ class Progress:
         """
         found = {
             pair: range(done, handed)
-            for pair in self._in_hand
+            for pair in self._in_process
             if pair not in self._moved
-            and (done := self.done(pair)) is not None
-            and (handed := self.handed(pair)) is not None
+            and (done := self.done_offset(pair)) is not None
+            and (handed := self.returned_offset(pair)) is not None
             and done < handed
         }
-        return found if len(found) == 1 and not self._lost_in_hand else {}
+        return found if len(found) == 1 and not self._lost_in_process else {}
 
     @property
-    def lost_in_hand(self) -> list[TopicPartition]:
+    def lost_in_process(self) -> list[TopicPartition]:
         """The partitions that were lost with unfinished records since the application's last read."""
-        return list(self._lost_in_hand)
+        return list(self._lost_in_process)
 
-    def was_taken_before(self, pair: TopicPartition) -> bool:
+    def was_read_before_loss(self, pair: TopicPartition) -> bool:
         """Return whether records were taken before the partition was lost, and none since.
 
         Any offset that the application has for it is then from the earlier grant.
         """
-        return pair in self._taken_before
+        return pair in self._read_before_loss
 
-    def done(self, pair: TopicPartition) -> int | None:
+    def done_offset(self, pair: TopicPartition) -> int | None:
         """Return the offset after the last record that the application has finished."""
-        run = self._runs.get(pair)
+        run = self._by_partition.get(pair)
         if run is None:
             return None
-        if pair not in self._in_hand or self._was_stated(pair):
-            return run.done
-        in_hand_from = self._source.iterated_at(pair)
-        return run.done if in_hand_from is None else in_hand_from
+        if pair not in self._in_process or self._is_progress_declared(pair):
+            return run.done_offset
+        in_hand_from = self._source.last_iterated_offset(pair)
+        return run.done_offset if in_hand_from is None else in_hand_from
 
-    def handed(self, pair: TopicPartition) -> int | None:
+    def returned_offset(self, pair: TopicPartition) -> int | None:
         """Return the offset after the last record that was returned to the application."""
-        run = self._runs.get(pair)
+        run = self._by_partition.get(pair)
         if run is None:
             return None
-        return self._source.position_of(pair) if pair in self._in_hand else run.done
+        return self._source.position_of(pair) if pair in self._in_process else run.done_offset
 
-    def _was_stated(self, pair: TopicPartition) -> bool:
+    def _is_progress_declared(self, pair: TopicPartition) -> bool:
         """Return whether the application committed its progress and has read nothing since."""
-        run = self._runs.get(pair)
-        if run is None or run.stated_at is None or pair in self._moved:
+        run = self._by_partition.get(pair)
+        if run is None or run.declared_position is None or pair in self._moved:
             return False
-        return run.stated_at == self._source.position_of(pair)
+        return run.declared_position == self._source.position_of(pair)
 
     # Commits.
 
-    def committed_elsewhere(self, pair: TopicPartition, offset: int) -> Callable[[], None]:
+    def transaction_commit_callback(self, pair: TopicPartition, offset: int) -> Callable[[], None]:
         """Return a function to call once a transaction has committed this offset."""
-        run, ask = self._runs.get(pair), self._uncovered.get(pair)
-        covers = offset == self.handed(pair) and self._source.iterated_at(pair) is None
+        run = self._by_partition.get(pair)
+        ask = self._not_in_transaction.get(pair)
+        covers = (
+            offset == self.returned_offset(pair) and self._source.last_iterated_offset(pair) is None
+        )
 
         def note() -> None:
             if run is not None:
                 run.committed = offset
             # The position may still pass aborted records, which does not make it read ahead.
-            if covers and self._uncovered.get(pair) == ask:
-                self._uncovered.pop(pair, None)
+            if covers and self._not_in_transaction.get(pair) == ask:
+                self._not_in_transaction.pop(pair, None)
 
         return note
 
-    def uncommitted(
+    def uncommitted_offsets(
         self, pairs: Iterable[TopicPartition], *, handed: bool
     ) -> dict[TopicPartition, int]:
         """Return the offsets that are not confirmed as committed.
@@ -280,54 +293,62 @@ class Progress:
         """
         found: dict[TopicPartition, int] = {}
         for pair in pairs:
-            offset = self.handed(pair) if handed else self.done(pair)
+            offset = self.returned_offset(pair) if handed else self.done_offset(pair)
             if offset is None:
                 continue
-            run = self._runs[pair]
+            run = self._by_partition[pair]
             if handed:
-                is_news = offset != run.committed or run.on_the_way > 0
+                is_news = offset != run.committed or run.commits_in_flight > 0
             else:
-                is_news = offset > run.committed and offset >= run.floor
+                is_news = offset > run.committed and offset >= run.pending_offset_max
             if is_news:
                 found[pair] = offset
         return found
 
-    def unsent(self, pairs: Iterable[TopicPartition]) -> dict[TopicPartition, int]:
+    def unsent_offsets(self, pairs: Iterable[TopicPartition]) -> dict[TopicPartition, int]:
         """Return the done offsets that are neither committed nor in a pending commit."""
-        found = self.uncommitted(pairs, handed=False)
-        return {pair: at for pair, at in found.items() if at > self._runs[pair].floor}
+        found = self.uncommitted_offsets(pairs, handed=False)
+        return {
+            pair: at
+            for pair, at in found.items()
+            if at > self._by_partition[pair].pending_offset_max
+        }
 
-    def sent(self, pair: TopicPartition, offset: int, *, by_application: bool) -> Sent | None:
-        """Note a pending commit of this offset. The caller must report its outcome to `ended`."""
-        run = self._runs.get(pair)
+    def on_commit_sent(
+        self, pair: TopicPartition, offset: int, *, by_application: bool
+    ) -> SentOffset | None:
+        """Note a pending commit of this offset. The caller must report its outcome to `on_commit_ended`."""
+        run = self._by_partition.get(pair)
         if run is None:
             return None
-        run.on_the_way += 1
-        run.floor = max(run.floor, offset, self.done(pair) or 0)
-        return Sent(run, offset, run.turns, self.handed(pair), by_application)
+        run.commits_in_flight += 1
+        run.pending_offset_max = max(run.pending_offset_max, offset, self.done_offset(pair) or 0)
+        return SentOffset(run, offset, run.finish_count, self.returned_offset(pair), by_application)
 
-    def ended(
-        self, pair: TopicPartition, sent: Sent | None, *, stored: bool, maybe: bool = False
+    def on_commit_ended(
+        self, pair: TopicPartition, sent: SentOffset | None, *, stored: bool, maybe: bool = False
     ) -> None:
         """Note the outcome of a commit. `maybe` means that the outcome is unknown."""
         if sent is None:
             return
-        run, handed = sent.run, sent.handed
-        run.on_the_way -= 1
-        if not run.on_the_way:
-            run.floor = NOWHERE
+        run = sent.run
+        handed = sent.returned_offset
+        run.commits_in_flight -= 1
+        if not run.commits_in_flight:
+            run.pending_offset_max = NO_OFFSET
         if maybe and handed is not None:
             # The commit may have been stored. Block automatic commits below it, but allow one that
             # covers the records returned so far.
-            run.floor = max(run.floor, min(sent.offset, handed) - 1)
+            run.pending_offset_max = max(run.pending_offset_max, min(sent.offset, handed) - 1)
         if not stored:
             return
         run.committed = sent.offset
-        if not sent.by_application or handed is None or self._runs.get(pair) is not run:
+        if not sent.by_application or handed is None or self._by_partition.get(pair) is not run:
             return
-        if (run.turns, self.handed(pair)) != (sent.turns, handed):
+        if (run.finish_count, self.returned_offset(pair)) != (sent.finish_count, handed):
             return  # The application has read on meanwhile.
-        run.done, run.stated_at = min(sent.offset, handed), handed
+        run.done_offset = min(sent.offset, handed)
+        run.declared_position = handed
         self._moved.pop(pair, None)
-        if pair in self._in_hand:
+        if pair in self._in_process:
             self.advanced.set()

@@ -19,22 +19,27 @@ import inspect
 from collections.abc import Awaitable, Iterable, Sequence
 from typing import Any, Final, Protocol
 
-from streamlog.client.callbacks import own_error
-from streamlog.client.consume.placement import Placement
+from streamlog.client.callbacks import as_application_error
+from streamlog.client.consume.placement import StartOffsetResolver
 from streamlog.client.consume.record_source import RecordSource
 from streamlog.client.errors import ClientError, PositionUnknown, WrongUse
-from streamlog.client.groups.commits import Commits
-from streamlog.client.groups.committing import Committing
-from streamlog.client.groups.member import Change, Hold, Member, PartitionId
+from streamlog.client.groups.commits import OffsetCommitQueue
+from streamlog.client.groups.committing import ConsumerCommitter
+from streamlog.client.groups.member import (
+    AssignmentChange,
+    LocalMemberState,
+    OwnedPartition,
+    PartitionId,
+)
 from streamlog.client.groups.options import GroupOptions, OnPartitions
-from streamlog.client.groups.progress import Progress
+from streamlog.client.groups.progress import ConsumerProgress
 from streamlog.client.records import TopicPartition
-from streamlog.client.transport import Clock
+from streamlog.client.transport import ClientClock
 
-IN_HAND_MARGINS: Final = 3.0
+IN_PROCESS_MARGINS: Final = 3.0
 """How many safety margins before the rebalance timeout the wait for unfinished records ends.
 
-See `Member.revocation_ends_ms`.
+See `LocalMemberState.revocation_deadline_ms`.
 """
 CALLBACK_MARGINS: Final = 2.0
 """How many safety margins before the rebalance timeout the `on_revoked` callback must end."""
@@ -42,7 +47,7 @@ COMMIT_MARGINS: Final = 1.0
 """How many safety margins before the rebalance timeout a revocation's last commit must end."""
 
 
-class Listener(Protocol):
+class RebalanceListener(Protocol):
     """A part of the client, such as `Worker`, that is notified of revoked and lost partitions.
 
     It processes records between the reading calls. While there is a listener, a revocation does not
@@ -64,81 +69,86 @@ class Rebalancer:
     def __init__(
         self,
         options: GroupOptions,
-        member: Member,
-        placement: Placement,
+        member: LocalMemberState,
+        placement: StartOffsetResolver,
         source: RecordSource,
-        progress: Progress,
-        commits: Commits,
-        committing: Committing,
-        clock: Clock,
+        progress: ConsumerProgress,
+        commits: OffsetCommitQueue,
+        committing: ConsumerCommitter,
+        clock: ClientClock,
     ) -> None:
-        self._options, self._member = options, member
-        self._placement, self._source, self._progress = placement, source, progress
-        self._commits, self._committing, self._clock = commits, committing, clock
-        self._lost: list[TopicPartition] = []
-        self._new: dict[PartitionId, Hold] = {}
+        self._options = options
+        self._member = member
+        self._placement = placement
+        self._source = source
+        self._progress = progress
+        self._commits = commits
+        self._committer = committing
+        self._clock = clock
+        self._lost_to_announce: list[TopicPartition] = []
+        self._assigned_to_announce: dict[PartitionId, OwnedPartition] = {}
         self._wake = progress.advanced  # Revocations also wait for this event.
-        self._one_at_a_time = asyncio.Lock()
+        self._step_lock = asyncio.Lock()
         self._task: asyncio.Task[Any] | None = None
         self._closing = False
-        self.listener: Listener | None = None
+        self.listener: RebalanceListener | None = None
         self.failure: ClientError | None = None
         """The error that keeps the consumer out of its consumer group. Every read raises it."""
-        self.raised: list[BaseException] = []
+        self.callback_errors: list[BaseException] = []
         """The exceptions of callbacks, which the next reads raise."""
-        self.unreached: ClientError | None = None
+        self.unreachable_error: ClientError | None = None
         """The error of an unreachable coordinator, which the next read raises."""
 
-    def changed(self, change: Change) -> None:
+    def changed(self, change: AssignmentChange) -> None:
         """Apply a change of the member's assignment."""
         for hold in change.lost:
-            self._drop(hold)
-        self._lose(change.lost)
+            self._drop_partition(hold)
+        self._report_lost(change.lost)
         for hold in change.revoking:
-            self._stop(hold)
+            self._stop_reading(hold)
         for hold in change.assigned:
-            self._new[hold.partition] = hold
+            self._assigned_to_announce[hold.partition] = hold
         self._wake.set()
         self._placement.fetcher.wake()
 
-    def refused(self, error: ClientError) -> None:
+    def on_member_refused(self, error: ClientError) -> None:
         """Report that the coordinator has finally refused the member."""
         self.failure = error
-        self._interrupt()
+        self._interrupt_reader()
 
     def unreachable(self, error: ClientError) -> None:
         """Report that no coordinator has been reached for a long time. The search continues."""
-        self.unreached = error
-        self._interrupt()
+        self.unreachable_error = error
+        self._interrupt_reader()
 
     def _report_error(self, error: BaseException) -> None:
         """Queue a callback's exception for the next read."""
-        self.raised.append(error)
-        self._interrupt()
+        self.callback_errors.append(error)
+        self._interrupt_reader()
 
-    def _interrupt(self) -> None:
+    def _interrupt_reader(self) -> None:
         """End the current iteration or wait, so that the reader sees the new error."""
-        self._source.settle()
+        self._source.end_iteration()
         self._placement.fetcher.wake()
 
-    def _lose(self, holds: Sequence[Hold]) -> None:
+    def _report_lost(self, holds: Sequence[OwnedPartition]) -> None:
         """Notify the listener of lost partitions at once, and queue the application's callback.
 
         A slow callback must not let the listener start work on a lost partition.
         """
-        self._lost += [hold.pair for hold in holds if hold.announced]
+        self._lost_to_announce += [hold.topic_partition for hold in holds if hold.is_announced]
         if self.listener is not None and holds:
-            self.listener.lost(_pairs(holds))
+            self.listener.lost(_topic_partitions(holds))
 
     async def run(self) -> None:
         """Process changes until the consumer closes."""
         self._task = asyncio.current_task()
         while not self._closing:
             self._wake.clear()
-            async with self._one_at_a_time:
-                moved = not self._closing and await self._step()
+            async with self._step_lock:
+                moved = not self._closing and await self._run_next_step()
             if not moved and not self._closing:
-                await self._something()
+                await self._wait_for_work()
 
     async def close(self) -> None:
         """Give up all partitions, and notify the listener and the application."""
@@ -146,38 +156,38 @@ class Rebalancer:
             raise WrongUse("a consumer cannot be closed from one of its own callbacks")
         self._closing = True
         self._wake.set()
-        async with self._one_at_a_time:
+        async with self._step_lock:
             await self._notify_lost()
-            holds = [hold for hold in self._member.holds.values() if hold.announced]
+            holds = [hold for hold in self._member.owned_by_id.values() if hold.is_announced]
             now_ms = self._clock.monotonic_ms()
             for hold in holds:
-                self._stop(hold)
+                self._stop_reading(hold)
             if self._member.is_fenced(now_ms):
-                self._lose(holds)
+                self._report_lost(holds)
                 await self._notify_lost()
             elif holds:
-                await self._notify_revoked(_pairs(holds), None)
+                await self._notify_revoked(_topic_partitions(holds), None)
 
     # The steps, which run one at a time.
 
-    async def _step(self) -> bool:
+    async def _run_next_step(self) -> bool:
         """Do the next pending step, and return False if there is none."""
-        if self._lost:
+        if self._lost_to_announce:
             await self._notify_lost()
             return True
-        if self._new:
-            await self._begin()
+        if self._assigned_to_announce:
+            await self._start_assigned_partitions()
             return True
-        ready = self._ready_to_go()
+        ready = self._ready_to_revoke()
         if ready:
             await self._revoke(ready)
         return bool(ready)
 
-    async def _something(self) -> None:
+    async def _wait_for_work(self) -> None:
         """Wait until a step may be pending."""
-        waiting = [hold for hold in self._member.holds.values() if hold.revoking]
+        waiting = [hold for hold in self._member.owned_by_id.values() if hold.is_revoking]
         until_ms = min(
-            (self._member.revocation_ends_ms(hold, IN_HAND_MARGINS) for hold in waiting),
+            (self._member.revocation_deadline_ms(hold, IN_PROCESS_MARGINS) for hold in waiting),
             default=None,
         )
         now_ms = self._clock.monotonic_ms()
@@ -189,78 +199,87 @@ class Rebalancer:
             pass
 
     async def _notify_lost(self) -> None:
-        lost, self._lost = self._lost, []
-        await self._call(self._options.on_lost, lost)
+        lost = self._lost_to_announce
+        self._lost_to_announce = []
+        await self._run_callback(self._options.on_lost, lost)
 
     async def _notify_revoked(
         self, pairs: Sequence[TopicPartition], until_ms: float | None
     ) -> None:
         if self.listener is not None:
-            await self._call(self.listener.revoked, pairs, until_ms)
-        await self._call(self._options.on_revoked, pairs, until_ms)
+            await self._run_callback(self.listener.revoked, pairs, until_ms)
+        await self._run_callback(self._options.on_revoked, pairs, until_ms)
 
-    async def _begin(self) -> None:
+    async def _start_assigned_partitions(self) -> None:
         """Announce new partitions before they are read, so that the callback can seek."""
-        new, self._new = self._new, {}
-        holds = [hold for hold in new.values() if self._member.has(hold) and not hold.revoking]
+        new = self._assigned_to_announce
+        self._assigned_to_announce = {}
+        holds = [hold for hold in new.values() if self._member.has(hold) and not hold.is_revoking]
         for hold in holds:
-            hold.announced = True
-            self._placement.expect(hold.pair, "earliest" if hold.from_start else hold.committed)
-        await self._call(self._options.on_assigned, _pairs(holds))
+            hold.is_announced = True
+            self._placement.add_held(
+                hold.topic_partition, "earliest" if hold.from_start else hold.committed
+            )
+        await self._run_callback(self._options.on_assigned, _topic_partitions(holds))
         for hold in holds:
-            if self._member.has(hold) and not hold.revoking:
+            if self._member.has(hold) and not hold.is_revoking:
                 try:
-                    self._placement.release(hold.pair)
+                    self._placement.release(hold.topic_partition)
                 except PositionUnknown as error:
                     self._report_error(error)
 
-    def _ready_to_go(self) -> list[Hold]:
+    def _ready_to_revoke(self) -> list[OwnedPartition]:
         """Return the revoked partitions that have no unfinished records, or whose deadline has come."""
         now_ms = self._clock.monotonic_ms()
         return [
             hold
-            for hold in self._member.holds.values()
-            if hold.revoking
+            for hold in self._member.owned_by_id.values()
+            if hold.is_revoking
             and not (
                 self.listener is None
-                and self._progress.is_in_hand(hold.pair)
-                and now_ms < self._member.revocation_ends_ms(hold, IN_HAND_MARGINS)
+                and self._progress.has_records_in_process(hold.topic_partition)
+                and now_ms < self._member.revocation_deadline_ms(hold, IN_PROCESS_MARGINS)
             )
         ]
 
-    async def _revoke(self, holds: Sequence[Hold]) -> None:
-        announced = [hold for hold in holds if hold.announced]
+    async def _revoke(self, holds: Sequence[OwnedPartition]) -> None:
+        announced = [hold for hold in holds if hold.is_announced]
         if announced:
-            await self._notify_revoked(_pairs(announced), self._until(announced, CALLBACK_MARGINS))
+            await self._notify_revoked(
+                _topic_partitions(announced),
+                self._earliest_deadline_ms(announced, CALLBACK_MARGINS),
+            )
             left = [hold for hold in announced if self._member.has(hold)]
-            await self._committing.finish(_pairs(left), self._until(announced, COMMIT_MARGINS))
+            await self._committer.flush_commits(
+                _topic_partitions(left), self._earliest_deadline_ms(announced, COMMIT_MARGINS)
+            )
         for hold in holds:
             if self._member.has(hold):
-                self._drop(hold)
-        self._member.released.update(dict.fromkeys(self._member.give_up(holds)))
-        self._commits.due.set()
+                self._drop_partition(hold)
+        self._member.unacknowledged_releases.update(dict.fromkeys(self._member.give_up(holds)))
+        self._commits.send_needed.set()
 
-    def _until(self, holds: Iterable[Hold], margins: float) -> float:
-        return min(self._member.revocation_ends_ms(hold, margins) for hold in holds)
+    def _earliest_deadline_ms(self, holds: Iterable[OwnedPartition], margins: float) -> float:
+        return min(self._member.revocation_deadline_ms(hold, margins) for hold in holds)
 
     # Positions.
 
-    def _stop(self, hold: Hold) -> None:
+    def _stop_reading(self, hold: OwnedPartition) -> None:
         """Stop returning records of a partition, but keep its progress."""
-        self._source.settle()
-        self._placement.hold(hold.pair)
+        self._source.end_iteration()
+        self._placement.hold(hold.topic_partition)
 
-    def _drop(self, hold: Hold) -> None:
-        self._new.pop(hold.partition, None)
-        if not hold.announced:
+    def _drop_partition(self, hold: OwnedPartition) -> None:
+        self._assigned_to_announce.pop(hold.partition, None)
+        if not hold.is_announced:
             return
-        self._source.settle()
-        self._source.forget(hold.pair)
-        self._placement.remove(hold.pair)
+        self._source.end_iteration()
+        self._source.drop_leftovers(hold.topic_partition)
+        self._placement.remove(hold.topic_partition)
 
     # Callbacks.
 
-    async def _call(
+    async def _run_callback(
         self,
         callback: OnPartitions | None,
         pairs: Sequence[TopicPartition],
@@ -268,20 +287,20 @@ class Rebalancer:
     ) -> None:
         if callback is None or not pairs:
             return
-        self._committing.in_callback = True
+        self._committer.in_callback = True
         try:
             result = callback(list(pairs))
             if inspect.isawaitable(result):
-                await self._in_time(result, until_ms)
+                await self._await_with_deadline(result, until_ms)
         except BaseException as raised:
-            error = own_error(raised)
+            error = as_application_error(raised)
             if error is None:
                 raise
             self._report_error(error)
         finally:
-            self._committing.in_callback = False
+            self._committer.in_callback = False
 
-    async def _in_time(self, work: Awaitable[None], until_ms: float | None) -> None:
+    async def _await_with_deadline(self, work: Awaitable[None], until_ms: float | None) -> None:
         if until_ms is None:
             await work
             return
@@ -296,5 +315,5 @@ class Rebalancer:
             ) from None
 
 
-def _pairs(holds: Iterable[Hold]) -> list[TopicPartition]:
-    return [hold.pair for hold in holds]
+def _topic_partitions(holds: Iterable[OwnedPartition]) -> list[TopicPartition]:
+    return [hold.topic_partition for hold in holds]

@@ -29,16 +29,16 @@ from streamlog.client.arguments import (
     as_ms,
     check_functions,
     check_range,
+    checked_int,
     topic_name,
-    whole_number,
 )
-from streamlog.client.callbacks import own_error
+from streamlog.client.callbacks import as_application_error
 from streamlog.client.errors import ClientClosed, ClientError, WrongUse
-from streamlog.client.groups.member import Lease
-from streamlog.client.groups.rebalance import Listener
-from streamlog.client.groups.worker_dead_letters import DeadLetters
+from streamlog.client.groups.member import SessionLease
+from streamlog.client.groups.rebalance import RebalanceListener
+from streamlog.client.groups.worker_dead_letters import WorkerDeadLetterWriter
 from streamlog.client.groups.worker_lanes import KeyLanes
-from streamlog.client.groups.worker_progress import PartitionProgress, Taken
+from streamlog.client.groups.worker_progress import PartitionProgress, TrackedRecord
 from streamlog.client.log import LOG
 from streamlog.client.produce.producer import Producer
 from streamlog.client.records import ConsumerRecord, TopicPartition
@@ -52,29 +52,29 @@ COMMIT_MS_MAX: Final = 60_000
 RETRY_MS_FIRST: Final = 50
 RETRY_MS_MAX: Final = 5_000
 """The longest pause before a retry. The pause starts at RETRY_MS_FIRST and doubles."""
-WAIT_MS: Final = 60_000.0
+POLL_TIMEOUT_MS: Final = 60_000.0
 """The timeout of one wait for records. The worker then simply waits again."""
-FENCED_LOOK_MS: Final = 20.0
+FENCED_POLL_MS: Final = 20.0
 """The interval at which a worker checks whether its session has been confirmed again."""
-CANCEL_S: Final = 3.0
+FINAL_COMMIT_TIMEOUT_S: Final = 3.0
 """How long a cancelled run waits for its last commit."""
 ATTEMPTS_MAX: Final = 1_000
 DEAD_LETTER_ATTEMPTS: Final = 5
 """The default number of attempts before a record becomes a dead letter."""
-ROOM_SHARE: Final = 4
+REFILL_DIVISOR: Final = 4
 """The worker reads more when 1/ROOM_SHARE of `max_in_flight` is free. Cutting a batch into small
 pieces costs more than waiting for a few records to finish.
 """
 
 Handler = Callable[[ConsumerRecord], Awaitable[object] | None]
-Verdict = Literal["retry", "skip", "dead_letter", "stop"]
-VERDICTS: Final = get_args(Verdict)
-OnError = Callable[[ConsumerRecord, Exception], Verdict | Awaitable[Verdict]]
-Key = Callable[[ConsumerRecord], Hashable | None]
+ErrorAction = Literal["retry", "skip", "dead_letter", "stop"]
+ERROR_ACTIONS: Final = get_args(ErrorAction)
+OnError = Callable[[ConsumerRecord, Exception], ErrorAction | Awaitable[ErrorAction]]
+KeyFunction = Callable[[ConsumerRecord], Hashable | None]
 
 
 @runtime_checkable
-class Source(Protocol):
+class WorkerConsumer(Protocol):
     """The methods of a group consumer that a worker uses."""
 
     async def getmany(
@@ -95,7 +95,7 @@ class Source(Protocol):
 
     async def seek(self, partition: tuple[str, int], offset: int) -> None: ...
 
-    def listen(self, listener: Listener | None) -> None: ...
+    def listen(self, listener: RebalanceListener | None) -> None: ...
 
     def hand_out_as_stored(self, as_stored: bool) -> None: ...
 
@@ -104,11 +104,11 @@ class Source(Protocol):
     def new_producer(self, **options: Any) -> Producer: ...
 
     @property
-    def lease(self) -> Lease | None: ...
+    def lease(self) -> SessionLease | None: ...
 
 
 @dataclass(slots=True, eq=False)
-class _Share:
+class _PartitionState:
     """The worker's state for one partition, for as long as the member owns it."""
 
     pair: TopicPartition
@@ -126,9 +126,9 @@ class _Share:
 class _Job:
     """One record that waits for the handler or is being handled."""
 
-    share: _Share
+    partition: _PartitionState
     record: ConsumerRecord
-    taken: Taken
+    tracked: TrackedRecord
     stored: ConsumerRecord | None = None
     """The record before deserialization. It is kept only if there is a dead-letter topic."""
     failure: Exception | None = None
@@ -186,11 +186,11 @@ class Worker:
 
     def __init__(
         self,
-        consumer: Source,
+        consumer: WorkerConsumer,
         handler: Handler,
         *,
         concurrency: int = 64,
-        key: Key | None = None,
+        key: KeyFunction | None = None,
         max_in_flight: int = 1_000,
         on_error: Literal["stop"] | OnError = "stop",
         commit_ms: Milliseconds = 1_000,
@@ -198,16 +198,16 @@ class Worker:
         dead_letter_topic: str | None = None,
         producer: Producer | None = None,
     ) -> None:
-        concurrency = whole_number("concurrency", concurrency, 1, CONCURRENCY_MAX)
-        max_in_flight = whole_number("max_in_flight", max_in_flight, 1, IN_FLIGHT_MAX)
+        concurrency = checked_int("concurrency", concurrency, 1, CONCURRENCY_MAX)
+        max_in_flight = checked_int("max_in_flight", max_in_flight, 1, IN_FLIGHT_MAX)
         commit_ms = as_ms(commit_ms)
         check_range("commit_ms", commit_ms, COMMIT_MS_MIN, COMMIT_MS_MAX)
         check_functions(key=key)
         if max_attempts is not None:
-            max_attempts = whole_number("max_attempts", max_attempts, 1, ATTEMPTS_MAX)
+            max_attempts = checked_int("max_attempts", max_attempts, 1, ATTEMPTS_MAX)
         if producer is not None and dead_letter_topic is None:
             raise ValueError("producer is for dead letters; name a dead_letter_topic, too")
-        if not isinstance(consumer, Source):
+        if not isinstance(consumer, WorkerConsumer):
             raise TypeError(f"consumer is {consumer!r}; give a streamlog.client.Consumer")
         if not isinstance(producer, Producer | None):
             raise TypeError(f"producer is {producer!r}; give a streamlog.client.Producer")
@@ -215,26 +215,28 @@ class Worker:
             raise TypeError(f"handler is {handler!r}; give a function")
         if on_error != "stop" and not callable(on_error):
             raise ValueError(f'on_error is {on_error!r}; allowed are "stop" and a function')
-        self._consumer, self._handler = consumer, handler
+        self._consumer = consumer
+        self._handler = handler
         if getattr(consumer, "_tracing", None) is not None:
             self._handler = partial(_handle_traced, consumer, handler)
-        self._concurrency, self._max_in_flight = concurrency, max_in_flight
+        self._concurrency = concurrency
+        self._max_in_flight = max_in_flight
         self._key_of = key
         self._on_error = None if on_error == "stop" else on_error
         self._commit_ms = commit_ms
-        self._dead_letters: DeadLetters | None = None
+        self._dead_letters: WorkerDeadLetterWriter | None = None
         if dead_letter_topic is not None:
             topic = topic_name(dead_letter_topic)
-            self._dead_letters = DeadLetters(topic, producer, consumer.new_producer)
+            self._dead_letters = WorkerDeadLetterWriter(topic, producer, consumer.new_producer)
             max_attempts = max_attempts or DEAD_LETTER_ATTEMPTS
         self._max_attempts = max_attempts
         self._lanes: KeyLanes[_Job] = KeyLanes()
-        self._shares: dict[TopicPartition, _Share] = {}
-        self._moved: dict[TopicPartition, _Share] = {}
+        self._partitions: dict[TopicPartition, _PartitionState] = {}
+        self._advanced_partitions: dict[TopicPartition, _PartitionState] = {}
         """The partitions whose new offset has not been sent in a commit yet."""
-        self._open = 0
+        self._unfinished_count = 0
         """The number of records that are waiting or being handled."""
-        self._active = 0
+        self._active_task_count = 0
         """The number of tasks that are handling records."""
         self._tasks = Tasks(self._fail)
         self._changed = asyncio.Event()
@@ -244,7 +246,7 @@ class Worker:
     @property
     def in_flight(self) -> int:
         """The number of records that have been read but are not finished."""
-        return self._open
+        return self._unfinished_count
 
     async def run(self) -> None:
         """Handle records until `stop` is called, the consumer is closed, or a record fails finally.
@@ -279,20 +281,20 @@ class Worker:
     async def _run(self) -> None:
         self._consumer.listen(self)
         reading = Tasks(self._fail)
-        reading.start(self._read())
+        reading.start(self._read_loop())
         reading.start(self._commit_regularly())
         try:
-            await self._until(lambda: self._ending)
+            await self._wait_until(lambda: self._ending)
             await reading.close()
-            await self._until(lambda: self._active == 0)
-            await self._finish()
+            await self._wait_until(lambda: self._active_task_count == 0)
+            await self._commit_and_rewind()
         except asyncio.CancelledError:
             self.stop()
             await reading.close()
             await self._tasks.close()
             with suppress(TimeoutError):
-                async with asyncio.timeout(CANCEL_S):
-                    await self._finish()
+                async with asyncio.timeout(FINAL_COMMIT_TIMEOUT_S):
+                    await self._commit_and_rewind()
             raise
         finally:
             self._ending = True
@@ -305,7 +307,7 @@ class Worker:
     def stop(self) -> None:
         """Start no more handlers, and end `run` when the running ones have finished."""
         self._ending = True
-        self._leave(self._shares.values())
+        self._stop_partitions(self._partitions.values())
 
     # Listener.
 
@@ -315,11 +317,11 @@ class Worker:
         Args:
             partitions: The partitions that the member must give up.
         """
-        shares = [self._shares[pair] for pair in partitions if pair in self._shares]
+        shares = [self._partitions[pair] for pair in partitions if pair in self._partitions]
         try:
-            self._leave(shares)
-            await self._until(lambda: not any(share.running for share in shares))
-            offsets = _uncommitted(shares)
+            self._stop_partitions(shares)
+            await self._wait_until(lambda: not any(share.running for share in shares))
+            offsets = _uncommitted_offsets(shares)
             if offsets:
                 await self._consumer.commit(offsets)
         except ClientError as error:
@@ -334,10 +336,10 @@ class Worker:
         Args:
             partitions: The partitions that another member may already own.
         """
-        shares = [self._shares.pop(pair) for pair in partitions if pair in self._shares]
+        shares = [self._partitions.pop(pair) for pair in partitions if pair in self._partitions]
         for share in shares:
-            self._moved.pop(share.pair, None)
-        self._leave(shares)
+            self._advanced_partitions.pop(share.pair, None)
+        self._stop_partitions(shares)
 
     def unfinished(self) -> dict[TopicPartition, range]:
         """Return the records that hold back commits. The consumer reports them in heartbeats.
@@ -346,58 +348,68 @@ class Worker:
             A range with the offset of the oldest unfinished record, for each partition in which a
                 handler has started on that record.
         """
-        firsts = ((pair, share.progress.held) for pair, share in self._shares.items())
+        firsts = ((pair, share.progress.held) for pair, share in self._partitions.items())
         return {pair: range(first, first + 1) for pair, first in firsts if first is not None}
 
-    def _leave(self, shares: Iterable[_Share]) -> None:
+    def _stop_partitions(self, shares: Iterable[_PartitionState]) -> None:
         """Start no more records of these partitions."""
         for share in shares:
             share.leaving.set()
-        self._open -= self._lanes.drop(lambda job: job.share.leaving.is_set())
+        self._unfinished_count -= self._lanes.drop_matching(
+            lambda job: job.partition.leaving.is_set()
+        )
         self._changed.set()
 
     # Reading.
 
-    async def _read(self) -> None:
-        least = max(1, self._max_in_flight // ROOM_SHARE)
+    async def _read_loop(self) -> None:
+        least = max(1, self._max_in_flight // REFILL_DIVISOR)
         try:
             while True:
-                await self._until(lambda: self._max_in_flight - self._open >= least)
-                room = self._max_in_flight - self._open
-                taken = await self._consumer.getmany(max_records=room, timeout_ms=WAIT_MS)
+                await self._wait_until(
+                    lambda: self._max_in_flight - self._unfinished_count >= least
+                )
+                room = self._max_in_flight - self._unfinished_count
+                taken = await self._consumer.getmany(max_records=room, timeout_ms=POLL_TIMEOUT_MS)
                 # Register all records before a `key` function can raise.
-                jobs = [job for pair, records in taken.items() for job in self._take(pair, records)]
-                lane_of = self._lane_of if self._dead_letters is None else self._lane_if_any
-                self._accept([(lane_of(job), job) for job in jobs])
+                jobs = [
+                    job
+                    for pair, records in taken.items()
+                    for job in self._create_jobs(pair, records)
+                ]
+                lane_of = (
+                    self._lane_of if self._dead_letters is None else self._deserialize_and_get_lane
+                )
+                self._enqueue_jobs([(lane_of(job), job) for job in jobs])
         except ClientClosed:
             self.stop()
         except BaseException as raised:
             self._fail_unless_cancelled(raised)
 
-    def _take(self, pair: TopicPartition, records: Sequence[ConsumerRecord]) -> list[_Job]:
-        share = self._shares.get(pair)
+    def _create_jobs(self, pair: TopicPartition, records: Sequence[ConsumerRecord]) -> list[_Job]:
+        share = self._partitions.get(pair)
         if share is None or records[0].offset < share.progress.next_offset:
             # The partition is newly assigned, or its position was moved back.
             if share is not None:
                 self.lost([pair])
-            share = self._shares[pair] = _Share(pair)
-        jobs = [_Job(share, record, share.progress.take(record.offset)) for record in records]
+            share = self._partitions[pair] = _PartitionState(pair)
+        jobs = [_Job(share, record, share.progress.track(record.offset)) for record in records]
         if self._ending or share.leaving.is_set():
             return []  # The next reader starts at these records.
-        if share.progress.window >= self._max_in_flight and not share.is_paused:
+        if share.progress.window_size >= self._max_in_flight and not share.is_paused:
             share.is_paused = True
             self._consumer.pause(pair)
         return jobs
 
-    def _accept(self, jobs: Sequence[tuple[Hashable | None, _Job]]) -> None:
+    def _enqueue_jobs(self, jobs: Sequence[tuple[Hashable | None, _Job]]) -> None:
         for lane, job in jobs:
             self._lanes.add(lane, job)
-        self._open += len(jobs)
-        for _ in range(min(self._concurrency - self._active, self._lanes.ready)):
-            self._active += 1
-            self._tasks.start(self._work())
+        self._unfinished_count += len(jobs)
+        for _ in range(min(self._concurrency - self._active_task_count, self._lanes.ready)):
+            self._active_task_count += 1
+            self._tasks.start(self._handle_ready_records())
 
-    def _lane_if_any(self, job: _Job) -> Hashable | None:
+    def _deserialize_and_get_lane(self, job: _Job) -> Hashable | None:
         """Deserialize a record and return its lane. On failure, mark it as a dead letter."""
         job.stored = job.record
         try:
@@ -425,38 +437,38 @@ class Worker:
 
     # Handling.
 
-    async def _work(self) -> None:
+    async def _handle_ready_records(self) -> None:
         """Handle ready records until none is left."""
         try:
             while (turn := self._lanes.next()) is not None:
                 key, job = turn
-                share = job.share
+                share = job.partition
                 share.running += 1
                 try:
-                    is_done = await self._may_begin(share) and await self._handle(job)
+                    is_done = await self._wait_for_valid_session(share) and await self._handle(job)
                 finally:
                     share.running -= 1
-                    self._open -= 1
+                    self._unfinished_count -= 1
                     self._lanes.release(key)
                     self._changed.set()
                 if is_done:
-                    self._done(share, job.taken)
+                    self._on_record_done(share, job.tracked)
                 # A handler that never awaits must not starve the event loop.
                 await asyncio.sleep(0)
         except BaseException as raised:
             self._fail_unless_cancelled(raised)
         finally:
-            self._active -= 1
+            self._active_task_count -= 1
             self._changed.set()
 
-    async def _may_begin(self, share: _Share) -> bool:
+    async def _wait_for_valid_session(self, share: _PartitionState) -> bool:
         """Wait until the session is confirmed, and return False if the partition is gone first.
 
         After this process was suspended, another member may own the partition.
         """
         now_s = asyncio.get_running_loop().time
         while (lease := self._consumer.lease) is not None and now_s() >= lease.until_s:
-            if await _within(share.leaving, FENCED_LOOK_MS):
+            if await _wait_for_event(share.leaving, FENCED_POLL_MS):
                 return False
         return True
 
@@ -466,9 +478,10 @@ class Worker:
         A record is done when it was handled, skipped, or stored as a dead letter.
         """
         if job.failure is not None:
-            return await self._dead_letter(job, 1, job.failure)
-        job.taken.is_begun = True
-        retry_ms, attempts = RETRY_MS_FIRST, 0
+            return await self._store_dead_letter(job, 1, job.failure)
+        job.tracked.is_begun = True
+        retry_ms = RETRY_MS_FIRST
+        attempts = 0
         while True:
             attempts += 1
             try:
@@ -477,50 +490,52 @@ class Worker:
                     await waits
                 return True
             except BaseException as raised:
-                error = own_error(raised)
+                error = as_application_error(raised)
                 if error is None:
                     raise
-                verdict = await self._verdict(job.record, error, attempts)
-                if verdict == "skip":
+                action = await self._choose_error_action(job.record, error, attempts)
+                if action == "skip":
                     return True
-                if verdict == "dead_letter":
-                    return await self._dead_letter(job, attempts, error)
-                if verdict == "stop":
+                if action == "dead_letter":
+                    return await self._store_dead_letter(job, attempts, error)
+                if action == "stop":
                     record = job.record
                     place = f"{record.topic}/{record.partition} at offset {record.offset}"
                     error.add_note(f"raised by the handler of {place}")
                     self._fail(error)
                     return False
-            if await _within(job.share.leaving, retry_ms):
+            if await _wait_for_event(job.partition.leaving, retry_ms):
                 return False  # Its next owner will try again.
             retry_ms = min(2 * retry_ms, RETRY_MS_MAX)
 
-    async def _verdict(self, record: ConsumerRecord, error: Exception, attempts: int) -> Verdict:
-        verdict: Verdict = "stop" if self._max_attempts is None else "retry"
+    async def _choose_error_action(
+        self, record: ConsumerRecord, error: Exception, attempts: int
+    ) -> ErrorAction:
+        action: ErrorAction = "stop" if self._max_attempts is None else "retry"
         if self._on_error is not None:
             answer = self._on_error(record, error)
-            verdict = await answer if inspect.isawaitable(answer) else answer
-        if verdict not in VERDICTS:
-            raise ValueError(f"on_error returned {verdict!r}; allowed are {VERDICTS}")
-        if verdict == "retry" and self._max_attempts is not None and attempts >= self._max_attempts:
+            action = await answer if inspect.isawaitable(answer) else answer
+        if action not in ERROR_ACTIONS:
+            raise ValueError(f"on_error returned {action!r}; allowed are {ERROR_ACTIONS}")
+        if action == "retry" and self._max_attempts is not None and attempts >= self._max_attempts:
             return "stop" if self._dead_letters is None else "dead_letter"
-        if verdict == "dead_letter" and self._dead_letters is None:
+        if action == "dead_letter" and self._dead_letters is None:
             raise ValueError("on_error returned 'dead_letter'; give the worker a dead_letter_topic")
-        return verdict
+        return action
 
-    async def _dead_letter(self, job: _Job, attempts: int, error: Exception) -> bool:
+    async def _store_dead_letter(self, job: _Job, attempts: int, error: Exception) -> bool:
         """Store the record as a dead letter, and return whether that succeeded."""
         assert self._dead_letters is not None
-        pause = partial(_within, job.share.leaving)
+        pause = partial(_wait_for_event, job.partition.leaving)
         return await self._dead_letters.store(job.stored or job.record, attempts, error, pause)
 
-    def _done(self, share: _Share, taken: Taken) -> None:
-        if share.progress.finish(taken) and self._shares.get(share.pair) is share:
-            self._moved[share.pair] = share
+    def _on_record_done(self, share: _PartitionState, taken: TrackedRecord) -> None:
+        if share.progress.mark_done(taken) and self._partitions.get(share.pair) is share:
+            self._advanced_partitions[share.pair] = share
         if (
             share.is_paused
             and not share.leaving.is_set()
-            and 2 * share.progress.window <= self._max_in_flight
+            and 2 * share.progress.window_size <= self._max_in_flight
         ):
             share.is_paused = False
             self._consumer.resume(share.pair)
@@ -530,21 +545,24 @@ class Worker:
     async def _commit_regularly(self) -> None:
         while True:
             await asyncio.sleep(self._commit_ms / 1_000)
-            moved, self._moved = self._moved, {}
-            offsets = _uncommitted(moved.values())
+            moved = self._advanced_partitions
+            self._advanced_partitions = {}
+            offsets = _uncommitted_offsets(moved.values())
             if not offsets:
                 continue
             try:
-                self._consumer.commit_nowait(offsets, self._on_commit(moved, offsets))
+                self._consumer.commit_nowait(offsets, self._commit_callback(moved, offsets))
             except ClientClosed:
                 self.stop()
                 return
             except ClientError as error:  # Too many commits are pending, so retry with the next.
                 _log_commit_failure(error)
-                self._moved = moved | self._moved
+                self._advanced_partitions = moved | self._advanced_partitions
 
-    def _on_commit(
-        self, shares: Mapping[TopicPartition, _Share], offsets: Mapping[tuple[str, int], int]
+    def _commit_callback(
+        self,
+        shares: Mapping[TopicPartition, _PartitionState],
+        offsets: Mapping[tuple[str, int], int],
     ) -> Callable[[ClientError | None, Any], None]:
         """Return a commit callback that schedules failed offsets again, if they are still owned."""
 
@@ -555,23 +573,23 @@ class Worker:
                 share = shares[TopicPartition(*pair)]
                 if error is None:
                     share.committed = max(share.committed or 0, offset)
-                elif self._shares.get(share.pair) is share:
-                    self._moved[share.pair] = share
+                elif self._partitions.get(share.pair) is share:
+                    self._advanced_partitions[share.pair] = share
 
         return committed
 
-    async def _finish(self) -> None:
+    async def _commit_and_rewind(self) -> None:
         """Commit, and rewind the consumer to the first unfinished record of each partition."""
-        shares = list(self._shares.values())
+        shares = list(self._partitions.values())
         try:
             for share in shares:
                 resume_at = share.progress.resume_at
-                if resume_at is not None and self._shares.get(share.pair) is share:
+                if resume_at is not None and self._partitions.get(share.pair) is share:
                     await self._consumer.seek(share.pair, resume_at)
-            offsets = _uncommitted(self._shares.values())
+            offsets = _uncommitted_offsets(self._partitions.values())
             if offsets:
                 await self._consumer.commit(offsets)
-            for share in self._shares.values():
+            for share in self._partitions.values():
                 if share.is_paused:
                     self._consumer.resume(share.pair)
         except ClientClosed:
@@ -593,12 +611,12 @@ class Worker:
 
         SystemExit is caught too, because it would end the event loop with all other handlers.
         """
-        error = own_error(raised)
+        error = as_application_error(raised)
         if error is None and isinstance(raised, asyncio.CancelledError | GeneratorExit):
             raise raised
         self._fail(error or raised)
 
-    async def _until(self, condition: Callable[[], bool]) -> None:
+    async def _wait_until(self, condition: Callable[[], bool]) -> None:
         while not condition():
             self._changed.clear()
             await self._changed.wait()
@@ -610,7 +628,7 @@ async def _handle_traced(consumer: Any, handler: Handler, record: ConsumerRecord
             await waits
 
 
-def _uncommitted(shares: Iterable[_Share]) -> dict[tuple[str, int], int]:
+def _uncommitted_offsets(shares: Iterable[_PartitionState]) -> dict[tuple[str, int], int]:
     """Return the offsets of these partitions that are not known to be committed."""
     return {
         share.pair: position
@@ -626,7 +644,7 @@ def _log_commit_failure(error: ClientError) -> None:
     )
 
 
-async def _within(event: asyncio.Event, timeout_ms: float) -> bool:
+async def _wait_for_event(event: asyncio.Event, timeout_ms: float) -> bool:
     """Wait for an event, and return whether it was set in time."""
     try:
         async with asyncio.timeout(timeout_ms / 1_000):

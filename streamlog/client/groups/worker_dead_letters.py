@@ -10,13 +10,13 @@ import time
 from collections.abc import Awaitable, Callable
 from typing import Final, Self
 
-from streamlog.client.errors import ClientError, NotReady, RecordRejected, is_denial
+from streamlog.client.errors import ClientError, NotReady, RecordRejected, is_access_error
 from streamlog.client.log import LOG
 from streamlog.client.produce.partition_queue import RecordMetadata
 from streamlog.client.produce.producer import Producer
 from streamlog.client.records import ConsumerRecord
 from streamlog.model.dead_letter import dead_letter_headers
-from streamlog.model.time_units import may_be_refused
+from streamlog.model.time_units import looks_like_other_unit
 
 DELIVERY_TIMEOUT_MS: Final = 10_000
 """The timeout of one attempt, which is also the longest that a stopping worker waits."""
@@ -24,7 +24,7 @@ RETRY_MS_FIRST: Final = 50
 RETRY_MS_MAX: Final = 5_000
 
 
-class DeadLetters:
+class WorkerDeadLetterWriter:
     """Writes to a dead-letter topic. It is an asynchronous context manager.
 
     Args:
@@ -37,12 +37,15 @@ class DeadLetters:
         self, topic: str, producer: Producer | None, new_producer: Callable[..., Producer]
     ) -> None:
         self.topic = topic
-        self._given, self._new_producer = producer, new_producer
+        self._application_producer = producer
+        self._new_producer = new_producer
         self._producer: Producer
 
     async def __aenter__(self) -> Self:
         """Load the topic, so that TopicUnknown is raised now and not at the first dead letter."""
-        self._producer = self._given or self._new_producer(delivery_timeout_ms=DELIVERY_TIMEOUT_MS)
+        self._producer = self._application_producer or self._new_producer(
+            delivery_timeout_ms=DELIVERY_TIMEOUT_MS
+        )
         try:
             await self._producer.writer(self.topic)
         except BaseException as error:
@@ -51,7 +54,7 @@ class DeadLetters:
         return self
 
     async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
-        if self._given is None:
+        if self._application_producer is None:
             await self._producer.__aexit__(kind, error, traceback)
 
     async def store(
@@ -73,7 +76,7 @@ class DeadLetters:
             partition=record.partition,
             offset=record.offset,
             attempts=attempts,
-            error=_text_of(error),
+            error=_error_text(error),
             time_ms=time.time_ns() // 1_000_000,
         )
         values = {"topic": record.topic, "partition": record.partition, "offset": record.offset}
@@ -85,11 +88,11 @@ class DeadLetters:
                 failure.add_note(f"raised while storing {place} in {self.topic} as a dead letter")
                 if not isinstance(failure, ClientError) or failure.fatal:
                     raise  # For example, a header exceeds its limit.
-                if isinstance(failure, RecordRejected) or is_denial(failure):
+                if isinstance(failure, RecordRejected) or is_access_error(failure):
                     raise
                 LOG.warning("dead_letter_failed", extra={**values, "error": str(failure)})
             else:
-                LOG.warning("dead_letter", extra={**values, "error": _text_of(error)})
+                LOG.warning("dead_letter", extra={**values, "error": _error_text(error)})
                 return True
             if await pause(wait_ms):
                 return False
@@ -98,7 +101,7 @@ class DeadLetters:
     async def _send(self, record: ConsumerRecord) -> None:
         """Send the record, bypassing the producer's serializers because it is already bytes."""
         # Other clients can store a timestamp in the wrong unit, which must not stop the worker.
-        stamp_ms = None if may_be_refused(record.timestamp_ms) else record.timestamp_ms
+        stamp_ms = None if looks_like_other_unit(record.timestamp_ms) else record.timestamp_ms
         ended: asyncio.Future[ClientError | None] = asyncio.get_running_loop().create_future()
 
         def on_delivery(_: RecordMetadata | None, error: ClientError | None) -> None:
@@ -123,7 +126,7 @@ class DeadLetters:
             raise error
 
 
-def _text_of(error: Exception) -> str:
+def _error_text(error: Exception) -> str:
     text = f"{type(error).__name__}: {error}"
     cause = error.__cause__
     return text if cause is None else f"{text} ({type(cause).__name__}: {cause})"

@@ -27,7 +27,7 @@ class KeyLanes(Generic[WorkT]):
         self._queued = 0
 
     @property
-    def queued(self) -> int:
+    def queued_count(self) -> int:
         """The number of records that wait for a free handler or behind their key."""
         return self._queued
 
@@ -66,14 +66,15 @@ class KeyLanes(Generic[WorkT]):
         else:
             del self._waiting[key]
 
-    def drop(self, unwanted: Callable[[WorkT], bool]) -> int:
+    def drop_matching(self, unwanted: Callable[[WorkT], bool]) -> int:
         """Remove the unwanted waiting records, and return their number. Running ones continue."""
         before = self._queued
         self._queued = 0
         for key, lane in self._waiting.items():
             self._waiting[key] = kept = deque(work for work in lane if not unwanted(work))
             self._queued += len(kept)
-        ready, self._ready = self._ready, deque()
+        ready = self._ready
+        self._ready = deque()
         for key, work in ready:
             if unwanted(work):
                 self.release(key)  # The next record of its key becomes ready.

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 
 
 @dataclass(slots=True)
-class Taken:
+class TrackedRecord:
     """A record that a worker has read, and that the committable offset has not passed yet."""
 
     offset: int
@@ -31,8 +31,8 @@ class PartitionProgress:
     """
 
     def __init__(self) -> None:
-        self._window: deque[Taken] = deque()
-        self._next = 0
+        self._window: deque[TrackedRecord] = deque()
+        self._next_offset = 0
         self._position: int | None = None
 
     @property
@@ -53,24 +53,24 @@ class PartitionProgress:
         return self._window[0].offset if self._window and self._window[0].is_begun else None
 
     @property
-    def window(self) -> int:
+    def window_size(self) -> int:
         """The number of records at or above the position, whether done or not."""
         return len(self._window)
 
     @property
     def next_offset(self) -> int:
         """The lowest offset that may be taken next."""
-        return self._next
+        return self._next_offset
 
-    def take(self, offset: int) -> Taken:
+    def track(self, offset: int) -> TrackedRecord:
         """Register the next record. Its offset must be at least `next_offset`."""
-        assert offset >= self._next, (offset, self._next)
-        taken = Taken(offset)
+        assert offset >= self._next_offset, (offset, self._next_offset)
+        taken = TrackedRecord(offset)
         self._window.append(taken)
-        self._next = offset + 1
+        self._next_offset = offset + 1
         return taken
 
-    def finish(self, taken: Taken) -> bool:
+    def mark_done(self, taken: TrackedRecord) -> bool:
         """Mark a record as done, exactly once. Return whether the position moved."""
         assert not taken.is_done
         taken.is_done = True

@@ -6,10 +6,16 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 from functools import partial
 
-from streamlog.client.arguments import TimeMs, check_text, expiry_ms, several, texts
+from streamlog.client.arguments import (
+    TimeMs,
+    check_text,
+    checked_expiry_ms,
+    checked_list,
+    checked_texts,
+)
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
 from streamlog.client.connections.connection import all_pages
-from streamlog.client.operate.views import view
+from streamlog.client.operate.views import dataclass_from_proto
 from streamlog.client.security import checked_password
 from streamlog.model.access import access_mapping as mapping
 from streamlog.model.access import scram
@@ -24,7 +30,7 @@ from streamlog.model.access.entries import (
     User,
     new_api_key,
 )
-from streamlog.model.access.topic_filters import doubts_about
+from streamlog.model.access.topic_filters import acl_warnings
 from streamlog.v1 import access_service_pb2 as pb
 
 
@@ -47,7 +53,7 @@ class AccessChange:
     def warnings(self) -> list[str]:
         """The reasons why added ACLs may not mean what was intended, as with `orders.>`."""
         acls = [each for each in self.added if isinstance(each, Acl)]
-        return list(dict.fromkeys(each for acl in acls for each in doubts_about(acl)))
+        return list(dict.fromkeys(each for acl in acls for each in acl_warnings(acl)))
 
 
 @dataclass(frozen=True, slots=True)
@@ -123,10 +129,10 @@ class AccessOperations:
             await admin.alter_access(put=[may_read])
             ```
         """
-        answer = await self._metadata.call_any(
+        answer = await self._metadata.call_any_node(
             pb.AlterAccessRequest(
-                put=_messages("put", put),
-                remove=_messages("remove", remove),
+                put=_entries_to_proto("put", put),
+                remove=_entries_to_proto("remove", remove),
                 replace_users=replace_users,
                 validate_only=validate_only,
                 force=force,
@@ -134,8 +140,9 @@ class AccessOperations:
             pb.AlterAccessResponse,
             idempotent=validate_only,
         )
-        added, removed = _entries(answer.added), _entries(answer.removed)
-        return view(AccessChange, answer, added=added, removed=removed)
+        added = _entries_from_proto(answer.added)
+        removed = _entries_from_proto(answer.removed)
+        return dataclass_from_proto(AccessChange, answer, added=added, removed=removed)
 
     async def create_user(
         self,
@@ -156,8 +163,8 @@ class AccessOperations:
         Returns:
             The entries that were added.
         """
-        members = [RoleMember(role, name) for role in texts("roles", roles)]
-        user = await self._user(name, password)
+        members = [RoleMember(role, name) for role in checked_texts("roles", roles)]
+        user = await self._build_user(name, password)
         return await self.alter_access(put=[user, *members], validate_only=validate_only)
 
     async def set_password(
@@ -173,20 +180,24 @@ class AccessOperations:
         Returns:
             The entries that were replaced.
         """
-        user = await self._user(name, password)
+        user = await self._build_user(name, password)
         return await self.alter_access(put=[user], replace_users=True, validate_only=validate_only)
 
-    async def _user(self, name: str, password: str | None) -> User:
+    async def _build_user(self, name: str, password: str | None) -> User:
         check_text(name=name)
         if password is None:
             return User(name)
         checked_password("password", password)
-        world, credentials = self._metadata.environment, []
+        environment = self._metadata.environment
+        credentials = []
         for mechanism in scram.MECHANISMS:
             derive = partial(
-                scram.derive, mechanism, password, world.random_bytes(scram.SALT_BYTES)
+                scram.derive_credential,
+                mechanism,
+                password,
+                environment.random_bytes(scram.SALT_BYTES),
             )
-            credentials.append(await world.offload(derive))
+            credentials.append(await environment.offload(derive))
         return User(name, tuple(credentials))
 
     async def create_api_key(
@@ -216,7 +227,7 @@ class AccessOperations:
         check_text(user=user, description=description)
         random = self._metadata.environment.random_bytes(API_KEY_RANDOM_BYTES)
         key, token = new_api_key(user, random)
-        until_ms = expiry_ms("expires_at_ms", expires_at_ms)
+        until_ms = checked_expiry_ms("expires_at_ms", expires_at_ms)
         key = replace(
             key, expires_at_ms=until_ms, description=description, shared_access=shared_access
         )
@@ -230,9 +241,11 @@ class AccessOperations:
             All users, API keys, role members, ACLs and quotas, without secrets.
         """
         request = pb.DescribeAccessRequest()
-        call = partial(self._metadata.call_any, request, pb.DescribeAccessResponse, idempotent=True)
+        call = partial(
+            self._metadata.call_any_node, request, pb.DescribeAccessResponse, idempotent=True
+        )
         pages = await all_pages(request, call)
-        return [entry for page in pages for entry in _entries(page.entries)]
+        return [entry for page in pages for entry in _entries_from_proto(page.entries)]
 
     async def check_access(
         self, resource_type: ResourceType, name: str = ANY, *, user: str = ""
@@ -252,7 +265,7 @@ class AccessOperations:
         if not isinstance(resource_type, ResourceType):
             raise TypeError(f"resource_type is {resource_type!r}; give a ResourceType")
         kind = f"RESOURCE_TYPE_{resource_type.name}"
-        answer = await self._metadata.call_any(
+        answer = await self._metadata.call_any_node(
             pb.CheckAccessRequest(user=user, resource_type=kind, name=name),
             pb.CheckAccessResponse,
             idempotent=True,
@@ -265,15 +278,15 @@ class AccessOperations:
         Returns:
             The client's principal, login mechanism and roles.
         """
-        answer = await self._metadata.call_any(
+        answer = await self._metadata.call_any_node(
             pb.WhoAmIRequest(), pb.WhoAmIResponse, idempotent=True
         )
-        return view(Identity, answer)
+        return dataclass_from_proto(Identity, answer)
 
 
-def _messages(name: str, entries: object) -> list[pb.AccessEntry]:
+def _entries_to_proto(name: str, entries: object) -> list[pb.AccessEntry]:
     messages = []
-    for entry in several(f"the entries to {name}", entries):
+    for entry in checked_list(f"the entries to {name}", entries):
         if not isinstance(entry, AccessEntry):
             raise TypeError(f"{name} has {entry!r}; give User, ApiKey, RoleMember, Acl or Quota")
         try:
@@ -286,6 +299,6 @@ def _messages(name: str, entries: object) -> list[pb.AccessEntry]:
     return messages
 
 
-def _entries(messages: Iterable[pb.AccessEntry]) -> tuple[AccessEntry, ...]:
+def _entries_from_proto(messages: Iterable[pb.AccessEntry]) -> tuple[AccessEntry, ...]:
     """Convert entries from protobuf, skipping kinds that only newer nodes know."""
     return tuple(filter(None, map(mapping.access_entry_from_proto, messages)))

@@ -11,13 +11,13 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Self
 
 from streamlog.client.arguments import (
-    by_partition,
     check_text,
-    count,
-    milliseconds,
-    offset_number,
-    settings,
-    texts,
+    checked_by_partition,
+    checked_count,
+    checked_offset,
+    checked_settings,
+    checked_texts,
+    checked_time_ms,
     topic_partitions,
 )
 from streamlog.client.connections.backoff import RetryBudget
@@ -26,16 +26,16 @@ from streamlog.client.connections.cluster_metadata import (
     ClusterMetadata,
     parse_bootstrap,
 )
-from streamlog.client.connections.connection import Connection, all_pages
-from streamlog.client.connections.leader_calls import LeaderCalls
+from streamlog.client.connections.connection import NodeConnection, all_pages
+from streamlog.client.connections.leader_calls import LeaderRouter
 from streamlog.client.connections.offset_lookup import (
     OffsetAtTime,
     OffsetLookup,
-    Position,
-    RecordAt,
+    OffsetTarget,
+    RecordAtOffset,
 )
 from streamlog.client.errors import ClientError, PermissionDenied, TopicUnknown
-from streamlog.client.groups.coordinator_calls import CoordinatorCalls
+from streamlog.client.groups.coordinator_calls import CoordinatorRouter
 from streamlog.client.operate.access import AccessOperations
 from streamlog.client.operate.erasure import ErasureOperations
 from streamlog.client.operate.group_admin import GroupOperations
@@ -48,7 +48,7 @@ from streamlog.client.operate.operations import (
 )
 from streamlog.client.operate.schemas import SchemaOperations
 from streamlog.client.operate.transactions import TransactionOperations
-from streamlog.client.operate.views import view
+from streamlog.client.operate.views import dataclass_from_proto
 from streamlog.client.queues.admin import QueueOperations
 from streamlog.client.queues.peek import PeekOperations
 from streamlog.client.queues.redrive import DeadLetterOperations
@@ -561,11 +561,11 @@ class Admin(
             security=security,
             environment=environment,
         )
-        self._leaders = LeaderCalls(self._metadata)
+        self._leaders = LeaderRouter(self._metadata)
         self._lookup = OffsetLookup(self._leaders)
-        self._coordinators = CoordinatorCalls(self._metadata)
+        self._coordinators = CoordinatorRouter(self._metadata)
         self._clock = self._metadata.environment.clock
-        self._created: dict[str, None] = {}
+        self._created_topics: dict[str, None] = {}
         """The topics that this object created. Other nodes may learn of them a moment later."""
 
     async def __aenter__(self) -> Self:
@@ -616,20 +616,20 @@ class Admin(
             ```
         """
         check_text(name=name)
-        answer = await self._metadata.call_any(
+        answer = await self._metadata.call_any_node(
             pb.CreateTopicRequest(
                 name=name,
-                partition_count=count("partitions", partitions),
-                replication_factor=count("replication_factor", replication_factor),
-                config=settings(config),
+                partition_count=checked_count("partitions", partitions),
+                replication_factor=checked_count("replication_factor", replication_factor),
+                config=checked_settings(config),
                 validate_only=validate_only,
             ),
             pb.CreateTopicResponse,
             idempotent=False,
         )
         if not validate_only:
-            self._created[name] = None
-        return _topic(answer.topic)
+            self._created_topics[name] = None
+        return _topic_from_proto(answer.topic)
 
     async def alter_topic(
         self,
@@ -660,11 +660,11 @@ class Admin(
             TopicUnknown: The topic does not exist.
         """
         check_text(name=name)
-        answer = await self._metadata.call_any(
+        answer = await self._metadata.call_any_node(
             pb.AlterTopicRequest(
                 name=name,
-                set=settings(config),
-                unset=texts("unset", unset),
+                set=checked_settings(config),
+                unset=checked_texts("unset", unset),
                 validate_only=validate_only,
                 only_raise=only_raise,
             ),
@@ -690,16 +690,16 @@ class Admin(
             TopicUnknown: The topic does not exist.
         """
         check_text(name=name)
-        answer = await self._metadata.call_any(
+        answer = await self._metadata.call_any_node(
             pb.AddPartitionsRequest(
                 name=name,
-                partition_count=count("partitions", partitions),
+                partition_count=checked_count("partitions", partitions),
                 validate_only=validate_only,
             ),
             pb.AddPartitionsResponse,
             idempotent=False,
         )
-        return _topic(answer.topic)
+        return _topic_from_proto(answer.topic)
 
     async def delete_topic(self, name: str) -> None:
         """Delete a topic and all its records.
@@ -711,8 +711,8 @@ class Admin(
             TopicUnknown: The topic does not exist.
         """
         check_text(name=name)
-        self._created.pop(name, None)
-        await self._metadata.call_any(
+        self._created_topics.pop(name, None)
+        await self._metadata.call_any_node(
             pb.DeleteTopicRequest(name=name), pb.DeleteTopicResponse, idempotent=False
         )
 
@@ -723,9 +723,13 @@ class Admin(
             A summary of each topic, sorted by name.
         """
         request = pb.ListTopicsRequest(page_size=PAGE_SIZE)
-        call = partial(self._metadata.call_any, request, pb.ListTopicsResponse, idempotent=True)
+        call = partial(
+            self._metadata.call_any_node, request, pb.ListTopicsResponse, idempotent=True
+        )
         pages = await all_pages(request, call)
-        return [view(TopicListing, topic) for page in pages for topic in page.topics]
+        return [
+            dataclass_from_proto(TopicListing, topic) for page in pages for topic in page.topics
+        ]
 
     async def describe_topic(self, name: str) -> TopicDescription:
         """Describe a topic.
@@ -743,15 +747,17 @@ class Admin(
         deadline_ms = self._clock.monotonic_ms() + self._metadata.policy.unknown_topic_wait_ms
         while True:
             try:
-                answer = await self._metadata.call_any(
+                answer = await self._metadata.call_any_node(
                     pb.DescribeTopicRequest(name=name), pb.DescribeTopicResponse, idempotent=True
                 )
                 break
             except TopicUnknown:
-                if name not in self._created or self._clock.monotonic_ms() > deadline_ms:
+                if name not in self._created_topics or self._clock.monotonic_ms() > deadline_ms:
                     raise
                 await asyncio.sleep(UNKNOWN_TOPIC_PAUSE_MS / 1_000)
-        return _topic(answer.topic, tuple(view(ConfigValue, each) for each in answer.config))
+        return _topic_from_proto(
+            answer.topic, tuple(dataclass_from_proto(ConfigValue, each) for each in answer.config)
+        )
 
     # Cluster and offsets.
 
@@ -761,17 +767,19 @@ class Admin(
         Returns:
             The nodes, versions and counts, as the answering node sees them.
         """
-        answer = await self._metadata.call_any(
+        answer = await self._metadata.call_any_node(
             pb.DescribeClusterRequest(), pb.DescribeClusterResponse, idempotent=True
         )
         nodes = tuple(
-            view(NodeDescription, node, condition=condition_from_wire(node.condition))
+            dataclass_from_proto(
+                NodeDescription, node, condition=condition_from_wire(node.condition)
+            )
             for node in answer.nodes
         )
-        return view(ClusterDescription, answer, nodes=nodes)
+        return dataclass_from_proto(ClusterDescription, answer, nodes=nodes)
 
     async def list_offsets(
-        self, partitions: Sequence[tuple[str, int]], position: Position | datetime
+        self, partitions: Sequence[tuple[str, int]], position: OffsetTarget | datetime
     ) -> dict[TopicPartition, OffsetAtTime]:
         """Look up the start, the end or a time in partitions.
 
@@ -788,19 +796,19 @@ class Admin(
             ValueError: A partition does not exist, or `position` is invalid.
         """
         if not isinstance(position, str):
-            position = milliseconds("position", position)
+            position = checked_time_ms("position", position)
         pairs = topic_partitions(partitions)
 
         async def look_up() -> dict[TopicPartition, OffsetAtTime]:
             ids = await self._metadata.partition_ids(pairs)
-            found = await self._lookup.find(list(ids.values()), position)
+            found = await self._lookup.find_offsets(list(ids.values()), position)
             return dict(zip(ids, found, strict=True))
 
-        return await self._metadata.by_current_ids(look_up)
+        return await self._metadata.retry_if_topic_recreated(look_up)
 
     async def _look_up_records(
         self, offsets: Mapping[TopicPartition, int], timeout_ms: float
-    ) -> dict[TopicPartition, RecordAt]:
+    ) -> dict[TopicPartition, RecordAtOffset]:
         """Look up the record at each offset, for the leaders that answer in time. Raises ClientError."""
         ids = await self._metadata.partition_ids(list(offsets))
         found = await self._lookup.records_at({ids[p]: offsets[p] for p in ids}, timeout_ms)
@@ -824,7 +832,8 @@ class Admin(
             TopicUnknown: A topic does not exist.
         """
         offsets = {
-            pair: offset_number(offset) for pair, offset in by_partition("before", before).items()
+            pair: checked_offset(offset)
+            for pair, offset in checked_by_partition("before", before).items()
         }
         ids = await self._metadata.partition_ids(offsets)
         trims = {
@@ -833,7 +842,7 @@ class Admin(
             )
             for pair, offset in offsets.items()
         }
-        results = await self._leaders.each(trims, _trim)
+        results = await self._leaders.each(trims, _trim_at_leader)
         return {pair: results[identity].start_offset for pair, identity in ids.items()}
 
     async def describe_node(self, address: str, topic: str = "") -> NodeReplicas:
@@ -847,19 +856,23 @@ class Admin(
             The node's replicas and its free disk space.
         """
         check_text(topic=topic)
-        answer = await self._stored(address, pb.DescribeReplicasRequest(topic=topic))
+        answer = await self._describe_stored_replicas(
+            address, pb.DescribeReplicasRequest(topic=topic)
+        )
         replicas = tuple(
-            view(
+            dataclass_from_proto(
                 ReplicaDescription,
                 replica,
                 node_id=answer.node_id,
                 role=_ROLES.get(replica.role, "unknown"),
                 segments=replica.segment_count,
-                tier=view(ReplicaTier, replica.tier) if replica.HasField("tier") else None,
-                cleaning=view(ReplicaCleaning, replica.cleaning)
+                tier=dataclass_from_proto(ReplicaTier, replica.tier)
+                if replica.HasField("tier")
+                else None,
+                cleaning=dataclass_from_proto(ReplicaCleaning, replica.cleaning)
                 if replica.HasField("cleaning")
                 else None,
-                transactions=view(ReplicaTransactions, replica.transactions)
+                transactions=dataclass_from_proto(ReplicaTransactions, replica.transactions)
                 if replica.HasField("transactions")
                 else None,
             )
@@ -878,18 +891,26 @@ class Admin(
         Returns:
             The damage and the problems. A node of an older version reports none.
         """
-        answer = await self._stored(address, pb.DescribeReplicasRequest(damage_only=True))
-        node_id, reported = answer.node_id, answer.security
-        security = view(NodeSecurity, reported, listeners=dict(reported.listeners))
+        answer = await self._describe_stored_replicas(
+            address, pb.DescribeReplicasRequest(damage_only=True)
+        )
+        node_id = answer.node_id
+        reported = answer.security
+        security = dataclass_from_proto(NodeSecurity, reported, listeners=dict(reported.listeners))
         return NodeDamage(
             node_id,
             answer.damaged_range_count,
-            tuple(view(DamagedRange, each, node_id=node_id) for each in answer.damaged_ranges),
-            tuple(view(NodeProblem, each, node_id=node_id) for each in answer.problems),
+            tuple(
+                dataclass_from_proto(DamagedRange, each, node_id=node_id)
+                for each in answer.damaged_ranges
+            ),
+            tuple(
+                dataclass_from_proto(NodeProblem, each, node_id=node_id) for each in answer.problems
+            ),
             security if answer.HasField("security") else None,
         )
 
-    async def _stored(
+    async def _describe_stored_replicas(
         self, address: str, request: pb.DescribeReplicasRequest
     ) -> pb.DescribeReplicasResponse:
         """Ask one node to describe its replicas, and retry while a quota throttles the call."""
@@ -897,7 +918,7 @@ class Admin(
         retries = RetryBudget(self._metadata.environment, policy.total_timeout_ms)
         while True:
             try:
-                return await self._to(address).unary(
+                return await self._connection_to(address).unary(
                     request, pb.DescribeReplicasResponse, policy.request_timeout_ms
                 )
             except ClientError as error:
@@ -905,7 +926,7 @@ class Admin(
                 if not (throttled and await retries.pause(error.retry_after_ms)):
                     raise
 
-    def _to(self, address: str) -> Connection:
+    def _connection_to(self, address: str) -> NodeConnection:
         """Return the connection to "host:port". Raises TypeError or ValueError."""
         check_text(address=address)
         return self._metadata.connections.to(*parse_bootstrap([address]))
@@ -965,11 +986,11 @@ class Admin(
             What the partition continues with.
         """
         check_text(topic=topic, accept_data_loss=accept_data_loss)
-        connection = self._to(address)
+        connection = self._connection_to(address)
         answer = await connection.unary(
             pb.ForceRecoverPartitionRequest(
                 topic=topic,
-                partition=count("partition", partition),
+                partition=checked_count("partition", partition),
                 node_id=(await connection.ready()).node_id,
                 dry_run=dry_run,
                 accept_data_loss=accept_data_loss,
@@ -977,7 +998,7 @@ class Admin(
             pb.ForceRecoverResponse,
             self._metadata.policy.request_timeout_ms,
         )
-        return _recovery(answer)
+        return _recovery_from_proto(answer)
 
     async def force_recover_cluster(
         self, address: str, *, accept_data_loss: str = "", dry_run: bool = False
@@ -995,7 +1016,7 @@ class Admin(
             What the metadata continues with.
         """
         check_text(accept_data_loss=accept_data_loss)
-        connection = self._to(address)
+        connection = self._connection_to(address)
 
         async def call(request: pb.ForceRecoverMetadataRequest) -> pb.ForceRecoverResponse:
             return await connection.unary(
@@ -1007,8 +1028,8 @@ class Admin(
 
         planned = await call(pb.ForceRecoverMetadataRequest(dry_run=True))
         if dry_run:
-            return _recovery(planned)
-        return _recovery(
+            return _recovery_from_proto(planned)
+        return _recovery_from_proto(
             await call(
                 pb.ForceRecoverMetadataRequest(
                     node_id=planned.survivor.node_id, accept_data_loss=accept_data_loss
@@ -1017,19 +1038,21 @@ class Admin(
         )
 
 
-def _recovery(answer: pb.ForceRecoverResponse) -> Recovery:
-    return view(
+def _recovery_from_proto(answer: pb.ForceRecoverResponse) -> Recovery:
+    return dataclass_from_proto(
         Recovery,
         answer,
-        survivor=view(RecoveryMember, answer.survivor),
-        left_behind=tuple(view(RecoveryMember, member) for member in answer.left_behind),
-        other_nodes=tuple(view(RecoveryNode, node) for node in answer.other_nodes),
+        survivor=dataclass_from_proto(RecoveryMember, answer.survivor),
+        left_behind=tuple(
+            dataclass_from_proto(RecoveryMember, member) for member in answer.left_behind
+        ),
+        other_nodes=tuple(dataclass_from_proto(RecoveryNode, node) for node in answer.other_nodes),
         end_slot=answer.end_slot,
     )
 
 
-async def _trim(
-    leader: Connection, trims: Sequence[log_service_pb2.PartitionTrim], timeout_ms: float
+async def _trim_at_leader(
+    leader: NodeConnection, trims: Sequence[log_service_pb2.PartitionTrim], timeout_ms: float
 ) -> Sequence[log_service_pb2.PartitionTrimmed]:
     response = await leader.unary(
         log_service_pb2.TrimPartitionsRequest(trims=trims),
@@ -1039,10 +1062,12 @@ async def _trim(
     return response.results
 
 
-def _topic(
+def _topic_from_proto(
     topic: log_service_pb2.TopicMetadata, config: tuple[ConfigValue, ...] = ()
 ) -> TopicDescription:
-    partitions = tuple(view(PartitionDescription, each) for each in topic.partitions)
+    partitions = tuple(
+        dataclass_from_proto(PartitionDescription, each) for each in topic.partitions
+    )
     return TopicDescription(topic.name, topic.topic_id, partitions, config, topic.dense_offsets)
 
 

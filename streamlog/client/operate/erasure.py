@@ -6,13 +6,17 @@ import asyncio
 from collections.abc import Iterable, Sequence
 from typing import Final
 
-from streamlog.client.arguments import check_text, is_text, several, topic_name
+from streamlog.client.arguments import check_text, checked_list, is_utf8_encodable, topic_name
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
-from streamlog.client.connections.connection import Connection
-from streamlog.client.connections.leader_calls import LeaderCalls
+from streamlog.client.connections.connection import NodeConnection
+from streamlog.client.connections.leader_calls import LeaderRouter
 from streamlog.client.errors import ClientError, ConnectionLost, TlsFailed, from_wire
-from streamlog.client.operate.erasure_receipt import Receipt
-from streamlog.client.operate.erasure_report import Answers, ErasureReport, report_of
+from streamlog.client.operate.erasure_receipt import ErasureReceipt
+from streamlog.client.operate.erasure_report import (
+    ErasureReport,
+    ErasureResponses,
+    build_erasure_report,
+)
 from streamlog.model.erasure import keys_problem, reference_problem
 from streamlog.v1 import log_service_pb2 as pb
 from streamlog.v1.access_service_pb2 import WhoAmIRequest, WhoAmIResponse
@@ -25,7 +29,7 @@ class ErasureOperations:
     """The base class of `Admin` for erasure."""
 
     _metadata: ClusterMetadata
-    _leaders: LeaderCalls
+    _leaders: LeaderRouter
 
     async def erase_keys(
         self, topic: str, keys: Iterable[bytes | str], *, reference: str = ""
@@ -59,16 +63,17 @@ class ErasureOperations:
         """
         if isinstance(keys, str | bytes):  # The general message would quote the key.
             raise TypeError("keys is a single key; give a list of keys")
-        encoded = list(dict.fromkeys(map(_key_bytes, several("keys", keys))))
+        encoded = list(dict.fromkeys(map(_key_bytes, checked_list("keys", keys))))
         check_text(reference=reference)
         if problem := keys_problem(encoded) or reference_problem(reference, encoded):
             raise ValueError(problem)
-        cluster = await self._describe(topic_name(topic))
-        topic_id, partition_count = cluster.topics[0].topic_id, len(cluster.topics[0].partitions)
-        user = await self._metadata.call_any(WhoAmIRequest(), WhoAmIResponse, idempotent=True)
+        cluster = await self._fetch_topic_metadata(topic_name(topic))
+        topic_id = cluster.topics[0].topic_id
+        partition_count = len(cluster.topics[0].partitions)
+        user = await self._metadata.call_any_node(WhoAmIRequest(), WhoAmIResponse, idempotent=True)
 
         async def order(
-            leader: Connection, numbers: Sequence[int], timeout_ms: float
+            leader: NodeConnection, numbers: Sequence[int], timeout_ms: float
         ) -> Sequence[pb.ErasureOrdered]:
             nonlocal partition_count
             request = pb.EraseKeysRequest(
@@ -87,7 +92,7 @@ class ErasureOperations:
             results = await self._leaders.each(wanted, order)
             orders += [results[partition] for partition in wanted]
         now_ms = self._metadata.environment.clock.wall_ms()
-        receipt = Receipt.of(cluster.cluster_id, topic_id, now_ms, len(encoded), orders)
+        receipt = ErasureReceipt.of(cluster.cluster_id, topic_id, now_ms, len(encoded), orders)
         return receipt._replace(ordered_by=user.principal, reference=reference).encode()
 
     async def check_erasure(self, topic: str, receipt: str) -> ErasureReport:
@@ -110,25 +115,27 @@ class ErasureOperations:
         """
         topic = topic_name(topic)
         check_text(receipt=receipt)
-        decoded = Receipt.decode(receipt)
-        report = await self._survey(topic, decoded, finish=False)
+        decoded = ErasureReceipt.decode(receipt)
+        report = await self._query_all_nodes(topic, decoded, finish=False)
         if not any(each.state in {"rewriting", "waiting"} for each in report.replicas):
             # Only now can no leader put an erased record into a cache again. The second survey also
             # finds a copy that began while the first one was under way.
-            report = await self._survey(topic, decoded, finish=True)
+            report = await self._query_all_nodes(topic, decoded, finish=True)
         return report
 
-    async def _survey(self, topic: str, receipt: Receipt, *, finish: bool) -> ErasureReport:
+    async def _query_all_nodes(
+        self, topic: str, receipt: ErasureReceipt, *, finish: bool
+    ) -> ErasureReport:
         """Ask every node for the state of an erasure, and combine the answers into a report.
 
         With `finish`, the nodes also drop their cached records and begin to purge their journals.
         """
-        cluster = await self._describe(topic)
+        cluster = await self._fetch_topic_metadata(topic)
         receipt.check(cluster.cluster_id, topic, cluster.topics[0].topic_id)
         request = pb.DescribeErasureRequest(
             topic=topic, topic_id=receipt.topic_id, orders=receipt.orders(), finish=finish
         )
-        answers: Answers = {}
+        answers: ErasureResponses = {}
 
         async def ask(node: pb.Node) -> None:
             try:
@@ -137,7 +144,7 @@ class ErasureOperations:
                         request, pb.DescribeErasureResponse, ANSWER_TIMEOUT_MS
                     )
             except ClientError as error:
-                answers[node.node_id] = _why_away(error)
+                answers[node.node_id] = _unreachable_reason(error)
             except TimeoutError:
                 answers[node.node_id] = f"it did not answer within {ANSWER_TIMEOUT_MS / 1_000:g} s"
             else:
@@ -145,18 +152,22 @@ class ErasureOperations:
                 answers[node.node_id] = answer if answer.node_id == node.node_id else impostor
 
         await asyncio.gather(*map(ask, cluster.nodes))
-        return report_of(cluster, receipt, answers, self._metadata.environment.clock.wall_ms())
+        return build_erasure_report(
+            cluster, receipt, answers, self._metadata.environment.clock.wall_ms()
+        )
 
-    async def _describe(self, topic: str) -> pb.GetMetadataResponse:
+    async def _fetch_topic_metadata(self, topic: str) -> pb.GetMetadataResponse:
         await self._metadata.topic(topic)  # This waits for a topic that was just created.
         request = pb.GetMetadataRequest(topics=[topic])
-        cluster = await self._metadata.call_any(request, pb.GetMetadataResponse, idempotent=True)
+        cluster = await self._metadata.call_any_node(
+            request, pb.GetMetadataResponse, idempotent=True
+        )
         if cluster.topics[0].HasField("error"):
             raise from_wire(cluster.topics[0].error)
         return cluster
 
 
-def _why_away(error: ClientError) -> str:
+def _unreachable_reason(error: ClientError) -> str:
     if isinstance(error, TlsFailed):
         return f"no secure connection to it could be made: {error.message}"
     if isinstance(error, ConnectionLost):
@@ -165,7 +176,7 @@ def _why_away(error: ClientError) -> str:
 
 
 def _key_bytes(key: object) -> bytes:
-    if isinstance(key, str) and is_text(key):
+    if isinstance(key, str) and is_utf8_encodable(key):
         return key.encode()
     if isinstance(key, bytes | bytearray | memoryview):
         return bytes(key)

@@ -1,6 +1,6 @@
 """Encodes the receipt of an erasure, with which its progress can be checked at any later time.
 
-A receipt is `e1-` followed by the zlib-compressed JSON list of the fields of `Receipt`, in URL-safe
+A receipt is `e1-` followed by the zlib-compressed JSON list of the fields of `ErasureReceipt`, in URL-safe
 Base64 without padding. The checksum of zlib matters: a mistyped position could otherwise make an
 unfinished erasure look complete. It is no signature, so a receipt does not prove who made it.
 """
@@ -17,11 +17,11 @@ from streamlog.v1.log_service_pb2 import ErasureOrdered
 
 _PREFIX: Final = "e1-"
 _DECODED_BYTES_MAX: Final = 1 << 20
-_NUMBER_END: Final = 1 << 64
-_TIME_END_MS: Final = 1 << 47
+_NUMBER_LIMIT: Final = 1 << 64
+_TIME_LIMIT_MS: Final = 1 << 47
 
 
-class Receipt(NamedTuple):
+class ErasureReceipt(NamedTuple):
     """The log positions at which an erasure was ordered. The two lists are indexed by partition.
 
     The fields with defaults are only passed on to `ErasureReport`, which describes them.
@@ -46,9 +46,10 @@ class Receipt(NamedTuple):
         now_ms: int,
         key_count: int,
         orders: Sequence[ErasureOrdered],
-    ) -> Receipt:
+    ) -> ErasureReceipt:
         """Return the receipt for the orders of all partitions, given in ascending order."""
-        positions, epochs = [o.position for o in orders], [o.recovery_epoch for o in orders]
+        positions = [o.position for o in orders]
+        epochs = [o.recovery_epoch for o in orders]
         return cls(zlib.crc32(cluster_id.encode()), topic_id, now_ms, key_count, positions, epochs)
 
     def encode(self) -> str:
@@ -57,7 +58,7 @@ class Receipt(NamedTuple):
         return _PREFIX + base64.urlsafe_b64encode(packed).decode().rstrip("=")
 
     @classmethod
-    def decode(cls, text: str) -> Receipt:
+    def decode(cls, text: str) -> ErasureReceipt:
         """Parse the text of a receipt. Raises ValueError."""
         unpacker = zlib.decompressobj()
         try:
@@ -77,8 +78,8 @@ class Receipt(NamedTuple):
                 unpacker.eof
                 and isinstance(receipt.ordered_by, str)
                 and isinstance(receipt.reference, str)
-                and all(isinstance(each, int) and 0 <= each < _NUMBER_END for each in numbers)
-                and receipt.ordered_at_ms < _TIME_END_MS
+                and all(isinstance(each, int) and 0 <= each < _NUMBER_LIMIT for each in numbers)
+                and receipt.ordered_at_ms < _TIME_LIMIT_MS
                 and receipt.orders()
             ):
                 return receipt

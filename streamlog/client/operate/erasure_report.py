@@ -10,11 +10,11 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from streamlog.client.operate.erasure_receipt import Receipt
-from streamlog.model.text import first_of
+from streamlog.client.operate.erasure_receipt import ErasureReceipt
+from streamlog.model.text import join_first_few
 from streamlog.v1 import log_service_pb2 as pb
 
-Answers = dict[int, pb.DescribeErasureResponse | str]
+ErasureResponses = dict[int, pb.DescribeErasureResponse | str]
 """Each node's response, or why there is none."""
 
 NOT_COVERED: Final = (
@@ -45,7 +45,7 @@ _STATES: Final = {
     int(pb.ERASURE_STATE_DAMAGED): "damaged",
     int(pb.ERASURE_STATE_RECOVERED): "recovered",
 }
-_WITHOUT_ORDER: Final = (pb.ERASURE_STATE_BEHIND, pb.ERASURE_STATE_DAMAGED)
+_STATES_LACKING_THE_ORDER: Final = (pb.ERASURE_STATE_BEHIND, pb.ERASURE_STATE_DAMAGED)
 
 
 @dataclass(frozen=True, slots=True)
@@ -130,15 +130,16 @@ class ErasureReport:
     not_covered: tuple[str, ...] = NOT_COVERED
 
 
-def report_of(
-    cluster: pb.GetMetadataResponse, receipt: Receipt, answers: Answers, now_ms: int
+def build_erasure_report(
+    cluster: pb.GetMetadataResponse, receipt: ErasureReceipt, answers: ErasureResponses, now_ms: int
 ) -> ErasureReport:
     """Build an erasure's report from the nodes' answers. `cluster` describes only the erased topic."""
-    topic, addresses = cluster.topics[0], {node.node_id: node.address for node in cluster.nodes}
+    topic = cluster.topics[0]
+    addresses = {node.node_id: node.address for node in cluster.nodes}
     for answer in list(answers.values()):
         for node_id in () if isinstance(answer, str) else answer.known_node_ids:
             answers.setdefault(node_id, "it was not asked, because not all nodes know it yet")
-    replicas = tuple(_replicas(topic.partitions[: len(receipt.positions)], answers))
+    replicas = tuple(_replica_states(topic.partitions[: len(receipt.positions)], answers))
     nodes = tuple(
         NodeErasure(node_id, addresses.get(node_id, ""), *_node_state(answers[node_id]))
         for node_id in sorted(answers)
@@ -162,8 +163,8 @@ def report_of(
     )
 
 
-def _replicas(
-    partitions: Sequence[pb.PartitionMetadata], answers: Answers
+def _replica_states(
+    partitions: Sequence[pb.PartitionMetadata], answers: ErasureResponses
 ) -> Iterator[ReplicaErasure]:
     """Yield the replicas that should exist, and any others that nodes report."""
     states: dict[tuple[int, int], str] = {}
@@ -190,7 +191,7 @@ def _node_state(answer: pb.DescribeErasureResponse | str) -> tuple[str, str]:
         return "away", answer
     if answer.unknown_directories:
         return "blocked", (
-            f"it has logs of unknown topics in {first_of(answer.unknown_directories)}; inspect and"
+            f"it has logs of unknown topics in {join_first_few(answer.unknown_directories)}; inspect and"
             " delete those directories"
         )
     if answer.disk_full and any(each.state != pb.ERASURE_STATE_ERASED for each in answer.replicas):
@@ -200,6 +201,6 @@ def _node_state(answer: pb.DescribeErasureResponse | str) -> tuple[str, str]:
     if not answer.journal_purged:
         waiting_for = answer.journal_waiting_for or "its turn"
         return "purging", f"the purge of its journal is waiting for {waiting_for}"
-    if any(each.state in _WITHOUT_ORDER for each in answer.replicas):
+    if any(each.state in _STATES_LACKING_THE_ORDER for each in answer.replicas):
         return "purging", "the purge of its journal is waiting for its replicas to get the order"
     return "clean", ""

@@ -14,31 +14,31 @@ from typing import Final
 
 from streamlog.client.arguments import (
     OFFSET_MAX,
-    by_partition,
     check_text,
+    checked_by_partition,
+    checked_int,
     topic_partitions,
-    whole_number,
 )
 from streamlog.client.connections.backoff import RetryBudget
-from streamlog.client.connections.cluster_metadata import ClusterMetadata, TopicView
+from streamlog.client.connections.cluster_metadata import CachedTopic, ClusterMetadata
 from streamlog.client.connections.connection import all_pages
-from streamlog.client.connections.offset_lookup import OffsetLookup, RecordAt
-from streamlog.client.errors import ClientError, PermissionDenied, TopicUnknown, rejected
-from streamlog.client.groups.coordinator_calls import CoordinatorCalls
+from streamlog.client.connections.offset_lookup import OffsetLookup, RecordAtOffset
+from streamlog.client.errors import ClientError, PermissionDenied, TopicUnknown, local_error
+from streamlog.client.groups.coordinator_calls import CoordinatorRouter
 from streamlog.client.operate.group_views import (
     CommittedOffset,
     GroupDescription,
     GroupListing,
     GroupPartitionLag,
     GroupRebalance,
-    Names,
-    finding,
-    group_phase,
-    listing,
-    member,
+    TopicNamesById,
+    finding_from_proto,
+    group_phase_from_proto,
+    listing_from_proto,
+    member_from_proto,
 )
 from streamlog.client.operate.operations import live_nodes
-from streamlog.client.operate.views import view
+from streamlog.client.operate.views import dataclass_from_proto
 from streamlog.client.records import TopicPartition
 from streamlog.model.errors import Reason
 from streamlog.v1 import group_service_pb2 as pb
@@ -56,7 +56,7 @@ class GroupOperations:
 
     _metadata: ClusterMetadata
     _lookup: OffsetLookup
-    _coordinators: CoordinatorCalls
+    _coordinators: CoordinatorRouter
 
     # Descriptions.
 
@@ -73,7 +73,7 @@ class GroupOperations:
         while True:
             live = await live_nodes(self._metadata)
             answers = await asyncio.gather(
-                *(self._groups_of(*node) for node in live.items()), return_exceptions=True
+                *(self._list_groups_at_node(*node) for node in live.items()), return_exceptions=True
             )
             failures = [answer for answer in answers if isinstance(answer, BaseException)]
             if not failures:
@@ -118,29 +118,32 @@ class GroupOperations:
             ```
         """
         check_text(name=name)
-        described = await self._described(name)
-        names = Names(described.topics)
+        described = await self._describe_at_coordinator(name)
+        names = TopicNamesById(described.topics)
         owners: dict[TopicPartition, str] = {}
         for each in described.members:
             for partition in (*each.assigned, *each.revoking):
-                owners[names.pair(partition)] = each.member_id
-        targets = [names.pair(p) for each in described.members for p in each.target]
-        commits = {names.pair(each): view(CommittedOffset, each) for each in described.offsets}
-        unowned = names.pairs(described.unowned)
+                owners[names.topic_partition(partition)] = each.member_id
+        targets = [names.topic_partition(p) for each in described.members for p in each.target]
+        commits = {
+            names.topic_partition(each): dataclass_from_proto(CommittedOffset, each)
+            for each in described.offsets
+        }
+        unowned = names.topic_partitions(described.unowned)
         pairs = sorted({**dict.fromkeys([*owners, *targets, *unowned]), **commits})
-        look_up = partial(self._records_at, pairs, commits)
-        records = await self._metadata.by_current_ids(look_up) if lag else {}
+        look_up = partial(self._oldest_unread_records, pairs, commits)
+        records = await self._metadata.retry_if_topic_recreated(look_up) if lag else {}
         wall_ms = self._metadata.environment.clock.wall_ms()
         return GroupDescription(
             described.summary.group,
-            group_phase(described.summary.phase),
+            group_phase_from_proto(described.summary.phase),
             described.summary.group_epoch,
             described.summary.assignor,
             described.coordinator_node_id,
             described.coordinator_term,
-            tuple(member(each, names) for each in described.members),
+            tuple(member_from_proto(each, names) for each in described.members),
             tuple(
-                _with_lag(
+                _partition_lag(
                     pair,
                     owners.get(pair, ""),
                     commits.get(pair),
@@ -152,9 +155,10 @@ class GroupOperations:
             ),
             unowned,
             tuple(
-                view(GroupRebalance, each, epoch=each.group_epoch) for each in described.rebalances
+                dataclass_from_proto(GroupRebalance, each, epoch=each.group_epoch)
+                for each in described.rebalances
             ),
-            tuple(finding(each, names) for each in described.findings),
+            tuple(finding_from_proto(each, names) for each in described.findings),
             described.empty_since_ms,
             described.summary.protocol_type,
         )
@@ -172,10 +176,13 @@ class GroupOperations:
             GroupUnknown: The consumer group does not exist.
         """
         check_text(name=name)
-        described = await self._described(name)
-        names = Names(described.topics)
-        offsets = await self._all_offsets(name)
-        found = {names.pair(each): view(CommittedOffset, each) for each in offsets}
+        described = await self._describe_at_coordinator(name)
+        names = TopicNamesById(described.topics)
+        offsets = await self._fetch_all_offsets(name)
+        found = {
+            names.topic_partition(each): dataclass_from_proto(CommittedOffset, each)
+            for each in offsets
+        }
         return {pair: found[pair] for pair in sorted(found)}
 
     # Changes.
@@ -214,13 +221,13 @@ class GroupOperations:
         """
         check_text(name=name)
         positions = {
-            pair: whole_number("offset", offset, -OFFSET_MAX, OFFSET_MAX)
-            for pair, offset in by_partition("offsets", offsets).items()
+            pair: checked_int("offset", offset, -OFFSET_MAX, OFFSET_MAX)
+            for pair, offset in checked_by_partition("offsets", offsets).items()
         }
         ids = await self._metadata.partition_ids(positions)
         if not ids:
             raise ValueError("offsets is empty; give an offset for at least one partition")
-        await self._check_in_log(ids, positions)
+        await self._check_offsets_in_range(ids, positions)
         wanted = [
             pb.GroupOffset(topic_id=ids[pair][0], partition=pair.partition, offset=offset)
             for pair, offset in positions.items()
@@ -294,35 +301,35 @@ class GroupOperations:
 
     # Calls to the nodes.
 
-    async def _groups_of(self, address: str, node_id: int) -> list[GroupListing]:
+    async def _list_groups_at_node(self, address: str, node_id: int) -> list[GroupListing]:
         request = pb.ListGroupsRequest(page_size=PAGE_SIZE)
         node = self._metadata.connections.to(address)
         timeout_ms = self._metadata.policy.request_timeout_ms
         call = partial(node.unary, request, pb.ListGroupsResponse, timeout_ms)
         pages = await all_pages(request, call)
-        return [listing(summary, node_id) for page in pages for summary in page.groups]
+        return [listing_from_proto(summary, node_id) for page in pages for summary in page.groups]
 
-    async def _described(self, name: str) -> pb.DescribeGroupResponse:
+    async def _describe_at_coordinator(self, name: str) -> pb.DescribeGroupResponse:
         return await self._coordinators.call(
             name, pb.DescribeGroupRequest(group=name), pb.DescribeGroupResponse, idempotent=True
         )
 
-    async def _all_offsets(self, name: str) -> list[pb.GroupOffset]:
+    async def _fetch_all_offsets(self, name: str) -> list[pb.GroupOffset]:
         request = pb.FetchOffsetsRequest(group=name, page_size=PAGE_SIZE)
         call = partial(self._coordinators.call, name, request, pb.FetchOffsetsResponse)
         return [offset for page in await all_pages(request, call) for offset in page.offsets]
 
-    async def _records_at(
+    async def _oldest_unread_records(
         self, pairs: Sequence[TopicPartition], commits: Mapping[TopicPartition, CommittedOffset]
-    ) -> dict[TopicPartition, RecordAt]:
+    ) -> dict[TopicPartition, RecordAtOffset]:
         """Return the oldest unread record of each partition whose leader answers in time."""
         by_topic: dict[str, list[TopicPartition]] = {}
         for pair in pairs:
             by_topic.setdefault(pair.topic, []).append(pair)
         ids: dict[TopicPartition, tuple[int, int]] = {}
-        for asked in by_topic.values():
+        for topic_pairs in by_topic.values():
             try:
-                ids |= await self._metadata.partition_ids(asked)
+                ids |= await self._metadata.partition_ids(topic_pairs)
             except (TopicUnknown, PermissionDenied, ValueError):
                 continue  # The topic is deleted, too new for this node, or denied to this user.
             except ClientError as error:
@@ -337,16 +344,16 @@ class GroupOperations:
         )
         return {pair: found[identity] for pair, identity in ids.items() if identity in found}
 
-    async def _check_in_log(
+    async def _check_offsets_in_range(
         self,
         ids: Mapping[TopicPartition, tuple[int, int]],
         offsets: Mapping[TopicPartition, int],
     ) -> None:
-        starts = await self._lookup.find(list(ids.values()), "earliest")
-        ends = await self._lookup.find(list(ids.values()), "latest")
+        starts = await self._lookup.find_offsets(list(ids.values()), "earliest")
+        ends = await self._lookup.find_offsets(list(ids.values()), "latest")
         for pair, offset, start, end in zip(ids, offsets.values(), starts, ends, strict=True):
             if not start.offset <= offset <= end.offset:
-                raise rejected(
+                raise local_error(
                     Reason.OFFSET_OUT_OF_RANGE,
                     f"offset {offset} of {pair.topic}/{pair.partition} is out of range:"
                     f" {start.offset} to {end.offset}",
@@ -359,20 +366,21 @@ class GroupOperations:
                 )
 
 
-def _with_lag(
+def _partition_lag(
     pair: TopicPartition,
     member_id: str,
     committed: CommittedOffset | None,
-    at: RecordAt | None,
+    at: RecordAtOffset | None,
     wall_ms: int,
-    topic: TopicView | None,
+    topic: CachedTopic | None,
 ) -> GroupPartitionLag:
     lag_records: int | None = None
     lag_seconds: float | None = None
     if at is not None and committed is not None:
         lag_records = max(0, at.end_offset - at.offset)
         if at.timestamp_ms is None:
-            lag_records, lag_seconds = 0, 0.0
+            lag_records = 0
+            lag_seconds = 0.0
         else:
             lag_seconds = max(0, wall_ms - at.timestamp_ms) / 1_000
     return GroupPartitionLag(

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final
 
-from streamlog.client.operate.views import view
+from streamlog.client.operate.views import dataclass_from_proto
 from streamlog.client.records import TopicPartition
 from streamlog.v1 import group_service_pb2 as pb
 
@@ -302,7 +302,7 @@ class GroupDescription:
         return max(known) if known else None
 
 
-class Names:
+class TopicNamesById:
     """Maps the topic ids in a response to topic names."""
 
     def __init__(self, topics: Iterable[pb.GroupTopic]) -> None:
@@ -312,46 +312,51 @@ class Names:
         """Return a topic's name, or its id in parentheses if it has just been deleted."""
         return self._names.get(topic_id, f"({topic_id})")
 
-    def pairs(self, partitions: Iterable[pb.GroupPartition]) -> tuple[TopicPartition, ...]:
+    def topic_partitions(
+        self, partitions: Iterable[pb.GroupPartition]
+    ) -> tuple[TopicPartition, ...]:
         """Convert partitions, and sort them by topic and number."""
-        return tuple(sorted(self.pair(each) for each in partitions))
+        return tuple(sorted(self.topic_partition(each) for each in partitions))
 
-    def pair(self, partition: pb.GroupPartition | pb.GroupOffset) -> TopicPartition:
+    def topic_partition(self, partition: pb.GroupPartition | pb.GroupOffset) -> TopicPartition:
         return TopicPartition(self[partition.topic_id], partition.partition)
 
 
-def listing(summary: pb.GroupSummary, node_id: int) -> GroupListing:
+def listing_from_proto(summary: pb.GroupSummary, node_id: int) -> GroupListing:
     """Convert a consumer group's summary from protobuf."""
-    return view(
+    return dataclass_from_proto(
         GroupListing,
         summary,
         name=summary.group,
-        phase=group_phase(summary.phase),
+        phase=group_phase_from_proto(summary.phase),
         epoch=summary.group_epoch,
         coordinator_node_id=node_id,
     )
 
 
-def group_phase(number: int) -> GroupPhase:
+def group_phase_from_proto(number: int) -> GroupPhase:
     """Convert a consumer group's phase from protobuf."""
     return _GROUP_PHASES.get(number, GroupPhase.UNKNOWN)
 
 
-def member(message: pb.MemberDescription, names: Names) -> GroupMember:
+def member_from_proto(message: pb.MemberDescription, names: TopicNamesById) -> GroupMember:
     """Convert a member from protobuf."""
-    return view(
+    return dataclass_from_proto(
         GroupMember,
         message,
         phase=_MEMBER_PHASES.get(message.phase, MemberPhase.UNKNOWN),
         epoch=message.member_epoch,
-        assigned=names.pairs(message.assigned),
-        revoking=names.pairs(message.revoking),
-        target=names.pairs(message.target),
-        held=tuple(view(HeldRecords, each, topic=names[each.topic_id]) for each in message.held),
+        assigned=names.topic_partitions(message.assigned),
+        revoking=names.topic_partitions(message.revoking),
+        target=names.topic_partitions(message.target),
+        held=tuple(
+            dataclass_from_proto(HeldRecords, each, topic=names[each.topic_id])
+            for each in message.held
+        ),
     )
 
 
-def finding(message: pb.GroupFinding, names: Names) -> GroupFinding:
+def finding_from_proto(message: pb.GroupFinding, names: TopicNamesById) -> GroupFinding:
     """Convert a finding from protobuf."""
-    partition = names.pair(message.partition) if message.HasField("partition") else None
-    return view(GroupFinding, message, partition=partition)
+    partition = names.topic_partition(message.partition) if message.HasField("partition") else None
+    return dataclass_from_proto(GroupFinding, message, partition=partition)

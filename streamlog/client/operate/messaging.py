@@ -22,11 +22,11 @@ from streamlog.client.operate.messaging_views import (
     MessagingUsage,
     VirtualHost,
 )
-from streamlog.client.operate.views import view
-from streamlog.client.queues.calls import COORDINATOR_MS
+from streamlog.client.operate.views import dataclass_from_proto
+from streamlog.client.queues.calls import COORDINATOR_WAIT_MS
 from streamlog.v1 import messaging_service_pb2 as pb
 
-_COUNTS: Final = ("ready", "unacknowledged", "consumers")
+_OPTIONAL_COUNT_FIELDS: Final = ("ready", "unacknowledged", "consumers")
 
 
 class MessagingOperations:
@@ -37,8 +37,8 @@ class MessagingOperations:
     async def _call_messaging(
         self, request: Message, response: type[ResponseT], *, idempotent: bool = True
     ) -> ResponseT:
-        return await self._metadata.call_any(
-            request, response, idempotent=idempotent, wait_ms=COORDINATOR_MS
+        return await self._metadata.call_any_node(
+            request, response, idempotent=idempotent, wait_ms=COORDINATOR_WAIT_MS
         )
 
     async def _messaging_pages(self, request: Message, page: type[ResponseT]) -> list[ResponseT]:
@@ -51,7 +51,7 @@ class MessagingOperations:
             The catalog's size and its limits.
         """
         request = pb.DescribeMessagingRequest()
-        return view(
+        return dataclass_from_proto(
             MessagingUsage, await self._call_messaging(request, pb.DescribeMessagingResponse)
         )
 
@@ -63,7 +63,9 @@ class MessagingOperations:
         """
         request = pb.ListVirtualHostsRequest()
         pages = await self._messaging_pages(request, pb.ListVirtualHostsResponse)
-        return [view(VirtualHost, each) for page in pages for each in page.virtual_hosts]
+        return [
+            dataclass_from_proto(VirtualHost, each) for page in pages for each in page.virtual_hosts
+        ]
 
     async def create_virtual_host(self, name: str) -> bool:
         """Create a virtual host unless it exists.
@@ -104,9 +106,9 @@ class MessagingOperations:
         Returns:
             The exchanges, sorted by virtual host and name.
         """
-        request = pb.ListExchangesRequest(**given_filters(vhost=vhost, name=name))
+        request = pb.ListExchangesRequest(**checked_filters(vhost=vhost, name=name))
         pages = await self._messaging_pages(request, pb.ListExchangesResponse)
-        return [_exchange(each) for page in pages for each in page.exchanges]
+        return [_exchange_from_proto(each) for page in pages for each in page.exchanges]
 
     async def declare_exchange(
         self,
@@ -144,7 +146,7 @@ class MessagingOperations:
             durable=durable,
             auto_delete=auto_delete,
             internal=internal,
-            arguments_json=_json(arguments),
+            arguments_json=_arguments_to_json(arguments),
         )
         return (await self._call_messaging(request, pb.DeclareExchangeResponse)).created
 
@@ -178,9 +180,9 @@ class MessagingOperations:
         Returns:
             The queues with their counts, sorted by virtual host and name.
         """
-        request = pb.ListMessagingQueuesRequest(**given_filters(vhost=vhost, name=name))
+        request = pb.ListMessagingQueuesRequest(**checked_filters(vhost=vhost, name=name))
         pages = await self._messaging_pages(request, pb.ListMessagingQueuesResponse)
-        return [_queue(each) for page in pages for each in page.queues]
+        return [_queue_from_proto(each) for page in pages for each in page.queues]
 
     async def declare_messaging_queue(
         self,
@@ -212,7 +214,7 @@ class MessagingOperations:
             name=name,
             durable=durable,
             auto_delete=auto_delete,
-            arguments_json=_json(arguments),
+            arguments_json=_arguments_to_json(arguments),
         )
         return (await self._call_messaging(request, pb.DeclareMessagingQueueResponse)).created
 
@@ -265,9 +267,9 @@ class MessagingOperations:
         Returns:
             The bindings, sorted by virtual host and source.
         """
-        request = pb.ListBindingsRequest(**given_filters(vhost=vhost, kind=kind, name=name))
+        request = pb.ListBindingsRequest(**checked_filters(vhost=vhost, kind=kind, name=name))
         pages = await self._messaging_pages(request, pb.ListBindingsResponse)
-        return [_binding(each) for page in pages for each in page.bindings]
+        return [_binding_from_proto(each) for page in pages for each in page.bindings]
 
     async def declare_binding(
         self,
@@ -295,7 +297,9 @@ class MessagingOperations:
             Whether the binding is new.
         """
         ends = source, source_kind, destination, destination_kind
-        request = pb.DeclareBindingRequest(binding=_definition(vhost, *ends, key, _json(arguments)))
+        request = pb.DeclareBindingRequest(
+            binding=_binding_definition(vhost, *ends, key, _arguments_to_json(arguments))
+        )
         return (await self._call_messaging(request, pb.DeclareBindingResponse)).created
 
     async def delete_binding(
@@ -324,7 +328,9 @@ class MessagingOperations:
             Whether it existed.
         """
         ends = source, source_kind, destination, destination_kind
-        request = pb.DeleteBindingRequest(binding=_definition(vhost, *ends, key, _json(arguments)))
+        request = pb.DeleteBindingRequest(
+            binding=_binding_definition(vhost, *ends, key, _arguments_to_json(arguments))
+        )
         answer = await self._call_messaging(request, pb.DeleteBindingResponse, idempotent=False)
         return answer.deleted
 
@@ -339,10 +345,14 @@ class MessagingOperations:
         Returns:
             The connections, and the nodes that did not answer.
         """
-        request = pb.ListConnectionsRequest(**given_filters(vhost=vhost))
+        request = pb.ListConnectionsRequest(**checked_filters(vhost=vhost))
         pages = await self._messaging_pages(request, pb.ListConnectionsResponse)
         return ClusterListing(
-            tuple(view(MessagingConnection, each) for page in pages for each in page.connections),
+            tuple(
+                dataclass_from_proto(MessagingConnection, each)
+                for page in pages
+                for each in page.connections
+            ),
             tuple(node_id for page in pages for node_id in page.unreachable_node_ids),
         )
 
@@ -373,28 +383,32 @@ class MessagingOperations:
         Returns:
             The consumers, and the nodes that did not answer.
         """
-        request = pb.ListConsumersRequest(**given_filters(vhost=vhost, queue=queue))
+        request = pb.ListConsumersRequest(**checked_filters(vhost=vhost, queue=queue))
         pages = await self._messaging_pages(request, pb.ListConsumersResponse)
         return ClusterListing(
-            tuple(view(MessagingConsumer, each) for page in pages for each in page.consumers),
+            tuple(
+                dataclass_from_proto(MessagingConsumer, each)
+                for page in pages
+                for each in page.consumers
+            ),
             tuple(node_id for page in pages for node_id in page.unreachable_node_ids),
         )
 
 
-def given_filters(**filters: str | None) -> dict[str, Any]:
+def checked_filters(**filters: str | None) -> dict[str, Any]:
     """Return the filters that are not None.
 
     Raises ValueError for an empty one, which would silently match everything.
     """
-    given = {field: value for field, value in filters.items() if value is not None}
-    check_text(**given)
-    for field, value in given.items():
+    present = {field: value for field, value in filters.items() if value is not None}
+    check_text(**present)
+    for field, value in present.items():
         if not value:
             raise ValueError(f"{field} cannot be empty")
-    return given
+    return present
 
 
-def _json(arguments: Mapping[str, Any] | None) -> str:
+def _arguments_to_json(arguments: Mapping[str, Any] | None) -> str:
     def refuse(value: object) -> None:
         raise TypeError(f"an argument is {value!r}; give a str, a number, a bool, a list or a dict")
 
@@ -403,7 +417,7 @@ def _json(arguments: Mapping[str, Any] | None) -> str:
     return json.dumps(dict(arguments or {}), default=refuse)
 
 
-def _definition(*values: str) -> pb.BindingDefinition:
+def _binding_definition(*values: str) -> pb.BindingDefinition:
     """Build a definition from its values, in the order of its fields."""
     names = (each.name for each in pb.BindingDefinition.DESCRIPTOR.fields)
     fields = dict(zip(names, values, strict=True))
@@ -417,19 +431,25 @@ def _problems(
     return dict(sorted(summary.problems.items()))
 
 
-def _exchange(summary: pb.ExchangeSummary) -> Exchange:
+def _exchange_from_proto(summary: pb.ExchangeSummary) -> Exchange:
     delayed = summary.delayed if summary.HasField("delayed") else None
-    arguments, problems = json.loads(summary.arguments_json), _problems(summary)
-    return view(Exchange, summary, arguments=arguments, problems=problems, delayed=delayed)
+    arguments = json.loads(summary.arguments_json)
+    problems = _problems(summary)
+    return dataclass_from_proto(
+        Exchange, summary, arguments=arguments, problems=problems, delayed=delayed
+    )
 
 
-def _queue(summary: pb.MessagingQueueSummary) -> MessagingQueue:
-    unknown = {name: None for name in _COUNTS if not summary.HasField(name)}
-    arguments, problems = json.loads(summary.arguments_json), _problems(summary)
-    return view(MessagingQueue, summary, arguments=arguments, problems=problems, **unknown)
+def _queue_from_proto(summary: pb.MessagingQueueSummary) -> MessagingQueue:
+    unknown = {name: None for name in _OPTIONAL_COUNT_FIELDS if not summary.HasField(name)}
+    arguments = json.loads(summary.arguments_json)
+    problems = _problems(summary)
+    return dataclass_from_proto(
+        MessagingQueue, summary, arguments=arguments, problems=problems, **unknown
+    )
 
 
-def _binding(summary: pb.BindingSummary) -> MessagingBinding:
+def _binding_from_proto(summary: pb.BindingSummary) -> MessagingBinding:
     others = {"owner": summary.owner, "problems": _problems(summary)}
     arguments = json.loads(summary.binding.arguments_json)
-    return view(MessagingBinding, summary.binding, arguments=arguments, **others)
+    return dataclass_from_proto(MessagingBinding, summary.binding, arguments=arguments, **others)

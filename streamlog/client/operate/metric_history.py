@@ -91,7 +91,7 @@ class MetricOperations:
             if not group:
                 raise ValueError("group is empty; give its name, or None")
             request.group = group
-        return _series_of(await self._histories(request))
+        return _series_of(await self._fetch_histories(request))
 
     async def queue_history(self, name: str) -> list[Series]:
         """Return the last hour of a queue's metrics, in steps of 10 s.
@@ -109,7 +109,7 @@ class MetricOperations:
         check_text(name=name)
         if not name:
             raise ValueError("name is empty; give the name of a queue")
-        answers = await self._histories(pb.GetMetricHistoryRequest(queue=name))
+        answers = await self._fetch_histories(pb.GetMetricHistoryRequest(queue=name))
         # An older node does not know the field, and answers with its traffic.
         return [each for each in _series_of(answers) if each.name.startswith("queue_")]
 
@@ -120,7 +120,7 @@ class MetricOperations:
             The rates by topic name. Topics without traffic are left out.
         """
         rates: dict[str, TopicRates] = {}
-        answers = await self._histories(pb.GetMetricHistoryRequest(topic_rates=True))
+        answers = await self._fetch_histories(pb.GetMetricHistoryRequest(topic_rates=True))
         for answer in answers.values():
             for of in answer.topic_rates:
                 row = (of.records_in, of.bytes_in, of.records_out, of.bytes_out)
@@ -128,7 +128,7 @@ class MetricOperations:
                 rates[of.topic] = TopicRates(*(map(add, row, astuple(known)) if known else row))
         return rates
 
-    async def _histories(
+    async def _fetch_histories(
         self, request: pb.GetMetricHistoryRequest
     ) -> dict[int, pb.GetMetricHistoryResponse]:
         """Return each live node's response by node id. Raise a refusal only if none answers."""

@@ -4,13 +4,17 @@ from __future__ import annotations
 
 from typing import Any
 
-from streamlog.client.arguments import check_text, count
-from streamlog.client.operate.messaging import MessagingOperations, given_filters
+from streamlog.client.arguments import check_text, checked_count
+from streamlog.client.operate.messaging import MessagingOperations, checked_filters
 from streamlog.client.operate.mqtt_views import MqttBinding, MqttSession, MqttUsage, RetainedMessage
-from streamlog.client.operate.views import view
+from streamlog.client.operate.views import dataclass_from_proto
 from streamlog.model.errors import StreamlogError
 from streamlog.model.messaging.entries import EXCHANGE, TOPIC
-from streamlog.model.messaging.mqtt_topics import filter_of_pattern, intended_key, pattern_of_filter
+from streamlog.model.messaging.mqtt_topics import (
+    filter_of_pattern,
+    pattern_of_filter,
+    to_amqp_wildcards,
+)
 from streamlog.model.messaging.names import TOPIC_EXCHANGE
 from streamlog.v1 import mqtt_service_pb2 as pb
 
@@ -39,7 +43,7 @@ class MqttOperations(MessagingOperations):
         Returns:
             Whether the binding is new.
         """
-        ends = _ends(topic_filter, to_topic, from_topic)
+        ends = _binding_arguments(topic_filter, to_topic, from_topic)
         if topic_filter:
             _check_filter(topic_filter)
         return await self.declare_binding(**ends, vhost=vhost)
@@ -63,7 +67,9 @@ class MqttOperations(MessagingOperations):
         Returns:
             Whether it existed.
         """
-        return await self.delete_binding(**_ends(topic_filter, to_topic, from_topic), vhost=vhost)
+        return await self.delete_binding(
+            **_binding_arguments(topic_filter, to_topic, from_topic), vhost=vhost
+        )
 
     async def list_mqtt_bindings(self, *, vhost: str | None = None) -> list[MqttBinding]:
         """List the bindings between topics and the exchange `amq.topic`, if you may describe both.
@@ -92,7 +98,7 @@ class MqttOperations(MessagingOperations):
         """
         answer = await self._call_messaging(pb.DescribeMqttRequest(), pb.DescribeMqttResponse)
         used, limits = (dict(sorted(each.items())) for each in (answer.used, answer.limits))
-        return view(MqttUsage, answer, used=used, limits=limits)
+        return dataclass_from_proto(MqttUsage, answer, used=used, limits=limits)
 
     async def list_mqtt_sessions(
         self,
@@ -115,16 +121,18 @@ class MqttOperations(MessagingOperations):
         Returns:
             The sessions, sorted by virtual host, user and client id, and then the shared subscriptions.
         """
-        filters = given_filters(vhost=vhost, user=user, client_id=client_id)
+        filters = checked_filters(vhost=vhost, user=user, client_id=client_id)
         request = pb.ListMqttSessionsRequest(only_full=only_full, **filters)
         return [
-            view(
+            dataclass_from_proto(
                 MqttSession,
                 each,
                 subscriptions={one.topic_filter: one.qos for one in each.subscriptions},
-                **_absent(each, "expiry_ms", "expires_at_ms"),
+                **_unset_fields_as_none(each, "expiry_ms", "expires_at_ms"),
             )
-            for each in await self._first(limit, request, pb.ListMqttSessionsResponse, "sessions")
+            for each in await self._list_up_to(
+                limit, request, pb.ListMqttSessionsResponse, "sessions"
+            )
         ]
 
     async def delete_mqtt_session(self, client_id: str, *, user: str, vhost: str = "/") -> bool:
@@ -162,13 +170,18 @@ class MqttOperations(MessagingOperations):
         Returns:
             The messages, sorted by virtual host and routing key.
         """
-        filters = given_filters(vhost=vhost, topic_filter=topic_filter)
+        filters = checked_filters(vhost=vhost, topic_filter=topic_filter)
         request = pb.ListRetainedMessagesRequest(
-            payload_bytes=count("payload_bytes", payload_bytes), **filters
+            payload_bytes=checked_count("payload_bytes", payload_bytes), **filters
         )
-        found = await self._first(limit, request, pb.ListRetainedMessagesResponse, "messages")
+        found = await self._list_up_to(limit, request, pb.ListRetainedMessagesResponse, "messages")
         return [
-            view(RetainedMessage, each, payload=each.payload, **_absent(each, "expires_at_ms"))
+            dataclass_from_proto(
+                RetainedMessage,
+                each,
+                payload=each.payload,
+                **_unset_fields_as_none(each, "expires_at_ms"),
+            )
             for each in found
         ]
 
@@ -192,10 +205,12 @@ class MqttOperations(MessagingOperations):
         response = pb.DeleteRetainedMessagesResponse
         return (await self._call_messaging(request, response, idempotent=validate_only)).messages
 
-    async def _first(self, limit: int | None, request: Any, kind: Any, field: str) -> list[Any]:
+    async def _list_up_to(
+        self, limit: int | None, request: Any, kind: Any, field: str
+    ) -> list[Any]:
         """Return the entries of a list, without fetching pages beyond the limit."""
         found: list[Any] = []
-        limit = None if limit is None else count("limit", limit)
+        limit = None if limit is None else checked_count("limit", limit)
         while True:
             page = await self._call_messaging(request, kind)
             found += getattr(page, field)
@@ -204,12 +219,12 @@ class MqttOperations(MessagingOperations):
                 return found[:limit]
 
 
-def _absent(message: Any, *fields: str) -> dict[str, None]:
+def _unset_fields_as_none(message: Any, *fields: str) -> dict[str, None]:
     return {name: None for name in fields if not message.HasField(name)}
 
 
 def _check_filter(text: str) -> None:
-    if (meant := filter_of_pattern(intended_key(filter_of_pattern(text)))) != text:
+    if (meant := filter_of_pattern(to_amqp_wildcards(filter_of_pattern(text)))) != text:
         form = "a NATS subject" if text.endswith(">") else "a binding key"
         raise ValueError(f"{text!r} is written as {form}; the MQTT filter is {meant!r}")
     try:
@@ -218,15 +233,17 @@ def _check_filter(text: str) -> None:
         raise ValueError(error.message) from None
 
 
-def _ends(topic_filter: str | None, to_topic: str | None, from_topic: str | None) -> dict[str, Any]:
+def _binding_arguments(
+    topic_filter: str | None, to_topic: str | None, from_topic: str | None
+) -> dict[str, Any]:
     """Return the arguments of `declare_binding` for either direction."""
-    given = given_filters(topic_filter=topic_filter, to_topic=to_topic, from_topic=from_topic)
-    if given.keys() == {"from_topic"}:
+    filters = checked_filters(topic_filter=topic_filter, to_topic=to_topic, from_topic=from_topic)
+    if filters.keys() == {"from_topic"}:
         kinds = {"source_kind": TOPIC, "destination_kind": EXCHANGE}
         return {"source": from_topic, "destination": TOPIC_EXCHANGE, **kinds}
-    if given.keys() != {"topic_filter", "to_topic"}:
+    if filters.keys() != {"topic_filter", "to_topic"}:
         raise ValueError("give topic_filter and to_topic, or only from_topic")
-    key = filter_of_pattern(given["topic_filter"])  # It is its own inverse, and takes any text.
+    key = filter_of_pattern(filters["topic_filter"])  # It is its own inverse, and takes any text.
     return {
         "source": TOPIC_EXCHANGE,
         "destination": to_topic,

@@ -14,10 +14,16 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final
 
-from streamlog.client.arguments import check_text, count, counts, several, topic_name
+from streamlog.client.arguments import (
+    check_text,
+    checked_count,
+    checked_counts,
+    checked_list,
+    topic_name,
+)
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
 from streamlog.client.errors import ClientError
-from streamlog.client.operate.views import view
+from streamlog.client.operate.views import dataclass_from_proto
 from streamlog.v1 import admin_service_pb2 as pb
 from streamlog.v1 import log_service_pb2
 from streamlog.v1.log_service_pb2 import GetMetadataRequest, GetMetadataResponse
@@ -45,7 +51,7 @@ _TO_WIRE: Final[Mapping[NodeCondition, log_service_pb2.NodeCondition]] = {
 _FROM_WIRE: Final = {int(number): condition for condition, number in _TO_WIRE.items()}
 
 
-def _condition(name: NodeCondition | str) -> NodeCondition:
+def _checked_condition(name: NodeCondition | str) -> NodeCondition:
     try:
         return NodeCondition(name)
     except ValueError:
@@ -161,11 +167,11 @@ class ClusterOperations:
         Returns:
             The number of replicas that are assigned to the node or not yet deleted from it.
         """
-        answer = await self._metadata.call_any(
+        answer = await self._metadata.call_any_node(
             pb.SetNodeConditionRequest(
-                node_id=count("node_id", node_id),
-                condition=_TO_WIRE[_condition(condition)],
-                replacement_node_id=count("replacement_node_id", replacement_node_id),
+                node_id=checked_count("node_id", node_id),
+                condition=_TO_WIRE[_checked_condition(condition)],
+                replacement_node_id=checked_count("replacement_node_id", replacement_node_id),
                 force=force,
                 validate_only=validate_only,
                 whole_host=whole_host,
@@ -261,8 +267,10 @@ class ClusterOperations:
             ClientError: The reason is NODE_IN_USE while the node holds replicas, is a controller or
                 still votes on the metadata.
         """
-        await self._metadata.call_any(
-            pb.RemoveNodeRequest(node_id=count("node_id", node_id), validate_only=validate_only),
+        await self._metadata.call_any_node(
+            pb.RemoveNodeRequest(
+                node_id=checked_count("node_id", node_id), validate_only=validate_only
+            ),
             pb.RemoveNodeResponse,
             idempotent=True,
         )
@@ -279,9 +287,9 @@ class ClusterOperations:
             node_ids: The ids of 1 to 7 nodes. Prefer 1, 3 or 5.
             validate_only: If True, check the request but change nothing.
         """
-        await self._metadata.call_any(
+        await self._metadata.call_any_node(
             pb.SetControllersRequest(
-                node_ids=counts("node_ids", node_ids), validate_only=validate_only
+                node_ids=checked_counts("node_ids", node_ids), validate_only=validate_only
             ),
             pb.SetControllersResponse,
             idempotent=validate_only,
@@ -300,9 +308,9 @@ class ClusterOperations:
         Returns:
             The cluster version after the change.
         """
-        answer = await self._metadata.call_any(
+        answer = await self._metadata.call_any_node(
             pb.RaiseClusterVersionRequest(
-                version=count("version", version), validate_only=validate_only
+                version=checked_count("version", version), validate_only=validate_only
             ),
             pb.RaiseClusterVersionResponse,
             idempotent=True,
@@ -328,17 +336,17 @@ class ClusterOperations:
                 forced recovery.
             validate_only: If True, check the request but change nothing.
         """
-        wanted = several("assignments", assignments, "a list of PartitionAssignment")
+        wanted = checked_list("assignments", assignments, "a list of PartitionAssignment")
         for each in wanted:
             if not isinstance(each, PartitionAssignment):
                 raise TypeError(f"an assignment is {each!r}; give a PartitionAssignment")
-        await self._metadata.call_any(
+        await self._metadata.call_any_node(
             pb.MovePartitionsRequest(
                 assignments=[
                     pb.PartitionAssignment(
                         topic=topic_name(each.topic),
-                        partition=count("partition", each.partition),
-                        node_ids=counts("node_ids", each.node_ids),
+                        partition=checked_count("partition", each.partition),
+                        node_ids=checked_counts("node_ids", each.node_ids),
                     )
                     for each in wanted
                 ],
@@ -366,10 +374,10 @@ class ClusterOperations:
             TopicUnknown: The topic does not exist.
         """
         check_text(topic=topic)
-        answer = await self._metadata.call_any(
+        answer = await self._metadata.call_any_node(
             pb.SetReplicationFactorRequest(
                 topic=topic,
-                replication_factor=count("replication_factor", replication_factor),
+                replication_factor=checked_count("replication_factor", replication_factor),
                 validate_only=validate_only,
             ),
             pb.SetReplicationFactorResponse,
@@ -393,9 +401,9 @@ class ClusterOperations:
             The new nodes of each partition that moves. The list is empty if the cluster is
                 balanced.
         """
-        answer = await self._metadata.call_any(
+        answer = await self._metadata.call_any_node(
             pb.RebalanceRequest(
-                moves_max=count("moves_max", moves_max), validate_only=validate_only
+                moves_max=checked_count("moves_max", moves_max), validate_only=validate_only
             ),
             pb.RebalanceResponse,
             idempotent=validate_only,
@@ -415,16 +423,20 @@ class ClusterOperations:
         Returns:
             The moves, sorted by topic and partition.
         """
-        answer = await self._metadata.call_any(
+        answer = await self._metadata.call_any_node(
             pb.ListMovesRequest(), pb.ListMovesResponse, idempotent=True
         )
-        moves = {(each.topic, each.partition): _move(each) for each in answer.moves}
+        moves = {(each.topic, each.partition): _move_from_proto(each) for each in answer.moves}
         leaders = dict.fromkeys(
             each.leader_node_id for each in moves.values() if progress and not each.progress_known
         )
         live = await live_nodes(self._metadata) if any(leaders) else {}
         for reported in await asyncio.gather(
-            *(self._moves_of(address) for address, node_id in live.items() if node_id in leaders)
+            *(
+                self._list_moves_at_node(address)
+                for address, node_id in live.items()
+                if node_id in leaders
+            )
         ):
             moves |= {
                 key: move
@@ -433,7 +445,7 @@ class ClusterOperations:
             }
         return [moves[key] for key in sorted(moves)]
 
-    async def _moves_of(self, address: str) -> list[PartitionMove]:
+    async def _list_moves_at_node(self, address: str) -> list[PartitionMove]:
         """Return the moves that one node knows, or none if it does not answer."""
         try:
             answer = await self._metadata.connections.to(address).unary(
@@ -441,14 +453,20 @@ class ClusterOperations:
             )
         except ClientError:
             return []
-        return [_move(each) for each in answer.moves]
+        return [_move_from_proto(each) for each in answer.moves]
 
 
-def _move(move: pb.PartitionMove) -> PartitionMove:
-    return view(PartitionMove, move, copies=tuple(view(ReplicaCopy, copy) for copy in move.copies))
+def _move_from_proto(move: pb.PartitionMove) -> PartitionMove:
+    return dataclass_from_proto(
+        PartitionMove,
+        move,
+        copies=tuple(dataclass_from_proto(ReplicaCopy, copy) for copy in move.copies),
+    )
 
 
 async def live_nodes(metadata: ClusterMetadata) -> dict[str, int]:
     """Return the ids of the live nodes by address. Any user may ask. Raises ClientError."""
-    cluster = await metadata.call_any(GetMetadataRequest(), GetMetadataResponse, idempotent=True)
+    cluster = await metadata.call_any_node(
+        GetMetadataRequest(), GetMetadataResponse, idempotent=True
+    )
     return {node.address: node.node_id for node in cluster.nodes if node.live}

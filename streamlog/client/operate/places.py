@@ -8,12 +8,12 @@ from typing import TYPE_CHECKING, Any, Final
 from streamlog.client.operate.admin import Admin
 from streamlog.client.operate.group_views import GroupPartitionLag
 from streamlog.client.records import TopicPartition
-from streamlog.model.places import Place, clipped
+from streamlog.model.position_specs import PositionSpec, clamp_offset
 
 if TYPE_CHECKING:
     from streamlog.client.consume.consumer import Consumer
 
-LOOKUP_MS: Final = 2_000
+LOOKUP_TIMEOUT_MS: Final = 2_000
 """How long `readable_bounds` waits for a leader, before it leaves that partition's bounds as they are."""
 
 Offsets = dict[tuple[str, int], int]
@@ -34,16 +34,16 @@ async def readable_bounds(admin: Admin, bounds: Bounds) -> Bounds:
     `bounds` is a result of `bounds_of`. Raises ClientError.
     """
     ends = {TopicPartition(*pair): end for pair, (_, end) in bounds.items()}
-    found = await admin._look_up_records(ends, LOOKUP_MS)  # noqa: SLF001 - a part of the client
+    found = await admin._look_up_records(ends, LOOKUP_TIMEOUT_MS)  # noqa: SLF001 - a part of the client
     readable = dict(bounds)
     for pair, at in found.items():
         if at.held_at is not None:
-            readable[pair] = bounds[pair][0], clipped(at.held_at, bounds[pair])
+            readable[pair] = bounds[pair][0], clamp_offset(at.held_at, bounds[pair])
     return readable
 
 
 async def offsets_at(
-    admin: Admin, consumer: Callable[[], Consumer], place: Place, bounds: Bounds
+    admin: Admin, consumer: Callable[[], Consumer], place: PositionSpec, bounds: Bounds
 ) -> Offsets:
     """Resolve a position in each partition. An explicit offset may be outside the bounds.
 
@@ -57,19 +57,19 @@ async def offsets_at(
         case "time":
             found = await admin.list_offsets(list(bounds), place.number)
             # Ignore records that arrived after the ends were looked up.
-            return {pair: clipped(at.offset, bounds[pair]) for pair, at in found.items()}
+            return {pair: clamp_offset(at.offset, bounds[pair]) for pair, at in found.items()}
         case "last":
-            from streamlog.client.consume.last_records import last_records
+            from streamlog.client.consume.last_records import find_last_records_start
 
             parts = {TopicPartition(*pair): each for pair, each in bounds.items()}
             async with consumer() as reader:
-                last = await last_records(reader, parts, place.number)
+                last = await find_last_records_start(reader, parts, place.number)
             return {(topic, partition): at for (topic, partition), at in last.items()}
         case "offset":
             return dict.fromkeys(bounds, place.number)
 
 
-def outside(wanted: Offsets, bounds: Bounds) -> list[str]:
+def describe_out_of_range(wanted: Offsets, bounds: Bounds) -> list[str]:
     """Describe each offset that is outside its partition."""
     return [
         f"{wanted[topic, partition]} of {topic}/{partition} (it has {start} to {end})"
@@ -78,7 +78,7 @@ def outside(wanted: Offsets, bounds: Bounds) -> list[str]:
     ]
 
 
-def planned(
+def plan_offset_reset(
     known: Iterable[GroupPartitionLag], bounds: Bounds, wanted: Offsets
 ) -> list[dict[str, Any]]:
     """Plan an offset reset: return a row per partition with its committed offset and its new one.
@@ -89,7 +89,8 @@ def planned(
     owners = {(each.topic, each.partition): each.member_id or None for each in known}
     rows = []
     for pair, at in wanted.items():
-        offset, new_offset = committed.get(pair), clipped(at, bounds[pair])
+        offset = committed.get(pair)
+        new_offset = clamp_offset(at, bounds[pair])
         rows.append(
             {
                 "topic": pair[0],

@@ -9,13 +9,13 @@ import asyncio
 from contextlib import suppress
 from typing import Final
 
-from streamlog.client.connections.connection import Connection
+from streamlog.client.connections.connection import NodeConnection
 from streamlog.client.errors import ClientError, TopicUnknown
 from streamlog.client.operate.admin import Admin
 from streamlog.v1.admin_service_pb2 import DescribeTopicRequest, DescribeTopicResponse
 
-WAIT_MS: Final = 2_000
-PAUSE_S: Final = 0.01
+PROPAGATION_TIMEOUT_MS: Final = 2_000
+POLL_INTERVAL_S: Final = 0.01
 
 
 async def wait_for_topic(admin: Admin, name: str, config: dict[str, str] | None) -> None:
@@ -24,17 +24,17 @@ async def wait_for_topic(admin: Admin, name: str, config: dict[str, str] | None)
     The change is already committed, so nodes that fail or take longer than WAIT_MS are ignored.
     """
 
-    async def is_current(node: Connection) -> bool:
+    async def is_current(node: NodeConnection) -> bool:
         try:
             found = await node.unary(
-                DescribeTopicRequest(name=name), DescribeTopicResponse, WAIT_MS
+                DescribeTopicRequest(name=name), DescribeTopicResponse, PROPAGATION_TIMEOUT_MS
             )
         except ClientError as error:
             return config is None or not isinstance(error, TopicUnknown)
         return config is not None and config.items() <= {(e.key, e.value) for e in found.config}
 
-    nodes = admin._metadata.candidates()  # noqa: SLF001 - this is a part of the client
+    nodes = admin._metadata.connections_to_try()  # noqa: SLF001 - this is a part of the client
     with suppress(TimeoutError):
-        async with asyncio.timeout(WAIT_MS / 1_000):
+        async with asyncio.timeout(PROPAGATION_TIMEOUT_MS / 1_000):
             while not all(await asyncio.gather(*map(is_current, nodes))):
-                await asyncio.sleep(PAUSE_S)
+                await asyncio.sleep(POLL_INTERVAL_S)

@@ -9,19 +9,27 @@ from typing import Any, Final
 
 from google.protobuf.message import Message
 
-from streamlog.client.arguments import check_text, several, texts, whole_number
+from streamlog.client.arguments import check_text, checked_int, checked_list, checked_texts
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
 from streamlog.client.connections.connection import ResponseT, all_pages
 from streamlog.client.errors import ClientError
-from streamlog.client.queues.calls import COORDINATOR_MS
-from streamlog.model.subjects import ALL_SUBJECTS, NUMBER_MAX
+from streamlog.client.queues.calls import COORDINATOR_WAIT_MS
+from streamlog.model.subjects import ALL_SUBJECTS, ID_AND_VERSION_MAX
 from streamlog.v1 import schema_service_pb2 as pb
 
-_TYPE, _LEVEL, _MODE = "SCHEMA_TYPE_", "COMPATIBILITY_LEVEL_", "SUBJECT_MODE_"
+_TYPE = "SCHEMA_TYPE_"
+_LEVEL = "COMPATIBILITY_LEVEL_"
+_MODE = "SUBJECT_MODE_"
 SCHEMA_TYPES: Final = tuple(name.removeprefix(_TYPE) for name in pb.SchemaType.keys()[1:])
-LEVELS: Final = tuple(name.removeprefix(_LEVEL) for name in pb.CompatibilityLevel.keys()[1:])
-MODES: Final = tuple(name.removeprefix(_MODE) for name in pb.SubjectMode.keys()[1:])
-_CHANGES: Final = (pb.RegisterSchemaRequest, pb.ImportSchemaRequest, pb.AlterSubjectConfigRequest)
+COMPATIBILITY_LEVELS: Final = tuple(
+    name.removeprefix(_LEVEL) for name in pb.CompatibilityLevel.keys()[1:]
+)
+SUBJECT_MODES: Final = tuple(name.removeprefix(_MODE) for name in pb.SubjectMode.keys()[1:])
+_REPEATABLE_CHANGES: Final = (
+    pb.RegisterSchemaRequest,
+    pb.ImportSchemaRequest,
+    pb.AlterSubjectConfigRequest,
+)
 """The requests that change the registry and are safe to repeat."""
 
 
@@ -150,11 +158,13 @@ class SchemaOperations:
         check_text(subject=subject)
         request = pb.RegisterSchemaRequest(
             subject=subject,
-            schema=schema_message(schema),
+            schema=schema_to_proto(schema),
             normalize=normalize,
-            version=_number(version),
+            version=_version_number(version),
         )
-        return _version((await self._call_registry(request, pb.RegisterSchemaResponse)).version)
+        return _version_from_proto(
+            (await self._call_registry(request, pb.RegisterSchemaResponse)).version
+        )
 
     async def import_schema(
         self,
@@ -182,12 +192,14 @@ class SchemaOperations:
         check_text(subject=subject)
         request = pb.ImportSchemaRequest(
             subject=subject,
-            schema=schema_message(schema),
-            schema_id=whole_number("schema_id", schema_id, 1, NUMBER_MAX),
-            version=_number(version),
+            schema=schema_to_proto(schema),
+            schema_id=checked_int("schema_id", schema_id, 1, ID_AND_VERSION_MAX),
+            version=_version_number(version),
             deleted=deleted,
         )
-        return _version((await self._call_registry(request, pb.ImportSchemaResponse)).version)
+        return _version_from_proto(
+            (await self._call_registry(request, pb.ImportSchemaResponse)).version
+        )
 
     async def find_schema(
         self,
@@ -216,12 +228,14 @@ class SchemaOperations:
         check_text(subject=subject)
         request = pb.FindSchemaRequest(
             subject=subject,
-            schema=schema_message(schema),
+            schema=schema_to_proto(schema),
             normalize=normalize,
             include_deleted=include_deleted,
             serialized=serialized,
         )
-        return _registered(await self._call_registry(request, pb.FindSchemaResponse))
+        return _registered_schema_from_proto(
+            await self._call_registry(request, pb.FindSchemaResponse)
+        )
 
     async def check_compatibility(
         self, subject: str, schema: SchemaDefinition, *, version: int | str | None = None
@@ -241,9 +255,9 @@ class SchemaOperations:
             SchemaRejected: The schema is invalid or too large.
         """
         check_text(subject=subject)
-        number = None if version is None else _number(version)
+        number = None if version is None else _version_number(version)
         request = pb.CheckCompatibilityRequest(
-            subject=subject, schema=schema_message(schema), version=number
+            subject=subject, schema=schema_to_proto(schema), version=number
         )
         return list((await self._call_registry(request, pb.CheckCompatibilityResponse)).problems)
 
@@ -260,8 +274,12 @@ class SchemaOperations:
         Raises:
             SchemaUnknown: No schema has this id.
         """
-        request = pb.GetSchemaRequest(schema_id=_id(schema_id), serialized=serialized)
-        return _definition((await self._call_registry(request, pb.GetSchemaResponse)).schema)
+        request = pb.GetSchemaRequest(
+            schema_id=_checked_schema_id(schema_id), serialized=serialized
+        )
+        return _definition_from_proto(
+            (await self._call_registry(request, pb.GetSchemaResponse)).schema
+        )
 
     async def list_schema_uses(
         self, schema_id: int, *, include_deleted: bool = False
@@ -279,10 +297,14 @@ class SchemaOperations:
             SchemaUnknown: No schema has this id.
         """
         request = pb.ListSchemaUsesRequest(
-            schema_id=_id(schema_id), include_deleted=include_deleted
+            schema_id=_checked_schema_id(schema_id), include_deleted=include_deleted
         )
         call = partial(self._call_registry, request, pb.ListSchemaUsesResponse)
-        return [_version(each) for page in await all_pages(request, call) for each in page.versions]
+        return [
+            _version_from_proto(each)
+            for page in await all_pages(request, call)
+            for each in page.versions
+        ]
 
     async def list_subjects(
         self, prefix: str = "", *, include_deleted: bool = False
@@ -301,7 +323,7 @@ class SchemaOperations:
         request = pb.ListSubjectsRequest(prefix=prefix, include_deleted=include_deleted)
         call = partial(self._call_registry, request, pb.ListSubjectsResponse)
         pages = await all_pages(request, call)
-        return [_version(each) for page in pages for each in page.latest_versions]
+        return [_version_from_proto(each) for page in pages for each in page.latest_versions]
 
     async def list_subject_versions(
         self, subject: str, *, include_deleted: bool = False
@@ -321,7 +343,7 @@ class SchemaOperations:
         check_text(subject=subject)
         request = pb.ListSubjectVersionsRequest(subject=subject, include_deleted=include_deleted)
         response = await self._call_registry(request, pb.ListSubjectVersionsResponse)
-        return list(map(_version, response.versions))
+        return list(map(_version_from_proto, response.versions))
 
     async def get_subject_version(
         self,
@@ -348,11 +370,13 @@ class SchemaOperations:
         check_text(subject=subject)
         request = pb.GetSubjectVersionRequest(
             subject=subject,
-            version=_number(version),
+            version=_version_number(version),
             include_deleted=include_deleted,
             serialized=serialized,
         )
-        return _registered(await self._call_registry(request, pb.GetSubjectVersionResponse))
+        return _registered_schema_from_proto(
+            await self._call_registry(request, pb.GetSubjectVersionResponse)
+        )
 
     async def list_referrers(self, subject: str, version: int | str = "latest") -> list[int]:
         """List the schemas that refer to a version, and therefore prevent its deletion.
@@ -368,7 +392,7 @@ class SchemaOperations:
             SchemaUnknown: The subject or the version does not exist.
         """
         check_text(subject=subject)
-        request = pb.ListReferrersRequest(subject=subject, version=_number(version))
+        request = pb.ListReferrersRequest(subject=subject, version=_version_number(version))
         return list((await self._call_registry(request, pb.ListReferrersResponse)).schema_ids)
 
     async def delete_subject(
@@ -398,7 +422,7 @@ class SchemaOperations:
             SchemaUnknown: The subject or the version does not exist.
         """
         check_text(subject=subject)
-        number = None if version is None else _number(version)
+        number = None if version is None else _version_number(version)
         request = pb.DeleteSubjectVersionsRequest(
             subject=subject, version=number, permanent=permanent, validate_only=validate_only
         )
@@ -415,7 +439,7 @@ class SchemaOperations:
         """
         check_text(subject=subject)
         request = pb.GetSubjectConfigRequest(subject=subject)
-        return _config(await self._call_registry(request, pb.GetSubjectConfigResponse))
+        return _config_from_proto(await self._call_registry(request, pb.GetSubjectConfigResponse))
 
     async def alter_subject_config(
         self,
@@ -444,82 +468,89 @@ class SchemaOperations:
         """
         check_text(subject=subject)
         request = pb.AlterSubjectConfigRequest(
-            subject=subject, unset=texts("unset", unset), force=force
+            subject=subject, unset=checked_texts("unset", unset), force=force
         )
-        level = None if compatibility is None else _LEVEL + _one_of("level", compatibility, LEVELS)
-        named_mode = None if mode is None else _MODE + _one_of("mode", mode, MODES)
+        level = (
+            None
+            if compatibility is None
+            else _LEVEL + _checked_choice("level", compatibility, COMPATIBILITY_LEVELS)
+        )
+        named_mode = None if mode is None else _MODE + _checked_choice("mode", mode, SUBJECT_MODES)
         request.set.CopyFrom(pb.SubjectConfig(compatibility=level, mode=named_mode))
         if normalize is not None:
             if not isinstance(normalize, bool):
                 raise TypeError(f"normalize is {normalize!r:.100}; give True, False or None")
             request.set.normalize = normalize
-        return _config(await self._call_registry(request, pb.AlterSubjectConfigResponse))
+        return _config_from_proto(await self._call_registry(request, pb.AlterSubjectConfigResponse))
 
     async def _call_registry(self, request: Message, response: type[ResponseT]) -> ResponseT:
         repeats: list[None] = []
         try:
-            return await self._metadata.call_any(
+            return await self._metadata.call_any_node(
                 request,
                 response,
                 idempotent=not isinstance(request, pb.DeleteSubjectVersionsRequest),
-                wait_ms=COORDINATOR_MS,
+                wait_ms=COORDINATOR_WAIT_MS,
                 on_repeat=lambda: repeats.append(None),
             )
         except ClientError as error:
             # An earlier attempt may have taken effect, whatever the last one says.
-            error.indefinite |= bool(repeats) and isinstance(request, _CHANGES)
+            error.indefinite |= bool(repeats) and isinstance(request, _REPEATABLE_CHANGES)
             raise
 
 
-def _one_of(name: str, value: str, allowed: tuple[str, ...]) -> str:
+def _checked_choice(name: str, value: str, allowed: tuple[str, ...]) -> str:
     check_text(**{name: value})
     if value.upper() not in allowed:
         raise ValueError(f"{name} is {value[:50]!r}; allowed are {', '.join(allowed)}")
     return value.upper()
 
 
-def _id(schema_id: int) -> int:
-    return whole_number("schema_id", schema_id, 0, 2**32 - 1)
+def _checked_schema_id(schema_id: int) -> int:
+    return checked_int("schema_id", schema_id, 0, 2**32 - 1)
 
 
-def _number(version: int | str | None) -> int:
+def _version_number(version: int | str | None) -> int:
     """Validate a version, and return its number for a request. 0 means the latest or the next one."""
     if version is None or version == "latest":
         return 0
-    return whole_number("version", version, 1, NUMBER_MAX)
+    return checked_int("version", version, 1, ID_AND_VERSION_MAX)
 
 
-def schema_message(schema: SchemaDefinition) -> pb.Schema:
+def schema_to_proto(schema: SchemaDefinition) -> pb.Schema:
     """Validate a schema definition, and convert it to protobuf. Raises TypeError or ValueError."""
     if not isinstance(schema, SchemaDefinition):
         raise TypeError(f"schema is of type {type(schema).__name__}; give a SchemaDefinition")
     check_text(text=schema.text)
-    schema_type = _TYPE + _one_of("schema_type", schema.schema_type, SCHEMA_TYPES)
+    schema_type = _TYPE + _checked_choice("schema_type", schema.schema_type, SCHEMA_TYPES)
     message = pb.Schema(schema_type=schema_type, text=schema.text)
-    for each in several("references", schema.references):
+    for each in checked_list("references", schema.references):
         if not isinstance(each, SchemaReference):
             raise TypeError(f"a reference is {each!r}; give a SchemaReference")
         check_text(name=each.name, subject=each.subject)
-        message.references.add(name=each.name, subject=each.subject, version=_number(each.version))
+        message.references.add(
+            name=each.name, subject=each.subject, version=_version_number(each.version)
+        )
     return message
 
 
-def _definition(schema: pb.Schema) -> SchemaDefinition:
+def _definition_from_proto(schema: pb.Schema) -> SchemaDefinition:
     references = (SchemaReference(ref.name, ref.subject, ref.version) for ref in schema.references)
     schema_type = pb.SchemaType.Name(schema.schema_type).removeprefix(_TYPE)
     return SchemaDefinition(schema.text, schema_type, tuple(references))
 
 
-def _version(each: pb.SubjectVersion) -> SubjectVersion:
+def _version_from_proto(each: pb.SubjectVersion) -> SubjectVersion:
     return SubjectVersion(each.subject, each.version, each.schema_id, each.deleted)
 
 
-def _registered(response: Any) -> RegisteredSchema:
-    each, schema = response.version, _definition(response.schema)
+def _registered_schema_from_proto(response: Any) -> RegisteredSchema:
+    each = response.version
+    schema = _definition_from_proto(response.schema)
     return RegisteredSchema(each.subject, each.version, each.schema_id, each.deleted, schema)
 
 
-def _config(response: Any) -> SubjectConfig:
+def _config_from_proto(response: Any) -> SubjectConfig:
     effective = response.effective
     return SubjectConfig(
         pb.CompatibilityLevel.Name(effective.compatibility).removeprefix(_LEVEL),

@@ -47,14 +47,14 @@ def _rank(survivor: Survivor) -> tuple[int, int, int]:
 
 
 @dataclass(frozen=True, slots=True)
-class Survivors:
+class SurvivorComparison:
     """The replica that was chosen for a forced recovery, and what all other nodes report about theirs."""
 
     chosen: Survivor
     others: tuple[Survivor, ...] = ()
-    unfit: tuple[tuple[int, str], ...] = ()
+    unusable_nodes: tuple[tuple[int, str], ...] = ()
     """The node id of each group member whose log cannot be used, with the reason."""
-    silent: tuple[int, ...] = ()
+    silent_node_ids: tuple[int, ...] = ()
     """The nodes that did not answer, and so may have any log."""
 
     def ranked(self) -> list[Survivor]:
@@ -85,7 +85,7 @@ class Survivors:
 
 async def find_survivors(
     planned: Recovery, address: str, ask: Callable[[str], Awaitable[Recovery]]
-) -> Survivors:
+) -> SurvivorComparison:
     """Ask every other node that the chosen node knows whether it has a replica, and how complete.
 
     Args:
@@ -105,7 +105,9 @@ async def find_survivors(
     unfit: list[tuple[int, str]] = []
     silent: list[int] = []
     members = {member.node_id for member in planned.left_behind}
-    answers = await asyncio.gather(*(_answer(planned, node, ask) for node in planned.other_nodes))
+    answers = await asyncio.gather(
+        *(_query_survivor(planned, node, ask) for node in planned.other_nodes)
+    )
     for node, answer in zip(planned.other_nodes, answers, strict=True):
         if answer is None:
             silent.append(node.node_id)
@@ -114,10 +116,10 @@ async def find_survivors(
             unfit += [(node.node_id, answer)] if node.node_id in members else []
         else:
             others.append(answer)
-    return Survivors(chosen, tuple(others), tuple(unfit), tuple(silent))
+    return SurvivorComparison(chosen, tuple(others), tuple(unfit), tuple(silent))
 
 
-async def _answer(
+async def _query_survivor(
     planned: Recovery, node: RecoveryNode, ask: Callable[[str], Awaitable[Recovery]]
 ) -> Survivor | str | None:
     """Return a node's replica, or the reason why it is unusable, or None without an answer."""

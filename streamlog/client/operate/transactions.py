@@ -6,11 +6,11 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
-from streamlog.client.arguments import check_text, whole_number
+from streamlog.client.arguments import check_text, checked_int
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
 from streamlog.client.connections.connection import all_pages
-from streamlog.client.operate.views import view
-from streamlog.client.queues.calls import COORDINATOR_MS
+from streamlog.client.operate.views import dataclass_from_proto
+from streamlog.client.queues.calls import COORDINATOR_WAIT_MS
 from streamlog.v1 import transaction_admin_service_pb2 as pb
 
 _STATES: Final = {
@@ -120,14 +120,14 @@ class TransactionOperations:
         """
         request = pb.ListTransactionsRequest(include_idle=include_idle)
         call = partial(
-            self._metadata.call_any,
+            self._metadata.call_any_node,
             request,
             pb.ListTransactionsResponse,
             idempotent=True,
-            wait_ms=COORDINATOR_MS,
+            wait_ms=COORDINATOR_WAIT_MS,
         )
         found = (each for page in await all_pages(request, call) for each in page.transactions)
-        return sorted(map(_listing, found), key=lambda each: each.transactional_id)
+        return sorted(map(_listing_from_proto, found), key=lambda each: each.transactional_id)
 
     async def describe_transaction(self, transactional_id: str) -> TransactionDescription:
         """Describe the latest transaction of a transactional id, and its lost ones.
@@ -143,9 +143,12 @@ class TransactionOperations:
         """
         check_text(transactional_id=transactional_id)
         request = pb.DescribeTransactionRequest(transactional_id=transactional_id)
-        return _description(
-            await self._metadata.call_any(
-                request, pb.DescribeTransactionResponse, idempotent=True, wait_ms=COORDINATOR_MS
+        return _description_from_proto(
+            await self._metadata.call_any_node(
+                request,
+                pb.DescribeTransactionResponse,
+                idempotent=True,
+                wait_ms=COORDINATOR_WAIT_MS,
             )
         )
 
@@ -179,23 +182,28 @@ class TransactionOperations:
         check_text(transactional_id=transactional_id)
         request = pb.AbortTransactionRequest(
             transactional_id=transactional_id,
-            serial=0 if serial is None else whole_number("serial", serial, 1, 2**63 - 1),
+            serial=0 if serial is None else checked_int("serial", serial, 1, 2**63 - 1),
             lost_only=lost_only,
             validate_only=validate_only,
         )
-        answer = await self._metadata.call_any(
-            request, pb.AbortTransactionResponse, idempotent=validate_only, wait_ms=COORDINATOR_MS
+        answer = await self._metadata.call_any_node(
+            request,
+            pb.AbortTransactionResponse,
+            idempotent=validate_only,
+            wait_ms=COORDINATOR_WAIT_MS,
         )
-        return TransactionAbort(_description(answer.before), answer.aborted)
+        return TransactionAbort(_description_from_proto(answer.before), answer.aborted)
 
 
-def _listing(summary: pb.TransactionSummary) -> TransactionListing:
-    return view(TransactionListing, summary, state=_STATES.get(summary.state, "unknown"))
+def _listing_from_proto(summary: pb.TransactionSummary) -> TransactionListing:
+    return dataclass_from_proto(
+        TransactionListing, summary, state=_STATES.get(summary.state, "unknown")
+    )
 
 
-def _description(answer: pb.DescribeTransactionResponse) -> TransactionDescription:
+def _description_from_proto(answer: pb.DescribeTransactionResponse) -> TransactionDescription:
     members = tuple(
-        view(
+        dataclass_from_proto(
             TransactionMember,
             e,
             first_offset=e.first_offset if e.HasField("first_offset") else None,
@@ -203,5 +211,5 @@ def _description(answer: pb.DescribeTransactionResponse) -> TransactionDescripti
         for e in answer.members
     )
     return TransactionDescription(
-        _listing(answer.transaction), members, answer.unchecked_partition_count
+        _listing_from_proto(answer.transaction), members, answer.unchecked_partition_count
     )

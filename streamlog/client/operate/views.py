@@ -10,7 +10,7 @@ from google.protobuf.message import Message
 ViewT = TypeVar("ViewT")
 
 
-def view(kind: type[ViewT], message: Message, **others: Any) -> ViewT:
+def dataclass_from_proto(kind: type[ViewT], message: Message, **others: Any) -> ViewT:
     """Build a dataclass from `others`, and from the message's fields with matching names."""
     dataclass: Any = kind
     for field in fields(dataclass):

@@ -9,7 +9,7 @@ or whose memory is needed, is not sealed at once. It becomes overdue, and keeps 
 sender can send it.
 
 Invariant: `reserved_bytes` is the sum of `reserved_bytes` over all unresolved batches, plus the
-memory from `take`. It exceeds `buffer_bytes` only by what batches reserve ahead for records that
+memory from `reserve_bytes`. It exceeds `buffer_bytes` only by what batches reserve ahead for records that
 were moved into them.
 
 Invariant: the records of a batch fit into it uncompressed, by the topic's limit at the time of the
@@ -24,15 +24,15 @@ from collections.abc import Callable
 from typing import Final
 
 from streamlog.client.errors import BufferFull
-from streamlog.client.produce.partition_queue import Batch, PartitionQueue
+from streamlog.client.produce.partition_queue import OutgoingRecordBatch, PartitionQueue
 from streamlog.client.produce.record_encoder import timestamp_field
-from streamlog.client.transport import Clock
+from streamlog.client.transport import ClientClock
 from streamlog.model.errors import RESOURCE_EXHAUSTED
 from streamlog.model.time_units import check_timestamp
 
-STEP_BYTES_MIN: Final = 1024
+RESERVATION_BYTES_MIN: Final = 1024
 """The first reservation. It is also about the size of a batch's own objects."""
-STEP_BYTES_MAX: Final = 16 * 1024
+RESERVATION_BYTES_MAX: Final = 16 * 1024
 
 
 class Accumulator:
@@ -41,7 +41,7 @@ class Accumulator:
     def __init__(
         self,
         *,
-        clock: Clock,
+        clock: ClientClock,
         linger_ms: float,
         batch_bytes: int,
         buffer_bytes: int,
@@ -51,7 +51,7 @@ class Accumulator:
         self.batch_bytes = batch_bytes
         self.buffer_bytes = buffer_bytes
         self.reserved_bytes = 0
-        self.since_ms: float | None = None
+        self.accepted_at_ms: float | None = None
         """When the records that are now being moved into batches were accepted, or otherwise None.
 
         Such records waited for their topic's metadata, and are never refused for lack of memory.
@@ -62,13 +62,13 @@ class Accumulator:
         self._on_overdue = on_overdue
         self._lingering: OrderedDict[PartitionQueue, None] = OrderedDict()
         """The partitions whose open batch is within its linger time, oldest first."""
-        self._unresolved: dict[Batch, None] = {}
-        self._linger: asyncio.Handle | None = None
-        self._room: asyncio.Future[None] | None = None
-        self._wanted_bytes = STEP_BYTES_MAX
+        self._unresolved: dict[OutgoingRecordBatch, None] = {}
+        self._linger_timer: asyncio.Handle | None = None
+        self._room_available: asyncio.Future[None] | None = None
+        self._next_reservation_bytes = RESERVATION_BYTES_MAX
         """The size of the next reservation. It is larger after a large record did not fit."""
 
-    def open(self, queue: PartitionQueue, timestamp_ms: int | None) -> Batch:
+    def open(self, queue: PartitionQueue, timestamp_ms: int | None) -> OutgoingRecordBatch:
         """Open a batch whose first record has this timestamp, or the current time for None.
 
         Raises BufferFull.
@@ -77,19 +77,19 @@ class Accumulator:
         if timestamp_ms is not None:
             check_timestamp(timestamp_ms, now_ms)
         first_ms = now_ms if timestamp_ms is None else timestamp_ms
-        since_ms = self.clock.monotonic_ms() if self.since_ms is None else self.since_ms
-        batch = Batch(queue, since_ms, first_ms)
+        since_ms = self.clock.monotonic_ms() if self.accepted_at_ms is None else self.accepted_at_ms
+        batch = OutgoingRecordBatch(queue, since_ms, first_ms)
         batch.default_timestamp_ms = now_ms
-        batch.default_tail = timestamp_field(now_ms - first_ms)
-        self._reserve(batch, min(STEP_BYTES_MIN, self._full_bytes(queue)))
+        batch.default_timestamp_field = timestamp_field(now_ms - first_ms)
+        self._reserve(batch, min(RESERVATION_BYTES_MIN, self._full_bytes(queue)))
         queue.open_batch = batch
         self._lingering[queue] = None
         self._unresolved[batch] = None
-        if self._linger is None:
-            self._schedule(self._linger_ms)
+        if self._linger_timer is None:
+            self._start_linger_timer(self._linger_ms)
         return batch
 
-    def extend(self, batch: Batch, size_bytes: int) -> bool:
+    def grow_batch(self, batch: OutgoingRecordBatch, size_bytes: int) -> bool:
         """Let a batch grow to this size, or return False if it is full. Raises BufferFull.
 
         An empty batch accepts any record. A record that is larger than a full batch is therefore
@@ -98,7 +98,7 @@ class Accumulator:
         full_bytes = self._full_bytes(batch.queue)
         needed_bytes = step_bytes = size_bytes - batch.reserved_bytes
         if size_bytes <= full_bytes:
-            step_bytes = max(min(batch.reserved_bytes, STEP_BYTES_MAX), needed_bytes)
+            step_bytes = max(min(batch.reserved_bytes, RESERVATION_BYTES_MAX), needed_bytes)
             step_bytes = min(step_bytes, full_bytes - batch.reserved_bytes)
         elif batch.count:
             return False
@@ -120,7 +120,7 @@ class Accumulator:
         queue.waiting.append(batch)
         self._on_sealed(queue)
 
-    def adopt(self, batch: Batch, size_bytes: int) -> None:
+    def add_complete_batch(self, batch: OutgoingRecordBatch, size_bytes: int) -> None:
         """Reserve memory for a complete batch built elsewhere, and queue it. Raises BufferFull."""
         self._reserve(batch, size_bytes)
         self._unresolved[batch] = None
@@ -130,53 +130,53 @@ class Accumulator:
 
     def seal_all(self) -> None:
         """Seal every open batch."""
-        for batch in self.unresolved():
+        for batch in self.unresolved_batches():
             if batch is batch.queue.open_batch:
                 self.seal(batch.queue)
 
-    def unresolved(self) -> list[Batch]:
+    def unresolved_batches(self) -> list[OutgoingRecordBatch]:
         """Return the batches that are neither acknowledged nor failed, oldest first."""
         return list(self._unresolved)
 
-    def release(self, batch: Batch) -> None:
+    def release(self, batch: OutgoingRecordBatch) -> None:
         """Return the memory of a resolved batch."""
         if self._unresolved.pop(batch, batch) is None:
             self.give(batch.reserved_bytes)
 
-    def take(self, size_bytes: int) -> None:
+    def reserve_bytes(self, size_bytes: int) -> None:
         """Reserve memory for a record that is not in a batch yet. Raises BufferFull."""
         self._check_room(size_bytes, size_bytes)
         self.reserved_bytes += size_bytes
 
     def give(self, size_bytes: int) -> None:
-        """Return reserved memory, and wake the callers of `room` if there is enough."""
+        """Return reserved memory, and wake the callers of `wait_for_room` if there is enough."""
         self.reserved_bytes -= size_bytes
-        if self._room is not None and self.has_room():
-            self._room.set_result(None)
-            self._room = None
+        if self._room_available is not None and self.has_room():
+            self._room_available.set_result(None)
+            self._room_available = None
 
     def has_room(self) -> bool:
         """Return whether another batch may be opened."""
-        return self.reserved_bytes + self._wanted_bytes <= self.buffer_bytes
+        return self.reserved_bytes + self._next_reservation_bytes <= self.buffer_bytes
 
-    async def room(self) -> None:
+    async def wait_for_room(self) -> None:
         """Wait until another batch may be opened."""
         while not self.has_room():
-            if self._room is None:
-                self._room = asyncio.get_running_loop().create_future()
-            await asyncio.shield(self._room)
+            if self._room_available is None:
+                self._room_available = asyncio.get_running_loop().create_future()
+            await asyncio.shield(self._room_available)
 
     def close(self) -> None:
         """Stop the linger timer."""
-        if self._linger is not None:
-            self._linger.cancel()
-            self._linger = None
+        if self._linger_timer is not None:
+            self._linger_timer.cancel()
+            self._linger_timer = None
 
     def _full_bytes(self, queue: PartitionQueue) -> int:
         """Return the content size at which a batch of this partition is full."""
         return min(self.batch_bytes, queue.content_bytes_max)
 
-    def _reserve(self, batch: Batch, step_bytes: int) -> None:
+    def _reserve(self, batch: OutgoingRecordBatch, step_bytes: int) -> None:
         # Sealing an empty batch returns its memory, so the next attempt needs that again.
         wanted_bytes = step_bytes if batch.count else step_bytes + batch.reserved_bytes
         self._check_room(step_bytes, wanted_bytes)
@@ -188,7 +188,7 @@ class Accumulator:
 
         `wanted_bytes` is what the next attempt will need, after all open batches have been sent.
         """
-        if self.reserved_bytes + step_bytes > self.buffer_bytes and self.since_ms is None:
+        if self.reserved_bytes + step_bytes > self.buffer_bytes and self.accepted_at_ms is None:
             if wanted_bytes > self.buffer_bytes:
                 message = (
                     f"a record needs {wanted_bytes} bytes, but buffer_bytes is {self.buffer_bytes}"
@@ -196,31 +196,31 @@ class Accumulator:
                 raise ValueError(message)
             while self._lingering:  # Open batches must be sent to free their memory.
                 self._end_linger(next(iter(self._lingering)))
-            self._wanted_bytes = max(wanted_bytes, STEP_BYTES_MAX)
+            self._next_reservation_bytes = max(wanted_bytes, RESERVATION_BYTES_MAX)
             raise BufferFull(
                 f"{self.reserved_bytes} bytes of records are not acknowledged yet; "
                 f"buffer_bytes is {self.buffer_bytes}",
                 code=RESOURCE_EXHAUSTED,
                 retriable=True,
             )
-        self._wanted_bytes = STEP_BYTES_MAX
+        self._next_reservation_bytes = RESERVATION_BYTES_MAX
 
-    def _schedule(self, delay_ms: float) -> None:
+    def _start_linger_timer(self, delay_ms: float) -> None:
         loop = asyncio.get_running_loop()
         if delay_ms <= 0:
-            self._linger = loop.call_soon(self._on_linger)
+            self._linger_timer = loop.call_soon(self._on_linger)
         else:
-            self._linger = loop.call_later(delay_ms / 1000, self._on_linger)
+            self._linger_timer = loop.call_later(delay_ms / 1000, self._on_linger)
 
     def _on_linger(self) -> None:
         """End the linger time of the batches that are due now or within a millisecond."""
-        self._linger = None
+        self._linger_timer = None
         due_ms = self.clock.monotonic_ms() - self._linger_ms + 1.0
         while self._lingering:
             queue = next(iter(self._lingering))
             batch = queue.open_batch
             if batch is not None and batch.created_ms > due_ms:
-                self._schedule(batch.created_ms - due_ms + 1.0)
+                self._start_linger_timer(batch.created_ms - due_ms + 1.0)
                 return
             self._end_linger(queue)
 

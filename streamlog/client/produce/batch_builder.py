@@ -14,16 +14,16 @@ from typing import Final, Protocol, runtime_checkable
 import zstandard
 
 from streamlog.client.callbacks import log_failure
-from streamlog.client.produce.partition_queue import Batch
+from streamlog.client.produce.partition_queue import OutgoingRecordBatch
 from streamlog.client.produce.record_encoder import (
     OFFSET_FIELDS,
     check_timestamp,
+    encode_headers,
     encode_record,
     header_pairs,
-    headers_fields,
     length_prefix,
     timestamp_field,
-    wrong_type,
+    wrong_type_error,
 )
 from streamlog.client.produce.record_forms import RecordParts
 from streamlog.model.batch import (
@@ -42,7 +42,7 @@ _ENTRY_TAG: Final = b"\x0a"
 
 
 def add_record(
-    batch: Batch, record: RecordParts, headers: Sequence[tuple[str, bytes | None]]
+    batch: OutgoingRecordBatch, record: RecordParts, headers: Sequence[tuple[str, bytes | None]]
 ) -> None:
     """Add a record to a batch for `append_batch`, with `headers` before its own.
 
@@ -58,11 +58,11 @@ def add_record(
     tail = timestamp_field(stamp_ms - batch.first_timestamp_ms)
     if record.headers is not None:
         headers = [*headers, *header_pairs(record.headers)]
-    offset_field = (headers_fields(headers) if headers else b"") + OFFSET_FIELDS[index]
+    offset_field = (encode_headers(headers) if headers else b"") + OFFSET_FIELDS[index]
     try:
         batch.content += encode_record(record.key, record.value, tail, offset_field)
     except TypeError:
-        raise wrong_type(record.key, record.value) from None
+        raise wrong_type_error(record.key, record.value) from None
     batch.count += 1
 
 
@@ -102,7 +102,7 @@ class BatchBuilder:
     def __init__(self, compressor: Compressor | None) -> None:
         self._compressor = compressor
 
-    def prepare(self, batch: Batch) -> Awaitable[bytes] | None:
+    def prepare(self, batch: OutgoingRecordBatch) -> Awaitable[bytes] | None:
         """Build the payload, or return an awaitable that the caller must pass to `finish`."""
         content = bytes(batch.content)
         batch.content.clear()
@@ -115,13 +115,14 @@ class BatchBuilder:
             except Exception:
                 log_failure(self._compressor.compress)
         if isinstance(compressed, bytes):
-            self._choose(batch, content, compressed)
+            self._set_smaller_payload(batch, content, compressed)
             return None
-        batch.payload, batch.codec = content, CODEC_NONE
-        batch.preparing = True
+        batch.payload = content
+        batch.codec = CODEC_NONE
+        batch.is_compressing = True
         return compressed
 
-    async def finish(self, batch: Batch, compressing: Awaitable[bytes]) -> None:
+    async def finish(self, batch: OutgoingRecordBatch, compressing: Awaitable[bytes]) -> None:
         """Await the compressor, and set the payload."""
         content = batch.payload
         assert content is not None
@@ -134,17 +135,19 @@ class BatchBuilder:
             if task is not None and task.cancelling():
                 raise
             log_failure(self._compressor.compress)
-        self._choose(batch, content, compressed)
+        self._set_smaller_payload(batch, content, compressed)
 
-    def _choose(self, batch: Batch, content: bytes, compressed: bytes) -> None:
+    def _set_smaller_payload(
+        self, batch: OutgoingRecordBatch, content: bytes, compressed: bytes
+    ) -> None:
         """Use the compressed payload only if it is smaller."""
         smaller = len(compressed) < len(content)
         batch.payload = compressed if smaller else content
         batch.codec = CODEC_ZSTD if smaller else CODEC_NONE
-        batch.preparing = False
+        batch.is_compressing = False
 
 
-def frame_header(batch: Batch, routing_epoch: int) -> bytes:
+def frame_header(batch: OutgoingRecordBatch, routing_epoch: int) -> bytes:
     """Serialize the producer's fields of a RecordBatch, up to where the payload's bytes begin."""
     payload = batch.payload
     assert payload is not None
@@ -168,9 +171,10 @@ def frame_header(batch: Batch, routing_epoch: int) -> bytes:
     return header.SerializeToString() + _PAYLOAD_TAG + length_prefix(len(payload))
 
 
-def entry_parts(batch: Batch, request_id: int) -> tuple[bytes, bytes]:
+def encode_produce_entry(batch: OutgoingRecordBatch, request_id: int) -> tuple[bytes, bytes]:
     """Serialize a ProduceEntry of a request, as the bytes before the payload and the payload."""
-    header, payload = batch.frame_header, batch.payload
+    header = batch.frame_header
+    payload = batch.payload
     assert header is not None
     assert payload is not None
     fields = b"\x08" + length_prefix(request_id) + b"\x10" + length_prefix(batch.queue.topic_id)

@@ -15,27 +15,27 @@ from collections import deque
 from collections.abc import Awaitable, Callable
 from typing import Final
 
-from streamlog.client.callbacks import notify
+from streamlog.client.callbacks import call_and_log_errors
 from streamlog.client.errors import (
     BufferFull,
     ClientError,
     NotReady,
     RecordsLost,
     as_client_error,
-    closed,
+    closed_error,
 )
-from streamlog.client.produce.partition_queue import Delivery, RecordMetadata
+from streamlog.client.produce.partition_queue import DeliveryCallback, RecordMetadata
 from streamlog.client.produce.producer import Producer
 from streamlog.model.errors import RESOURCE_EXHAUSTED
 
 HANDOVER_RECORDS_MAX: Final = 10_000
 """The most records that wait for the event loop's thread. Beyond this, the caller blocks."""
 
-Handed = tuple[Callable[[], None], Delivery | None]
+QueuedSend = tuple[Callable[[], None], DeliveryCallback | None]
 """A function that gives a record to the producer, and the record's delivery callback."""
 
 
-class Handover:
+class CrossThreadSendQueue:
     """Connects `send_nowait` of the blocking producer to that of the asyncio producer."""
 
     def __init__(
@@ -45,22 +45,23 @@ class Handover:
         max_block_ms: float | None,
     ) -> None:
         """Wrap a producer. `call_soon` schedules a function in its event loop's thread."""
-        self._producer, self._call_soon = producer, call_soon
+        self._producer = producer
+        self._call_soon = call_soon
         self._max_block_s = None if max_block_ms is None else max_block_ms / 1_000
-        self._waiting: deque[Handed] = deque()
-        self._taken: deque[Handed] = deque()
+        self._waiting: deque[QueuedSend] = deque()
+        self._being_sent: deque[QueuedSend] = deque()
         """The records that are being passed to the producer. Only the loop's thread accesses them."""
-        self._lost = 0
+        self._lost_count = 0
         """The number of records without a callback that failed here since the last report."""
         self._first_error: ClientError | None = None
-        self._room = threading.Condition()
-        self._runs = False
+        self._room_condition = threading.Condition()
+        self._is_task_running = False
         self._task: asyncio.Task[None] | None = None
 
-    def put(self, send: Callable[[], None], on_delivery: Delivery | None) -> None:
+    def put(self, send: Callable[[], None], on_delivery: DeliveryCallback | None) -> None:
         """Queue a record from any thread but the loop's. Raises BufferFull after `max_block_ms`."""
-        with self._room:
-            if len(self._waiting) >= HANDOVER_RECORDS_MAX and not self._room.wait_for(
+        with self._room_condition:
+            if len(self._waiting) >= HANDOVER_RECORDS_MAX and not self._room_condition.wait_for(
                 lambda: len(self._waiting) < HANDOVER_RECORDS_MAX, self._max_block_s
             ):
                 raise BufferFull(
@@ -70,22 +71,22 @@ class Handover:
                 )
             self._append(send, on_delivery)
 
-    def put_failed(self, error: Exception, on_delivery: Delivery | None) -> None:
+    def put_failed(self, error: Exception, on_delivery: DeliveryCallback | None) -> None:
         """Queue the report of a record that could not be serialized. Raises as `put` does."""
-        self.put(lambda: self._refuse(as_client_error(error), on_delivery), on_delivery)
+        self.put(lambda: self._report_failure(as_client_error(error), on_delivery), on_delivery)
 
-    def _append(self, send: Callable[[], None], on_delivery: Delivery | None) -> None:
+    def _append(self, send: Callable[[], None], on_delivery: DeliveryCallback | None) -> None:
         self._waiting.append((send, on_delivery))
-        if not self._runs:
-            self._runs = True
+        if not self._is_task_running:
+            self._is_task_running = True
             self._call_soon(self._start)
 
     # The following methods run in the loop's thread.
 
     async def flush(self) -> None:
         """Wait until all earlier records are acknowledged. Raises RecordsLost."""
-        await self._passed()
-        await self._account(self._producer.flush())
+        await self._wait_until_handed_over()
+        await self._await_and_raise_losses(self._producer.flush())
 
     async def close(self, timeout_ms: float | None = None) -> None:
         """Pass the remaining records to the producer, and close it. Raises RecordsLost."""
@@ -93,35 +94,38 @@ class Handover:
         until_s = None if timeout_ms is None else now_s() + timeout_ms / 1_000
         try:
             async with asyncio.timeout_at(until_s):
-                await self._passed()
+                await self._wait_until_handed_over()
         except TimeoutError:
-            await self._give_up()
+            await self._fail_remaining()
         left_ms = None if until_s is None else max(until_s - now_s(), 0.0) * 1_000
-        await self._account(self._producer.close(left_ms))
+        await self._await_and_raise_losses(self._producer.close(left_ms))
 
-    async def _passed(self) -> None:
+    async def _wait_until_handed_over(self) -> None:
         """Wait until the producer has all records that are queued now."""
         passed = asyncio.Event()
-        with self._room:
-            self._append(passed.set, _nobody)
+        with self._room_condition:
+            self._append(passed.set, _ignore_delivery)
         await passed.wait()
 
-    async def _give_up(self) -> None:
+    async def _fail_remaining(self) -> None:
         """Fail the records for which the producer has had no room."""
         if self._task is not None:
             self._task.cancel()
             await asyncio.wait([self._task])
-        for _, on_delivery in (*self._taken, *self._waiting):
-            self._refuse(closed("producer"), on_delivery)
+        for _, on_delivery in (*self._being_sent, *self._waiting):
+            self._report_failure(closed_error("producer"), on_delivery)
 
-    async def _account(self, ending: Awaitable[None]) -> None:
+    async def _await_and_raise_losses(self, ending: Awaitable[None]) -> None:
         """Await a flush or a close, and raise RecordsLost for its losses together with those here."""
-        lost, self._lost = self._lost, 0
-        first_error, self._first_error = self._first_error, None
+        lost = self._lost_count
+        self._lost_count = 0
+        first_error = self._first_error
+        self._first_error = None
         try:
             await ending
         except RecordsLost as others:
-            lost, first_error = lost + others.records, first_error or others.first_error
+            lost = lost + others.records
+            first_error = first_error or others.first_error
         if first_error is not None:
             raise RecordsLost(lost, first_error)
 
@@ -130,22 +134,23 @@ class Handover:
 
     async def _hand_over(self) -> None:
         while True:
-            with self._room:
+            with self._room_condition:
                 if not self._waiting:
-                    self._runs = False
+                    self._is_task_running = False
                     return
-                self._taken, self._waiting = self._waiting, deque()
-                self._room.notify_all()
-            while self._taken:
-                send, on_delivery = self._taken[0]
+                self._being_sent = self._waiting
+                self._waiting = deque()
+                self._room_condition.notify_all()
+            while self._being_sent:
+                send, on_delivery = self._being_sent[0]
                 try:
-                    await self._hand(send)
+                    await self._send_when_room(send)
                 except Exception as error:  # For example, the record is too large.
-                    self._refuse(as_client_error(error), on_delivery)
-                self._taken.popleft()
+                    self._report_failure(as_client_error(error), on_delivery)
+                self._being_sent.popleft()
             await asyncio.sleep(0)
 
-    async def _hand(self, send: Callable[[], None]) -> None:
+    async def _send_when_room(self, send: Callable[[], None]) -> None:
         while True:
             try:
                 send()
@@ -153,13 +158,13 @@ class Handover:
             except NotReady:
                 await self._producer.room()
 
-    def _refuse(self, error: ClientError, on_delivery: Delivery | None) -> None:
+    def _report_failure(self, error: ClientError, on_delivery: DeliveryCallback | None) -> None:
         if on_delivery is not None:
-            notify(on_delivery, None, error)
+            call_and_log_errors(on_delivery, None, error)
         else:
-            self._lost += 1
+            self._lost_count += 1
             self._first_error = self._first_error or error
 
 
-def _nobody(place: RecordMetadata | None, error: ClientError | None) -> None:
+def _ignore_delivery(place: RecordMetadata | None, error: ClientError | None) -> None:
     """Ignore the failure of a flush marker, whose waiter has already given up."""

@@ -16,12 +16,17 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Final, Protocol
 
-from streamlog.client.connections.connection import LOG_SERVICE, Connection, NodeLimits, received
+from streamlog.client.connections.connection import (
+    LOG_SERVICE,
+    NodeConnection,
+    NodeHandshake,
+    receive_until_closed,
+)
 from streamlog.client.errors import ClientError, ConnectionLost, from_transport
-from streamlog.client.produce.batch_builder import entry_parts
-from streamlog.client.produce.partition_queue import Batch, PartitionQueue
+from streamlog.client.produce.batch_builder import encode_produce_entry
+from streamlog.client.produce.partition_queue import OutgoingRecordBatch, PartitionQueue
 from streamlog.client.tasks import Tasks
-from streamlog.client.transport import ClientStream, Clock, TransportError
+from streamlog.client.transport import ClientClock, TransportError, TransportStream
 from streamlog.v1.log_service_pb2 import ProduceRequest, ProduceResponse, ProduceResult
 
 UNANSWERED_BATCHES_MAX: Final = 64
@@ -29,7 +34,7 @@ UNANSWERED_BATCHES_MAX: Final = 64
 
 More would only queue at the leader, while in the producer they can keep filling.
 """
-MESSAGE_BYTES_WANTED: Final = 1024 * 1024
+MESSAGE_BYTES_TARGET: Final = 1024 * 1024
 """The target size of a message. It keeps the first batches from waiting for many later ones."""
 
 
@@ -37,12 +42,12 @@ class StreamOwner(Protocol):
     """The interface through which a `LeaderStream` gets batches and reports their outcomes."""
 
     def next_batch(
-        self, queue: PartitionQueue, stream: LeaderStream, limits: NodeLimits
-    ) -> Batch | None:
+        self, queue: PartitionQueue, stream: LeaderStream, limits: NodeHandshake
+    ) -> OutgoingRecordBatch | None:
         """Put the partition's next batch in flight and return it, or None if it has none now."""
         ...
 
-    def on_result(self, batch: Batch, result: ProduceResult) -> None:
+    def on_result(self, batch: OutgoingRecordBatch, result: ProduceResult) -> None:
         """Handle the result of a batch."""
         ...
 
@@ -50,7 +55,7 @@ class StreamOwner(Protocol):
         """Note that the leader at this address has delayed the producer because of a quota."""
         ...
 
-    def on_lost(self, batches: Sequence[Batch], error: ClientError) -> None:
+    def on_lost(self, batches: Sequence[OutgoingRecordBatch], error: ClientError) -> None:
         """Handle batches whose stream ended before their results arrived."""
         ...
 
@@ -66,14 +71,14 @@ class StreamOwner(Protocol):
 class _OpenStream:
     """One Produce call, with its unanswered requests."""
 
-    def __init__(self, call: ClientStream, limits: NodeLimits) -> None:
+    def __init__(self, call: TransportStream, limits: NodeHandshake) -> None:
         self.call = call
         self.limits = limits
-        self.unanswered: dict[int, Batch] = {}
+        self.unanswered: dict[int, OutgoingRecordBatch] = {}
         self.unanswered_bytes = 0
-        self.advanced_ms = -math.inf
+        self.last_progress_ms = -math.inf
         """When the oldest request was last answered, or the leader last reported throttling."""
-        self.lost = False
+        self.is_lost = False
 
     @property
     def has_room(self) -> bool:
@@ -88,16 +93,21 @@ class LeaderStream:
     """Sends batches to one leader, and opens a call whenever one is needed."""
 
     def __init__(
-        self, connection: Connection, owner: StreamOwner, clock: Clock, transactional_id: str = ""
+        self,
+        connection: NodeConnection,
+        owner: StreamOwner,
+        clock: ClientClock,
+        transactional_id: str = "",
     ) -> None:
         self.address = connection.address
         self._connection = connection
-        self._owner, self._clock = owner, clock
-        self._ready: OrderedDict[PartitionQueue, None] = OrderedDict()
+        self._owner = owner
+        self._clock = clock
+        self._ready_partitions: OrderedDict[PartitionQueue, None] = OrderedDict()
         self._wake = asyncio.Event()
-        self._open: _OpenStream | None = None
+        self._open_stream: _OpenStream | None = None
         self._next_request_id = 1
-        self._tail = ProduceRequest(
+        self._request_suffix = ProduceRequest(
             report_throttling=True, transactional_id=transactional_id
         ).SerializeToString()
         """The fields of a request that follow its entries."""
@@ -106,20 +116,21 @@ class LeaderStream:
 
     def submit(self, queue: PartitionQueue) -> None:
         """Note that a partition has batches for this leader."""
-        self._ready[queue] = None
+        self._ready_partitions[queue] = None
         self._wake.set()
 
     @property
     def has_backlog(self) -> bool:
         """Whether another batch would have to wait for earlier results."""
-        unanswered = 0 if self._open is None else len(self._open.unanswered)
-        return unanswered + len(self._ready) >= UNANSWERED_BATCHES_MAX
+        unanswered = 0 if self._open_stream is None else len(self._open_stream.unanswered)
+        return unanswered + len(self._ready_partitions) >= UNANSWERED_BATCHES_MAX
 
     def take_unsent(self) -> list[PartitionQueue]:
         """Remove and return the waiting partitions, unless the stream is open."""
-        if self._open is not None:
+        if self._open_stream is not None:
             return []
-        queues, self._ready = list(self._ready), OrderedDict()
+        queues = list(self._ready_partitions)
+        self._ready_partitions = OrderedDict()
         return queues
 
     def stalled_since_ms(self) -> float | None:
@@ -127,22 +138,25 @@ class LeaderStream:
 
         Time spent behind other requests does not count, because a quota can make it long.
         """
-        if self._open is None or not self._open.unanswered:
+        if self._open_stream is None or not self._open_stream.unanswered:
             return None
-        return max(self._open.advanced_ms, next(iter(self._open.unanswered.values())).sent_ms)
+        return max(
+            self._open_stream.last_progress_ms,
+            next(iter(self._open_stream.unanswered.values())).sent_ms,
+        )
 
-    def break_off(self, error: ClientError) -> None:
+    def abort_call(self, error: ClientError) -> None:
         """Cancel the open call, because the leader does not answer."""
-        if self._open is not None:
-            stream = self._open
+        if self._open_stream is not None:
+            stream = self._open_stream
             stream.call.cancel()
-            self._lose(stream, error)
+            self._on_stream_lost(stream, error)
 
     async def close(self) -> None:
         """Cancel the call and the tasks."""
         self._tasks.cancel()
-        if self._open is not None:
-            self._open.call.cancel()
+        if self._open_stream is not None:
+            self._open_stream.call.cancel()
         await self._tasks.close()
 
     # Sending -------------------------------------------------------------------------------
@@ -151,33 +165,33 @@ class LeaderStream:
         while True:
             await self._wake.wait()
             self._wake.clear()
-            while self._ready:
-                stream = await self._opened()
+            while self._ready_partitions:
+                stream = await self._ensure_open()
                 if stream is None:
                     break
-                messages = self._collect(stream)
+                messages = self._build_requests(stream)
                 if not messages:
                     break  # woken by the next result, or by a new batch
                 try:
                     for message in messages:
                         await stream.call.send(message)
                 except TransportError as error:
-                    self._lose(stream, from_transport(error, self.address))
+                    self._on_stream_lost(stream, from_transport(error, self.address))
 
-    async def _opened(self) -> _OpenStream | None:
-        if self._open is not None:
-            return self._open
+    async def _ensure_open(self) -> _OpenStream | None:
+        if self._open_stream is not None:
+            return self._open_stream
         try:
             limits = await self._connection.ready()
             call = await self._connection.stream(LOG_SERVICE + "Produce")
         except ClientError as error:
             self._owner.on_unreachable(self.take_unsent(), error)
             return None
-        stream = self._open = _OpenStream(call, limits)
+        stream = self._open_stream = _OpenStream(call, limits)
         self._tasks.start(self._receive_loop(stream))
         return stream
 
-    def _collect(self, stream: _OpenStream) -> list[bytes]:
+    def _build_requests(self, stream: _OpenStream) -> list[bytes]:
         """Build the next ProduceRequest, taking one batch from each partition in turn.
 
         The result has two messages if the last batch would make one too large for the node.
@@ -185,36 +199,36 @@ class LeaderStream:
         messages: list[bytes] = []
         parts: list[bytes] = []
         size_bytes = 0
-        wanted_bytes = min(MESSAGE_BYTES_WANTED, stream.limits.message_bytes_max // 2)
-        while self._ready and stream.has_room and size_bytes < wanted_bytes:
-            queue, _ = self._ready.popitem(last=False)
+        wanted_bytes = min(MESSAGE_BYTES_TARGET, stream.limits.message_bytes_max // 2)
+        while self._ready_partitions and stream.has_room and size_bytes < wanted_bytes:
+            queue, _ = self._ready_partitions.popitem(last=False)
             batch = self._owner.next_batch(queue, self, stream.limits)
             if batch is None:
                 continue
             if queue.waiting or queue.overdue:
-                self._ready[queue] = None  # to the end of the line
+                self._ready_partitions[queue] = None  # to the end of the line
             request_id = self._next_request_id
             self._next_request_id += 1
-            head, payload = entry_parts(batch, request_id)
+            head, payload = encode_produce_entry(batch, request_id)
             if parts and size_bytes + len(head) + len(payload) > stream.limits.message_bytes_max:
-                messages.append(b"".join([*parts, self._tail]))
+                messages.append(b"".join([*parts, self._request_suffix]))
                 parts.clear()
             parts += (head, payload)
             size_bytes += len(head) + len(payload)
             stream.unanswered[request_id] = batch
             stream.unanswered_bytes += len(payload)
-        return [*messages, b"".join([*parts, self._tail])] if parts else []
+        return [*messages, b"".join([*parts, self._request_suffix])] if parts else []
 
     # Receiving -----------------------------------------------------------------------------
 
     async def _receive_loop(self, stream: _OpenStream) -> None:
-        take = partial(self._take, stream)
-        why = await received(
+        take = partial(self._on_response, stream)
+        why = await receive_until_closed(
             stream.call, self._connection, ProduceResponse, take, lambda: bool(stream.unanswered)
         )
-        self._lose(stream, why)
+        self._on_stream_lost(stream, why)
 
-    def _take(self, stream: _OpenStream, response: ProduceResponse, _: int) -> None:
+    def _on_response(self, stream: _OpenStream, response: ProduceResponse, _: int) -> None:
         oldest = next(iter(stream.unanswered), None)
         for result in response.results:
             batch = stream.unanswered.pop(result.request_id, None)
@@ -224,16 +238,16 @@ class LeaderStream:
         if response.throttled_ms:
             self._owner.on_throttled(self.address, response.throttled_ms)
         if response.throttled_ms or oldest not in stream.unanswered:
-            stream.advanced_ms = self._clock.monotonic_ms()
-        if self._ready:
+            stream.last_progress_ms = self._clock.monotonic_ms()
+        if self._ready_partitions:
             self._wake.set()
 
-    def _lose(self, stream: _OpenStream, error: ClientError) -> None:
-        if stream.lost:
+    def _on_stream_lost(self, stream: _OpenStream, error: ClientError) -> None:
+        if stream.is_lost:
             return
-        stream.lost = True
-        if self._open is stream:
-            self._open = None
+        stream.is_lost = True
+        if self._open_stream is stream:
+            self._open_stream = None
         self._connection.forget_handshake()
         batches = list(stream.unanswered.values())
         stream.unanswered.clear()

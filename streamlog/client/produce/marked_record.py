@@ -8,26 +8,30 @@ from __future__ import annotations
 
 from datetime import datetime
 
-from streamlog.client.arguments import check_functions, expiry_ms, partition_number
+from streamlog.client.arguments import check_functions, checked_expiry_ms, checked_partition_number
 from streamlog.client.produce.accumulator import Accumulator
-from streamlog.client.produce.partition_queue import Batch, Delivery, PartitionQueue
+from streamlog.client.produce.partition_queue import (
+    DeliveryCallback,
+    OutgoingRecordBatch,
+    PartitionQueue,
+)
 from streamlog.client.produce.record_encoder import (
     BYTES_LIKE,
     OFFSET_FIELDS,
     RECORDS_MAX,
     Headers,
     check_timestamp,
+    encode_headers,
     encode_record,
-    exact,
-    headers_fields,
     timestamp_field,
-    wrong_type,
+    to_bytes,
+    wrong_type_error,
 )
 from streamlog.model.batch import DEDUPLICATE, HAS_EXPIRY, ID_BYTES_MAX, IDS_PER_BATCH_MAX
 from streamlog.v1.record_pb2 import Record
 
 
-class MarkedRecord:
+class RecordWithIdOrExpiry:
     """A validated copy of a record that has an id or an expiry.
 
     The arguments are those of `Producer.send_nowait`. Raises TypeError or ValueError.
@@ -42,29 +46,29 @@ class MarkedRecord:
         partition: int | None,
         record_id: bytes | str | None,
         expires_at_ms: int | datetime | None,
-        on_delivery: Delivery | None,
+        on_delivery: DeliveryCallback | None,
     ) -> None:
         if not callable(on_delivery):
             check_functions(on_delivery=on_delivery)
         if record_id is not None and timestamp_ms is not None:
             raise ValueError("a record with a record_id gets the append time; give no timestamp_ms")
         try:
-            self.key = None if key is None else exact(key)
-            self._value = None if value is None else exact(value)
+            self.key = None if key is None else to_bytes(key)
+            self._value = None if value is None else to_bytes(value)
         except TypeError:
-            raise wrong_type(key, value) from None
-        self.partition = None if partition is None else partition_number(partition)
+            raise wrong_type_error(key, value) from None
+        self.partition = None if partition is None else checked_partition_number(partition)
         self.record_id = None if record_id is None else _checked_id(record_id)
         self.on_delivery = on_delivery
         self._timestamp_ms = None if timestamp_ms is None else check_timestamp(timestamp_ms)
-        self._headers = b"" if headers is None else headers_fields(headers)
+        self._headers = b"" if headers is None else encode_headers(headers)
         self._flags = DEDUPLICATE if self.record_id else 0
         marks = Record(record_id=self.record_id)
         if expires_at_ms is not None:
-            marks.expires_at_ms = expiry_ms("expires_at_ms", expires_at_ms)
+            marks.expires_at_ms = checked_expiry_ms("expires_at_ms", expires_at_ms)
             self._flags |= HAS_EXPIRY
-        self._marks = marks.SerializeToString()
-        self.size_bytes = len(self._encoded(0, 0))
+        self._id_and_expiry_fields = marks.SerializeToString()
+        self.size_bytes = len(self._encode(0, 0))
 
     def add_to(self, queue: PartitionQueue, accumulator: Accumulator) -> None:
         """Add the record after all earlier records of the partition. Raises BufferFull."""
@@ -74,19 +78,21 @@ class MarkedRecord:
             accumulator.seal(queue)
             last = queue.waiting[-1] if queue.waiting else None
             batch = last if last and last.has_ids and last.payload is None else None
-        if batch is None or not self._join(batch, stamp_ms, accumulator):
+        if batch is None or not self._try_append(batch, stamp_ms, accumulator):
             accumulator.seal(queue)
-            self._join(accumulator.open(queue, stamp_ms), stamp_ms, accumulator)
+            self._try_append(accumulator.open(queue, stamp_ms), stamp_ms, accumulator)
             if self.record_id:
                 accumulator.seal(queue)
 
-    def _join(self, batch: Batch, stamp_ms: int, accumulator: Accumulator) -> bool:
+    def _try_append(
+        self, batch: OutgoingRecordBatch, stamp_ms: int, accumulator: Accumulator
+    ) -> bool:
         """Add the record to a batch, or return False if it is full. An empty batch is never full."""
         if batch.count == (IDS_PER_BATCH_MAX if self.record_id else RECORDS_MAX):
             return False
-        encoded = self._encoded(batch.count, stamp_ms - batch.first_timestamp_ms)
+        encoded = self._encode(batch.count, stamp_ms - batch.first_timestamp_ms)
         size_bytes = len(batch.content) + len(encoded)
-        if size_bytes > batch.reserved_bytes and not accumulator.extend(batch, size_bytes):
+        if size_bytes > batch.reserved_bytes and not accumulator.grow_batch(batch, size_bytes):
             return False
         if self.on_delivery is not None:
             batch.deliveries = batch.deliveries or []
@@ -97,15 +103,15 @@ class MarkedRecord:
         batch.max_timestamp_ms = max(batch.max_timestamp_ms, stamp_ms)
         return True
 
-    def _encoded(self, index: int, delta_ms: int) -> bytes:
-        tail = timestamp_field(delta_ms) + self._marks
+    def _encode(self, index: int, delta_ms: int) -> bytes:
+        tail = timestamp_field(delta_ms) + self._id_and_expiry_fields
         return encode_record(self.key, self._value, tail, self._headers + OFFSET_FIELDS[index])
 
 
 def _checked_id(record_id: object) -> bytes:
     if not isinstance(record_id, str | BYTES_LIKE):
         raise TypeError(f"record_id is of type {type(record_id).__name__}; give bytes or a str")
-    encoded = record_id.encode() if isinstance(record_id, str) else exact(record_id)
+    encoded = record_id.encode() if isinstance(record_id, str) else to_bytes(record_id)
     if not 1 <= len(encoded) <= ID_BYTES_MAX:
         raise ValueError(f"record_id has {len(encoded)} bytes; allowed are 1 to {ID_BYTES_MAX}")
     return encoded

@@ -42,7 +42,7 @@ from streamlog.model.batch import DEDUPLICATE
 from streamlog.model.errors import FAILED_PRECONDITION, Reason
 
 SEQUENCE_MODULUS: Final = 2**31
-UNBOUND: Final = -1
+NO_SEQUENCE: Final = -1
 IDENTITY_RESETS_MAX: Final = 3
 """The most new producer ids under which a batch is retried before it fails."""
 
@@ -71,12 +71,12 @@ class ProducerIdentity(NamedTuple):
     producer_epoch: int
 
 
-Delivery = Callable[[RecordMetadata | None, ClientError | None], None]
+DeliveryCallback = Callable[[RecordMetadata | None, ClientError | None], None]
 """A callback that is called once, with either a record's metadata or its error."""
 
 
 @dataclass(slots=True, eq=False)
-class Batch:
+class OutgoingRecordBatch:
     """Records of one partition that are stored atomically.
 
     The compiled codec also adds records, and accesses the attributes by name.
@@ -87,17 +87,17 @@ class Batch:
     first_timestamp_ms: int
     max_timestamp_ms: int = field(init=False)
     default_timestamp_ms: int = field(init=False)
-    """The timestamp of records that have none. `default_tail` is its encoded field."""
-    default_tail: bytes = b""
+    """The timestamp of records that have none. `default_timestamp_field` is its encoded field."""
+    default_timestamp_field: bytes = b""
     content: bytearray = field(default_factory=bytearray)
     """The serialized RecordSet of `count` records. It is cleared when the payload is built."""
     count: int = 0
     content_bytes: int = 0
     """The size of `content` when the payload was built."""
     reserved_bytes: int = 0
-    deliveries: list[tuple[int, int, Delivery]] | None = None
+    deliveries: list[tuple[int, int, DeliveryCallback]] | None = None
     """The index, the timestamp and the delivery callback of each record that has a callback."""
-    all_reported: bool = False
+    callbacks_cover_batch: bool = False
     """Whether the callbacks in `deliveries` report for the whole batch, and not for single records."""
     waiters: list[Callable[[], None]] | None = None
     expected_end_offset: int | None = None
@@ -105,18 +105,18 @@ class Batch:
     codec: int = 0
     flags: int = 0
     """The batch flags HAS_EXPIRY and DEDUPLICATE."""
-    preparing: bool = False
+    is_compressing: bool = False
     frame_header: bytes | None = None
     """The part of the serialized RecordBatch that precedes the payload."""
-    base_sequence: int = UNBOUND
+    base_sequence: int = NO_SEQUENCE
     attempts: int = 0
     identity_resets: int = 0
     sent_ms: float = 0.0
     throttled_ms: float = 0.0
     """How long a quota has delayed the batch. This time does not count toward the delivery timeout."""
-    outstanding: bool = False
+    is_unanswered: bool = False
     indefinite: bool = False
-    resolved: bool = False
+    is_resolved: bool = False
     last_error: ClientError | None = None
     earlier_error: ClientError | None = None
     """The last error before the present attempt. It only explains a timeout during that attempt."""
@@ -146,15 +146,15 @@ class PartitionQueue:
     flags: int = 0
     """The batch flags that all batches of the partition get: TRANSACTIONAL or none."""
     next_sequence: int = 0
-    after_ids: bool = False
+    last_batch_had_ids: bool = False
     """Whether the last batch sent had record ids."""
-    open_batch: Batch | None = None
+    open_batch: OutgoingRecordBatch | None = None
     overdue: bool = False
     """Whether the open batch's linger time has ended. It keeps filling until it can be sent."""
-    waiting: deque[Batch] = field(default_factory=deque)
-    in_flight: deque[Batch] = field(default_factory=deque)
-    outstanding: int = 0
-    recovering: bool = False
+    waiting: deque[OutgoingRecordBatch] = field(default_factory=deque)
+    in_flight: deque[OutgoingRecordBatch] = field(default_factory=deque)
+    unanswered_count: int = 0
+    is_recovering: bool = False
     blocked: bool = False
     """Whether the partition is waiting out a backoff."""
     successor: PartitionQueue | None = None
@@ -167,10 +167,10 @@ class PartitionQueue:
         """Whether the next waiting batch may be sent now, provided there is a producer id."""
         return (
             bool(self.waiting)
-            and not self.recovering
+            and not self.is_recovering
             and not self.blocked
             and len(self.in_flight) < self.max_in_flight
-            and not (self.in_flight and (self.after_ids or self.waiting[0].has_ids))
+            and not (self.in_flight and (self.last_batch_had_ids or self.waiting[0].has_ids))
         )
 
     @property
@@ -178,89 +178,91 @@ class PartitionQueue:
         """Whether the open batch's linger time has ended, and the batch could be sent next."""
         return self.overdue and not self.waiting and len(self.in_flight) < self.max_in_flight
 
-    def take_next(self, now_ms: float) -> Batch:
+    def take_next(self, now_ms: float) -> OutgoingRecordBatch:
         """Put the next batch in flight, and give it a sequence number if it has none."""
         batch = self.waiting.popleft()
-        if self.idempotent and batch.base_sequence == UNBOUND:
-            if self.identity is not None and (batch.has_ids or self.after_ids):
+        if self.idempotent and batch.base_sequence == NO_SEQUENCE:
+            if self.identity is not None and (batch.has_ids or self.last_batch_had_ids):
                 # An epoch that wraps is fenced, which leads to a new producer id.
                 epoch = (self.identity.producer_epoch + 1) % SEQUENCE_MODULUS
-                self.identity, self.next_sequence = self.identity._replace(producer_epoch=epoch), 0
+                self.identity = self.identity._replace(producer_epoch=epoch)
+                self.next_sequence = 0
             batch.base_sequence = self.next_sequence
             self.next_sequence = (self.next_sequence + batch.count) % SEQUENCE_MODULUS
             batch.frame_header = None
-        self.after_ids = batch.has_ids
+        self.last_batch_had_ids = batch.has_ids
         batch.attempts += 1
-        batch.earlier_error, batch.last_error = batch.last_error, None
+        batch.earlier_error = batch.last_error
+        batch.last_error = None
         batch.sent_ms = now_ms
-        batch.outstanding = True
-        self.outstanding += 1
+        batch.is_unanswered = True
+        self.unanswered_count += 1
         self.in_flight.append(batch)
         return batch
 
-    def on_stored(self, batch: Batch) -> bool:
+    def on_stored(self, batch: OutgoingRecordBatch) -> bool:
         """Note that a batch was stored. Return whether `recover` is now due."""
-        self._answered(batch)
+        self._mark_answered(batch)
         self.in_flight.remove(batch)
         self.backoff.reset()
         self.unknown_since_ms = None
-        return self._recovery_due()
+        return self._is_recovery_due()
 
-    def on_failed(self, batch: Batch, error: ClientError) -> bool:
+    def on_failed(self, batch: OutgoingRecordBatch, error: ClientError) -> bool:
         """Note that a batch failed or its answer was lost. Return whether `recover` is now due.
 
         If the caller gives up on the batch, it must have resolved it.
         """
-        self._answered(batch)
+        self._mark_answered(batch)
         batch.last_error = error
         batch.indefinite = batch.indefinite or error.indefinite
-        self.recovering = True
-        return self._recovery_due()
+        self.is_recovering = True
+        return self._is_recovery_due()
 
-    def _answered(self, batch: Batch) -> None:
-        batch.outstanding = False
-        self.outstanding -= 1
+    def _mark_answered(self, batch: OutgoingRecordBatch) -> None:
+        batch.is_unanswered = False
+        self.unanswered_count -= 1
 
-    def _recovery_due(self) -> bool:
-        return self.recovering and self.outstanding == 0
+    def _is_recovery_due(self) -> bool:
+        return self.is_recovering and self.unanswered_count == 0
 
-    def recover(self) -> list[tuple[Batch, ClientError]]:
+    def recover(self) -> list[tuple[OutgoingRecordBatch, ClientError]]:
         """Requeue the unresolved batches, and return those that must fail, with their errors.
 
         All batches in flight must have been answered. Resolved ones are dropped here.
         """
         order = list(self.in_flight)
         self.in_flight.clear()
-        self.recovering = False
+        self.is_recovering = False
         lost = self._continue_under_new_identity(order)
         if self.identity is not None:
-            self._unbind_certain(order)
-        self.waiting.extendleft(reversed([batch for batch in order if not batch.resolved]))
+            self._clear_unstored_sequences(order)
+        self.waiting.extendleft(reversed([batch for batch in order if not batch.is_resolved]))
         return lost
 
-    def inherit(self, old: PartitionQueue) -> list[Batch]:
+    def take_over_batches(self, old: PartitionQueue) -> list[OutgoingRecordBatch]:
         """Move the waiting batches of a deleted topic's queue to the front of this one.
 
         Return the batches that cannot move: those that the old topic may have stored, and
         conditional appends.
         """
-        moved: list[Batch] = []
-        left: list[Batch] = []
+        moved: list[OutgoingRecordBatch] = []
+        left: list[OutgoingRecordBatch] = []
         for batch in old.waiting:
             if batch.indefinite or batch.expected_end_offset is not None:
                 left.append(batch)
                 continue
             batch.queue = self
-            batch.base_sequence = UNBOUND
+            batch.base_sequence = NO_SEQUENCE
             batch.frame_header = None
             moved.append(batch)
         old.waiting.clear()
         self.waiting.extendleft(reversed(moved))
         return left
 
-    def _unbind_certain(self, order: list[Batch]) -> None:
+    def _clear_unstored_sequences(self, order: list[OutgoingRecordBatch]) -> None:
         """Remove the sequence numbers of all batches after the last one that may be stored."""
-        if self.waiting and self.waiting[0].base_sequence != UNBOUND:
+        if self.waiting and self.waiting[0].base_sequence != NO_SEQUENCE:
             return  # A batch that may have been stored comes after them.
         keep = 0
         for index, batch in enumerate(order):
@@ -269,25 +271,27 @@ class PartitionQueue:
         if keep < len(order):
             self.next_sequence = order[keep].base_sequence
             for batch in order[keep:]:
-                batch.base_sequence = UNBOUND
+                batch.base_sequence = NO_SEQUENCE
                 batch.frame_header = None
 
-    def _continue_under_new_identity(self, order: list[Batch]) -> list[tuple[Batch, ClientError]]:
+    def _continue_under_new_identity(
+        self, order: list[OutgoingRecordBatch]
+    ) -> list[tuple[OutgoingRecordBatch, ClientError]]:
         """Drop the producer id if the first unresolved batch hit a sequence gap or was fenced."""
-        head = next((batch for batch in order if not batch.resolved), None)
+        head = next((batch for batch in order if not batch.is_resolved), None)
         if head is None or not self._is_identity_broken(head.last_error):
             return []
-        lost: list[tuple[Batch, ClientError]] = []
+        lost: list[tuple[OutgoingRecordBatch, ClientError]] = []
         order.extend(self.waiting)
         self.waiting.clear()
         for batch in order:
-            if batch.resolved or batch.base_sequence == UNBOUND:
+            if batch.is_resolved or batch.base_sequence == NO_SEQUENCE:
                 continue
             batch.identity_resets += 1
             if batch.indefinite or batch.identity_resets > IDENTITY_RESETS_MAX:
-                lost.append((batch, self._sequence_broken(batch)))
+                lost.append((batch, self._sequence_broken_error(batch)))
             else:
-                batch.base_sequence = UNBOUND
+                batch.base_sequence = NO_SEQUENCE
                 batch.frame_header = None
         self.identity = None
         self.next_sequence = 0
@@ -301,7 +305,7 @@ class PartitionQueue:
             Reason.PRODUCER_FENCED.name,
         )
 
-    def _sequence_broken(self, batch: Batch) -> SequenceBroken:
+    def _sequence_broken_error(self, batch: OutgoingRecordBatch) -> SequenceBroken:
         error = batch.last_error
         message = (
             f"{self.topic}/{self.partition}: an earlier batch was lost, so this one "

@@ -26,15 +26,15 @@ from streamlog.client.arguments import (
     check_functions,
     check_range,
     check_text,
-    several,
+    checked_int,
+    checked_list,
     topic_name,
-    whole_number,
 )
 from streamlog.client.connections.backoff import Backoff
 from streamlog.client.connections.cluster_metadata import (
+    CachedTopic,
     CallPolicy,
     ClusterMetadata,
-    TopicView,
     parse_bootstrap,
 )
 from streamlog.client.errors import (
@@ -43,9 +43,9 @@ from streamlog.client.errors import (
     RecordRejected,
     RecordsLost,
     WrongUse,
-    closed,
+    closed_error,
 )
-from streamlog.client.home import Home
+from streamlog.client.loop_guard import LoopGuard
 from streamlog.client.produce.accumulator import Accumulator
 from streamlog.client.produce.batch_builder import (
     BatchBuilder,
@@ -53,10 +53,10 @@ from streamlog.client.produce.batch_builder import (
     ZstdCompressor,
     add_record,
 )
-from streamlog.client.produce.marked_record import MarkedRecord
+from streamlog.client.produce.marked_record import RecordWithIdOrExpiry
 from streamlog.client.produce.partition_queue import (
-    Batch,
-    Delivery,
+    DeliveryCallback,
+    OutgoingRecordBatch,
     PartitionQueue,
     RecordMetadata,
 )
@@ -65,26 +65,31 @@ from streamlog.client.produce.record_encoder import (
     BYTES_LIKE,
     RECORDS_MAX,
     Headers,
+    copy_if_buffer,
     header_pairs,
-    immutable,
-    reusable,
+    reusable_headers,
 )
-from streamlog.client.produce.record_forms import RecordParts, Sendable, name_record, parts_of
-from streamlog.client.produce.sender import Losses, Sender, SendPolicy
-from streamlog.client.produce.topic_writer import Partitioner, TopicWriter, too_large
+from streamlog.client.produce.record_forms import (
+    RecordParts,
+    Sendable,
+    parts_of,
+    with_record_context,
+)
+from streamlog.client.produce.sender import LostRecordCount, ProducerSender, SendPolicy
+from streamlog.client.produce.topic_writer import Partitioner, TopicWriter, batch_too_large_error
 from streamlog.client.produce.topic_writers import TopicWriters
 from streamlog.client.produce.unloaded_topic import YIELD_EVERY_RECORDS, UnloadedTopic
 from streamlog.client.security import Security
-from streamlog.client.tracing_option import environment_with, tracing_of
+from streamlog.client.tracing_option import environment_with_tracing, tracing_of
 from streamlog.client.transport import Environment
 from streamlog.client.unclosed import report_at_exit
 from streamlog.model.partitioning import default_partitioner
-from streamlog.model.time_units import USUAL_FROM_MS, USUAL_UNTIL_MS, check_timestamp
+from streamlog.model.time_units import PLAUSIBLE_FROM_MS, PLAUSIBLE_UNTIL_MS, check_timestamp
 
 if TYPE_CHECKING:
     from opentelemetry.trace import TracerProvider
 
-    from streamlog.client.transactions.session import Session
+    from streamlog.client.transactions.session import TransactionalIdSession
     from streamlog.client.transactions.transaction import Transaction
 
 IN_FLIGHT_MAX: Final = 5
@@ -92,7 +97,7 @@ IN_FLIGHT_MAX: Final = 5
 CLOSE_AFTER_ERROR_MS: Final = 5_000
 TRANSACTION_TIMEOUTS_MS: Final = 100, 86_400_000
 """The allowed range of `transaction_timeout_ms`. A smaller number was probably meant as seconds."""
-SINGLE_RECORDS: Final = 8
+RECORDS_AFTER_DECLINE: Final = 8
 """The number of records sent one by one after the compiled codec has declined a whole run."""
 
 Serializer = Callable[[Any], bytes]
@@ -203,8 +208,10 @@ class Producer:
         tracing: bool | TracerProvider | None = None,
         environment: Environment | None = None,
     ) -> None:
-        linger_ms, retry_backoff_ms = as_ms(linger_ms), as_ms(retry_backoff_ms)
-        delivery_timeout_ms, max_block_ms = as_ms(delivery_timeout_ms), as_ms(max_block_ms)
+        linger_ms = as_ms(linger_ms)
+        retry_backoff_ms = as_ms(retry_backoff_ms)
+        delivery_timeout_ms = as_ms(delivery_timeout_ms)
+        max_block_ms = as_ms(max_block_ms)
         request_timeout_ms = as_ms(request_timeout_ms)
         check_range("linger_ms", linger_ms, 0, 60_000)
         check_range("batch_bytes", batch_bytes, 1, 64 * 1024 * 1024)
@@ -214,8 +221,8 @@ class Producer:
         check_range("retry_backoff_ms", retry_backoff_ms, 1, 60_000)
         check_range("buffer_bytes", buffer_bytes, 32 * 1024, 2**40)
         check_range("max_block_ms", max_block_ms, 0, 86_400_000, none=True)
-        level = whole_number("level", level, 1, 19)
-        transaction_timeout_ms = whole_number(
+        level = checked_int("level", level, 1, 19)
+        transaction_timeout_ms = checked_int(
             "transaction_timeout_ms", as_ms(transaction_timeout_ms), *TRANSACTION_TIMEOUTS_MS
         )
         if transactional_id is not None:
@@ -236,26 +243,29 @@ class Producer:
             bootstrap,
             client_id=client_id,
             policy=policy,
-            environment=environment_with(tracing, bootstrap, client_id, security, environment),
+            environment=environment_with_tracing(
+                tracing, bootstrap, client_id, security, environment
+            ),
         )
         self._environment = environment = self._metadata.environment
         self._tracing = tracing_of(environment)
-        self._home = Home("producer")
+        self._loop_guard = LoopGuard("producer")
         self._max_block_ms = max_block_ms
-        self._key_serializer, self._value_serializer = key_serializer, value_serializer
-        self._serializing = threading.RLock()
+        self._key_serializer = key_serializer
+        self._value_serializer = value_serializer
+        self._serializer_lock = threading.RLock()
         """A lock around the serializers, so that they need not be thread-safe in a blocking producer."""
-        self._serializes = key_serializer is not None or value_serializer is not None
+        self._has_serializer = key_serializer is not None or value_serializer is not None
         self._max_in_flight = max_in_flight
         self._retry_backoff_ms = retry_backoff_ms
         self._idempotent = idempotence
         self._partitioner = partitioner or default_partitioner
-        self._sender = Sender(
+        self._sender = ProducerSender(
             metadata=self._metadata,
             builder=BatchBuilder(compressor),
             policy=SendPolicy(delivery_timeout_ms, request_timeout_ms, idempotence),
             offload=compressor is not None and compressor.offloads,
-            on_broken=self._on_broken,
+            on_broken=self._on_fatal_error,
         )
         self._accumulator = Accumulator(
             clock=environment.clock,
@@ -263,7 +273,7 @@ class Producer:
             batch_bytes=batch_bytes,
             buffer_bytes=buffer_bytes,
             on_sealed=self._on_sealed,
-            on_overdue=self._sender.pump,
+            on_overdue=self._sender.submit_if_ready,
         )
         self._sender.accumulator = self._accumulator
         self._topics = TopicWriters(
@@ -272,14 +282,14 @@ class Producer:
             clock=environment.clock,
             metadata_timeout_ms=min(delivery_timeout_ms, self._metadata.policy.total_timeout_ms),
             make_writer=self._make_writer,
-            lose=self._sender.lose,
+            lose=self._sender.count_lost_records,
             on_defect=self._sender.on_defect,
         )
         self._writers = self._topics.known
         self._started = False
         self._closed = False
-        self._broken: ClientError | None = None
-        self._session: Session | None = None
+        self._fatal_error: ClientError | None = None
+        self._session: TransactionalIdSession | None = None
         if transactional_id is not None:
             # This import is late because only transactions need it.
             from streamlog.client.transactions import session
@@ -305,7 +315,7 @@ class Producer:
                 policy=policy,
                 environment=environment,
             )
-            self._session = session.Session(
+            self._session = session.TransactionalIdSession(
                 transactional_id, transaction_timeout_ms, self._metadata, make_writer
             )
 
@@ -322,7 +332,7 @@ class Producer:
             self._metadata.on_change(self._on_metadata)
             self._sender.start()
             if self._session is not None:
-                self._session.settle()
+                self._session.start_pending_calls()
 
     async def close(self, timeout_ms: Milliseconds | None = None) -> None:
         """Send the buffered records, wait for their acknowledgements, and disconnect.
@@ -340,20 +350,20 @@ class Producer:
         check_range("timeout_ms", timeout_ms, 0, 86_400_000, none=True)
         if self._closed:
             return
-        self._home.check()
+        self._loop_guard.check()
         self._closed = True
-        self._topics.refuse(closed("producer"))
+        self._topics.refuse_new_records(closed_error("producer"))
         try:
             if self._session is not None:
                 await self._session.close()
             elif self._started:
                 async with asyncio.timeout(None if timeout_ms is None else timeout_ms / 1000):
-                    await self._acknowledged()
+                    await self._wait_for_acknowledgements()
         except TimeoutError:
             pass  # The remaining records fail with ClientClosed.
         finally:
             self._accumulator.close()
-            await self._topics.close(closed("producer"))
+            await self._topics.close(closed_error("producer"))
             await self._sender.close()
             await self._metadata.connections.close()
         self._raise_losses()
@@ -373,7 +383,8 @@ class Producer:
 
     def __del__(self) -> None:
         """Report unacknowledged records to the event loop if the producer was never closed."""
-        loop, self._loop = self._loop, None
+        loop = self._loop
+        self._loop = None
         if loop is None or self._closed:
             return
         lost = self.unacknowledged_records + self._sender.losses.records
@@ -414,7 +425,7 @@ class Producer:
         if self._session is None:
             raise WrongUse("transactions need a producer with a transactional_id")
         self._start()
-        return Transaction(self._session, self._home)
+        return Transaction(self._session, self._loop_guard)
 
     # Sending ---------------------------------------------------------------------------------
 
@@ -473,8 +484,8 @@ class Producer:
             print(stored.offset)
             ```
         """
-        if self._tracing is not None and self._tracing.is_new(headers):
-            with self._tracing.sending(topic, headers) as span:
+        if self._tracing is not None and self._tracing.is_untraced(headers):
+            with self._tracing.send_span(topic, headers) as span:
                 place = await Producer.send(
                     self,
                     topic,
@@ -487,28 +498,28 @@ class Producer:
                     expires_at_ms=expires_at_ms,
                 )
                 return span.stored(place)
-        if type(timestamp_ms) is int and not USUAL_FROM_MS <= timestamp_ms < USUAL_UNTIL_MS:
+        if type(timestamp_ms) is int and not PLAUSIBLE_FROM_MS <= timestamp_ms < PLAUSIBLE_UNTIL_MS:
             check_timestamp(timestamp_ms, self._accumulator.clock.wall_ms())
         future: asyncio.Future[RecordMetadata] = asyncio.get_running_loop().create_future()
-        writer = self._known(topic) or self._unloaded_topic(topic)
-        if self._serializes:
-            key, value = self._serialized(key, value)
+        writer = self._loaded_writer(topic) or self._unloaded_topic(topic)
+        if self._has_serializer:
+            key, value = self._serialize(key, value)
         if record_id is not None or expires_at_ms is not None:
-            deliver = partial(_deliver, future)
-            record = MarkedRecord(
+            deliver = partial(_complete_future, future)
+            record = RecordWithIdOrExpiry(
                 value, key, headers, timestamp_ms, partition, record_id, expires_at_ms, deliver
             )
-            await self._when_room(partial(writer.send_marked, record))
+            await self._send_when_room(partial(writer.send_with_id_or_expiry, record))
             return await future
-        await self._when_room(
+        await self._send_when_room(
             partial(
                 writer.send_nowait,
                 value,
                 key,
                 timestamp_ms=timestamp_ms,
-                headers=reusable(headers),
+                headers=reusable_headers(headers),
                 partition=partition,
-                on_delivery=partial(_deliver, future),
+                on_delivery=partial(_complete_future, future),
             )
         )
         return await future
@@ -524,7 +535,7 @@ class Producer:
         partition: int | None = None,
         record_id: bytes | str | None = None,
         expires_at_ms: int | datetime | None = None,
-        on_delivery: Delivery | None = None,
+        on_delivery: DeliveryCallback | None = None,
     ) -> None:
         """Add a record to its batch, and return without waiting.
 
@@ -566,8 +577,8 @@ class Producer:
             await producer.flush()
             ```
         """
-        if self._tracing is not None and self._tracing.is_new(headers):
-            with self._tracing.creating(topic, headers) as with_context:
+        if self._tracing is not None and self._tracing.is_untraced(headers):
+            with self._tracing.create_span(topic, headers) as with_context:
                 Producer.send_nowait(
                     self,
                     topic,
@@ -581,7 +592,7 @@ class Producer:
                     on_delivery=on_delivery,
                 )
             return
-        if type(timestamp_ms) is int and not USUAL_FROM_MS <= timestamp_ms < USUAL_UNTIL_MS:
+        if type(timestamp_ms) is int and not PLAUSIBLE_FROM_MS <= timestamp_ms < PLAUSIBLE_UNTIL_MS:
             check_timestamp(timestamp_ms, self._accumulator.clock.wall_ms())
         writer: TopicWriter | UnloadedTopic | None
         try:
@@ -590,13 +601,13 @@ class Producer:
             writer = None
         if writer is None:
             writer = self._unloaded_topic(topic)
-        if self._serializes:
-            key, value = self._serialized(key, value)
+        if self._has_serializer:
+            key, value = self._serialize(key, value)
         if record_id is not None or expires_at_ms is not None:
-            record = MarkedRecord(
+            record = RecordWithIdOrExpiry(
                 value, key, headers, timestamp_ms, partition, record_id, expires_at_ms, on_delivery
             )
-            writer.send_marked(record)
+            writer.send_with_id_or_expiry(record)
             return
         writer.send_nowait(
             value,
@@ -642,13 +653,13 @@ class Producer:
         self, topic: str, records: Iterable[Sendable] | AsyncIterator[Sendable], count: int
     ) -> int:
         """Send records, numbering them after the `count` that the same call has already sent."""
-        is_one = isinstance(records, str | BYTES_LIKE) and not self._serializes
+        is_one = isinstance(records, str | BYTES_LIKE) and not self._has_serializer
         if is_one or not isinstance(records, Iterable | AsyncIterable):
             raise TypeError(f"records are {type(records).__name__}; give a list, or use send")
         if self._tracing is None:
             return await self._buffer_many(topic, records, count)
-        with self._tracing.sending(topic) as span:
-            with_context = span.records(records, lists=not self._serializes)
+        with self._tracing.send_span(topic) as span:
+            with_context = span.records(records, lists=not self._has_serializer)
             total = await self._buffer_many(topic, with_context, count)
             span.counted(total - count)
             return total
@@ -656,7 +667,7 @@ class Producer:
     async def _buffer_many(
         self, topic: str, records: Iterable[Sendable] | AsyncIterator[Sendable], count: int
     ) -> int:
-        writer = self._known(topic) or await self._writer_in_time(topic)
+        writer = self._loaded_writer(topic) or await self._writer_within_max_block(topic)
         send = writer.send_nowait
 
         def between_runs(writer: TopicWriter, records: Sequence[Sendable]) -> Iterator[Sendable]:
@@ -668,15 +679,15 @@ class Producer:
             index = 0
             while index < len(records):
                 stop = index + YIELD_EVERY_RECORDS - 1 - count % YIELD_EVERY_RECORDS
-                end = writer.send_run(records, index, stop)
+                end = writer.send_range_compiled(records, index, stop)
                 count += end - index
                 # After the codec declines a record, it will probably decline the next ones too.
-                index = end + (1 if end > index else SINGLE_RECORDS)
+                index = end + (1 if end > index else RECORDS_AFTER_DECLINE)
                 yield from records[end:index]
 
         if (
             compiled.codec is not None
-            and not self._serializes
+            and not self._has_serializer
             and isinstance(writer, TopicWriter)
             and (type(records) is list or type(records) is tuple)
         ):
@@ -689,7 +700,7 @@ class Producer:
                 return count
             for record in records:
                 try:
-                    if self._serializes:
+                    if self._has_serializer:
                         await self._send_one(writer, record)
                     elif isinstance(record, bytes):
                         send(record)
@@ -708,16 +719,16 @@ class Producer:
             where = f"record {count}"
             if not self._sender.is_transactional:
                 where += "; those before it were taken"
-            raise name_record(error, where) from error.__cause__
+            raise with_record_context(error, where) from error.__cause__
         return count
 
     async def _send_one(self, writer: TopicWriter | UnloadedTopic, record: Sendable) -> None:
-        value, key, timestamp_ms, headers = self._parts(record)
-        headers = reusable(headers)
+        value, key, timestamp_ms, headers = self._serialized_parts(record)
+        headers = reusable_headers(headers)
         send = partial(writer.send_nowait, value, key, timestamp_ms=timestamp_ms, headers=headers)
-        await self._when_room(send)
+        await self._send_when_room(send)
 
-    async def _when_room(self, send: Callable[[], None]) -> None:
+    async def _send_when_room(self, send: Callable[[], None]) -> None:
         """Send as soon as there is room. Raises BufferFull after `max_block_ms`."""
         now_ms = self._environment.clock.monotonic_ms
         deadline_ms = None if self._max_block_ms is None else now_ms() + self._max_block_ms
@@ -736,32 +747,32 @@ class Producer:
                 async with asyncio.timeout(left_ms / 1_000):
                     await self.room()
 
-    def _parts(self, record: Sendable) -> RecordParts:
+    def _serialized_parts(self, record: Sendable) -> RecordParts:
         """Split a record into its parts, and serialize its key and value."""
-        parts = parts_of(record, lists=not self._serializes)
-        if not self._serializes:
+        parts = parts_of(record, lists=not self._has_serializer)
+        if not self._has_serializer:
             return parts
-        key, value = self._serialized(parts.key, parts.value)
+        key, value = self._serialize(parts.key, parts.value)
         return parts._replace(key=key, value=value)
 
-    def _serialized(self, key: Any, value: Any) -> tuple[bytes | None, bytes | None]:
+    def _serialize(self, key: Any, value: Any) -> tuple[bytes | None, bytes | None]:
         if type(value) is _Serialized:
             return value
-        with self._serializing:
+        with self._serializer_lock:
             if key is not None and self._key_serializer is not None:
                 key = self._key_serializer(key)
             if value is not None and self._value_serializer is not None:
                 value = self._value_serializer(value)
         return key, value
 
-    def _detached(self, key: Any, value: Any) -> tuple[Any, Any]:
+    def _snapshot_key_and_value(self, key: Any, value: Any) -> tuple[Any, Any]:
         """Serialize or copy a key and a value, so that the caller may change its objects before the send.
 
         Any thread may call this.
         """
-        if not self._serializes:
-            return immutable(key), immutable(value)
-        return None, _Serialized(*map(immutable, self._serialized(key, value)))
+        if not self._has_serializer:
+            return copy_if_buffer(key), copy_if_buffer(value)
+        return None, _Serialized(*map(copy_if_buffer, self._serialize(key, value)))
 
     async def append_batch(
         self,
@@ -799,16 +810,16 @@ class Producer:
             )
             ```
         """
-        records = several("records", records)
+        records = checked_list("records", records)
         if not 1 <= len(records) <= RECORDS_MAX:
             raise ValueError(f"{len(records)} records; a batch has 1 to {RECORDS_MAX}")
         common = [] if headers is None else header_pairs(headers)
         append = partial(self._append_batch, topic, partition, expected_end_offset)
         if self._tracing is None:
             return await append(records, common)
-        with self._tracing.sending(topic, common) as span:
+        with self._tracing.send_span(topic, common) as span:
             span.counted(len(records))
-            lists = not self._serializes
+            lists = not self._has_serializer
             with_context = (span.record(each, lists=lists, common=common) for each in records)
             return span.stored(await append(with_context, []))
 
@@ -822,31 +833,33 @@ class Producer:
     ) -> RecordMetadata:
         writer = await self.writer(topic)
         clock = self._environment.clock
-        batch = Batch(writer.queue_of(partition), clock.monotonic_ms(), clock.wall_ms())
+        batch = OutgoingRecordBatch(
+            writer.queue_of(partition), clock.monotonic_ms(), clock.wall_ms()
+        )
         if expected_end_offset is not None:
-            batch.expected_end_offset = whole_number(
+            batch.expected_end_offset = checked_int(
                 "expected_end_offset", expected_end_offset, 0, OFFSET_MAX
             )
         count = 0
         try:
             for record in records:
-                add_record(batch, self._parts(record), common)
+                add_record(batch, self._serialized_parts(record), common)
                 count += 1
         except Exception as error:
-            raise name_record(error, f"record {count}; none was taken") from error.__cause__
+            raise with_record_context(error, f"record {count}; none was taken") from error.__cause__
         future: asyncio.Future[RecordMetadata] = asyncio.get_running_loop().create_future()
-        deliver = partial(_deliver, future)
+        deliver = partial(_complete_future, future)
         batch.deliveries = [(0, batch.first_timestamp_ms, deliver)]
-        batch.all_reported = True
+        batch.callbacks_cover_batch = True
         size_bytes = len(batch.content)
         if size_bytes > BATCH_CONTENT_BYTES_MAX:
-            raise too_large(count, size_bytes)
+            raise batch_too_large_error(count, size_bytes)
 
         def adopt() -> None:
             self._check_open()
-            self._accumulator.adopt(batch, size_bytes)
+            self._accumulator.add_complete_batch(batch, size_bytes)
 
-        await self._when_room(adopt)
+        await self._send_when_room(adopt)
         return await future
 
     # Waiting ---------------------------------------------------------------------------------
@@ -868,16 +881,16 @@ class Producer:
             ConnectionLost: No node answered.
         """
         self._check_open()
-        return self._known(topic) or await self._unloaded_topic(topic).loaded()
+        return self._loaded_writer(topic) or await self._unloaded_topic(topic).wait_for_writer()
 
-    def _known(self, topic: str) -> TopicWriter | None:
+    def _loaded_writer(self, topic: str) -> TopicWriter | None:
         """Return the writer of a topic, or None if its metadata is not loaded."""
         try:
             return self._writers.get(topic)
         except TypeError:  # The name is unhashable. `_unloaded_topic` reports that clearly.
             return None
 
-    async def _writer_in_time(self, topic: str) -> TopicWriter | UnloadedTopic:
+    async def _writer_within_max_block(self, topic: str) -> TopicWriter | UnloadedTopic:
         """Return the topic's writer, or its `UnloadedTopic` buffer if `max_block_ms` passes first."""
         if self._max_block_ms is not None:
             with suppress(TimeoutError):
@@ -894,13 +907,13 @@ class Producer:
                 " inside `with producer.transaction() as tx`"
             )
         self._start()
-        return self._topics.unloaded(topic)
+        return self._topics.get_or_start_loading(topic)
 
     async def room(self) -> None:
         """Wait until `send_nowait` can accept a record. This always yields to the event loop."""
         self._check_open()
         await asyncio.sleep(0)
-        await self._accumulator.room()
+        await self._accumulator.wait_for_room()
 
     def refresh_soon(self, topic: str | None = None) -> None:
         """Refresh the topics' metadata in the background, for example to find new partitions.
@@ -909,7 +922,7 @@ class Producer:
             topic: The topic that has changed. If it is given and the producer has never used it,
                 nothing is refreshed.
         """
-        if topic is None or self._metadata.tracks(topic_name(topic)):
+        if topic is None or self._metadata.is_tracked(topic_name(topic)):
             self._metadata.request_refresh()
 
     @property
@@ -923,7 +936,7 @@ class Producer:
 
         Computing it takes time in proportion to the number of pending batches.
         """
-        batches = self._accumulator.unresolved()
+        batches = self._accumulator.unresolved_batches()
         in_batches = sum(batch.count for batch in batches)
         return in_batches + self._topics.waiting_records
 
@@ -933,7 +946,7 @@ class Producer:
 
         The producer keeps retrying until the records are stored or `delivery_timeout_ms` ends.
         """
-        errors = (batch.last_error for batch in self._accumulator.unresolved())
+        errors = (batch.last_error for batch in self._accumulator.unresolved_batches())
         return next((error for error in errors if error is not None), None)
 
     async def flush(self) -> None:
@@ -943,14 +956,14 @@ class Producer:
             RecordsLost: Records without an `on_delivery` callback have failed since the last flush.
         """
         self._check_open()
-        await self._acknowledged()
+        await self._wait_for_acknowledgements()
         self._raise_losses()
 
-    async def _acknowledged(self) -> None:
+    async def _wait_for_acknowledgements(self) -> None:
         self._accumulator.seal_all()
-        await self._topics.settled()
+        await self._topics.wait_for_held_records()
         self._accumulator.seal_all()
-        batches = self._accumulator.unresolved()
+        batches = self._accumulator.unresolved_batches()
         if not batches:
             return
         future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
@@ -967,34 +980,35 @@ class Producer:
         await future
 
     def _raise_losses(self) -> None:
-        losses, self._sender.losses = self._sender.losses, Losses()
+        losses = self._sender.losses
+        self._sender.losses = LostRecordCount()
         if losses.first_error is not None:
             raise RecordsLost(losses.records, losses.first_error)
 
     # Internals -------------------------------------------------------------------------------
 
     def _check_open(self) -> None:
-        self._home.check()
-        if self._broken is not None:
-            raise self._broken
+        self._loop_guard.check()
+        if self._fatal_error is not None:
+            raise self._fatal_error
         if self._closed:
-            raise closed("producer")
+            raise closed_error("producer")
 
-    def _on_broken(self, error: ClientError) -> None:
-        self._broken = error
+    def _on_fatal_error(self, error: ClientError) -> None:
+        self._fatal_error = error
         self._topics.fail(error)
 
     def _on_sealed(self, queue: PartitionQueue) -> None:
-        self._topics.batch_sealed(queue)
+        self._topics.on_batch_sealed(queue)
         self._sender.on_sealed(queue)
 
-    def _make_writer(self, view: TopicView) -> TopicWriter:
+    def _make_writer(self, view: CachedTopic) -> TopicWriter:
         first = int(self._environment.random.random() * max(1, len(view.partitions)))
         return TopicWriter(
-            view, self._accumulator, self._make_queue, self._partitioner, first, self._home
+            view, self._accumulator, self._make_queue, self._partitioner, first, self._loop_guard
         )
 
-    def _make_queue(self, view: TopicView, partition: int) -> PartitionQueue:
+    def _make_queue(self, view: CachedTopic, partition: int) -> PartitionQueue:
         return PartitionQueue(
             view.name,
             view.topic_id,
@@ -1007,7 +1021,7 @@ class Producer:
     def _on_metadata(self) -> None:
         """Adapt to topics that have gained partitions or have been recreated."""
         for queue in self._topics.on_metadata():
-            self._sender.abandon(queue)
+            self._sender.on_topic_recreated(queue)
 
 
 def _check_transactional_id(name: str, *, idempotence: bool) -> None:
@@ -1021,7 +1035,7 @@ def _check_transactional_id(name: str, *, idempotence: bool) -> None:
         raise ValueError("a transactional_id needs idempotence=True")
 
 
-def _deliver(
+def _complete_future(
     future: asyncio.Future[RecordMetadata],
     metadata: RecordMetadata | None,
     error: ClientError | None,

@@ -14,7 +14,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from datetime import datetime
 from typing import Any, Final
 
-from streamlog.client.arguments import any_milliseconds
+from streamlog.client.arguments import to_unix_ms
 from streamlog.model.errors import Reason
 from streamlog.model.record_set import HEADERS_MAX
 from streamlog.model.varint import varint
@@ -32,9 +32,11 @@ TIMESTAMP_MS_MIN: Final = -TIMESTAMP_MS_MAX
 Headers = Iterable[tuple[str, bytes | None]] | Mapping[str, bytes | None]
 
 
-_LOW: Final = tuple(varint(value) for value in range(128))
-_LOW_OF_TWO: Final = tuple(bytes([value | 0x80]) for value in range(128))
-VARINTS: Final = _LOW + tuple(low + high for high in _LOW[1:] for low in _LOW_OF_TWO)
+_ONE_BYTE_VARINTS: Final = tuple(varint(value) for value in range(128))
+_CONTINUATION_BYTES: Final = tuple(bytes([value | 0x80]) for value in range(128))
+VARINTS: Final = _ONE_BYTE_VARINTS + tuple(
+    low + high for high in _ONE_BYTE_VARINTS[1:] for low in _CONTINUATION_BYTES
+)
 """The encodings of the numbers below RECORDS_MAX, which cover most lengths and all offset deltas.
 
 The table is assembled from single bytes because every import pays for it, and 16,384 calls of
@@ -45,7 +47,7 @@ OFFSET_FIELDS: Final = (b"", *(b"\x20" + delta for delta in VARINTS[1:]))
 """The encoded field `offset_delta`, by its value."""
 
 BYTES_LIKE: Final = bytes | bytearray | memoryview
-_HEADERS_WANTED: Final = "give pairs of a name (str) and a value (bytes or None)"
+_HEADERS_HINT: Final = "give pairs of a name (str) and a value (bytes or None)"
 
 
 def length_prefix(length: int) -> bytes:
@@ -59,7 +61,7 @@ def check_timestamp(timestamp: int | datetime) -> int:
     Call this before the record joins a batch. A node refuses a batch as a whole, including the
     records of other callers.
     """
-    return any_milliseconds("timestamp_ms", timestamp, bits=TIMESTAMP_BITS)
+    return to_unix_ms("timestamp_ms", timestamp, bits=TIMESTAMP_BITS)
 
 
 def timestamp_field(delta_ms: int) -> bytes:
@@ -75,34 +77,34 @@ def header_pairs(headers: Headers) -> list[tuple[str, bytes | None]]:
     if isinstance(headers, Mapping):
         return list(headers.items())
     if isinstance(headers, str | BYTES_LIKE) or not isinstance(headers, Iterable):
-        raise TypeError(f"headers are of type {type(headers).__name__}; {_HEADERS_WANTED}")
+        raise TypeError(f"headers are of type {type(headers).__name__}; {_HEADERS_HINT}")
     return list(headers)
 
 
 def copied_headers(headers: Headers) -> list[tuple[str, bytes | None]]:
     """Copy headers together with their values, so that the caller may reuse its buffers."""
-    return list(map(_copied, header_pairs(headers)))
+    return list(map(_copy_header, header_pairs(headers)))
 
 
-def _copied(header: Any) -> Any:
+def _copy_header(header: Any) -> Any:
     """Return an immutable copy of a header. An invalid one is left for the producer to refuse."""
     if not isinstance(header, tuple | list) or len(header) != 2:
         return header
     name, value = header
-    return name, immutable(value)
+    return name, copy_if_buffer(value)
 
 
-def immutable(value: Any) -> Any:
+def copy_if_buffer(value: Any) -> Any:
     """Return a buffer's present content as bytes, and anything else as it is."""
     return bytes(value) if isinstance(value, BYTES_LIKE) else value
 
 
-def reusable(headers: Headers | None) -> Headers | None:
+def reusable_headers(headers: Headers | None) -> Headers | None:
     """Turn an iterator of headers into a list, so that the record can be encoded again."""
     return list(headers) if headers is not None and isinstance(headers, Iterator) else headers
 
 
-def headers_fields(headers: Headers) -> bytes:
+def encode_headers(headers: Headers) -> bytes:
     """Encode the repeated field `headers`.
 
     Raises ValueError if a limit is exceeded, or TypeError unless each header is a pair of a str and
@@ -111,13 +113,13 @@ def headers_fields(headers: Headers) -> bytes:
     parts: list[bytes] = []
     for header in header_pairs(headers):
         if not isinstance(header, tuple | list) or len(header) != 2:
-            raise TypeError(f"a header is of type {type(header).__name__}; {_HEADERS_WANTED}")
+            raise TypeError(f"a header is of type {type(header).__name__}; {_HEADERS_HINT}")
         name, value = header
         if not isinstance(name, str):
-            raise TypeError(f"a header's name is {name!r}; {_HEADERS_WANTED}")
+            raise TypeError(f"a header's name is {name!r}; {_HEADERS_HINT}")
         if not isinstance(value, BYTES_LIKE | None):
             raise TypeError(
-                f"the value of header {name!r} is of type {type(value).__name__}; {_HEADERS_WANTED}"
+                f"the value of header {name!r} is of type {type(value).__name__}; {_HEADERS_HINT}"
             )
         encoded_name = name.encode()
         if not 1 <= len(encoded_name) <= HEADER_NAME_BYTES_MAX:
@@ -136,7 +138,7 @@ def headers_fields(headers: Headers) -> bytes:
     return b"".join(parts)
 
 
-def exact(value: bytes | bytearray | memoryview) -> bytes:
+def to_bytes(value: bytes | bytearray | memoryview) -> bytes:
     """Convert a bytes-like object to bytes. Raises TypeError.
 
     The `len` of a memoryview is not always its size in bytes.
@@ -155,23 +157,24 @@ def encode_record(
     key_part = value_part = b""
     if key is not None:
         if type(key) is not bytes:
-            key = exact(key)
+            key = to_bytes(key)
         size = len(key)
         key_part = b"\x0a%b%b" % (VARINTS[size] if size < RECORDS_MAX else varint(size), key)
     if value is not None:
         if type(value) is not bytes:
-            value = exact(value)
+            value = to_bytes(value)
         size = len(value)
         value_part = b"\x12%b%b" % (VARINTS[size] if size < RECORDS_MAX else varint(size), value)
     length = len(key_part) + len(value_part) + len(offset_field) + len(tail)
     return b"\x0a%b%b%b%b%b" % (length_prefix(length), key_part, value_part, offset_field, tail)
 
 
-def wrong_type(key: object, value: object) -> TypeError:
+def wrong_type_error(key: object, value: object) -> TypeError:
     """Return the error for a key or value that is not bytes, naming which one it is."""
     part, what = ("value", value) if value is not None else ("key", key)
     if isinstance(value, BYTES_LIKE):
-        part, what = "key", key
+        part = "key"
+        what = key
     return TypeError(
         f"the {part} is of type {type(what).__name__}; give bytes or None, or give the producer a"
         f" {part}_serializer"

@@ -10,7 +10,9 @@ from streamlog.client.produce.record_encoder import Headers
 Sendable = Any
 """A value, or a tuple (key, value), (key, value, timestamp_ms) or (key, value, timestamp_ms,
 headers); each of them may be None."""
-_FORMS = "(key, value), (key, value, timestamp_ms) or (key, value, timestamp_ms, headers)"
+_TUPLE_FORMS_TEXT = (
+    "(key, value), (key, value, timestamp_ms) or (key, value, timestamp_ms, headers)"
+)
 
 
 class RecordParts(NamedTuple):
@@ -30,12 +32,12 @@ def parts_of(record: Sendable, *, lists: bool) -> RecordParts:
     if not isinstance(record, tuple | list if lists else tuple):
         return RecordParts(record)
     if not 2 <= len(record) <= 4:
-        raise TypeError(f"a {type(record).__name__} of {len(record)}; give {_FORMS}")
+        raise TypeError(f"a {type(record).__name__} of {len(record)}; give {_TUPLE_FORMS_TEXT}")
     key, value, *rest = record
     return RecordParts(value, key, *rest)
 
 
-def name_record(error: Exception, where: str) -> Exception:
+def with_record_context(error: Exception, where: str) -> Exception:
     """Return the error with `where` added, which names the failed record and the fate of the others."""
     if type(error) in (TypeError, ValueError):
         return type(error)(f"{where}: {error}")

@@ -12,28 +12,28 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from streamlog.client.callbacks import notify
+from streamlog.client.callbacks import call_and_log_errors
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
-from streamlog.client.connections.connection import NodeLimits
+from streamlog.client.connections.connection import NodeHandshake
 from streamlog.client.errors import (
     ClientError,
     ConnectionLost,
     DeliveryTimedOut,
     TopicUnknown,
-    closed,
-    copy_of,
-    defect,
+    client_defect_error,
+    closed_error,
+    copy_error,
     from_wire,
-    is_denial,
-    naming_topic,
-    rejected,
+    is_access_error,
+    local_error,
+    with_topic_name,
 )
 from streamlog.client.produce.accumulator import Accumulator
 from streamlog.client.produce.batch_builder import BatchBuilder, frame_header
 from streamlog.client.produce.leader_stream import LeaderStream
 from streamlog.client.produce.partition_queue import (
-    UNBOUND,
-    Batch,
+    NO_SEQUENCE,
+    OutgoingRecordBatch,
     PartitionQueue,
     ProducerIdentity,
     RecordMetadata,
@@ -41,7 +41,7 @@ from streamlog.client.produce.partition_queue import (
 from streamlog.client.tasks import Tasks
 from streamlog.model.batch import PREFIX_BYTES, TRANSACTIONAL
 from streamlog.model.errors import DEADLINE_EXCEEDED, NOT_FOUND, UNAVAILABLE, Reason
-from streamlog.model.text import counted
+from streamlog.model.text import format_count
 from streamlog.v1.log_service_pb2 import InitProducerRequest, InitProducerResponse, ProduceResult
 
 CORRUPT_ATTEMPTS_MAX: Final = 3
@@ -76,14 +76,14 @@ class SendPolicy:
 
 
 @dataclass(slots=True)
-class Losses:
+class LostRecordCount:
     """Counts the records without a callback that have failed since the last report."""
 
     records: int = 0
     first_error: ClientError | None = None
 
 
-class Sender:
+class ProducerSender:
     """Sends the batches that the accumulator seals. It is the `StreamOwner` of all leader streams."""
 
     accumulator: Accumulator
@@ -98,7 +98,7 @@ class Sender:
         offload: bool,
         on_broken: Callable[[ClientError], None],
     ) -> None:
-        self.losses = Losses()
+        self.losses = LostRecordCount()
         self.sent_bytes = 0
         """The size of all batches given to streams, including retries."""
         self._metadata = metadata
@@ -108,10 +108,10 @@ class Sender:
         self._offload = offload
         self._streams: dict[str, LeaderStream] = {}
         self._leaderless: dict[PartitionQueue, None] = {}
-        self._blocked: dict[PartitionQueue, tuple[asyncio.TimerHandle, str | None]] = {}
+        self._backing_off: dict[PartitionQueue, tuple[asyncio.TimerHandle, str | None]] = {}
         self._identity: ProducerIdentity | None = None
-        self._wanting_identity: dict[PartitionQueue, None] = {}
-        self._identity_wanted = asyncio.Event()
+        self._awaiting_producer_id: dict[PartitionQueue, None] = {}
+        self._producer_id_needed = asyncio.Event()
         self._transactional_id = ""
         self._in_transaction: dict[PartitionQueue, None] = {}
         """The partitions that use the producer id and epoch of the current transaction."""
@@ -124,7 +124,7 @@ class Sender:
         self._metadata.on_change(self._on_metadata)
         for coroutine in (
             self._metadata.keep_fresh(),
-            self._identity_loop(),
+            self._producer_id_loop(),
             self._housekeeping_loop(),
         ):
             self._tasks.start(coroutine)
@@ -136,9 +136,11 @@ class Sender:
 
     def begin_transaction(self, transactional_id: str, identity: ProducerIdentity) -> None:
         """Send all further batches in this transaction. All earlier ones must have been stored."""
-        self._transactional_id, self._identity = transactional_id, identity
+        self._transactional_id = transactional_id
+        self._identity = identity
         for queue in self._in_transaction:
-            queue.identity, queue.next_sequence = None, 0
+            queue.identity = None
+            queue.next_sequence = 0
         self._in_transaction.clear()
 
     async def close(self) -> None:
@@ -147,50 +149,51 @@ class Sender:
         await self._tasks.close()
         for stream in self._streams.values():
             await stream.close()
-        for handle, _ in self._blocked.values():
+        for handle, _ in self._backing_off.values():
             handle.cancel()
-        self._fail_all(closed("producer"))
+        self._fail_all(closed_error("producer"))
 
     def on_defect(self, error: BaseException) -> None:
         """Fail all batches and stop sending, because a task has died."""
         if not self._closed:
             self._closed = True
-            broken = defect("producer", error)
+            broken = client_defect_error("producer", error)
             self._on_broken(broken)
             self._fail_all(broken)
 
     def _fail_all(self, error: ClientError) -> None:
         self.accumulator.seal_all()  # nothing may join a batch that has failed
-        for batch in self.accumulator.unresolved():
-            indefinite = batch.indefinite or batch.outstanding
-            self._resolve(batch, error=copy_of(error, indefinite=indefinite))
+        for batch in self.accumulator.unresolved_batches():
+            indefinite = batch.indefinite or batch.is_unanswered
+            self._resolve(batch, error=copy_error(error, indefinite=indefinite))
 
     # From the accumulator --------------------------------------------------------------------
 
     def on_sealed(self, queue: PartitionQueue) -> None:
         """Start to send a newly sealed batch."""
         if self._offload and not self._closed and not queue.waiting[-1].has_ids:
-            self._prepare(queue.waiting[-1])
-        self.pump(queue)
+            self._build_payload(queue.waiting[-1])
+        self.submit_if_ready(queue)
 
-    def pump(self, queue: PartitionQueue) -> None:
+    def submit_if_ready(self, queue: PartitionQueue) -> None:
         """Submit a partition to its leader's stream, if it has a batch that may be sent."""
         if queue.may_seal:
             self._send_overdue(queue)
             return
         if queue.successor is not None:
-            self._pass_on(queue, queue.successor)
+            self._move_to_successor(queue, queue.successor)
             return
         if not queue.may_send or self._closed:
             return
         if self._policy.idempotent and queue.identity is None:
             if self._identity is None:
-                self._wanting_identity[queue] = None
-                self._identity_wanted.set()
+                self._awaiting_producer_id[queue] = None
+                self._producer_id_needed.set()
                 return
             queue.identity = self._identity
             if self._transactional_id:
-                queue.flags, self._in_transaction[queue] = TRANSACTIONAL, None
+                queue.flags = TRANSACTIONAL
+                self._in_transaction[queue] = None
         address = self._metadata.leader_address(queue.topic_id, queue.partition)
         if address is None:
             self._leaderless[queue] = None
@@ -219,11 +222,11 @@ class Sender:
     # From the streams ------------------------------------------------------------------------
 
     def next_batch(
-        self, queue: PartitionQueue, stream: LeaderStream, limits: NodeLimits
-    ) -> Batch | None:
+        self, queue: PartitionQueue, stream: LeaderStream, limits: NodeHandshake
+    ) -> OutgoingRecordBatch | None:
         """Put the partition's next batch for this leader in flight, and return it with a header."""
         if self._metadata.leader_address(queue.topic_id, queue.partition) != stream.address:
-            self.pump(queue)
+            self.submit_if_ready(queue)
             return None
         view = self._metadata.known_topic(queue.topic)
         limit_bytes = limits.batch_bytes_max
@@ -232,26 +235,26 @@ class Sender:
         self._seal_overdue(queue)
         while queue.may_send:
             if self._policy.idempotent and queue.identity is None:
-                self.pump(queue)
+                self.submit_if_ready(queue)
                 return None
             batch = queue.waiting[0]
             if batch.payload is None:
-                self._prepare(batch)
-            if batch.preparing or batch.payload is None:
+                self._build_payload(batch)
+            if batch.is_compressing or batch.payload is None:
                 return None
             size_bytes = PREFIX_BYTES + len(batch.payload)
-            if size_bytes > limit_bytes and batch.base_sequence == UNBOUND:
+            if size_bytes > limit_bytes and batch.base_sequence == NO_SEQUENCE:
                 queue.waiting.popleft()
                 # A node takes no batch that is larger than a message.
                 name = "max.batch.bytes of the topic"
                 if limit_bytes == limits.message_bytes_max:
                     name = f"message.bytes of {stream.address}"
                 message = (
-                    f"{queue.topic}/{queue.partition}: a batch of {counted(batch.count, 'record')}"
+                    f"{queue.topic}/{queue.partition}: a batch of {format_count(batch.count, 'record')}"
                     f" has {size_bytes} bytes, but the limit is {limit_bytes} ({name})"
                 )
                 metadata = {"batch_bytes": str(size_bytes), "max_batch_bytes": str(limit_bytes)}
-                self._resolve(batch, error=rejected(Reason.BATCH_TOO_LARGE, message, metadata))
+                self._resolve(batch, error=local_error(Reason.BATCH_TOO_LARGE, message, metadata))
                 self._seal_overdue(queue)
                 continue
             queue.take_next(self._clock.monotonic_ms())
@@ -261,14 +264,14 @@ class Sender:
             return batch
         return None
 
-    def on_result(self, batch: Batch, result: ProduceResult) -> None:
+    def on_result(self, batch: OutgoingRecordBatch, result: ProduceResult) -> None:
         """Resolve or retry a batch according to its leader's answer."""
         queue = batch.queue
         if not result.HasField("error"):
             self._resolve(batch, result.base_offset, result.append_time_ms, result.offsets)
             due = queue.on_stored(batch)
         else:
-            error = naming_topic(from_wire(result.error), queue.topic)
+            error = with_topic_name(from_wire(result.error), queue.topic)
             if error.reason == Reason.DUPLICATE_SEQUENCE.name:
                 # The batch is older than the leader's window of five, so its offset is unknown.
                 self._resolve(batch, -1)
@@ -281,18 +284,18 @@ class Sender:
         if due:
             self._recover(queue)
         else:
-            self.pump(queue)
+            self.submit_if_ready(queue)
 
     def on_throttled(self, address: str, throttled_ms: int) -> None:
         """Extend the timeout of every batch for this leader by the time that a quota has taken."""
         now_ms = self._clock.monotonic_ms()
-        for batch in self.accumulator.unresolved():
+        for batch in self.accumulator.unresolved_batches():
             queue = batch.queue
             if self._metadata.leader_address(queue.topic_id, queue.partition) == address:
                 age_ms = now_ms - batch.created_ms
                 batch.throttled_ms = min(age_ms, batch.throttled_ms + throttled_ms)
 
-    def on_lost(self, batches: Sequence[Batch], error: ClientError) -> None:
+    def on_lost(self, batches: Sequence[OutgoingRecordBatch], error: ClientError) -> None:
         """Retry batches whose stream ended without a result."""
         due = [batch.queue for batch in batches if batch.queue.on_failed(batch, error)]
         for queue in due:
@@ -302,14 +305,14 @@ class Sender:
         """Back off from an unreachable leader, or fail the waiting batches after a denial."""
         for queue in queues:
             self._seal_overdue(queue)
-            if is_denial(error):
+            if is_access_error(error):
                 self._fail_waiting(queue, error)
-                self.pump(queue)
+                self.submit_if_ready(queue)
             elif queue.waiting:
                 queue.waiting[0].last_error = error
-                self._block(queue, error)
+                self._start_backoff(queue, error)
 
-    def _may_retry(self, batch: Batch, error: ClientError) -> bool:
+    def _may_retry(self, batch: OutgoingRecordBatch, error: ClientError) -> bool:
         queue = batch.queue
         if error.reason in _SEQUENCE_REASONS:
             if self._transactional_id:
@@ -337,7 +340,7 @@ class Sender:
         for batch, error in lost:
             self._resolve(batch, error=error)
         if not queue.waiting:
-            self.pump(queue)
+            self.submit_if_ready(queue)
             return
         failure = queue.waiting[0].last_error
         if (
@@ -346,9 +349,9 @@ class Sender:
             or failure.reason in _SEQUENCE_REASONS
             or self._is_redirected(queue, failure)
         ):
-            self.pump(queue)
+            self.submit_if_ready(queue)
         else:
-            self._block(queue, failure)
+            self._start_backoff(queue, failure)
 
     def _is_redirected(self, queue: PartitionQueue, error: ClientError) -> bool:
         """Record the leader that the error names, and return whether it is a new one."""
@@ -356,60 +359,63 @@ class Sender:
             queue.topic_id, queue.partition, error
         )
 
-    def _block(self, queue: PartitionQueue, error: ClientError) -> None:
+    def _start_backoff(self, queue: PartitionQueue, error: ClientError) -> None:
         """Pause a partition for its backoff, or until another leader is known."""
         if queue.blocked or self._closed:
             return
         queue.blocked = True
         delay_ms = max(queue.backoff.next_ms(), error.retry_after_ms)
-        handle = asyncio.get_running_loop().call_later(delay_ms / 1000, self._unblock, queue)
+        handle = asyncio.get_running_loop().call_later(delay_ms / 1000, self._end_backoff, queue)
         if error.reason in _BUSY_REASONS:
-            self._blocked[queue] = (handle, None)
+            self._backing_off[queue] = (handle, None)
         else:
             failed = self._metadata.leader_address(queue.topic_id, queue.partition)
-            self._blocked[queue] = (handle, failed or "")
+            self._backing_off[queue] = (handle, failed or "")
             self._metadata.request_refresh()
 
-    def _unblock(self, queue: PartitionQueue) -> None:
-        handle, _ = self._blocked.pop(queue)
+    def _end_backoff(self, queue: PartitionQueue) -> None:
+        handle, _ = self._backing_off.pop(queue)
         handle.cancel()
         queue.blocked = False
-        self.pump(queue)
+        self.submit_if_ready(queue)
 
     def _on_metadata(self) -> None:
         """Reroute the partitions whose leader has changed."""
-        for queue in [*self._blocked, *self._leaderless]:
-            if denial := self._metadata.denial(queue.topic):
+        for queue in [*self._backing_off, *self._leaderless]:
+            if denial := self._metadata.access_error(queue.topic):
                 self._fail_waiting(queue, denial)
         waiting_for_leader = False
-        for queue, (_, failed) in list(self._blocked.items()):
+        for queue, (_, failed) in list(self._backing_off.items()):
             if failed is None:
                 continue
             address = self._metadata.leader_address(queue.topic_id, queue.partition)
             if address not in (None, failed):
-                self._unblock(queue)
+                self._end_backoff(queue)
             else:
                 waiting_for_leader = True
         for stream in list(self._streams.values()):
             for queue in stream.take_unsent():
-                self.pump(queue)  # The leader may have changed.
-        leaderless, self._leaderless = list(self._leaderless), {}
+                self.submit_if_ready(queue)  # The leader may have changed.
+        leaderless = list(self._leaderless)
+        self._leaderless = {}
         for queue in leaderless:
             error = self._metadata.topic_error(queue.topic)
             if error is not None and not error.retriable:
-                self._check_unknown(queue, error)
-            self.pump(queue)  # If there is still no leader, the partition is queued again.
+                self._fail_if_still_unknown(queue, error)
+            self.submit_if_ready(
+                queue
+            )  # If there is still no leader, the partition is queued again.
         if waiting_for_leader:
             self._metadata.request_refresh()
 
-    def _check_unknown(self, queue: PartitionQueue, error: ClientError) -> None:
+    def _fail_if_still_unknown(self, queue: PartitionQueue, error: ClientError) -> None:
         now_ms = self._clock.monotonic_ms()
         if queue.unknown_since_ms is None:
             queue.unknown_since_ms = now_ms
         elif now_ms - queue.unknown_since_ms >= UNKNOWN_TOPIC_WAIT_MS:
             self._fail_waiting(queue, error)
 
-    def abandon(self, queue: PartitionQueue) -> None:
+    def on_topic_recreated(self, queue: PartitionQueue) -> None:
         """Move a deleted topic's batches to the recreated topic of the same name.
 
         Only batches that were certainly not stored move, in order, once those in flight are
@@ -417,62 +423,67 @@ class Sender:
         """
         self.accumulator.seal(queue)
         if queue.successor is None:
-            self._fail_waiting(queue, _replaced(queue))
+            self._fail_waiting(queue, _topic_recreated_error(queue))
             return
         queue.successor.blocked = True
-        if queue in self._blocked:
-            self._unblock(queue)
+        if queue in self._backing_off:
+            self._end_backoff(queue)
         else:
-            self.pump(queue)
+            self.submit_if_ready(queue)
 
-    def _pass_on(self, queue: PartitionQueue, successor: PartitionQueue) -> None:
+    def _move_to_successor(self, queue: PartitionQueue, successor: PartitionQueue) -> None:
         if queue.in_flight:
             return
-        for batch in successor.inherit(queue):
-            self._resolve(batch, error=copy_of(_replaced(queue), indefinite=batch.indefinite))
-        successor.blocked = successor in self._blocked
-        self.pump(successor)
+        for batch in successor.take_over_batches(queue):
+            self._resolve(
+                batch, error=copy_error(_topic_recreated_error(queue), indefinite=batch.indefinite)
+            )
+        successor.blocked = successor in self._backing_off
+        self.submit_if_ready(successor)
 
     def _fail_waiting(self, queue: PartitionQueue, error: ClientError) -> None:
         waiting = list(queue.waiting)
         queue.waiting.clear()
         for batch in waiting:
-            self._resolve(batch, error=copy_of(error, indefinite=batch.indefinite))
+            self._resolve(batch, error=copy_error(error, indefinite=batch.indefinite))
 
     # Payloads --------------------------------------------------------------------------------
 
-    def _prepare(self, batch: Batch) -> None:
+    def _build_payload(self, batch: OutgoingRecordBatch) -> None:
         awaitable = self._builder.prepare(batch)
         if awaitable is not None:
-            self._tasks.start(self._finish(batch, awaitable))
+            self._tasks.start(self._finish_compression(batch, awaitable))
 
-    async def _finish(self, batch: Batch, compressing: Awaitable[bytes]) -> None:
+    async def _finish_compression(
+        self, batch: OutgoingRecordBatch, compressing: Awaitable[bytes]
+    ) -> None:
         await self._builder.finish(batch, compressing)
-        self.pump(batch.queue)
+        self.submit_if_ready(batch.queue)
 
     # Tasks -----------------------------------------------------------------------------------
 
-    async def _identity_loop(self) -> None:
+    async def _producer_id_loop(self) -> None:
         """Fetch a producer id whenever a partition needs one."""
         while True:
-            await self._identity_wanted.wait()
-            self._identity_wanted.clear()
+            await self._producer_id_needed.wait()
+            self._producer_id_needed.clear()
             failure: ClientError | None = None
             if self._identity is None:
                 try:
-                    answer = await self._metadata.call_any(
+                    answer = await self._metadata.call_any_node(
                         InitProducerRequest(), InitProducerResponse, idempotent=True
                     )
                     self._identity = ProducerIdentity(answer.producer_id, answer.producer_epoch)
                 except ClientError as error:
                     failure = error
-            queues, self._wanting_identity = list(self._wanting_identity), {}
+            queues = list(self._awaiting_producer_id)
+            self._awaiting_producer_id = {}
             for queue in queues:
                 if failure is not None and not failure.retriable:
                     self._fail_waiting(queue, failure)
                 elif failure is not None and queue.waiting:
                     queue.waiting[0].last_error = failure
-                self.pump(queue)
+                self.submit_if_ready(queue)
 
     async def _housekeeping_loop(self) -> None:
         """Expire overdue batches, and cancel streams that do not answer."""
@@ -481,7 +492,7 @@ class Sender:
         while True:
             await asyncio.sleep(period_ms / 1000)
             now_ms = self._clock.monotonic_ms()
-            for batch in self.accumulator.unresolved():
+            for batch in self.accumulator.unresolved_batches():
                 overdue_ms = now_ms - batch.created_ms - self._policy.delivery_timeout_ms
                 if overdue_ms < 0:
                     break
@@ -494,9 +505,9 @@ class Sender:
                         f"{stream.address} did not answer within "
                         f"{self._policy.request_timeout_ms:.0f} ms"
                     )
-                    stream.break_off(ConnectionLost(message, code=UNAVAILABLE, retriable=True))
+                    stream.abort_call(ConnectionLost(message, code=UNAVAILABLE, retriable=True))
 
-    def _expire(self, batch: Batch) -> None:
+    def _expire(self, batch: OutgoingRecordBatch) -> None:
         queue = batch.queue
         if queue.open_batch is batch:
             self.accumulator.seal(queue)
@@ -513,21 +524,21 @@ class Sender:
             reason=Reason.REQUEST_TIMED_OUT.name,
             code=DEADLINE_EXCEEDED,
             retriable=True,
-            indefinite=batch.indefinite or batch.outstanding,
+            indefinite=batch.indefinite or batch.is_unanswered,
         )
         self._resolve(batch, error=error)
-        self.pump(queue)
+        self.submit_if_ready(queue)
 
     # Outcomes --------------------------------------------------------------------------------
 
-    def lose(self, records: int, error: ClientError) -> None:
+    def count_lost_records(self, records: int, error: ClientError) -> None:
         """Count failed records that have no callback."""
         self.losses.records += records
         self.losses.first_error = self.losses.first_error or error
 
     def _resolve(
         self,
-        batch: Batch,
+        batch: OutgoingRecordBatch,
         base_offset: int = -1,
         append_time_ms: int = -1,
         offsets: Sequence[int] = (),
@@ -535,30 +546,30 @@ class Sender:
         error: ClientError | None = None,
     ) -> None:
         """Report a batch's outcome to its callbacks and waiters. A second call does nothing."""
-        if batch.resolved:
+        if batch.is_resolved:
             return
-        batch.resolved = True
+        batch.is_resolved = True
         self.accumulator.release(batch)
         deliveries = batch.deliveries or []
-        if error is not None and not batch.all_reported and len(deliveries) < batch.count:
-            self.lose(batch.count - len(deliveries), error)
+        if error is not None and not batch.callbacks_cover_batch and len(deliveries) < batch.count:
+            self.count_lost_records(batch.count - len(deliveries), error)
         queue = batch.queue
         for index, timestamp_ms, deliver in deliveries:
             if error is not None:
-                notify(deliver, None, error)
+                call_and_log_errors(deliver, None, error)
             else:
                 offset = base_offset + index if base_offset >= 0 else -1
                 if offsets:
                     offset = offsets[index]
                 stamp_ms = append_time_ms if append_time_ms > 0 else timestamp_ms
                 place = RecordMetadata(queue.topic, queue.partition, offset, stamp_ms)
-                notify(deliver, place, None)
+                call_and_log_errors(deliver, place, None)
         for waiter in batch.waiters or ():
             waiter()
         batch.waiters = batch.deliveries = None
         batch.content.clear()
 
 
-def _replaced(queue: PartitionQueue) -> TopicUnknown:
+def _topic_recreated_error(queue: PartitionQueue) -> TopicUnknown:
     message = f"topic {queue.topic} was deleted and recreated"
     return TopicUnknown(message, reason=Reason.UNKNOWN_TOPIC.name, code=NOT_FOUND)

@@ -15,13 +15,13 @@ from threading import get_ident
 from typing import Final
 
 from streamlog.client import compiled
-from streamlog.client.arguments import check_functions, partition_number
-from streamlog.client.connections.cluster_metadata import TopicView
-from streamlog.client.errors import ClientError, rejected
-from streamlog.client.home import Home
+from streamlog.client.arguments import check_functions, checked_partition_number
+from streamlog.client.connections.cluster_metadata import CachedTopic
+from streamlog.client.errors import ClientError, local_error
+from streamlog.client.loop_guard import LoopGuard
 from streamlog.client.produce.accumulator import Accumulator
-from streamlog.client.produce.marked_record import MarkedRecord
-from streamlog.client.produce.partition_queue import Delivery, PartitionQueue
+from streamlog.client.produce.marked_record import RecordWithIdOrExpiry
+from streamlog.client.produce.partition_queue import DeliveryCallback, PartitionQueue
 from streamlog.client.produce.record_encoder import (
     BATCH_CONTENT_BYTES_MAX,
     BYTES_LIKE,
@@ -32,20 +32,20 @@ from streamlog.client.produce.record_encoder import (
     VARINTS,
     Headers,
     check_timestamp,
+    encode_headers,
     encode_record,
-    headers_fields,
     timestamp_field,
-    wrong_type,
+    wrong_type_error,
 )
 from streamlog.client.produce.record_forms import Sendable
 from streamlog.model.batch import PREFIX_BYTES
 from streamlog.model.errors import Reason
 from streamlog.model.partitioning import default_partitioner
-from streamlog.model.text import counted
+from streamlog.model.text import format_count
 
 _VARINTS_END: Final = RECORDS_MAX - 64
 """For a record smaller than this, every length has its varint in the table."""
-_NEIGHBOURS_MAX: Final = 4
+_STICKY_CANDIDATES_MAX: Final = 4
 """How many of the following partitions are compared when keyless records move to a new one."""
 STICKY_MS: Final = 100
 """Records without a key move to another partition after this time, or after a full batch. Records
@@ -61,39 +61,40 @@ class TopicWriter:
 
     def __init__(
         self,
-        view: TopicView,
+        view: CachedTopic,
         accumulator: Accumulator,
-        make_queue: Callable[[TopicView, int], PartitionQueue],
+        make_queue: Callable[[CachedTopic, int], PartitionQueue],
         partitioner: Partitioner,
         first_partition: int,
-        home: Home,
+        loop_guard: LoopGuard,
     ) -> None:
         self.topic = view.name
         self.topic_id = view.topic_id
         self._accumulator = accumulator
-        self._home = home
+        self._loop_guard = loop_guard
         self._make_queue = make_queue
         self._partitioner: Partitioner = (
             crc32 if partitioner is default_partitioner else partitioner
         )
         self._queues: list[PartitionQueue] = []
-        self._keyed: tuple[PartitionQueue, ...] = ()
+        self._keyed_queues: tuple[PartitionQueue, ...] = ()
         """The partitions that keys are spread over."""
-        self._sticky: PartitionQueue
-        self._turn = first_partition
+        self._sticky_queue: PartitionQueue
+        self._sticky_partition = first_partition
         self._sticky_bytes = 0
         self._sticky_since_ms = 0.0
         self.closed_error: ClientError | None = None
         self.bind(view)
 
-    def bind(self, view: TopicView) -> list[PartitionQueue]:
+    def bind(self, view: CachedTopic) -> list[PartitionQueue]:
         """Apply newer metadata. If the topic was recreated, return the old partition queues.
 
         The caller must move their waiting batches to the new topic's queues.
         """
         abandoned: list[PartitionQueue] = []
         if view.topic_id != self.topic_id:
-            abandoned, self._queues = self._queues, []
+            abandoned = self._queues
+            self._queues = []
             self.topic_id = view.topic_id
         while len(self._queues) < len(view.partitions):
             self._queues.append(self._make_queue(view, len(self._queues)))
@@ -106,9 +107,9 @@ class TopicWriter:
         content_bytes_max = _content_bytes_max(view)
         for queue in self._queues:
             queue.content_bytes_max = content_bytes_max
-        self._keyed = tuple(self._queues[: view.routing_partitions])
-        self._turn %= len(self._queues)
-        self._sticky = self._queues[self._turn]
+        self._keyed_queues = tuple(self._queues[: view.routing_partitions])
+        self._sticky_partition %= len(self._queues)
+        self._sticky_queue = self._queues[self._sticky_partition]
         return abandoned
 
     @property
@@ -124,7 +125,7 @@ class TopicWriter:
         timestamp_ms: int | datetime | None = None,
         headers: Headers | None = None,
         partition: int | None = None,
-        on_delivery: Delivery | None = None,
+        on_delivery: DeliveryCallback | None = None,
     ) -> None:
         """Add a record to its partition's open batch.
 
@@ -150,21 +151,21 @@ class TopicWriter:
             ClientError: The producer is closed or has failed.
             WrongUse: The call came from a thread that does not own the producer.
         """
-        if get_ident() != self._home.thread:
-            raise self._home.elsewhere()
+        if get_ident() != self._loop_guard.thread:
+            raise self._loop_guard.wrong_thread_error()
         if partition is not None:
             queue = self.queue_of(partition)
         elif key is None:
-            queue = self._sticky
+            queue = self._sticky_queue
         else:
             try:
                 key_hash = self._partitioner(key)
             except TypeError:
                 if isinstance(key, BYTES_LIKE):
                     raise
-                raise wrong_type(key, value) from None
+                raise wrong_type_error(key, value) from None
             try:
-                queue = self._keyed[key_hash % len(self._keyed)]
+                queue = self._keyed_queues[key_hash % len(self._keyed_queues)]
             except TypeError:
                 message = f"the partitioner returned {key_hash!r}; it must return a whole number"
                 raise TypeError(message) from None
@@ -178,13 +179,13 @@ class TopicWriter:
             or not TIMESTAMP_MS_MIN <= timestamp_ms <= TIMESTAMP_MS_MAX
         ):
             timestamp_ms = check_timestamp(timestamp_ms)
-        header_part = b"" if headers is None else headers_fields(headers)
+        header_part = b"" if headers is None else encode_headers(headers)
         while True:
             batch = queue.open_batch
             if batch is None:
                 if self.closed_error is not None:
                     raise self.closed_error
-                self._home.check()
+                self._loop_guard.check()
                 batch = self._accumulator.open(queue, timestamp_ms)
             elif queue.overdue and timestamp_ms is None:
                 timestamp_ms = self._accumulator.clock.wall_ms()
@@ -196,7 +197,7 @@ class TopicWriter:
             if header_part:
                 offset_part = header_part + offset_part
             if timestamp_ms is None:
-                tail = batch.default_tail
+                tail = batch.default_timestamp_field
             elif timestamp_ms == batch.first_timestamp_ms:
                 tail = b""
             else:
@@ -219,15 +220,17 @@ class TopicWriter:
                 else:
                     encoded = encode_record(key, value, tail, offset_part)
             except TypeError:
-                raise wrong_type(key, value) from None
+                raise wrong_type_error(key, value) from None
             size_bytes = len(batch.content) + len(encoded)
             if size_bytes > batch.reserved_bytes:
                 if len(encoded) > BATCH_CONTENT_BYTES_MAX:
-                    raise too_large(1, len(encoded))
-                if not self._accumulator.extend(batch, size_bytes):
+                    raise batch_too_large_error(1, len(encoded))
+                if not self._accumulator.grow_batch(batch, size_bytes):
                     self._accumulator.seal(queue)
                     if key is None and partition is None:
-                        queue = self._sticky  # Records without a key may have a new partition now.
+                        queue = (
+                            self._sticky_queue
+                        )  # Records without a key may have a new partition now.
                     continue
             break
         stamp_ms = batch.default_timestamp_ms if timestamp_ms is None else timestamp_ms
@@ -242,50 +245,50 @@ class TopicWriter:
         if stamp_ms > batch.max_timestamp_ms:  # noqa: PLR1730  # max() is slower
             batch.max_timestamp_ms = stamp_ms
 
-    def send_marked(self, record: MarkedRecord) -> None:
+    def send_with_id_or_expiry(self, record: RecordWithIdOrExpiry) -> None:
         """Add a record that has an id or an expiry, as `send_nowait` does for others."""
-        self._home.check()
+        self._loop_guard.check()
         if self.closed_error is not None:
             raise self.closed_error
         if record.size_bytes > BATCH_CONTENT_BYTES_MAX:
-            raise too_large(1, record.size_bytes)
+            raise batch_too_large_error(1, record.size_bytes)
         if record.partition is not None:
             queue = self.queue_of(record.partition)
         elif record.key is not None:
-            queue = self._keyed[self._partitioner(record.key) % len(self._keyed)]
+            queue = self._keyed_queues[self._partitioner(record.key) % len(self._keyed_queues)]
         elif record.record_id is not None:
-            queue = self._keyed[crc32(record.record_id) % len(self._keyed)]
+            queue = self._keyed_queues[crc32(record.record_id) % len(self._keyed_queues)]
         else:
-            queue = self._sticky
+            queue = self._sticky_queue
         record.add_to(queue, self._accumulator)
 
-    def send_run(self, records: Sequence[Sendable], start: int, stop: int) -> int:
+    def send_range_compiled(self, records: Sequence[Sendable], start: int, stop: int) -> int:
         """Add as many of `records[start:stop]` as the compiled codec takes in one call.
 
         Return the index of the first record that it declined, which needs `send_nowait`.
         """
-        if compiled.codec is None or get_ident() != self._home.thread:
+        if compiled.codec is None or get_ident() != self._loop_guard.thread:
             return start
         # A custom partitioner must be called once per record, and may have side effects.
-        keyed = self._keyed if self._partitioner is crc32 else ()
+        keyed = self._keyed_queues if self._partitioner is crc32 else ()
         now_ms = self._accumulator.clock.wall_ms()
         return compiled.codec.append_records(
-            records, start, stop, self._sticky, keyed, crc32, now_ms
+            records, start, stop, self._sticky_queue, keyed, crc32, now_ms
         )
 
-    def _move_on(self) -> None:
+    def _choose_sticky_partition(self) -> None:
         """Move keyless records to the one of the next few partitions that has the shortest queue."""
         count = len(self._queues)
         best = min(
-            range(1, min(_NEIGHBOURS_MAX, count) + 1),
-            key=lambda step: len(self._queues[(self._turn + step) % count].waiting),
+            range(1, min(_STICKY_CANDIDATES_MAX, count) + 1),
+            key=lambda step: len(self._queues[(self._sticky_partition + step) % count].waiting),
         )
-        self._turn = (self._turn + best) % count
-        self._sticky = self._queues[self._turn]
+        self._sticky_partition = (self._sticky_partition + best) % count
+        self._sticky_queue = self._queues[self._sticky_partition]
 
-    def batch_sealed(self, queue: PartitionQueue, size_bytes: int, now_ms: float) -> None:
+    def on_batch_sealed(self, queue: PartitionQueue, size_bytes: int, now_ms: float) -> None:
         """Count a sealed batch, and move keyless records to another partition if that is due."""
-        if queue is not self._sticky:
+        if queue is not self._sticky_queue:
             return
         self._sticky_bytes += size_bytes
         if (
@@ -293,13 +296,14 @@ class TopicWriter:
             or now_ms - self._sticky_since_ms >= STICKY_MS
             or len(queue.waiting) > 1
         ):
-            self._move_on()
-            self._sticky_bytes, self._sticky_since_ms = 0, now_ms
+            self._choose_sticky_partition()
+            self._sticky_bytes = 0
+            self._sticky_since_ms = now_ms
 
     def queue_of(self, partition: int) -> PartitionQueue:
         """Return a partition's queue. Raises ValueError if there is no such partition."""
         if type(partition) is not int:
-            partition = partition_number(partition)
+            partition = checked_partition_number(partition)
         if not 0 <= partition < len(self._queues):
             raise ValueError(
                 f"topic {self.topic} has partitions 0 to {len(self._queues) - 1}, not {partition}"
@@ -307,16 +311,16 @@ class TopicWriter:
         return self._queues[partition]
 
 
-def too_large(count: int, size_bytes: int) -> ClientError:
+def batch_too_large_error(count: int, size_bytes: int) -> ClientError:
     """Return the error for records that exceed the size of any batch."""
-    return rejected(
+    return local_error(
         Reason.BATCH_TOO_LARGE,
-        f"a batch of {counted(count, 'record')} has {size_bytes} bytes before compression, but"
+        f"a batch of {format_count(count, 'record')} has {size_bytes} bytes before compression, but"
         f" the limit is {BATCH_CONTENT_BYTES_MAX} (uncompressed_bytes)",
     )
 
 
-def _content_bytes_max(view: TopicView) -> int:
+def _content_bytes_max(view: CachedTopic) -> int:
     """Return the content size that fits into a batch of the topic even without compression."""
     if not view.batch_bytes_max:
         return BATCH_CONTENT_BYTES_MAX

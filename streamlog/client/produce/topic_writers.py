@@ -9,7 +9,7 @@ from collections.abc import Callable
 from typing import Final
 
 from streamlog.client.arguments import topic_name
-from streamlog.client.connections.cluster_metadata import ClusterMetadata, TopicView
+from streamlog.client.connections.cluster_metadata import CachedTopic, ClusterMetadata
 from streamlog.client.errors import ClientError
 from streamlog.client.log import LOG
 from streamlog.client.produce.accumulator import Accumulator
@@ -17,9 +17,9 @@ from streamlog.client.produce.partition_queue import PartitionQueue
 from streamlog.client.produce.topic_writer import TopicWriter
 from streamlog.client.produce.unloaded_topic import UnloadedTopic
 from streamlog.client.tasks import Tasks
-from streamlog.client.transport import Clock
+from streamlog.client.transport import ClientClock
 
-SECONDS_BELOW: Final = 1_000_000_000_000
+PLAUSIBLE_TIMESTAMP_MS_MIN: Final = 1_000_000_000_000
 """A timestamp below this (the year 2001) is probably in seconds, or 0. A topic with retention would
 delete such a record at once.
 """
@@ -33,9 +33,9 @@ class TopicWriters:
         *,
         metadata: ClusterMetadata,
         accumulator: Accumulator,
-        clock: Clock,
+        clock: ClientClock,
         metadata_timeout_ms: float,
-        make_writer: Callable[[TopicView], TopicWriter],
+        make_writer: Callable[[CachedTopic], TopicWriter],
         lose: Callable[[int, ClientError], None],
         on_defect: Callable[[BaseException], None],
     ) -> None:
@@ -57,13 +57,14 @@ class TopicWriters:
         self._accumulator = accumulator
         self._clock = clock
         self._metadata_timeout_ms = metadata_timeout_ms
-        self._make_writer, self._lose = make_writer, lose
+        self._make_writer = make_writer
+        self._count_lost_records = lose
         self._tasks = Tasks(on_defect)
-        self._warned: dict[str, None] = {}
+        self._warned_topics: dict[str, None] = {}
         """The topics for which a warning about implausible timestamps has been logged."""
         self._closed_error: ClientError | None = None
 
-    def unloaded(self, topic: str) -> UnloadedTopic:
+    def get_or_start_loading(self, topic: str) -> UnloadedTopic:
         """Return a topic's holding area, and start to load it. Raises TypeError or ValueError."""
         unloaded = self._unloaded.get(topic_name(topic))
         if unloaded is None:
@@ -74,8 +75,8 @@ class TopicWriters:
                 clock=self._clock,
                 metadata_timeout_ms=self._metadata_timeout_ms,
                 make_writer=self._make_writer,
-                lose=self._lose,
-                place_of=self._place_of,
+                lose=self._count_lost_records,
+                place_of=self._destination_for,
             )
             self._tasks.start(self._load(unloaded))
         return unloaded
@@ -85,12 +86,12 @@ class TopicWriters:
         """The number of records whose topics are not loaded yet."""
         return sum(unloaded.records for unloaded in self._unloaded.values())
 
-    async def settled(self) -> None:
+    async def wait_for_held_records(self) -> None:
         """Wait until every record that is held now has reached its writer or has failed."""
         for unloaded in list(self._unloaded.values()):
-            await unloaded.settled()
+            await unloaded.wait_for_held_records()
 
-    def refuse(self, error: ClientError) -> None:
+    def refuse_new_records(self, error: ClientError) -> None:
         """Make the writers of loaded topics refuse new records with this error."""
         self._closed_error = error
         for writer in self.known.values():
@@ -102,7 +103,7 @@ class TopicWriters:
             if unloaded.writer is not None:
                 unloaded.writer.closed_error = error
             unloaded.fail_all(error)
-        self.refuse(error)
+        self.refuse_new_records(error)
 
     async def close(self, error: ClientError) -> None:
         """Stop loading topics, and fail the held records."""
@@ -112,13 +113,13 @@ class TopicWriters:
     def on_metadata(self) -> list[PartitionQueue]:
         """Apply new metadata to all writers, and return the old queues of recreated topics."""
         abandoned: list[PartitionQueue] = []
-        for writer in self._writers():
+        for writer in self._all_writers():
             view = self._metadata.known_topic(writer.topic)
             if view is not None and view.partitions:
                 abandoned += writer.bind(view)
         return abandoned
 
-    def batch_sealed(self, queue: PartitionQueue) -> None:
+    def on_batch_sealed(self, queue: PartitionQueue) -> None:
         """Notify the writer of a sealed batch, and warn once about implausible timestamps."""
         writer = self.known.get(queue.topic)
         if writer is None and queue.topic in self._unloaded:
@@ -126,18 +127,18 @@ class TopicWriters:
         if writer is None:
             return
         batch = queue.waiting[-1]
-        writer.batch_sealed(queue, len(batch.content), self._clock.monotonic_ms())
-        if queue.topic in self._warned:
+        writer.on_batch_sealed(queue, len(batch.content), self._clock.monotonic_ms())
+        if queue.topic in self._warned_topics:
             return
         stamp_ms = batch.max_timestamp_ms
-        if 0 <= stamp_ms < SECONDS_BELOW:
-            self._warned[queue.topic] = None
+        if 0 <= stamp_ms < PLAUSIBLE_TIMESTAMP_MS_MIN:
+            self._warned_topics[queue.topic] = None
             LOG.warning(
                 "timestamps_look_like_seconds",
                 extra={"topic": queue.topic, "timestamp_ms": stamp_ms},
             )
         elif 0 < writer.retention_ms < self._clock.wall_ms() - stamp_ms:
-            self._warned[queue.topic] = None
+            self._warned_topics[queue.topic] = None
             LOG.warning(
                 "records_expired_already",
                 extra={
@@ -147,15 +148,15 @@ class TopicWriters:
                 },
             )
 
-    def _writers(self) -> list[TopicWriter]:
+    def _all_writers(self) -> list[TopicWriter]:
         handed = (unloaded.writer for unloaded in self._unloaded.values())
         return [*self.known.values(), *(writer for writer in handed if writer is not None)]
 
-    def _place_of(self, topic: str) -> TopicWriter | UnloadedTopic:
+    def _destination_for(self, topic: str) -> TopicWriter | UnloadedTopic:
         """Return the writer or the buffer for a topic's next record. Raises ClientError if closed."""
         if self._closed_error is not None:
             raise self._closed_error
-        return self.known.get(topic) or self.unloaded(topic)
+        return self.known.get(topic) or self.get_or_start_loading(topic)
 
     async def _load(self, topic: UnloadedTopic) -> None:
         """Load a topic while anything waits for it. After a failure, the next record tries again."""

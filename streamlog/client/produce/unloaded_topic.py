@@ -17,24 +17,24 @@ from datetime import datetime
 from functools import partial
 from typing import Final
 
-from streamlog.client.arguments import check_functions, partition_number
-from streamlog.client.callbacks import notify
-from streamlog.client.connections.cluster_metadata import ClusterMetadata, TopicView
-from streamlog.client.errors import ClientError, as_client_error, copy_of
+from streamlog.client.arguments import check_functions, checked_partition_number
+from streamlog.client.callbacks import call_and_log_errors
+from streamlog.client.connections.cluster_metadata import CachedTopic, ClusterMetadata
+from streamlog.client.errors import ClientError, as_client_error, copy_error
 from streamlog.client.produce.accumulator import Accumulator
-from streamlog.client.produce.marked_record import MarkedRecord
-from streamlog.client.produce.partition_queue import Delivery
+from streamlog.client.produce.marked_record import RecordWithIdOrExpiry
+from streamlog.client.produce.partition_queue import DeliveryCallback
 from streamlog.client.produce.record_encoder import (
     Headers,
     check_timestamp,
     copied_headers,
+    encode_headers,
     encode_record,
-    exact,
-    headers_fields,
-    wrong_type,
+    to_bytes,
+    wrong_type_error,
 )
 from streamlog.client.produce.topic_writer import TopicWriter
-from streamlog.client.transport import Clock
+from streamlog.client.transport import ClientClock
 from streamlog.model.errors import Reason
 
 RECORD_OVERHEAD_BYTES: Final = 256
@@ -43,7 +43,7 @@ YIELD_EVERY_RECORDS: Final = 1_024
 
 
 @dataclass(slots=True)
-class _Waiting:
+class _HeldEntry:
     """A held record, or a caller that waits for the writer."""
 
     since_ms: float
@@ -63,9 +63,9 @@ class UnloadedTopic:
         *,
         metadata: ClusterMetadata,
         accumulator: Accumulator,
-        clock: Clock,
+        clock: ClientClock,
         metadata_timeout_ms: float,
-        make_writer: Callable[[TopicView], TopicWriter],
+        make_writer: Callable[[CachedTopic], TopicWriter],
         lose: Callable[[int, ClientError], None],
         place_of: Callable[[str], TopicWriter | UnloadedTopic],
     ) -> None:
@@ -84,15 +84,17 @@ class UnloadedTopic:
         self.name = name
         self.writer: TopicWriter | None = None
         """The writer, as soon as the topic is loaded. The held records go to it first."""
-        self._is_over = False
+        self._has_ended = False
         """Whether loading has ended, so that this buffer accepts no more records."""
-        self._make_writer, self._lose, self._place_of = make_writer, lose, place_of
+        self._make_writer = make_writer
+        self._count_lost_records = lose
+        self._destination_for = place_of
         self._metadata = metadata
         self._accumulator = accumulator
         self._clock = clock
         self._metadata_timeout_ms = metadata_timeout_ms
-        self._waiting: deque[_Waiting] = deque()
-        self._partitions = 1
+        self._waiting: deque[_HeldEntry] = deque()
+        self._needed_partition_count = 1
         """The partition count that the held records need. Some nodes may not know new partitions yet."""
 
     @property
@@ -108,7 +110,7 @@ class UnloadedTopic:
         timestamp_ms: int | datetime | None = None,
         headers: Headers | None = None,
         partition: int | None = None,
-        on_delivery: Delivery | None = None,
+        on_delivery: DeliveryCallback | None = None,
     ) -> None:
         """Hold a record for `TopicWriter.send_nowait`.
 
@@ -121,53 +123,62 @@ class UnloadedTopic:
         now_ms = self._clock.wall_ms()
         timestamp_ms = now_ms if timestamp_ms is None else check_timestamp(timestamp_ms)
         if partition is not None:
-            partition = partition_number(partition)
-            self._partitions = max(self._partitions, partition + 1)
-        header_part = b"" if headers is None else headers_fields(headers)
+            partition = checked_partition_number(partition)
+            self._needed_partition_count = max(self._needed_partition_count, partition + 1)
+        header_part = b"" if headers is None else encode_headers(headers)
         try:
             size_bytes = len(encode_record(key, value, b"", header_part))
         except TypeError:
-            raise wrong_type(key, value) from None
+            raise wrong_type_error(key, value) from None
         send = partial(
             TopicWriter.send_nowait,
-            value=None if value is None else exact(value),  # the caller may reuse its buffer
-            key=None if key is None else exact(key),
+            value=None if value is None else to_bytes(value),  # the caller may reuse its buffer
+            key=None if key is None else to_bytes(key),
             timestamp_ms=timestamp_ms,
             headers=headers,
             partition=partition,
             on_delivery=on_delivery,
         )
-        if self._is_over:  # Loading ended while the caller waited for room.
-            self._place_of(self.name).send_nowait(**send.keywords)
+        if self._has_ended:  # Loading ended while the caller waited for room.
+            self._destination_for(self.name).send_nowait(**send.keywords)
             return
-        self._hold(size_bytes, send, on_delivery)
+        self._hold_record(size_bytes, send, on_delivery)
 
-    def send_marked(self, record: MarkedRecord) -> None:
-        """Hold a record for `TopicWriter.send_marked`."""
-        if self._is_over:
-            self._place_of(self.name).send_marked(record)
+    def send_with_id_or_expiry(self, record: RecordWithIdOrExpiry) -> None:
+        """Hold a record for `TopicWriter.send_with_id_or_expiry`."""
+        if self._has_ended:
+            self._destination_for(self.name).send_with_id_or_expiry(record)
             return
-        self._partitions = max(self._partitions, (record.partition or 0) + 1)
-        self._hold(record.size_bytes, lambda writer: writer.send_marked(record), record.on_delivery)
+        self._needed_partition_count = max(
+            self._needed_partition_count, (record.partition or 0) + 1
+        )
+        self._hold_record(
+            record.size_bytes,
+            lambda writer: writer.send_with_id_or_expiry(record),
+            record.on_delivery,
+        )
 
-    def _hold(
-        self, size_bytes: int, send: Callable[[TopicWriter], None], on_delivery: Delivery | None
+    def _hold_record(
+        self,
+        size_bytes: int,
+        send: Callable[[TopicWriter], None],
+        on_delivery: DeliveryCallback | None,
     ) -> None:
         if size_bytes + RECORD_OVERHEAD_BYTES < self._accumulator.buffer_bytes:
             size_bytes += RECORD_OVERHEAD_BYTES
-        self._accumulator.take(size_bytes)
-        self._add(1, size_bytes, send, partial(self._report_failure, on_delivery))
+        self._accumulator.reserve_bytes(size_bytes)
+        self._add_entry(1, size_bytes, send, partial(self._report_failure, on_delivery))
 
-    async def loaded(self) -> TopicWriter:
+    async def wait_for_writer(self) -> TopicWriter:
         """Wait until the topic's writer has received all earlier records, and return the writer.
 
         Raises the errors of `ClusterMetadata.topic`.
         """
         future: asyncio.Future[TopicWriter] = asyncio.get_running_loop().create_future()
-        self._add(0, 0, partial(_resolve, future), partial(_refuse, future))
+        self._add_entry(0, 0, partial(_set_writer, future), partial(_set_error, future))
         return await future
 
-    async def settled(self) -> None:
+    async def wait_for_held_records(self) -> None:
         """Wait until every record that is held now has reached the writer or has failed."""
         if self._waiting:
             last = self._waiting[-1]
@@ -177,7 +188,7 @@ class UnloadedTopic:
 
     def fail_all(self, error: ClientError) -> None:
         """Fail all held records, and accept no more."""
-        self._is_over = True
+        self._has_ended = True
         while self._waiting:
             self._fail_next(error)
 
@@ -190,21 +201,21 @@ class UnloadedTopic:
             try:
                 view = await self._metadata.topic(
                     self.name,
-                    partitions=self._partitions,
+                    partitions=self._needed_partition_count,
                     since_ms=self._waiting[0].since_ms,
                     timeout_ms=self._metadata_timeout_ms,
                 )
                 self.writer = self._make_writer(view)
             except ClientError as error:
-                self._fail_due(error)
+                self._fail_timed_out(error)
             else:
                 await self._hand_over(self.writer)
-                self._is_over = True
+                self._has_ended = True
                 return self.writer
-        self._is_over = True
+        self._has_ended = True
         return None
 
-    def _fail_due(self, error: ClientError) -> None:
+    def _fail_timed_out(self, error: ClientError) -> None:
         """Fail the oldest held record, and all others that have waited long enough."""
         wait_ms = self._metadata_timeout_ms if error.retriable else 0.0
         if error.reason == Reason.UNKNOWN_TOPIC.name:
@@ -216,20 +227,20 @@ class UnloadedTopic:
     async def _hand_over(self, writer: TopicWriter) -> None:
         count = 0
         while self._waiting:
-            waiting = self._end_next()
+            waiting = self._pop_entry()
             self._accumulator.give(waiting.size_bytes)
-            self._accumulator.since_ms = waiting.since_ms
+            self._accumulator.accepted_at_ms = waiting.since_ms
             try:
                 waiting.send(writer)
             except Exception as error:  # The partitioner failed, or an argument is invalid.
                 waiting.fail(as_client_error(error))
             finally:
-                self._accumulator.since_ms = None
+                self._accumulator.accepted_at_ms = None
             count += 1
             if not count % YIELD_EVERY_RECORDS:
                 await asyncio.sleep(0)
 
-    def _add(
+    def _add_entry(
         self,
         records: int,
         size_bytes: int,
@@ -237,31 +248,31 @@ class UnloadedTopic:
         fail: Callable[[ClientError], None],
     ) -> None:
         now_ms = self._clock.monotonic_ms()
-        self._waiting.append(_Waiting(now_ms, records, size_bytes, send, fail))
+        self._waiting.append(_HeldEntry(now_ms, records, size_bytes, send, fail))
 
     def _fail_next(self, error: ClientError) -> None:
-        waiting = self._end_next()
+        waiting = self._pop_entry()
         self._accumulator.give(waiting.size_bytes)
         waiting.fail(error)
 
-    def _end_next(self) -> _Waiting:
+    def _pop_entry(self) -> _HeldEntry:
         waiting = self._waiting.popleft()
         if waiting.ended is not None and not waiting.ended.done():
             waiting.ended.set_result(None)
         return waiting
 
-    def _report_failure(self, on_delivery: Delivery | None, error: ClientError) -> None:
+    def _report_failure(self, on_delivery: DeliveryCallback | None, error: ClientError) -> None:
         if on_delivery is None:
-            self._lose(1, error)
+            self._count_lost_records(1, error)
         else:
-            notify(on_delivery, None, error)
+            call_and_log_errors(on_delivery, None, error)
 
 
-def _resolve(future: asyncio.Future[TopicWriter], writer: TopicWriter) -> None:
+def _set_writer(future: asyncio.Future[TopicWriter], writer: TopicWriter) -> None:
     if not future.done():
         future.set_result(writer)
 
 
-def _refuse(future: asyncio.Future[TopicWriter], error: ClientError) -> None:
+def _set_error(future: asyncio.Future[TopicWriter], error: ClientError) -> None:
     if not future.done():
-        future.set_exception(copy_of(error))
+        future.set_exception(copy_error(error))

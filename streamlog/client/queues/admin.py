@@ -11,7 +11,7 @@ from functools import partial
 from typing import Final
 
 from streamlog.client import arguments
-from streamlog.client.arguments import check_text, several, texts
+from streamlog.client.arguments import check_text, checked_list, checked_texts
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
 from streamlog.client.errors import (
     PermissionDenied,
@@ -19,11 +19,11 @@ from streamlog.client.errors import (
     QueueUnknown,
     TopicExists,
     TopicUnknown,
-    rejected,
+    local_error,
 )
-from streamlog.client.operate.views import view
-from streamlog.client.queues.bindings import Binding, from_message, to_message
-from streamlog.client.queues.calls import call_queues
+from streamlog.client.operate.views import dataclass_from_proto
+from streamlog.client.queues.bindings import Binding, binding_from_proto, binding_to_proto
+from streamlog.client.queues.calls import call_queue_service
 from streamlog.model.errors import Reason
 from streamlog.v1 import queue_service_pb2 as pb
 from streamlog.v1.admin_service_pb2 import (
@@ -33,8 +33,8 @@ from streamlog.v1.admin_service_pb2 import (
     DescribeTopicResponse,
 )
 
-DEAD_LETTER_TOPIC: Final = "dead.letter.topic"
-NEW_TOPIC_S: Final = 1.0
+DEAD_LETTER_TOPIC_SETTING: Final = "dead.letter.topic"
+NEW_TOPIC_WAIT_S: Final = 1.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -183,42 +183,46 @@ class QueueOperations:
             ```
         """
         check_text(name=name)
-        partitions = arguments.count("partitions", partitions)
-        definition = _definition(topic, bindings, settings, labels)
+        partitions = arguments.checked_count("partitions", partitions)
+        definition = _queue_definition(topic, bindings, settings, labels)
         if not definition.bindings:
             definition.bindings.add(topic=name)
             create_topic = True
         if partitions and not create_topic:
             raise ValueError(f"partitions is {partitions}, which needs create_topic=True")
         request = pb.CreateQueueRequest(queue=name, definition=definition, from_end=bool(from_end))
-        has_own_dead_letters = DEAD_LETTER_TOPIC not in definition.settings
+        has_own_dead_letters = DEAD_LETTER_TOPIC_SETTING not in definition.settings
         if has_own_dead_letters:
-            request.definition.settings[DEAD_LETTER_TOPIC] = f"{name}.dlq"
+            request.definition.settings[DEAD_LETTER_TOPIC_SETTING] = f"{name}.dlq"
         if has_own_dead_letters or create_topic:
             request.validate_only = True  # A refusal must leave no topic behind.
             try:
-                if not (await call_queues(self._metadata, request, pb.CreateQueueResponse)).created:
+                if not (
+                    await call_queue_service(self._metadata, request, pb.CreateQueueResponse)
+                ).created:
                     return False
             except TopicUnknown:
                 if not create_topic:
                     raise
-                if dead_letters := definition.settings.get(DEAD_LETTER_TOPIC):
+                if dead_letters := definition.settings.get(DEAD_LETTER_TOPIC_SETTING):
                     await self._require_topic(dead_letters)  # Validation leaves this one out.
                 await self._create_topics_of(request, partitions)
             if has_own_dead_letters:
                 await self._create_missing_topic(f"{name}.dlq", 1, {"retention.ms": "-1"})
             request.validate_only = False
-        return (await call_queues(self._metadata, request, pb.CreateQueueResponse)).created
+        return (await call_queue_service(self._metadata, request, pb.CreateQueueResponse)).created
 
     async def _require_topic(self, name: str) -> None:
         """Raise TopicUnknown if the topic is missing and the user is allowed to know that."""
         request = DescribeTopicRequest(name=name)
-        describe = partial(self._metadata.call_any, request, DescribeTopicResponse, idempotent=True)
+        describe = partial(
+            self._metadata.call_any_node, request, DescribeTopicResponse, idempotent=True
+        )
         with suppress(PermissionDenied):
             try:
                 await describe()
             except TopicUnknown:  # This node may not have learned of a new topic yet.
-                await asyncio.sleep(NEW_TOPIC_S)
+                await asyncio.sleep(NEW_TOPIC_WAIT_S)
                 await describe()
 
     async def _create_topics_of(self, request: pb.CreateQueueRequest, partitions: int) -> None:
@@ -228,7 +232,7 @@ class QueueOperations:
             existing = await self.describe_queue(request.queue)
             if {each.topic for each in existing.bindings} != set(topics):
                 why = f"queue {request.queue!r} exists already, and reads other topics"
-                raise rejected(Reason.QUEUE_EXISTS, why)
+                raise local_error(Reason.QUEUE_EXISTS, why)
         for validate_only in (True, False):
             for each in topics:
                 await self._create_missing_topic(each, partitions, {}, validate_only=validate_only)
@@ -240,7 +244,7 @@ class QueueOperations:
             name=name, partition_count=partitions, config=config, validate_only=validate_only
         )
         with suppress(TopicExists):
-            await self._metadata.call_any(request, CreateTopicResponse, idempotent=True)
+            await self._metadata.call_any_node(request, CreateTopicResponse, idempotent=True)
 
     async def alter_queue(
         self,
@@ -273,13 +277,13 @@ class QueueOperations:
         check_text(name=name)
         request = pb.AlterQueueRequest(
             queue=name,
-            definition=_definition(None, bindings, settings, labels),
-            reset_settings=texts("reset", reset),
-            remove_labels=texts("remove_labels", remove_labels),
+            definition=_queue_definition(None, bindings, settings, labels),
+            reset_settings=checked_texts("reset", reset),
+            remove_labels=checked_texts("remove_labels", remove_labels),
             from_end=bool(from_end),
             take_ownership=bool(take_ownership),
         )
-        await call_queues(self._metadata, request, pb.AlterQueueResponse)
+        await call_queue_service(self._metadata, request, pb.AlterQueueResponse)
 
     async def delete_queue(self, name: str) -> None:
         """Delete a queue. Its topics remain, including the dead-letter topic.
@@ -291,7 +295,9 @@ class QueueOperations:
             QueueUnknown: The queue does not exist.
         """
         check_text(name=name)
-        await call_queues(self._metadata, pb.DeleteQueueRequest(queue=name), pb.DeleteQueueResponse)
+        await call_queue_service(
+            self._metadata, pb.DeleteQueueRequest(queue=name), pb.DeleteQueueResponse
+        )
 
     async def purge_queue(self, name: str) -> None:
         """Drop all current messages of a queue. Their records remain in the topics.
@@ -303,7 +309,9 @@ class QueueOperations:
             QueueUnknown: The queue does not exist.
         """
         check_text(name=name)
-        await call_queues(self._metadata, pb.PurgeQueueRequest(queue=name), pb.PurgeQueueResponse)
+        await call_queue_service(
+            self._metadata, pb.PurgeQueueRequest(queue=name), pb.PurgeQueueResponse
+        )
 
     async def seek_queue(self, name: str, timestamp_ms: int | datetime) -> None:
         """Restart a queue at a time, to repeat finished messages or to skip old ones.
@@ -319,9 +327,9 @@ class QueueOperations:
             QueueUnknown: The queue does not exist.
         """
         check_text(name=name)
-        time_ms = arguments.milliseconds("timestamp_ms", timestamp_ms)
+        time_ms = arguments.checked_time_ms("timestamp_ms", timestamp_ms)
         request = pb.SeekQueueRequest(queue=name, timestamp_ms=time_ms)
-        await call_queues(self._metadata, request, pb.SeekQueueResponse)
+        await call_queue_service(self._metadata, request, pb.SeekQueueResponse)
 
     async def describe_queue(self, name: str) -> QueueDescription:
         """Return a queue's definition and message counts.
@@ -337,8 +345,8 @@ class QueueOperations:
         """
         check_text(name=name)
         request = pb.DescribeQueueRequest(queue=name)
-        return _described(
-            (await call_queues(self._metadata, request, pb.DescribeQueueResponse)).queue
+        return _description_from_proto(
+            (await call_queue_service(self._metadata, request, pb.DescribeQueueResponse)).queue
         )
 
     async def list_queues(self, prefix: str = "") -> list[QueueDescription]:
@@ -352,8 +360,8 @@ class QueueOperations:
         """
         check_text(prefix=prefix)
         request = pb.ListQueuesRequest(prefix=prefix)
-        answer = await call_queues(self._metadata, request, pb.ListQueuesResponse)
-        return [_described(each) for each in answer.queues]
+        answer = await call_queue_service(self._metadata, request, pb.ListQueuesResponse)
+        return [_description_from_proto(each) for each in answer.queues]
 
 
 async def validate_queue(
@@ -364,32 +372,32 @@ async def validate_queue(
     Its topics need not exist yet. A node checks the definition, the permissions and the cluster
     version before it looks for the topics and the queue.
     """
-    definition = _definition(None, bindings, settings, None)
+    definition = _queue_definition(None, bindings, settings, None)
     request = pb.CreateQueueRequest(queue=name, definition=definition, validate_only=True)
     with suppress(TopicUnknown, QueueExists):
-        await call_queues(admin._metadata, request, pb.CreateQueueResponse)  # noqa: SLF001 - of this module
+        await call_queue_service(admin._metadata, request, pb.CreateQueueResponse)  # noqa: SLF001 - of this module
 
 
-def _definition(
+def _queue_definition(
     topic: str | None, bindings: object, settings: object, labels: object
 ) -> pb.QueueDefinition:
-    every = ([] if topic is None else [Binding(topic)]) + several("bindings", bindings)
+    every = ([] if topic is None else [Binding(topic)]) + checked_list("bindings", bindings)
     return pb.QueueDefinition(
-        bindings=map(to_message, every),
-        settings=arguments.settings(settings),
-        labels=arguments.settings(labels),
+        bindings=map(binding_to_proto, every),
+        settings=arguments.checked_settings(settings),
+        labels=arguments.checked_settings(labels),
     )
 
 
-def _described(message: pb.QueueDescription) -> QueueDescription:
-    return view(
+def _description_from_proto(message: pb.QueueDescription) -> QueueDescription:
+    return dataclass_from_proto(
         QueueDescription,
         message.status,
         name=message.name,
-        bindings=tuple(map(from_message, message.definition.bindings)),
+        bindings=tuple(map(binding_from_proto, message.definition.bindings)),
         settings=dict(sorted(message.definition.settings.items())),
         labels=dict(sorted(message.definition.labels.items())),
         created_at_ms=message.created_at_ms,
         owner=message.owner,
-        totals=view(QueueTotals, message.status.totals),
+        totals=dataclass_from_proto(QueueTotals, message.status.totals),
     )

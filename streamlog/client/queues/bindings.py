@@ -7,10 +7,10 @@ from dataclasses import KW_ONLY, dataclass
 from math import inf
 from typing import Final
 
-from streamlog.client.arguments import check_range, check_text, several
+from streamlog.client.arguments import check_range, check_text, checked_list
 from streamlog.v1 import queue_service_pb2 as pb
 
-_LISTS: Final = ("all_of", "any_of", "none_of")
+_CONDITION_LISTS: Final = ("all_of", "any_of", "none_of")
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,19 +85,19 @@ class Binding:
 
     def __post_init__(self) -> None:
         check_text(topic=self.topic, key=self.key)
-        for name in _LISTS:
-            conditions = tuple(several(name, getattr(self, name)))
+        for name in _CONDITION_LISTS:
+            conditions = tuple(checked_list(name, getattr(self, name)))
             if not all(isinstance(each, HeaderCondition) for each in conditions):
                 raise TypeError(f"{name} is {conditions!r}; give a list of HeaderCondition")
             object.__setattr__(self, name, conditions)
 
 
-def to_message(binding: Binding) -> pb.Binding:
+def binding_to_proto(binding: Binding) -> pb.Binding:
     """Convert a binding to its protobuf message. Raises TypeError for anything else."""
     if not isinstance(binding, Binding):
         raise TypeError(f"a binding is {binding!r}; give a Binding")
     message = pb.Binding(topic=binding.topic, filter={"key_pattern": binding.key})
-    for name in _LISTS:
+    for name in _CONDITION_LISTS:
         for each in getattr(binding, name):
             bounds = pb.NumberRange(least=each.least, most=each.most)
             getattr(message.filter, name).add(
@@ -111,12 +111,17 @@ def to_message(binding: Binding) -> pb.Binding:
     return message
 
 
-def from_message(message: pb.Binding) -> Binding:
+def binding_from_proto(message: pb.Binding) -> Binding:
     """Convert a protobuf message to a binding."""
-    lists = {name: [_condition(each) for each in getattr(message.filter, name)] for name in _LISTS}
+    lists = {
+        name: [_condition_from_proto(each) for each in getattr(message.filter, name)]
+        for name in _CONDITION_LISTS
+    }
     return Binding(message.topic, key=message.filter.key_pattern, **lists)
 
 
-def _condition(message: pb.HeaderCondition) -> HeaderCondition:
-    given = (*message.ListFields(), *message.range.ListFields())
-    return HeaderCondition(**{field.name: value for field, value in given if field.name != "range"})
+def _condition_from_proto(message: pb.HeaderCondition) -> HeaderCondition:
+    set_fields = (*message.ListFields(), *message.range.ListFields())
+    return HeaderCondition(
+        **{field.name: value for field, value in set_fields if field.name != "range"}
+    )

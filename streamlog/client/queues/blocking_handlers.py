@@ -1,4 +1,4 @@
-"""Adapts the plain handler of a blocking queue to `Handlers`, which awaits its handler."""
+"""Adapts the plain handler of a blocking queue to `QueueHandlerRun`, which awaits its handler."""
 
 from __future__ import annotations
 
@@ -7,18 +7,18 @@ from collections.abc import Callable
 from functools import wraps
 from typing import Any, Final
 
-from streamlog.client.callbacks import notify
+from streamlog.client.callbacks import call_and_log_errors
 from streamlog.client.errors import ClientError, TimeLimitExceeded
-from streamlog.client.handler_threads import Call, HandlerThreads
+from streamlog.client.handler_threads import HandlerCall, HandlerThreads
 from streamlog.client.log import LOG
-from streamlog.client.queues.handlers import HANDLING, Abandoned
+from streamlog.client.queues.handlers import CURRENT_RUN, HandlerAbandoned
 from streamlog.client.queues.message import Message, log_fields
 
-STUCK_MAX: Final = 100
+STUCK_HANDLERS_MAX: Final = 100
 """A run ends when this many of its handlers are stuck at once: each one keeps a thread."""
 
 
-def in_threads(
+def threaded_handler(
     threads: HandlerThreads,
     handler: Callable[[Message[Any]], object],
     *,
@@ -30,7 +30,7 @@ def in_threads(
 
     Messages are given the blocking `queue`, so that their methods block too.
     """
-    stuck: list[Call] = []
+    stuck: list[HandlerCall] = []
 
     @wraps(handler)
     async def handle(message: Message[Any]) -> object:
@@ -41,14 +41,14 @@ def in_threads(
         except asyncio.CancelledError:
             if call.has_ended:
                 raise
-            raise Abandoned from None
+            raise HandlerAbandoned from None
         except TimeLimitExceeded:
             if not call.has_ended:
                 LOG.error("queue_handler_stuck", extra={**log_fields(message)})
                 stuck[:] = [each for each in (*stuck, call) if not each.has_ended]
                 if on_stuck is not None:
-                    notify(on_stuck, message)
-                if len(stuck) >= STUCK_MAX and (run := HANDLING.get()) is not None:
+                    call_and_log_errors(on_stuck, message)
+                if len(stuck) >= STUCK_HANDLERS_MAX and (run := CURRENT_RUN.get()) is not None:
                     why = f"{len(stuck)} handlers are stuck past their time limit"
                     run.stop(ClientError(f"{why}; give the calls that they make a timeout"))
             raise

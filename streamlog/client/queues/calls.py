@@ -12,11 +12,11 @@ from streamlog.client.connections.connection import ResponseT
 from streamlog.client.errors import ClientError
 from streamlog.v1.queue_service_pb2 import DeleteQueueRequest, PurgeQueueRequest, SeekQueueRequest
 
-COORDINATOR_MS: Final = 5_000
+COORDINATOR_WAIT_MS: Final = 5_000
 """How long a node may wait for a coordinator to be elected."""
 
 
-async def call_queues(
+async def call_queue_service(
     metadata: ClusterMetadata,
     request: Message,
     response: type[ResponseT],
@@ -26,15 +26,15 @@ async def call_queues(
     """Send a request of QueueService or ScheduleService to any node. Raises ClientError.
 
     A Receive whose response is lost is repeated. Its messages return when their leases end.
-    `ClusterMetadata.call_any` describes `on_repeat` and `on_failure`.
+    `ClusterMetadata.call_any_node` describes `on_repeat` and `on_failure`.
     """
-    return await metadata.call_any(
+    return await metadata.call_any_node(
         request,
         response,
         idempotent=not isinstance(
             request, DeleteQueueRequest | PurgeQueueRequest | SeekQueueRequest
         ),
-        wait_ms=COORDINATOR_MS + getattr(request, "wait_ms", 0),
+        wait_ms=COORDINATOR_WAIT_MS + getattr(request, "wait_ms", 0),
         on_repeat=on_repeat,
         on_failure=on_failure,
     )

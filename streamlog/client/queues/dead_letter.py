@@ -8,11 +8,11 @@ from dataclasses import dataclass
 from datetime import datetime
 from math import inf
 
-from streamlog.client.arguments import OFFSET_MAX, check_text, milliseconds, texts
-from streamlog.client.queues.bindings import Binding, HeaderCondition, to_message
+from streamlog.client.arguments import OFFSET_MAX, check_text, checked_texts, checked_time_ms
+from streamlog.client.queues.bindings import Binding, HeaderCondition, binding_to_proto
 from streamlog.client.records import ConsumerRecord, Headers
 from streamlog.model import record_filter
-from streamlog.model.dead_letter import PREFIX, origin_of
+from streamlog.model.dead_letter import DLQ_HEADER_PREFIX, parse_dead_letter_origin
 from streamlog.model.errors import StreamlogError
 from streamlog.v1.record_pb2 import Record
 
@@ -50,15 +50,15 @@ class DeadLetter:
     died_at_ms: int
 
 
-def letter_of(record: ConsumerRecord, queue: str) -> DeadLetter | None:
+def dead_letter_from_record(record: ConsumerRecord, queue: str) -> DeadLetter | None:
     """Convert a record to a dead letter, or return None if it is not one of this queue."""
-    if (origin := origin_of(record.headers, queue)) is None:
+    if (origin := parse_dead_letter_origin(record.headers, queue)) is None:
         return None
     return DeadLetter(
         id=f"{record.partition}/{record.offset}",
         key=record.key,
         value=record.value,
-        headers=tuple(each for each in record.headers if not each[0].startswith(PREFIX)),
+        headers=tuple(each for each in record.headers if not each[0].startswith(DLQ_HEADER_PREFIX)),
         **origin._asdict(),
     )
 
@@ -105,12 +105,15 @@ class DeadLetterFilter:
         none_of: Sequence[HeaderCondition] = (),
     ) -> None:
         check_text(error=error)
-        self._topic, self._error = topic, error
-        self._places = None if ids is None else set(map(_place, texts("ids", ids)))
-        self._since_ms = -inf if since is None else milliseconds("since", since)
-        self._until_ms = inf if until is None else milliseconds("until", until)
+        self._topic = topic
+        self._error = error
+        self._selected_positions = (
+            None if ids is None else set(map(_parse_dead_letter_id, checked_texts("ids", ids)))
+        )
+        self._since_ms = -inf if since is None else checked_time_ms("since", since)
+        self._until_ms = inf if until is None else checked_time_ms("until", until)
         binding = Binding(topic, key=key, all_of=all_of, any_of=any_of, none_of=none_of)
-        self._filter = to_message(binding).filter
+        self._filter = binding_to_proto(binding).filter
         try:
             record_filter.check_filter(self._filter)
         except StreamlogError as refusal:
@@ -125,9 +128,9 @@ class DeadLetterFilter:
         Returns:
             A range outside of which no dead letter of that partition passes.
         """
-        if self._places is None:
+        if self._selected_positions is None:
             return range(OFFSET_MAX)
-        offsets = [offset for number, offset in self._places if number == partition]
+        offsets = [offset for number, offset in self._selected_positions if number == partition]
         return range(min(offsets, default=0), max(offsets, default=-1) + 1)
 
     def passes(self, letter: DeadLetter) -> bool:
@@ -138,15 +141,18 @@ class DeadLetterFilter:
         """
         headers = [{"name": name, "value": value} for name, value in letter.headers]
         return (
-            (self._places is None or _place(letter.id) in self._places)
+            (
+                self._selected_positions is None
+                or _parse_dead_letter_id(letter.id) in self._selected_positions
+            )
             and self._topic in ("", letter.topic)
             and self._error in letter.error
             and self._since_ms <= letter.died_at_ms < self._until_ms
-            and record_filter.passes(self._filter, Record(key=letter.key, headers=headers))
+            and record_filter.passes_filter(self._filter, Record(key=letter.key, headers=headers))
         )
 
 
-def _place(id_: str) -> tuple[int, int]:
+def _parse_dead_letter_id(id_: str) -> tuple[int, int]:
     if not (found := re.fullmatch("(0|[1-9][0-9]{0,8})/(0|[1-9][0-9]{0,17})", id_)):
         raise ValueError(f"{id_!r} is not the id of a dead letter, such as 0/17")
     return int(found[1]), int(found[2])

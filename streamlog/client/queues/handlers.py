@@ -23,9 +23,9 @@ from streamlog.client.arguments import (
     as_ms,
     check_functions,
     check_range,
-    whole_number,
+    checked_int,
 )
-from streamlog.client.callbacks import log_failure, name_of, own_error
+from streamlog.client.callbacks import as_application_error, log_failure, name_of
 from streamlog.client.errors import ClientError, FinalError, TimeLimitExceeded
 from streamlog.client.handler_threads import check_handler
 from streamlog.client.log import LOG
@@ -44,26 +44,28 @@ if TYPE_CHECKING:
 
 CONCURRENCY_MAX: Final = 10_000
 RETRY_S: Final = 1.0
-CANCEL_S: Final = 3.0
+CANCEL_TIMEOUT_S: Final = 3.0
 """How long a cancelled run waits for the cluster to confirm its last settlements."""
-POLL_ENDS_S: Final = 0.1
+POLL_END_WAIT_S: Final = 0.1
 """How long to wait for a cancelled poll to end at the node, which sends no confirmation."""
 TIME_LIMIT_MS_MAX: Final = 30 * 86_400_000
 
 FinalErrors = type[Exception] | tuple[type[Exception], ...]
 RunAlone = Callable[[Message[Any]], bool]
 
-HANDLING: Final[ContextVar[Handlers | None]] = ContextVar("streamlog.client.run", default=None)
-"""The `Handlers` whose handler is running the current code, or None. Handler threads inherit it."""
+CURRENT_RUN: Final[ContextVar[QueueHandlerRun | None]] = ContextVar(
+    "streamlog.client.run", default=None
+)
+"""The `QueueHandlerRun` whose handler is running the current code, or None. Handler threads inherit it."""
 
-_CLOSING: Final[set[asyncio.Task[None]]] = set()
+_BACKGROUND_CLOSE_TASKS: Final[set[asyncio.Task[None]]] = set()
 
 
 class _Queue(MessageSource[Awaitable[bool]], Protocol):
     async def receive(self, count: int, *, timeout_ms: float | None) -> list[Message[Any]]: ...
 
 
-class Abandoned(asyncio.CancelledError):
+class HandlerAbandoned(asyncio.CancelledError):
     """The wait for a handler was cancelled, but the handler still runs in its thread."""
 
 
@@ -74,7 +76,7 @@ class RunOptions:
     concurrency: int
     extend_s: float
     time_limit_s: float | None
-    final: tuple[type[Exception], ...]
+    final_errors: tuple[type[Exception], ...]
     run_alone: RunAlone | None
 
     @classmethod
@@ -88,7 +90,7 @@ class RunOptions:
     ) -> RunOptions:
         """Check the arguments, and return them as options. Raises TypeError, ValueError."""
         check_functions(run_alone=run_alone)
-        concurrency = whole_number("concurrency", concurrency, 1, CONCURRENCY_MAX)
+        concurrency = checked_int("concurrency", concurrency, 1, CONCURRENCY_MAX)
         extend_ms = as_ms(extend_ms)
         check_range("extend_ms", extend_ms, 0, inf)
         limit_ms = duration_ms("time_limit", time_limit, TIME_LIMIT_MS_MAX)
@@ -109,11 +111,11 @@ def close_in_background(close: Coroutine[Any, Any, None]) -> None:
     Closing waits for the handlers, so the handler itself cannot wait for it.
     """
     task = asyncio.get_running_loop().create_task(close, context=Context())
-    _CLOSING.add(task)
-    task.add_done_callback(_CLOSING.discard)
+    _BACKGROUND_CLOSE_TASKS.add(task)
+    task.add_done_callback(_BACKGROUND_CLOSE_TASKS.discard)
 
 
-class Handlers:
+class QueueHandlerRun:
     """Receives a queue's messages and runs the application's handler on them, for one `Queue.run`.
 
     With `times_itself`, the handler enforces the time limit on its own.
@@ -130,22 +132,24 @@ class Handlers:
         tracing: Tracing | None = None,
     ) -> None:
         check_handler(handler)
-        self._queue, self._handler, self._options = queue, handler, options
+        self._queue = queue
+        self._handler = handler
+        self._options = options
         self._acknowledge = acknowledge
         """The function that acknowledges a message. It may be slower than `ack`, as no handler waits."""
         self._timeout_s = None if times_itself else options.time_limit_s
         self._tracing = tracing
-        self._free = options.concurrency
+        self._free_slots = options.concurrency
         self._changed = asyncio.Event()
         """An event that is set when a handler or a task ends, or the run is stopped."""
         self._tasks: dict[asyncio.Task[None], None] = {}
-        self._in_handler: dict[asyncio.Task[Any], None] = {}
+        self._handler_tasks: dict[asyncio.Task[Any], None] = {}
         """The tasks whose handler runs now."""
         self._loop = asyncio.get_running_loop()
-        self._taking: asyncio.Task[None] | None = None
+        self._receive_task: asyncio.Task[None] | None = None
         self._is_stopping = self._is_cancelled = False
         self._error: BaseException | None = None
-        self._gave_back = asyncio.Event()
+        self._prefetched_released = asyncio.Event()
         """An event that is set once the last poll has ended, and cannot lease a returned message."""
         self.ended = asyncio.Event()
 
@@ -153,15 +157,19 @@ class Handlers:
         """Handle messages until `stop`. `give_back` releases the queue's prefetched messages."""
         try:
             if not self._is_stopping:
-                self._taking = self._start(self._take())
-                await asyncio.wait([self._taking])
-            self._start(give_back()).add_done_callback(lambda _: self._gave_back.set())
-            await self._until(lambda: not self._tasks)
+                self._receive_task = self._start_task(self._receive_loop())
+                await asyncio.wait([self._receive_task])
+            self._start_task(give_back()).add_done_callback(
+                lambda _: self._prefetched_released.set()
+            )
+            await self._wait_until(lambda: not self._tasks)
         except asyncio.CancelledError:
             self.cancel()
-            await self._until(lambda: self._taking not in self._tasks)
-            self._start(give_back()).add_done_callback(lambda _: self._gave_back.set())
-            await self._until(lambda: not self._tasks)
+            await self._wait_until(lambda: self._receive_task not in self._tasks)
+            self._start_task(give_back()).add_done_callback(
+                lambda _: self._prefetched_released.set()
+            )
+            await self._wait_until(lambda: not self._tasks)
             raise
         finally:
             self._is_stopping = True
@@ -175,8 +183,8 @@ class Handlers:
         """Take no more messages. The run raises the first `error` when its handlers have ended."""
         self._is_stopping = True
         self._error = self._error or error
-        if self._taking is not None:
-            self._taking.cancel()
+        if self._receive_task is not None:
+            self._receive_task.cancel()
         self._changed.set()
 
     def cancel(self) -> None:
@@ -184,15 +192,15 @@ class Handlers:
         self.stop()
         if not self._is_cancelled:
             self._is_cancelled = True
-            for task in self._in_handler:
+            for task in self._handler_tasks:
                 task.cancel()
 
-    async def _until(self, is_so: Callable[[], bool]) -> None:
+    async def _wait_until(self, condition: Callable[[], bool]) -> None:
         """Wait for a condition. After `cancel`, the cluster gets only CANCEL_S to answer."""
         give_up_at_s = None
-        while not is_so():
-            if give_up_at_s is None and self._is_cancelled and not self._in_handler:
-                give_up_at_s = self._loop.time() + CANCEL_S
+        while not condition():
+            if give_up_at_s is None and self._is_cancelled and not self._handler_tasks:
+                give_up_at_s = self._loop.time() + CANCEL_TIMEOUT_S
             self._changed.clear()
             try:
                 async with asyncio.timeout_at(give_up_at_s):
@@ -200,33 +208,34 @@ class Handlers:
             except TimeoutError:
                 return
 
-    async def _take(self) -> None:
+    async def _receive_loop(self) -> None:
         """Receive messages for free handlers. Outages are retried once the cluster has answered."""
         timeout_ms: int | None = 0
         while True:
-            while not self._free:
+            while not self._free_slots:
                 self._changed.clear()
                 await self._changed.wait()
             try:
-                count = min(self._free, RECEIVE_MESSAGES_MAX)
-                messages, timeout_ms = await self._queue.receive(count, timeout_ms=timeout_ms), None
+                count = min(self._free_slots, RECEIVE_MESSAGES_MAX)
+                messages = await self._queue.receive(count, timeout_ms=timeout_ms)
+                timeout_ms = None
             except ClientError as error:
                 if not error.retriable or timeout_ms is not None:
                     raise
                 LOG.warning("queue_call_failed", extra={"error": str(error)})
                 await asyncio.sleep(RETRY_S)
                 continue
-            if alone := self._pick_alone(messages):
-                self._free -= 1
+            if alone := self._pick_message_to_run_alone(messages):
+                self._free_slots -= 1
                 others = [each for each in messages if each is not alone]
                 # A stop cancels only this wait, and the task then releases the message.
-                await asyncio.wait([self._start(self._handle_alone(alone, others))])
+                await asyncio.wait([self._start_task(self._handle_alone(alone, others))])
                 continue
-            self._free -= len(messages)
+            self._free_slots -= len(messages)
             for message in messages:
-                self._start(self._handle(message))
+                self._start_task(self._handle(message))
 
-    def _pick_alone(self, messages: list[Message[Any]]) -> Message[Any] | None:
+    def _pick_message_to_run_alone(self, messages: list[Message[Any]]) -> Message[Any] | None:
         """Show each message to `run_alone`, and return the first one that it chooses."""
         if (run_alone := self._options.run_alone) is None:
             return None
@@ -242,46 +251,46 @@ class Handlers:
 
         If the message crashes the worker, no other message then loses a delivery attempt.
         """
-        keeping = self._start(self._keep_lease(message))
+        keeping = self._start_task(self._keep_lease(message))
         try:
             if others:
-                await self._settle(others[0], self._queue.release(others))
-            own = {self._taking, keeping, asyncio.current_task()}
-            await self._until(lambda: self._is_stopping or self._tasks.keys() <= own)
+                await self._await_settlement(others[0], self._queue.release(others))
+            own = {self._receive_task, keeping, asyncio.current_task()}
+            await self._wait_until(lambda: self._is_stopping or self._tasks.keys() <= own)
         finally:
             keeping.cancel()
         await self._handle(message)
 
     async def _handle(self, message: Message[Any]) -> None:
         if self._is_stopping:
-            await self._settle(message, self._queue.release(message))
+            await self._await_settlement(message, self._queue.release(message))
             return
-        HANDLING.set(self)
+        CURRENT_RUN.set(self)
         task = asyncio.current_task()
         assert task is not None
         keeping: list[asyncio.Task[None]] = []
         # Most handlers finish before the first lease renewal, and need no second task.
         timer = self._loop.call_at(
             message.leased_at_s + message.lease_ms / 3_000,
-            lambda: keeping.append(self._start(self._keep_lease(message))),
+            lambda: keeping.append(self._start_task(self._keep_lease(message))),
         )
-        self._in_handler[task] = None
+        self._handler_tasks[task] = None
         try:
             if self._tracing is None:
-                error = await self._failure_of(message)
+                error = await self._call_handler(message)
             else:
-                error = await self._tracing.handle_message(self._failure_of, message)
+                error = await self._tracing.handle_message(self._call_handler, message)
         finally:
-            del self._in_handler[task]
+            del self._handler_tasks[task]
             timer.cancel()
             for each in keeping:
                 each.cancel()
-            self._free += 1
+            self._free_slots += 1
             self._changed.set()
         if not message.is_settled:
-            await self._conclude(message, error)
+            await self._settle_by_outcome(message, error)
 
-    async def _failure_of(self, message: Message[Any]) -> BaseException | None:
+    async def _call_handler(self, message: Message[Any]) -> BaseException | None:
         """Run the handler. Return what it raised, or None if it returned."""
         timeout = asyncio.timeout(self._timeout_s)
         why = "is not an `async def`; use streamlog.client.sync for plain functions"
@@ -300,7 +309,7 @@ class Handlers:
                 log_failure(self._handler, **log_fields(message))
                 limit_s = self._options.time_limit_s
                 return TimeLimitExceeded(f"the handler ran for longer than {limit_s} s")
-            if (error := own_error(raised)) is not None:
+            if (error := as_application_error(raised)) is not None:
                 log_failure(self._handler, **log_fields(message))
                 return error
             if not isinstance(raised, asyncio.CancelledError):
@@ -309,28 +318,30 @@ class Handlers:
         self.stop(error := TypeError(f"the handler {name_of(self._handler)} {why}"))
         return error
 
-    async def _conclude(self, message: Message[Any], error: BaseException | None) -> None:
+    async def _settle_by_outcome(self, message: Message[Any], error: BaseException | None) -> None:
         """Settle a message according to how its handler ended."""
         queue = self._queue
         if error is None:
-            await self._settle(message, self._acknowledge(message))
-        elif isinstance(error, Abandoned):
+            await self._await_settlement(message, self._acknowledge(message))
+        elif isinstance(error, HandlerAbandoned):
             log_lost_lease(message, "the worker stopped without waiting for the handler")
         elif isinstance(error, Exception | TimeLimitExceeded):
-            is_final = isinstance(error, self._options.final)
+            is_final = isinstance(error, self._options.final_errors)
             # A queue without a dead-letter topic refuses to reject, and keeps the message.
-            if not (is_final and await self._settle(message, queue.reject(message, error))):
-                await self._settle(message, queue.nack(message, error=error))
+            if not (
+                is_final and await self._await_settlement(message, queue.reject(message, error))
+            ):
+                await self._await_settlement(message, queue.nack(message, error=error))
         else:
             if self._is_stopping:
-                await self._gave_back.wait()
-                await asyncio.sleep(POLL_ENDS_S)
+                await self._prefetched_released.wait()
+                await asyncio.sleep(POLL_END_WAIT_S)
             if _is_request_to_stop(error):
-                await self._settle(message, queue.release(message))
+                await self._await_settlement(message, queue.release(message))
             else:  # The attempt counts, or one message could end or hold up workers forever.
-                await self._settle(message, queue.nack(message, delay=0, error=error))
+                await self._await_settlement(message, queue.nack(message, delay=0, error=error))
 
-    async def _settle(self, message: Message[Any], settling: Awaitable[bool]) -> bool:
+    async def _await_settlement(self, message: Message[Any], settling: Awaitable[bool]) -> bool:
         """Await a settlement, log its failure, and return whether the call succeeded."""
         try:
             await settling
@@ -341,7 +352,8 @@ class Handlers:
 
     async def _keep_lease(self, message: Message[Any]) -> None:
         """Extend the lease every third of its length, and log when it is lost."""
-        until_s, period_s = message.leased_at_s + self._options.extend_s, message.lease_ms / 3_000
+        until_s = message.leased_at_s + self._options.extend_s
+        period_s = message.lease_ms / 3_000
         while not message.is_settled:
             why = "the handler ran for longer than extend_ms"
             if self._loop.time() < until_s:
@@ -355,13 +367,13 @@ class Handlers:
                 log_lost_lease(message, why)
             await asyncio.sleep(period_s)
 
-    def _start(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+    def _start_task(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         task = self._loop.create_task(work)
         self._tasks[task] = None
-        task.add_done_callback(self._ended)
+        task.add_done_callback(self._on_task_done)
         return task
 
-    def _ended(self, task: asyncio.Task[None]) -> None:
+    def _on_task_done(self, task: asyncio.Task[None]) -> None:
         del self._tasks[task]
         self._changed.set()
         if not task.cancelled() and (error := task.exception()):

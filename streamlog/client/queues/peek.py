@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from streamlog.client.arguments import check_text, whole_number
+from streamlog.client.arguments import check_text, checked_int
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
-from streamlog.client.queues.calls import call_queues
+from streamlog.client.queues.calls import call_queue_service
 from streamlog.client.queues.receipts import record_of
 from streamlog.client.records import Headers
 from streamlog.model.settings.queue import RECEIVE_MESSAGES_MAX
@@ -62,9 +62,9 @@ class PeekOperations:
             QueueUnknown: The queue does not exist.
         """
         check_text(name=name)
-        limit = whole_number("limit", limit, 1, RECEIVE_MESSAGES_MAX)
+        limit = checked_int("limit", limit, 1, RECEIVE_MESSAGES_MAX)
         request = pb.PeekRequest(queue=name, max_messages=limit)
-        answer = await call_queues(self._metadata, request, pb.PeekResponse)
+        answer = await call_queue_service(self._metadata, request, pb.PeekResponse)
         return [
             PeekedMessage(*record_of(each.message), each.message.deliveries, each.state)
             for each in answer.messages

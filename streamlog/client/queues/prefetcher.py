@@ -18,24 +18,24 @@ from math import ceil, inf
 from typing import Any, Final
 
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
-from streamlog.client.errors import ClientError, closed, copy_of
+from streamlog.client.errors import ClientError, closed_error, copy_error
 from streamlog.client.log import LOG
-from streamlog.client.queues.calls import call_queues
-from streamlog.client.queues.consume_stream import ConsumeStream, Outcome, PollAnswer
+from streamlog.client.queues.calls import call_queue_service
+from streamlog.client.queues.consume_stream import ConsumeStream, PollAnswer, SettlementFuture
 from streamlog.client.queues.message import Message, MessageSource
 from streamlog.client.queues.receipts import headers_of, record_of
 from streamlog.model.settings.queue import RECEIVE_MESSAGES_MAX
 from streamlog.v1 import queue_service_pb2 as pb
 
 POLL_MS: Final = 5_000
-BLOCKED_S: Final = 0.01
+YIELD_AFTER_S: Final = 0.01
 """If the event loop has not run for this long, taking a prefetched message first yields to it."""
-TURNS: Final = 4
+LOOP_TURNS_TO_SEND: Final = 4
 """How many iterations of the event loop it takes until a settlement has been sent."""
-UNWANTED_S: Final = 0.5
+UNCLAIMED_KEEP_S: Final = 0.5
 """How long messages are kept if they arrive after their caller has stopped waiting."""
 WARN_AFTER_S: Final = 3.0
-ANSWER_S: Final = 0.5
+POLL_ANSWER_WAIT_S: Final = 0.5
 """A shutdown waits for a poll that is younger than this, because its answer may be in transit."""
 
 
@@ -50,22 +50,27 @@ class Prefetcher:
         queue: MessageSource[Any],
         metadata: ClusterMetadata,
         stream: ConsumeStream,
-        release: Callable[[Iterable[Message[Any]]], list[Outcome]],
+        release: Callable[[Iterable[Message[Any]]], list[SettlementFuture]],
         prefetch: int,
         lease_ms: int | None,
     ) -> None:
-        self._queue, self._metadata, self._release = queue, metadata, release
-        self._stream, self._prefetch, self._lease_ms = stream, prefetch, lease_ms
+        self._queue = queue
+        self._metadata = metadata
+        self._release = release
+        self._stream = stream
+        self._prefetch = prefetch
+        self._lease_ms = lease_ms
         self._prefetched: deque[Message[Any]] = deque()
         self._timer: asyncio.TimerHandle | None = None
-        self._release_at_s, self._loop_ran_at_s = inf, -inf
-        self._polling: asyncio.Future[ClientError | None] | None = None
+        self._release_at_s = inf
+        self._loop_ran_at_s = -inf
+        self._current_poll: asyncio.Future[ClientError | None] | None = None
         self._polled_at_s: float | None = None
         self._warn_at_s: float | None = None
         """When to log that polls keep failing. It is None after a successful one."""
         self._loop: asyncio.AbstractEventLoop
         """The event loop, set by the first `take`. Python 3.11 needs a system call to look it up."""
-        self.wanted = 0
+        self.wanted_count = 0
         """How many messages the callers of `take` are waiting for."""
         self.is_closed = False
 
@@ -73,42 +78,46 @@ class Prefetcher:
         """Return up to `count` messages as soon as there is one, or none after the timeout."""
         loop = self._loop = asyncio.get_running_loop()
         deadline_s = inf if timeout_ms is None else loop.time() + timeout_ms / 1_000
-        self.wanted += count
+        self.wanted_count += count
         try:
-            if self._prefetched and loop.time() > self._loop_ran_at_s + BLOCKED_S:
+            if self._prefetched and loop.time() > self._loop_ran_at_s + YIELD_AFTER_S:
                 # Otherwise a caller that never awaits anything else would send no settlements.
-                for _ in range(TURNS):
+                for _ in range(LOOP_TURNS_TO_SEND):
                     await asyncio.sleep(0)
                 self._loop_ran_at_s = loop.time()
                 if self.is_closed:
-                    raise closed("queue")
+                    raise closed_error("queue")
             while not self._has_messages():
                 await self._await_poll(min(max(0, deadline_s - loop.time()), POLL_MS / 1_000))
                 if loop.time() >= deadline_s and not self._has_messages():
                     break
         finally:
-            self.wanted -= count
+            self.wanted_count -= count
         return [self._prefetched.popleft() for _ in range(min(count, len(self._prefetched)))]
 
     def take_one(self) -> Message[Any] | None:
         """Return a prefetched message, or None if the caller must use `take`."""
         if not self._prefetched:
             return None
-        until_s = min(self._loop_ran_at_s + BLOCKED_S, self._release_at_s)
+        until_s = min(self._loop_ran_at_s + YIELD_AFTER_S, self._release_at_s)
         return self._prefetched.popleft() if self._loop.time() < until_s else None
 
-    async def give_back(self) -> list[Outcome]:
+    async def end_poll_and_release(self) -> list[SettlementFuture]:
         """End the poll, and start to release the messages that the application has not taken."""
-        if (polling := self._polling) is not None and not polling.done():
+        if (polling := self._current_poll) is not None and not polling.done():
             if isinstance(polling, asyncio.Task):
-                left_s = (self._polled_at_s or 0) + ANSWER_S - asyncio.get_running_loop().time()
+                left_s = (
+                    (self._polled_at_s or 0)
+                    + POLL_ANSWER_WAIT_S
+                    - asyncio.get_running_loop().time()
+                )
                 await asyncio.wait([polling], timeout=max(0, left_s))
                 polling.cancel()  # The node releases what it was about to deliver.
             else:
                 self._stream.end_poll()
-                await asyncio.wait([polling], timeout=ANSWER_S)
+                await asyncio.wait([polling], timeout=POLL_ANSWER_WAIT_S)
                 if not polling.done():
-                    self._stream.drop()
+                    self._stream.abort_stream()
             await asyncio.wait([polling])
         if self._timer is not None:
             self._timer.cancel()
@@ -117,28 +126,29 @@ class Prefetcher:
 
     async def _await_poll(self, wait_s: float) -> None:
         """Wait for the shared poll. It outlives its callers, so a cancelled wait loses no message."""
-        polling = self._polling
+        polling = self._current_poll
         if polling is None or polling.done():
-            polling = self._polling = self._poll(ceil(wait_s * 1_000))
+            polling = self._current_poll = self._start_poll(ceil(wait_s * 1_000))
             ended = self._loop.create_future()  # This costs a fraction of `asyncio.wait`.
             polling.add_done_callback(lambda _: None if ended.done() else ended.set_result(None))
             await ended
         else:
             await asyncio.wait([polling], timeout=wait_s)
         if self.is_closed:
-            raise closed("queue")
+            raise closed_error("queue")
         if polling.done() and not polling.cancelled() and (error := polling.result()):
-            raise copy_of(error)
+            raise copy_error(error)
 
-    def _poll(self, wait_ms: int) -> asyncio.Future[ClientError | None]:
-        loop, count = self._loop, min(max(self.wanted, self._prefetch), RECEIVE_MESSAGES_MAX)
+    def _start_poll(self, wait_ms: int) -> asyncio.Future[ClientError | None]:
+        loop = self._loop
+        count = min(max(self.wanted_count, self._prefetch), RECEIVE_MESSAGES_MAX)
         if wait_ms and self._polled_at_s is not None:  # A single poll is not worth a stream.
             self._stream.open_soon()
         sent_s = self._polled_at_s = loop.time()
         if not (wait_ms and self._stream.is_open):
             return loop.create_task(self._receive(count, wait_ms, sent_s))
         polling: asyncio.Future[ClientError | None] = loop.create_future()
-        self._stream.poll(count, wait_ms, partial(self._pushed, polling, sent_s))
+        self._stream.poll(count, wait_ms, partial(self._on_stream_response, polling, sent_s))
         return polling
 
     async def _receive(self, count: int, wait_ms: int, sent_s: float) -> ClientError | None:
@@ -146,14 +156,14 @@ class Prefetcher:
             queue=self._queue.name, max_messages=count, wait_ms=wait_ms, lease_ms=self._lease_ms
         )
         try:
-            answer = await call_queues(
+            answer = await call_queue_service(
                 self._metadata, request, pb.ReceiveResponse, on_failure=self._warn_if_lasting
             )
         except ClientError as error:
             return error
         self._warn_at_s = None
         lease = answer.lease_ms, sent_s + answer.waited_ms / 1_000, self._queue
-        self._hold(
+        self._store_prefetched(
             [
                 Message(
                     *record_of(each),
@@ -176,7 +186,7 @@ class Prefetcher:
             self._warn_at_s = inf
             LOG.warning("queue_unreachable", extra={"queue": self._queue.name, "error": str(error)})
 
-    def _pushed(
+    def _on_stream_response(
         self,
         polling: asyncio.Future[ClientError | None],
         sent_s: float,
@@ -188,7 +198,7 @@ class Prefetcher:
         if response is not None:
             self._warn_at_s = None
             at_s = sent_s + response.waited_ms / 1_000
-            self._hold(
+            self._store_prefetched(
                 [
                     each
                     for run in response.messages
@@ -197,7 +207,7 @@ class Prefetcher:
             )
         polling.set_result(None)
 
-    def _hold(self, messages: list[Message[Any]]) -> None:
+    def _store_prefetched(self, messages: list[Message[Any]]) -> None:
         """Replace the prefetched messages with those of one response, for half of their lease."""
         self._release_prefetched()
         if messages:
@@ -205,17 +215,19 @@ class Prefetcher:
             ends_at_s = messages[0].leased_at_s + messages[0].lease_ms / 1_000
             now_s = self._loop_ran_at_s = self._loop.time()
             self._release_at_s = (now_s + ends_at_s) / 2
-            if not self.wanted:
-                self._release_at_s = min(self._release_at_s, now_s + UNWANTED_S)
+            if not self.wanted_count:
+                self._release_at_s = min(self._release_at_s, now_s + UNCLAIMED_KEEP_S)
             if self._timer is None or self._timer.when() > self._release_at_s:
                 self._set_timer()
 
     def _set_timer(self) -> None:
         if self._timer is not None:
             self._timer.cancel()
-        self._timer = self._loop.call_at(self._release_at_s, self._time_out, self._release_at_s)
+        self._timer = self._loop.call_at(
+            self._release_at_s, self._on_release_timer, self._release_at_s
+        )
 
-    def _time_out(self, set_for_s: float) -> None:
+    def _on_release_timer(self, set_for_s: float) -> None:
         """Release the prefetched messages if they are due, or restart the timer for newer ones."""
         self._timer = None
         if self._release_at_s <= set_for_s:
@@ -234,7 +246,7 @@ class Prefetcher:
                 self._release_prefetched()
         return bool(self._prefetched)
 
-    def _release_prefetched(self) -> list[Outcome]:
+    def _release_prefetched(self) -> list[SettlementFuture]:
         outcomes = self._release(self._prefetched) if self._prefetched else []
         self._prefetched.clear()
         return outcomes
@@ -243,8 +255,11 @@ class Prefetcher:
 def _messages_of(
     run: pb.DeliveredMessages, lease_ms: int, leased_at_s: float, queue: MessageSource[Any]
 ) -> list[Message[Any]]:
-    topic, partition, deliveries = run.topic, run.partition, run.deliveries
-    is_last, is_redelivered = run.last_delivery, run.redelivered
+    topic = run.topic
+    partition = run.partition
+    deliveries = run.deliveries
+    is_last = run.last_delivery
+    is_redelivered = run.redelivered
     parts = zip(itertools.count(run.offset), run.timestamps_ms[:], run.records[:], run.receipts[:])
     return [
         Message(

@@ -1,6 +1,6 @@
 """A queue as the application uses it: it sends, receives and settles messages, or runs a handler.
 
-`jobs` sends, `prefetcher` receives, `settlements` settles, and `handlers` runs a worker. A busy worker
+`message_sender` sends, `prefetcher` receives, `settlements` settles, and `handlers` runs a worker. A busy worker
 receives and settles on its `consume_stream`.
 """
 
@@ -19,36 +19,40 @@ from streamlog.client.arguments import (
     as_ms,
     check_range,
     check_text,
-    several,
-    whole_number,
+    checked_int,
+    checked_list,
 )
 from streamlog.client.connections.cluster_metadata import (
     CallPolicy,
     ClusterMetadata,
     parse_bootstrap,
 )
-from streamlog.client.errors import WrongUse, closed
-from streamlog.client.home import Home
+from streamlog.client.errors import WrongUse, closed_error
+from streamlog.client.loop_guard import LoopGuard
 from streamlog.client.produce.record_encoder import Headers
 from streamlog.client.queues.handlers import (
-    HANDLING,
+    CURRENT_RUN,
     FinalErrors,
-    Handlers,
+    QueueHandlerRun,
     RunAlone,
     RunOptions,
     close_in_background,
 )
-from streamlog.client.queues.jobs import Jobs
 from streamlog.client.queues.message import (
     Duration,
     Message,
     duration_ms,
 )
+from streamlog.client.queues.message_sender import QueueMessageSender
 from streamlog.client.queues.prefetcher import Prefetcher
-from streamlog.client.queues.settlements import CLOSE_S, HANDLED_RESULTS_WAIT_MS, Settlements
+from streamlog.client.queues.settlements import (
+    CLOSE_TIMEOUT_S,
+    HANDLED_RESULTS_WAIT_MS,
+    Settlements,
+)
 from streamlog.client.security import Security
 from streamlog.client.signals import stop_on_signals
-from streamlog.client.tracing_option import environment_with, tracing_of
+from streamlog.client.tracing_option import environment_with_tracing, tracing_of
 from streamlog.client.transport import Environment
 from streamlog.model.settings.queue import (
     DURATION_MS_MAX,
@@ -60,7 +64,7 @@ from streamlog.v1 import queue_service_pb2 as pb
 if TYPE_CHECKING:
     from opentelemetry.trace import TracerProvider
 
-Received = Message[Awaitable[bool]]
+AsyncMessage = Message[Awaitable[bool]]
 Messages = Message[Any] | Iterable[Message[Any]]
 
 
@@ -126,15 +130,17 @@ class Queue:
         lease_ms = as_ms(lease_ms)
         check_range("lease_ms", lease_ms, LEASE_MS_MIN, DURATION_MS_MAX, none=True)
         self.name = name
-        prefetch = whole_number("prefetch", prefetch, 1, RECEIVE_MESSAGES_MAX)
+        prefetch = checked_int("prefetch", prefetch, 1, RECEIVE_MESSAGES_MAX)
         bootstrap = parse_bootstrap(bootstrap)
         self._metadata = ClusterMetadata(
             bootstrap,
             client_id=client_id,
             policy=policy,
-            environment=environment_with(tracing, bootstrap, client_id, security, environment),
+            environment=environment_with_tracing(
+                tracing, bootstrap, client_id, security, environment
+            ),
         )
-        self._own_jobs = Jobs(
+        self._own_sender = QueueMessageSender(
             {
                 "bootstrap": bootstrap,
                 "client_id": client_id,
@@ -142,17 +148,18 @@ class Queue:
                 "environment": self._metadata.environment,
             }
         )
-        self._jobs = self._own_jobs
+        self._sender = self._own_sender
         """The sender of messages. A `Client` replaces it with one that all its queues share."""
         self._tracing = tracing_of(self._metadata.environment)
-        self._home = Home("queue")
+        self._loop_guard = LoopGuard("queue")
         lease_ms = None if lease_ms is None else int(lease_ms)
         self._settlements = Settlements(
             self._metadata, pb.ConsumeStart(queue=name, lease_ms=lease_ms)
         )
-        stream, release = self._settlements.stream, self._settlements.release
+        stream = self._settlements.stream
+        release = self._settlements.release
         self._prefetcher = Prefetcher(self, self._metadata, stream, release, prefetch, lease_ms)
-        self._handlers: Handlers | None = None
+        self._current_run: QueueHandlerRun | None = None
         self._has_run = self._is_stopped_early = False
 
     async def __aenter__(self) -> Self:
@@ -166,7 +173,7 @@ class Queue:
 
         A handler that calls this does not wait: the queue closes after the handlers have ended.
         """
-        self._home.check()
+        self._loop_guard.check()
         if is_called_by_handler([self]):
             self.stop()
             close_in_background(self.close())
@@ -178,9 +185,9 @@ class Queue:
 
     async def _disconnect(self) -> None:
         self._prefetcher.is_closed = True
-        await self._prefetcher.give_back()
+        await self._prefetcher.end_poll_and_release()
         await self._settlements.close()
-        await self._own_jobs.close()
+        await self._own_sender.close()
         await self._metadata.connections.close()
 
     async def send(
@@ -228,7 +235,7 @@ class Queue:
             ```
         """
         self._check_open()
-        return await self._jobs.send(
+        return await self._sender.send(
             self.name,
             value,
             key=key,
@@ -239,7 +246,7 @@ class Queue:
             topic=topic,
         )
 
-    async def __aiter__(self) -> AsyncIterator[Received]:
+    async def __aiter__(self) -> AsyncIterator[AsyncMessage]:
         """Yield messages one by one, until the queue is closed or a call fails."""
         while True:
             if (message := self._prefetcher.take_one()) is None:
@@ -249,7 +256,7 @@ class Queue:
 
     async def receive(
         self, count: int = 1, *, timeout_ms: Milliseconds | None = None
-    ) -> list[Received]:
+    ) -> list[AsyncMessage]:
         """Lease messages, and return as soon as at least one is available.
 
         Settle each message before its lease ends, or it is delivered again.
@@ -273,7 +280,7 @@ class Queue:
             ```
         """
         timeout_ms = as_ms(timeout_ms)
-        count = whole_number("count", count, 1, RECEIVE_MESSAGES_MAX)
+        count = checked_int("count", count, 1, RECEIVE_MESSAGES_MAX)
         check_range("timeout_ms", timeout_ms, 0, inf, none=True)
         self._check_open()
         return await self._prefetcher.take(count, timeout_ms)
@@ -289,11 +296,11 @@ class Queue:
         """
         if not isinstance(message, Message):
             raise TypeError(f"message is {message!r:.200}; give one Message")
-        return self._tracing.processing(message, nested=True) if self._tracing else nullcontext()
+        return self._tracing.process_span(message, nested=True) if self._tracing else nullcontext()
 
     async def run(
         self,
-        handler: Callable[[Received], Awaitable[object]],
+        handler: Callable[[AsyncMessage], Awaitable[object]],
         *,
         concurrency: int = 16,
         extend_ms: Milliseconds = 3_600_000,
@@ -337,42 +344,43 @@ class Queue:
             ```
         """
         options = RunOptions.checked(concurrency, extend_ms, time_limit, final, run_alone)
-        await self._run_with(handler, options)
+        await self._run_with_options(handler, options)
 
-    async def _run_with(
+    async def _run_with_options(
         self,
-        handler: Callable[[Received], Awaitable[object]],
+        handler: Callable[[AsyncMessage], Awaitable[object]],
         options: RunOptions,
         *,
         times_itself: bool = False,
     ) -> None:
         """Implement `run` with validated options. The blocking queue calls this too."""
         self._check_open()
-        if self._handlers is not None:
+        if self._current_run is not None:
             raise WrongUse("the queue runs a handler already; make another one for a second")
         acknowledge = partial(
             self._settle, how=pb.DISPOSITION_ACK, results_wait_ms=HANDLED_RESULTS_WAIT_MS
         )
-        handlers = Handlers(
+        handlers = QueueHandlerRun(
             self, handler, acknowledge, options, times_itself=times_itself, tracing=self._tracing
         )
-        self._handlers = handlers
+        self._current_run = handlers
         if self._is_stopped_early:
             handlers.stop()
-        self._has_run, self._is_stopped_early = True, False
+        self._has_run = True
+        self._is_stopped_early = False
         try:
             async with stop_on_signals(handlers.stop):
-                await handlers.run(self._give_back_unwanted)
+                await handlers.run(self._release_prefetched)
         finally:
-            self._handlers = None
+            self._current_run = None
 
     def stop(self) -> None:
         """Take no more messages, and end `run` when the running handlers have finished.
 
         If `run` has never started, it will return at once.
         """
-        if self._handlers is not None:
-            self._handlers.stop()
+        if self._current_run is not None:
+            self._current_run.stop()
         elif not self._has_run:
             self._is_stopped_early = True
 
@@ -406,7 +414,7 @@ class Queue:
             ```
         """
         self._check_open()
-        self._settlements.ack_nowait(self._own_messages(messages))
+        self._settlements.ack_nowait(self._checked_messages(messages))
 
     async def nack(
         self, messages: Messages, *, delay: Duration | None = None, error: object = ""
@@ -469,7 +477,7 @@ class Queue:
 
     async def _settle(
         self,
-        given: Messages,
+        one_or_many: Messages,
         how: pb.Disposition,
         for_ms: int | None = None,
         error: object = "",
@@ -477,33 +485,39 @@ class Queue:
         results_wait_ms: int = 0,
     ) -> bool:
         self._check_open()
-        messages = self._own_messages(given)
+        messages = self._checked_messages(one_or_many)
         return await self._settlements.settle(
             messages, how, for_ms, error, results_wait_ms=results_wait_ms
         )
 
-    def _own_messages(self, given: Messages) -> list[Received]:
-        messages = [given] if isinstance(given, Message) else several("messages", given)
+    def _checked_messages(self, one_or_many: Messages) -> list[AsyncMessage]:
+        messages = (
+            [one_or_many]
+            if isinstance(one_or_many, Message)
+            else checked_list("messages", one_or_many)
+        )
         for each in messages:
             if not isinstance(each, Message) or getattr(each.queue, "name", "") != self.name:
                 raise TypeError(f"{each!r:.200} is not a message of the queue {self.name}")
         return messages
 
-    async def _give_back_unwanted(self) -> None:
+    async def _release_prefetched(self) -> None:
         """Release prefetched messages after a run, unless the application waits in `receive`."""
-        if not self._prefetcher.wanted and (outcomes := await self._prefetcher.give_back()):
-            await asyncio.wait(outcomes, timeout=CLOSE_S)
+        if not self._prefetcher.wanted_count and (
+            outcomes := await self._prefetcher.end_poll_and_release()
+        ):
+            await asyncio.wait(outcomes, timeout=CLOSE_TIMEOUT_S)
 
     def _check_open(self) -> None:
-        self._home.check()
+        self._loop_guard.check()
         if self._prefetcher.is_closed:
-            raise closed("queue")
+            raise closed_error("queue")
 
 
 def is_called_by_handler(queues: Iterable[Queue]) -> bool:
     """Return whether the caller is a handler that one of these queues is waiting for."""
-    run = HANDLING.get()
-    return run is not None and any(each._handlers is run for each in queues)  # noqa: SLF001 - of this module
+    run = CURRENT_RUN.get()
+    return run is not None and any(each._current_run is run for each in queues)  # noqa: SLF001 - of this module
 
 
 async def finish_runs(queues: Iterable[Queue], timeout_ms: float | None = None) -> None:
@@ -511,7 +525,7 @@ async def finish_runs(queues: Iterable[Queue], timeout_ms: float | None = None) 
 
     Handlers that still run after the timeout, or when this wait is cancelled, are cancelled.
     """
-    runs = [run for each in queues if (run := each._handlers) is not None]  # noqa: SLF001 - of this module
+    runs = [run for each in queues if (run := each._current_run) is not None]  # noqa: SLF001 - of this module
     for run in runs:
         run.stop()
     try:

@@ -6,10 +6,10 @@ import asyncio
 from collections.abc import Sequence
 from typing import Literal, NamedTuple
 
-from streamlog.client.connections.connection import Connection
+from streamlog.client.connections.connection import NodeConnection
 from streamlog.client.errors import ClientError, from_transport
-from streamlog.client.queues.calls import call_queues
-from streamlog.client.queues.consume_stream import CONSUME, SILENCE_S
+from streamlog.client.queues.calls import call_queue_service
+from streamlog.client.queues.consume_stream import CONSUME_METHOD, SILENCE_TIMEOUT_S
 from streamlog.client.queues.schedule import ScheduleOperations
 from streamlog.client.records import ConsumerRecord, Headers
 from streamlog.client.transport import TransportError
@@ -17,15 +17,15 @@ from streamlog.model.settings.queue import LEASE_MS_MIN
 from streamlog.v1 import queue_service_pb2 as pb
 from streamlog.v1.record_pb2 import Record
 
-Outcome = Literal["ok", "lease_ended", "gone"]
-_OUTCOMES: dict[int, Outcome] = {
+SettleOutcome = Literal["ok", "lease_ended", "gone"]
+_OUTCOMES: dict[int, SettleOutcome] = {
     pb.SETTLE_RESULT_OK: "ok",
     pb.SETTLE_RESULT_LEASE_ENDED: "lease_ended",
     pb.SETTLE_RESULT_GONE: "gone",
 }
 
 
-class Delivery(NamedTuple):
+class LeasedRecord(NamedTuple):
     """A leased record with its receipt."""
 
     receipt: bytes
@@ -34,16 +34,18 @@ class Delivery(NamedTuple):
     first_delivered_at_ms: int
 
 
-class Receipts:
+class ReceiptClient:
     """Receives and settles messages by their receipts, with one stateless QueueService call each.
 
     All methods raise ClientError.
     """
 
     def __init__(self, client: ScheduleOperations) -> None:
-        self._metadata = client._cluster()  # noqa: SLF001 - this is a part of the client
+        self._metadata = client._cluster_metadata()  # noqa: SLF001 - this is a part of the client
 
-    async def receive(self, queue: str, count: int, wait_ms: int, lease_ms: int) -> list[Delivery]:
+    async def receive(
+        self, queue: str, count: int, wait_ms: int, lease_ms: int
+    ) -> list[LeasedRecord]:
         """Lease messages. Even with order per key, several with one key may arrive together."""
         request = pb.ReceiveRequest(
             queue=queue,
@@ -52,28 +54,28 @@ class Receipts:
             lease_ms=lease_ms,
             several_per_key=True,
         )
-        answer = await call_queues(self._metadata, request, pb.ReceiveResponse)
+        answer = await call_queue_service(self._metadata, request, pb.ReceiveResponse)
         return [
-            Delivery(each.receipt, record_of(each), each.deliveries, each.first_delivered_at_ms)
+            LeasedRecord(each.receipt, record_of(each), each.deliveries, each.first_delivered_at_ms)
             for each in answer.messages
         ]
 
-    async def ack(self, queue: str, receipts: Sequence[bytes]) -> list[Outcome]:
+    async def ack(self, queue: str, receipts: Sequence[bytes]) -> list[SettleOutcome]:
         """Acknowledge messages, so that they are not delivered again."""
         how = pb.Settlement(receipts=receipts, disposition=pb.DISPOSITION_ACK)
         return await self._settle(queue, [how] if receipts else [])
 
-    async def nack(self, queue: str, receipts: Sequence[bytes]) -> list[Outcome]:
+    async def nack(self, queue: str, receipts: Sequence[bytes]) -> list[SettleOutcome]:
         """Report failed deliveries. The messages return after the queue's backoff."""
         how = pb.Settlement(receipts=receipts, disposition=pb.DISPOSITION_NACK)
         return await self._settle(queue, [how] if receipts else [])
 
-    async def release(self, queue: str, receipts: Sequence[bytes]) -> list[Outcome]:
+    async def release(self, queue: str, receipts: Sequence[bytes]) -> list[SettleOutcome]:
         """Return unprocessed messages to the queue without counting a delivery attempt."""
         how = pb.Settlement(receipts=receipts, disposition=pb.DISPOSITION_RELEASE)
         return await self._settle(queue, [how] if receipts else [])
 
-    async def extend(self, queue: str, leases: Sequence[tuple[bytes, int]]) -> list[Outcome]:
+    async def extend(self, queue: str, leases: Sequence[tuple[bytes, int]]) -> list[SettleOutcome]:
         """Renew leases. Each is given as a receipt and its new length in milliseconds from now."""
         settlements = [
             pb.Settlement(receipts=[receipt], disposition=pb.DISPOSITION_EXTEND, duration_ms=for_ms)
@@ -81,17 +83,17 @@ class Receipts:
         ]
         return await self._settle(queue, settlements)
 
-    async def ended(self, queue: str, receipts: Sequence[bytes]) -> list[bytes]:
+    async def find_ended_leases(self, queue: str, receipts: Sequence[bytes]) -> list[bytes]:
         """Return the receipts whose leases have ended, or none if the queue does not answer now.
 
         The start of a Consume stream reports on leases without changing them, which Settle cannot.
         """
         start = pb.ConsumeStart(queue=queue, lease_ms=LEASE_MS_MIN, held_receipts=receipts)
-        connection = self._metadata.candidates()[0]
+        connection = self._metadata.connections_to_try()[0]
         for _ in range(2):  # The first node may only name the coordinator.
             try:
-                async with asyncio.timeout(SILENCE_S):
-                    results = await _first_results(connection, start)
+                async with asyncio.timeout(SILENCE_TIMEOUT_S):
+                    results = await _query_leases(connection, start)
             except TimeoutError:
                 break
             except ClientError as error:
@@ -105,16 +107,16 @@ class Receipts:
                 return [each for each, result in pairs if result != pb.SETTLE_RESULT_OK]
         return []
 
-    async def _settle(self, queue: str, settlements: list[pb.Settlement]) -> list[Outcome]:
+    async def _settle(self, queue: str, settlements: list[pb.Settlement]) -> list[SettleOutcome]:
         if not settlements:
             return []
         request = pb.SettleRequest(queue=queue, settlements=settlements)
-        answer = await call_queues(self._metadata, request, pb.SettleResponse)
+        answer = await call_queue_service(self._metadata, request, pb.SettleResponse)
         return [_OUTCOMES[each] for each in answer.results]
 
 
-async def _first_results(connection: Connection, start: pb.ConsumeStart) -> Sequence[int]:
-    stream = await connection.stream(CONSUME)
+async def _query_leases(connection: NodeConnection, start: pb.ConsumeStart) -> Sequence[int]:
+    stream = await connection.stream(CONSUME_METHOD)
     try:
         await stream.send(pb.ConsumeRequest(start=start).SerializeToString())
         return pb.ConsumeResponse.FromString(await stream.receive() or b"").results

@@ -11,16 +11,20 @@ from contextlib import aclosing
 from math import inf
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from streamlog.client.arguments import OFFSET_MAX, check_range, check_text, whole_number
-from streamlog.client.errors import rejected
+from streamlog.client.arguments import OFFSET_MAX, check_range, check_text, checked_int
+from streamlog.client.errors import local_error
 from streamlog.client.queues.admin import QueueOperations
-from streamlog.client.queues.calls import call_queues
-from streamlog.client.queues.dead_letter import DeadLetter, DeadLetterFilter, letter_of
+from streamlog.client.queues.calls import call_queue_service
+from streamlog.client.queues.dead_letter import (
+    DeadLetter,
+    DeadLetterFilter,
+    dead_letter_from_record,
+)
 from streamlog.client.queues.sqs_dead_letters import sqs_dead_letter_queue
 from streamlog.client.records import TopicPartition
 from streamlog.model import offset_ranges
 from streamlog.model.errors import Reason
-from streamlog.model.settings.queue import RESOLVE_LETTERS_MAX
+from streamlog.model.settings.queue import RESOLVE_DEAD_LETTERS_MAX
 from streamlog.v1 import queue_service_pb2 as pb
 
 if TYPE_CHECKING:
@@ -31,7 +35,7 @@ CALLS_PER_SECOND: Final = 10
 """The number of calls per second over which a rate-limited redrive is spread."""
 
 
-class _Found(NamedTuple):
+class _FoundDeadLetter(NamedTuple):
     letter: DeadLetter
     partition: int
     place: pb.DeadLetterPlace
@@ -58,8 +62,8 @@ class DeadLetterOperations(QueueOperations):
         Raises:
             QueueUnknown: The queue does not exist.
         """
-        resolved = await self._resolved(name, where, limit)
-        return [each.letter async for each in self._scan(name, resolved, where, limit)]
+        resolved = await self._fetch_resolved_offsets(name, where, limit)
+        return [each.letter async for each in self._scan_dead_letters(name, resolved, where, limit)]
 
     async def redrive_dead_letters(
         self,
@@ -107,8 +111,8 @@ class DeadLetterOperations(QueueOperations):
         is_guarded = not (validate_only or allow_duplicates)
         if is_guarded and (in_sqs := await sqs_dead_letter_queue(self, name)):
             why = f"{in_sqs.redrive_warning} To redrive anyway, pass allow_duplicates=True."
-            raise rejected(Reason.INVALID_REQUEST, why)
-        return await self._resolve(
+            raise local_error(Reason.INVALID_REQUEST, why)
+        return await self._redrive_or_purge(
             name, where, limit, per_second or inf, redrive=True, only_count=validate_only
         )
 
@@ -135,51 +139,59 @@ class DeadLetterOperations(QueueOperations):
         Raises:
             QueueUnknown: The queue does not exist.
         """
-        return await self._resolve(name, where, limit, inf, redrive=False, only_count=validate_only)
+        return await self._redrive_or_purge(
+            name, where, limit, inf, redrive=False, only_count=validate_only
+        )
 
-    async def _resolved(self, name: str, where: object, limit: object) -> pb.ResolvedDeadLetters:
+    async def _fetch_resolved_offsets(
+        self, name: str, where: object, limit: object
+    ) -> pb.ResolvedDeadLetters:
         check_text(name=name)
         if not isinstance(where, DeadLetterFilter):
             raise TypeError(f"where is {where!r}; give a DeadLetterFilter")
         if limit is not None:
-            whole_number("limit", limit, 1, OFFSET_MAX)
+            checked_int("limit", limit, 1, OFFSET_MAX)
         request = pb.DescribeQueueRequest(queue=name, with_resolved=True)
-        return (await call_queues(self._metadata, request, pb.DescribeQueueResponse)).resolved
+        return (
+            await call_queue_service(self._metadata, request, pb.DescribeQueueResponse)
+        ).resolved
 
-    async def _scan(
+    async def _scan_dead_letters(
         self,
         name: str,
         resolved: pb.ResolvedDeadLetters,
         where: DeadLetterFilter,
         limit: int | None,
-    ) -> AsyncGenerator[_Found, None]:
+    ) -> AsyncGenerator[_FoundDeadLetter, None]:
         bounds = [each.bounds[:] for each in resolved.partitions]
-        pairs, count = [TopicPartition(resolved.topic, n) for n in range(len(bounds))], 0
+        pairs = [TopicPartition(resolved.topic, n) for n in range(len(bounds))]
+        count = 0
         async with self._make_consumer() as consumer:
             from streamlog.client.scan import OffsetRange, Scan  # It imports the consumer.
 
-            firsts, ends = (
-                await consumer.beginning_offsets(pairs),
-                await consumer.end_offsets(pairs),
-            )
+            firsts = await consumer.beginning_offsets(pairs)
+            ends = await consumer.end_offsets(pairs)
             for pair, done in zip(pairs, bounds, strict=True):
                 span = where.span(pair.partition)
                 start = max(span.start, firsts[pair], done[1] if done[:1] == [0] else 0)
                 scan = Scan(consumer, [OffsetRange(pair, start, min(span.stop, ends[pair]))])
                 async with aclosing(scan.records()) as batches:
                     async for batch in batches:
-                        left = (r for r in batch.records if not offset_ranges.has(done, r.offset))
+                        left = (
+                            r for r in batch.records if not offset_ranges.contains(done, r.offset)
+                        )
                         for record in left:
-                            if (letter := letter_of(record, name)) is None:
+                            if (letter := dead_letter_from_record(record, name)) is None:
                                 continue
-                            others, start = record.offset - start, record.offset + 1
+                            others = record.offset - start
+                            start = record.offset + 1
                             if where.passes(letter):
                                 place = pb.DeadLetterPlace(offset=start - 1, others_before=others)
-                                yield _Found(letter, pair.partition, place)
+                                yield _FoundDeadLetter(letter, pair.partition, place)
                                 if (count := count + 1) == limit:
                                     return
 
-    async def _resolve(
+    async def _redrive_or_purge(
         self,
         name: str,
         where: DeadLetterFilter,
@@ -189,8 +201,9 @@ class DeadLetterOperations(QueueOperations):
         redrive: bool,
         only_count: bool,
     ) -> int:
-        resolved = await self._resolved(name, where, limit)
-        loop, places = asyncio.get_running_loop(), list[pb.DeadLetterPlace]()
+        resolved = await self._fetch_resolved_offsets(name, where, limit)
+        loop = asyncio.get_running_loop()
+        places = list[pb.DeadLetterPlace]()
         count = partition = 0
         due_s = loop.time()
 
@@ -207,16 +220,21 @@ class DeadLetterOperations(QueueOperations):
                     redrive=redrive,
                 )
                 sent_s = loop.time()
-                answer = await call_queues(self._metadata, request, pb.ResolveDeadLettersResponse)
-                count, due_s = count + answer.resolved, sent_s + answer.taken / per_second
+                answer = await call_queue_service(
+                    self._metadata, request, pb.ResolveDeadLettersResponse
+                )
+                count = count + answer.resolved
+                due_s = sent_s + answer.taken / per_second
                 del places[: answer.taken]
 
-        async with aclosing(self._scan(name, resolved, where, limit)) as found:
+        async with aclosing(self._scan_dead_letters(name, resolved, where, limit)) as found:
             async for each in found:
                 if only_count:
                     count += 1
                     continue
-                is_full = len(places) >= min(per_second / CALLS_PER_SECOND, RESOLVE_LETTERS_MAX)
+                is_full = len(places) >= min(
+                    per_second / CALLS_PER_SECOND, RESOLVE_DEAD_LETTERS_MAX
+                )
                 if is_full or each.partition != partition:
                     await send()
                 partition = each.partition

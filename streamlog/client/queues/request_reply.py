@@ -14,7 +14,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack, suppress
 from typing import Any, Final, Protocol, Self
 
-from streamlog.client.arguments import check_text, topic_name, whole_number
+from streamlog.client.arguments import check_text, checked_int, topic_name
 from streamlog.client.callbacks import ON_EXIT, log_failure
 from streamlog.client.consume.consumer import Consumer
 from streamlog.client.errors import (
@@ -25,22 +25,22 @@ from streamlog.client.errors import (
     TopicExists,
     TopicUnknown,
     WrongUse,
-    closed,
-    copy_of,
+    closed_error,
+    copy_error,
 )
 from streamlog.client.handler_threads import check_handler
 from streamlog.client.operate.admin import Admin
 from streamlog.client.produce.producer import Producer
 from streamlog.client.produce.record_encoder import BYTES_LIKE, Headers
 from streamlog.client.queues.handlers import CONCURRENCY_MAX
-from streamlog.client.queues.jobs import header_pairs
 from streamlog.client.queues.message import Duration, Message, duration_ms, error_text, log_fields
+from streamlog.client.queues.message_sender import headers_without
 from streamlog.client.queues.queue import Queue
 from streamlog.client.records import ConsumerRecord
 from streamlog.client.transport import Environment
 
-CORRELATION_ID: Final = "streamlog.correlation_id"
-ERROR: Final = "streamlog.error"
+CORRELATION_ID_HEADER: Final = "streamlog.correlation_id"
+ERROR_HEADER: Final = "streamlog.error"
 REPLIES_MAX: Final = 1_000
 TOPIC_CONFIG: Final = {"retention.ms": "1d", "segment.ms": "1h"}
 QUEUE_SETTINGS: Final = {"dead.letter.topic": "", "lease.ms": "3s"}
@@ -57,7 +57,7 @@ class _Client(Protocol):
     def admin(self) -> Admin: ...
 
 
-class _Waiting:
+class _PendingRequest:
     """A request that waits for `count` replies."""
 
     def __init__(self, count: int) -> None:
@@ -67,16 +67,17 @@ class _Waiting:
         self.complete: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
 
-class Requests:
+class RequestReplyClient:
     """Sends a client's requests and matches their replies. It reads each reply topic until closed."""
 
     def __init__(self, client: _Client, environment: Environment) -> None:
-        self._client, self._environment = client, environment
+        self._client = client
+        self._environment = environment
         self._producer: Producer | None = None
         self._readers: dict[str, tuple[asyncio.Task[ClientError], asyncio.Future[None]]] = {}
-        self._waiting: dict[bytes | None, _Waiting] = {}
+        self._pending_requests: dict[bytes | None, _PendingRequest] = {}
 
-    async def gather(
+    async def request_many(
         self,
         topic: str,
         value: bytes,
@@ -93,32 +94,33 @@ class Requests:
             if part is not None and not isinstance(part, BYTES_LIKE):
                 raise TypeError(f"the {name} is of type {type(part).__name__}; give bytes")
         # A server may pass on the headers of the request that it handles, with that one's id.
-        own_headers = header_pairs(headers, without={CORRELATION_ID})
-        waiting = _Waiting(whole_number("replies", count, 1, REPLIES_MAX))
+        own_headers = headers_without(headers, without={CORRELATION_ID_HEADER})
+        waiting = _PendingRequest(checked_int("replies", count, 1, REPLIES_MAX))
         if not (timeout_ms := duration_ms("timeout", timeout)):
             raise ValueError(f"timeout is {timeout!r}; give seconds above 0, or a timedelta")
         self._producer = self._producer or self._client.producer(linger_ms=0)
         reader, is_reading = self._reader_of(topic_name(topic))
         id_ = self._environment.random_bytes(16).hex().encode()
         expires_at_ms = self._environment.clock.wall_ms() + timeout_ms
-        self._waiting[id_], place = waiting, None
+        self._pending_requests[id_] = waiting
+        place = None
         try:
             async with asyncio.timeout(timeout_ms / 1_000):
-                await _unless_ended(reader, is_reading)
+                await _wait_unless_reader_ends(reader, is_reading)
                 place = await self._producer.send(
                     topic,
                     value,
                     key=key,
-                    headers=[*own_headers, (CORRELATION_ID, id_)],
+                    headers=[*own_headers, (CORRELATION_ID_HEADER, id_)],
                     expires_at_ms=expires_at_ms,
                 )
-                await _unless_ended(reader, waiting.complete)
+                await _wait_unless_reader_ends(reader, waiting.complete)
         except TimeoutError:
             if place is None:
                 why = f"the cluster did not confirm the request to {topic} in {timeout_ms} ms"
                 raise TimeoutError(why) from None
         finally:
-            del self._waiting[id_]
+            del self._pending_requests[id_]
         return list(waiting.replies.values())
 
     async def one(
@@ -129,9 +131,9 @@ class Requests:
         headers: Headers | None,
         timeout: Duration,
     ) -> ConsumerRecord:
-        """Send a request, and return the first reply. Raises RequestFailed and the errors of `gather`."""
-        for reply in await self.gather(topic, value, key, headers, 1, timeout):
-            if error := dict(reply.headers).get(ERROR):
+        """Send a request, and return the first reply. Raises RequestFailed and the errors of `request_many`."""
+        for reply in await self.request_many(topic, value, key, headers, 1, timeout):
+            if error := dict(reply.headers).get(ERROR_HEADER):
                 raise RequestFailed(
                     f"the server of {topic} raised {error.decode(errors='replace')}"
                 )
@@ -150,10 +152,13 @@ class Requests:
     def _reader_of(self, topic: str) -> tuple[asyncio.Task[ClientError], asyncio.Future[None]]:
         if topic not in self._readers:
             is_reading = asyncio.get_running_loop().create_future()
-            self._readers[topic] = asyncio.ensure_future(self._read(topic, is_reading)), is_reading
+            self._readers[topic] = (
+                asyncio.ensure_future(self._read_replies(topic, is_reading)),
+                is_reading,
+            )
         return self._readers[topic]
 
-    async def _read(self, topic: str, is_reading: asyncio.Future[None]) -> ClientError:
+    async def _read_replies(self, topic: str, is_reading: asyncio.Future[None]) -> ClientError:
         pair = f"{topic}.replies", 0
         try:
             async with self._client.consumer() as consumer:
@@ -161,7 +166,9 @@ class Requests:
                 consumer.assign([pair], start=end)
                 is_reading.set_result(None)
                 async for reply in consumer:
-                    waiting = self._waiting.get(dict(reply.headers).get(CORRELATION_ID))
+                    waiting = self._pending_requests.get(
+                        dict(reply.headers).get(CORRELATION_ID_HEADER)
+                    )
                     if waiting is not None and not waiting.complete.done():
                         waiting.replies.setdefault(reply.key, reply)
                         if len(waiting.replies) == waiting.count:
@@ -173,13 +180,15 @@ class Requests:
             return error
         finally:
             del self._readers[topic]
-        return closed("client")
+        return closed_error("client")
 
 
-async def _unless_ended(reader: asyncio.Task[ClientError], wanted: asyncio.Future[Any]) -> None:
+async def _wait_unless_reader_ends(
+    reader: asyncio.Task[ClientError], wanted: asyncio.Future[Any]
+) -> None:
     await asyncio.wait([reader, wanted], return_when=asyncio.FIRST_COMPLETED)
     if not wanted.done():
-        raise closed("client") if reader.cancelled() else copy_of(reader.result())
+        raise closed_error("client") if reader.cancelled() else copy_error(reader.result())
 
 
 class Server:
@@ -195,48 +204,50 @@ class Server:
     ) -> None:
         check_text(queue=queue)
         check_handler(handler)
-        self._client, self._topic, self._handler = client, topic_name(topic), handler
-        self._name = queue or f"{topic}.servers"
-        self._concurrency = whole_number("concurrency", concurrency, 1, CONCURRENCY_MAX)
-        self._running: asyncio.Task[None] | None = None
-        self._exit: BaseException | None = None
+        self._client = client
+        self._topic = topic_name(topic)
+        self._handler = handler
+        self._queue_name = queue or f"{topic}.servers"
+        self._concurrency = checked_int("concurrency", concurrency, 1, CONCURRENCY_MAX)
+        self._serve_task: asyncio.Task[None] | None = None
+        self._exit_request: BaseException | None = None
         self._stack = AsyncExitStack()
 
     async def __aenter__(self) -> Self:
-        await self._make_what_is_missing()
+        await self._create_topics_and_queue()
         self._producer = await self._stack.enter_async_context(self._client.producer(linger_ms=0))
-        self._queue = await self._stack.enter_async_context(self._client.queue(self._name))
-        self._running = asyncio.ensure_future(self._serve(asyncio.current_task()))
+        self._queue = await self._stack.enter_async_context(self._client.queue(self._queue_name))
+        self._serve_task = asyncio.ensure_future(self._serve(asyncio.current_task()))
         await asyncio.sleep(0)  # Now closing the client stops it.
         return self
 
     async def _serve(self, owner: asyncio.Task[Any] | None) -> None:
         try:
-            await self._queue.run(self._answer, concurrency=self._concurrency)
+            await self._queue.run(self._handle_request, concurrency=self._concurrency)
         except (SystemExit, KeyboardInterrupt) as error:
             if (on_exit := ON_EXIT.get()) is not None:
                 on_exit(error)  # A blocking client raises it in the thread that waits.
             elif owner is None or owner.done():
                 raise
             else:  # Raising it in this task would end the event loop before the owner cleans up.
-                self._exit = error
+                self._exit_request = error
                 owner.cancel()
 
     async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
         """Answer the requests that were begun, unless the block was cancelled."""
-        assert self._running is not None
+        assert self._serve_task is not None
         async with self._stack:
             self._queue.stop()
             if isinstance(error, asyncio.CancelledError):
-                self._running.cancel()
+                self._serve_task.cancel()
             try:
                 if error is None:
-                    await self._running
+                    await self._serve_task
                 else:
-                    await asyncio.gather(self._running, return_exceptions=True)
+                    await asyncio.gather(self._serve_task, return_exceptions=True)
             finally:
-                if self._exit is not None:
-                    raise self._exit from None
+                if self._exit_request is not None:
+                    raise self._exit_request from None
 
     async def wait(self) -> None:
         """Wait until the server ends.
@@ -245,11 +256,11 @@ class Server:
             ClientError: The error that ended the server, such as a revoked permission.
             WrongUse: The server has not been entered.
         """
-        if self._running is None:
+        if self._serve_task is None:
             raise WrongUse("the server does not run; enter it first, by `with` or `async with`")
-        await asyncio.shield(self._running)
+        await asyncio.shield(self._serve_task)
 
-    async def _make_what_is_missing(self) -> None:
+    async def _create_topics_and_queue(self) -> None:
         async with self._client.admin() as admin:
             for name in (self._topic, f"{self._topic}.replies"):
                 try:
@@ -258,14 +269,18 @@ class Server:
                     with suppress(TopicExists):
                         await admin.create_topic(name, partitions=1, config=TOPIC_CONFIG)
             try:
-                bindings = (await admin.describe_queue(self._name)).bindings
+                bindings = (await admin.describe_queue(self._queue_name)).bindings
             except QueueUnknown:
-                await admin.create_queue(self._name, topic=self._topic, settings=QUEUE_SETTINGS)
+                await admin.create_queue(
+                    self._queue_name, topic=self._topic, settings=QUEUE_SETTINGS
+                )
             else:
                 if {each.topic for each in bindings} != {self._topic}:
-                    raise ValueError(f"queue {self._name} reads other topics than {self._topic}")
+                    raise ValueError(
+                        f"queue {self._queue_name} reads other topics than {self._topic}"
+                    )
 
-    async def _answer(self, request: Message[Awaitable[bool]]) -> None:
+    async def _handle_request(self, request: Message[Awaitable[bool]]) -> None:
         try:
             value = self._handler(request)
             value = await value if inspect.isawaitable(value) else value
@@ -274,7 +289,7 @@ class Server:
         except Exception as error:
             log_failure(self._handler, **log_fields(request))
             if tracing := self._queue._tracing:  # noqa: SLF001 - the queue is the server's own
-                tracing.fail_current(error)
+                tracing.fail_current_span(error)
             await self._reply(request, None, error)
             return
         try:
@@ -285,7 +300,8 @@ class Server:
     async def _reply(
         self, request: Message[Any], value: Any, error: Exception | None = None
     ) -> None:
-        headers = [(CORRELATION_ID, dict(request.headers).get(CORRELATION_ID))]
-        headers += [] if error is None else [(ERROR, error_text(error).encode())]
-        topic, key = f"{self._topic}.replies", self._name.encode()
+        headers = [(CORRELATION_ID_HEADER, dict(request.headers).get(CORRELATION_ID_HEADER))]
+        headers += [] if error is None else [(ERROR_HEADER, error_text(error).encode())]
+        topic = f"{self._topic}.replies"
+        key = self._queue_name.encode()
         await self._producer.send(topic, value, key=key, headers=headers, partition=0)

@@ -8,14 +8,14 @@ from dataclasses import dataclass
 
 from streamlog.client.arguments import (
     TimeMs,
-    any_milliseconds,
     check_text,
+    checked_int,
+    to_unix_ms,
     topic_name,
-    whole_number,
 )
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
 from streamlog.client.produce import record_encoder
-from streamlog.client.queues.calls import call_queues
+from streamlog.client.queues.calls import call_queue_service
 from streamlog.client.queues.message import Duration, duration_ms
 from streamlog.client.records import Headers
 from streamlog.client.tracing_option import tracing_of
@@ -71,7 +71,7 @@ class ScheduleOperations(ABC):
     """The base class of `Client` for scheduled messages."""
 
     @abstractmethod
-    def _cluster(self) -> ClusterMetadata:
+    def _cluster_metadata(self) -> ClusterMetadata:
         """Return the client's view of the cluster. Raises ClientClosed."""
 
     async def schedule(
@@ -120,8 +120,10 @@ class ScheduleOperations(ABC):
             ```
         """
         if message_id is None:
-            message_id = self._cluster().environment.random_bytes(16).hex()
-        await send_later(self._cluster(), topic, value, key, headers, delay, at, message_id)
+            message_id = self._cluster_metadata().environment.random_bytes(16).hex()
+        await schedule_message(
+            self._cluster_metadata(), topic, value, key, headers, delay, at, message_id
+        )
         return message_id
 
     async def try_schedule(
@@ -155,7 +157,9 @@ class ScheduleOperations(ABC):
         Raises:
             ClientError: The reason is SCHEDULE_ID_IN_USE if the id belongs to a different message.
         """
-        return await send_later(self._cluster(), topic, value, key, headers, delay, at, message_id)
+        return await schedule_message(
+            self._cluster_metadata(), topic, value, key, headers, delay, at, message_id
+        )
 
     async def list_scheduled(
         self, topic: str, *, limit: int = PAGE_MESSAGES, page_token: str = ""
@@ -172,12 +176,12 @@ class ScheduleOperations(ABC):
             The page, with the earliest messages first.
         """
         check_text(page_token=page_token)
-        limit = whole_number("limit", limit, 0, PAGE_MESSAGES_MAX)
+        limit = checked_int("limit", limit, 0, PAGE_MESSAGES_MAX)
         request = pb.ListScheduledRequest(
             topic=topic_name(topic), limit=limit, page_token=page_token
         )
-        page = await call_queues(self._cluster(), request, pb.ListScheduledResponse)
-        messages = list(map(_message, page.messages))
+        page = await call_queue_service(self._cluster_metadata(), request, pb.ListScheduledResponse)
+        messages = list(map(_message_from_proto, page.messages))
         return SchedulePage(messages, page.total, page.next_page_token, page.problem)
 
     async def cancel_scheduled(self, topic: str, message_id: str) -> bool:
@@ -193,7 +197,9 @@ class ScheduleOperations(ABC):
         """
         check_text(message_id=message_id)
         request = pb.CancelScheduledRequest(topic=topic_name(topic), id=message_id)
-        answer = await call_queues(self._cluster(), request, pb.CancelScheduledResponse)
+        answer = await call_queue_service(
+            self._cluster_metadata(), request, pb.CancelScheduledResponse
+        )
         return answer.state == pb.SCHEDULE_STATE_CANCELLED
 
     async def reschedule(
@@ -218,12 +224,14 @@ class ScheduleOperations(ABC):
                 the topic has no such message.
         """
         check_text(message_id=message_id)
-        request = pb.RescheduleRequest(topic=topic_name(topic), id=message_id, due=_due(delay, at))
-        answer = await call_queues(self._cluster(), request, pb.RescheduleResponse)
+        request = pb.RescheduleRequest(
+            topic=topic_name(topic), id=message_id, due=_due_time(delay, at)
+        )
+        answer = await call_queue_service(self._cluster_metadata(), request, pb.RescheduleResponse)
         return answer.state == pb.SCHEDULE_STATE_PENDING
 
 
-async def send_later(
+async def schedule_message(
     metadata: ClusterMetadata,
     topic: str,
     value: bytes | None,
@@ -235,27 +243,28 @@ async def send_later(
 ) -> bool:
     """Schedule a message, and return whether it is new. Raises TypeError, ValueError, ClientError."""
     check_text(message_id=message_id)
-    tracing, headers = tracing_of(metadata.environment), headers or ()
-    with tracing.sending(topic, headers, "schedule") if tracing else nullcontext() as span:
-        encoded = record_encoder.headers_fields(span.headers if span else headers)
+    tracing = tracing_of(metadata.environment)
+    headers = headers or ()
+    with tracing.send_span(topic, headers, "schedule") if tracing else nullcontext() as span:
+        encoded = record_encoder.encode_headers(span.headers if span else headers)
         request = pb.ScheduleRequest(
             topic=topic_name(topic),
             id=message_id,
             key=checked_bytes("key", key),
             value=checked_bytes("value", value),
             headers=Record.FromString(encoded).headers,
-            due=_due(delay, at),
+            due=_due_time(delay, at),
         )
-        return (await call_queues(metadata, request, pb.ScheduleResponse)).created
+        return (await call_queue_service(metadata, request, pb.ScheduleResponse)).created
 
 
-def _due(delay: Duration | None, at: TimeMs | None) -> pb.DueTime:
+def _due_time(delay: Duration | None, at: TimeMs | None) -> pb.DueTime:
     if (delay is None) == (at is None):
         raise ValueError(f"delay is {delay!r} and at is {at!r}; give one of them")
     if at is None:
         return pb.DueTime(delay_ms=duration_ms("delay", delay, DELAY_MS_MAX))
     # The node refuses a time in the wrong unit, by its own clock.
-    return pb.DueTime(at_ms=any_milliseconds("at", at))
+    return pb.DueTime(at_ms=to_unix_ms("at", at))
 
 
 def checked_bytes(name: str, data: bytes | None) -> bytes | None:
@@ -265,7 +274,7 @@ def checked_bytes(name: str, data: bytes | None) -> bytes | None:
     return None if data is None else bytes(data)
 
 
-def _message(message: pb.ScheduledMessage) -> ScheduledMessage:
+def _message_from_proto(message: pb.ScheduledMessage) -> ScheduledMessage:
     record = message.record
     return ScheduledMessage(
         message.id,

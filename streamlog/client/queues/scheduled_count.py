@@ -6,7 +6,7 @@ import asyncio
 from typing import TYPE_CHECKING, Final
 
 from streamlog.client.errors import ClientError
-from streamlog.client.queues.calls import call_queues
+from streamlog.client.queues.calls import call_queue_service
 from streamlog.v1 import schedule_service_pb2 as pb
 
 if TYPE_CHECKING:
@@ -25,7 +25,9 @@ async def scheduled_count(admin: Admin, queue: QueueDescription) -> int | None:
         async with asyncio.timeout(TIMEOUT_S):
             for topic in dict.fromkeys(each.topic for each in queue.bindings):
                 request = pb.ListScheduledRequest(topic=topic, limit=0)
-                total += (await call_queues(metadata, request, pb.ListScheduledResponse)).total
+                total += (
+                    await call_queue_service(metadata, request, pb.ListScheduledResponse)
+                ).total
     except (ClientError, TimeoutError):
         return None
     return total

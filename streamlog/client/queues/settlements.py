@@ -13,21 +13,21 @@ from typing import Any, Final
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
 from streamlog.client.errors import ClientClosed, ClientError
 from streamlog.client.log import LOG
-from streamlog.client.queues.consume_stream import ConsumeStream, Outcome
+from streamlog.client.queues.consume_stream import ConsumeStream, SettlementFuture
 from streamlog.client.queues.message import (
     Message,
     error_text,
     log_fields,
     log_lost_lease,
 )
-from streamlog.client.queues.settler import GONE_WHEN_REPEATED, Settler
+from streamlog.client.queues.settler import GONE_WHEN_REPEATED, UnarySettler
 from streamlog.client.unclosed import report_at_exit
 from streamlog.model.settings.queue import (
     SETTLE_RECEIPTS_MAX,
 )
 from streamlog.v1 import queue_service_pb2 as pb
 
-CLOSE_S: Final = 3.0
+CLOSE_TIMEOUT_S: Final = 3.0
 """How long `close` waits for settlements. Unsettled messages are redelivered after their leases."""
 _SUCCESSES: Final = (pb.SETTLE_RESULT_OK, GONE_WHEN_REPEATED)
 HANDLED_RESULTS_WAIT_MS: Final = 100
@@ -36,7 +36,7 @@ UNAWAITED_RESULTS_WAIT_MS: Final = 1_000
 """How long a node may delay the results of `ack_nowait`, to send them with the next delivery."""
 
 
-Received = Message[Any]
+AnyMessage = Message[Any]
 
 
 class Settlements:
@@ -50,23 +50,24 @@ class Settlements:
 
     def __init__(self, metadata: ClusterMetadata, start: pb.ConsumeStart) -> None:
         # A reject can be refused, which must not take other settlements with it.
-        self._settler, self._rejecter = (Settler(metadata, start.queue) for _ in range(2))
-        self.stream = ConsumeStream(metadata, start, self._settler.repeat)
-        self._unawaited: list[Received] = []
+        self._settler, self._rejecter = (UnarySettler(metadata, start.queue) for _ in range(2))
+        self.stream = ConsumeStream(metadata, start, self._settler.resend)
+        self._unawaited_acks: list[AnyMessage] = []
         """The messages that `ack_nowait` has collected in this turn of the event loop."""
-        self._unawaited_outcomes: dict[Outcome, None] = {}
-        self._repeats: set[bytes] = set()
-        """The receipts of those messages in `_unawaited` that may be acknowledged already."""
+        self._unawaited_outcomes: dict[SettlementFuture, None] = {}
+        self._repeated_receipts: set[bytes] = set()
+        """The receipts of those messages in `_unawaited_acks` that may be acknowledged already."""
         self._queue = start.queue
-        self._unconfirmed = 0
+        self._unconfirmed_count = 0
         """The number of messages given to `ack_nowait` whose outcome is not known yet."""
 
     def __del__(self) -> None:
         """Report unconfirmed acknowledgements to the event loop if the queue was never closed."""
-        loop, self._loop = self._loop, None
-        if loop is not None and self._unconfirmed:
+        loop = self._loop
+        self._loop = None
+        if loop is not None and self._unconfirmed_count:
             message = (
-                f"the Queue {self._queue} was not closed, and {self._unconfirmed} of its"
+                f"the Queue {self._queue} was not closed, and {self._unconfirmed_count} of its"
                 " acknowledgements were not confirmed, so those messages may be delivered again;"
                 " await queue.close(), or leave its `async with` block"
             )
@@ -74,7 +75,7 @@ class Settlements:
 
     async def settle(
         self,
-        messages: list[Received],
+        messages: list[AnyMessage],
         how: pb.Disposition,
         for_ms: int | None,
         error: object,
@@ -82,15 +83,15 @@ class Settlements:
         results_wait_ms: int,
     ) -> bool:
         """Settle messages, and return whether all of them were still this worker's. Raises ClientError."""
-        if (self._unawaited or self._unawaited_outcomes) and any(
+        if (self._unawaited_acks or self._unawaited_outcomes) and any(
             each.may_be_acknowledged for each in messages
         ):  # The earlier acknowledgement comes first, and its result decides this one.
             self._send_unawaited()
-            self.stream.hurry_results()
+            self.stream.request_results_now()
             await asyncio.wait(list(self._unawaited_outcomes))
         sent_s = asyncio.get_running_loop().time()
         if how == pb.DISPOSITION_EXTEND:
-            results = await _results(self._send(messages, how, for_ms, ""))
+            results = await _await_results(self._send(messages, how, for_ms, ""))
             for each, result in zip(messages, results, strict=True):
                 if result == pb.SETTLE_RESULT_OK:
                     each.leased_at_s = sent_s
@@ -100,65 +101,71 @@ class Settlements:
             return set(results) <= {pb.SETTLE_RESULT_OK}
         # An extension that this settlement overtakes has lost nothing.
         watched = [each.is_lease_watched for each in messages]
-        is_ack, repeats = how == pb.DISPOSITION_ACK, []
+        is_ack = how == pb.DISPOSITION_ACK
+        repeats = []
         for each in messages:
             repeats.append(is_ack and each.may_be_acknowledged)
             each.may_be_acknowledged |= is_ack
             each.is_lease_watched = False
         try:
-            results = await _results(
+            results = await _await_results(
                 self._send(messages, how, for_ms, error_text(error), results_wait_ms)
             )
         finally:
             for each, was_watched in zip(messages, watched, strict=True):
                 each.is_lease_watched = was_watched
-        _log_late(messages, results, sent_s)
+        _log_late_settlements(messages, results, sent_s)
         are_all_settled = True
         for each, result, is_repeat in zip(messages, results, repeats, strict=True):
-            each.is_settled, each.is_lease_watched = True, False
+            each.is_settled = True
+            each.is_lease_watched = False
             if result not in _SUCCESSES and not (is_repeat and result == pb.SETTLE_RESULT_GONE):
                 are_all_settled = False
                 each.may_be_acknowledged &= not is_ack
         return are_all_settled
 
-    def release(self, messages: Iterable[Received]) -> list[Outcome]:
+    def release(self, messages: Iterable[AnyMessage]) -> list[SettlementFuture]:
         """Start to return messages that the application has not seen."""
         return self._send(messages, pb.DISPOSITION_RELEASE, None, "")
 
-    def ack_nowait(self, messages: list[Received]) -> None:
+    def ack_nowait(self, messages: list[AnyMessage]) -> None:
         """Acknowledge messages in the next turn of the event loop, together with any others."""
         if self._loop is None:
             self._loop = asyncio.get_running_loop()
             report_at_exit(self, self._loop)
-        if not self._unawaited:
+        if not self._unawaited_acks:
             self._loop.call_soon(self._send_unawaited)
         for each in messages:
             if each.may_be_acknowledged:
-                self._repeats.add(each.receipt)
+                self._repeated_receipts.add(each.receipt)
             each.is_settled = each.may_be_acknowledged = True
-        self._unawaited += messages
-        self._unconfirmed += len(messages)
+        self._unawaited_acks += messages
+        self._unconfirmed_count += len(messages)
 
     async def close(self) -> None:
         """Wait up to CLOSE_S for the outstanding settlements, and end the stream."""
         self._send_unawaited()
-        self.stream.hurry_results()
+        self.stream.request_results_now()
         loop = asyncio.get_running_loop()
-        deadline_s = loop.time() + CLOSE_S
+        deadline_s = loop.time() + CLOSE_TIMEOUT_S
         if outcomes := [outcome for _, outcome in self.stream.unconfirmed if not outcome.done()]:
-            await asyncio.wait(outcomes, timeout=CLOSE_S / 2)
+            await asyncio.wait(outcomes, timeout=CLOSE_TIMEOUT_S / 2)
         await self.stream.close()
-        if tasks := [each.sending for each in (self._settler, self._rejecter) if each.sending]:
+        if tasks := [each.send_task for each in (self._settler, self._rejecter) if each.send_task]:
             await asyncio.wait(tasks, timeout=max(0, deadline_s - loop.time()))
             for task in tasks:
                 task.cancel()
             await asyncio.wait(tasks)
-        self._loop, self._unconfirmed = None, 0
+        self._loop = None
+        self._unconfirmed_count = 0
 
     def _send_unawaited(self) -> None:
-        messages, self._unawaited = self._unawaited, []
-        repeats, self._repeats = self._repeats, set()
-        sent_s, step = asyncio.get_running_loop().time(), SETTLE_RECEIPTS_MAX
+        messages = self._unawaited_acks
+        self._unawaited_acks = []
+        repeats = self._repeated_receipts
+        self._repeated_receipts = set()
+        sent_s = asyncio.get_running_loop().time()
+        step = SETTLE_RECEIPTS_MAX
         outcomes = self._send(messages, pb.DISPOSITION_ACK, None, "", UNAWAITED_RESULTS_WAIT_MS)
         for number, outcome in enumerate(outcomes):
             part = messages[number * step : (number + 1) * step]
@@ -166,7 +173,11 @@ class Settlements:
             outcome.add_done_callback(partial(self._report_unawaited, part, repeats, sent_s))
 
     def _report_unawaited(
-        self, messages: list[Received], repeats: set[bytes], sent_s: float, outcome: Outcome
+        self,
+        messages: list[AnyMessage],
+        repeats: set[bytes],
+        sent_s: float,
+        outcome: SettlementFuture,
     ) -> None:
         del self._unawaited_outcomes[outcome]
         if isinstance(results := outcome.result(), ClientError):
@@ -174,23 +185,24 @@ class Settlements:
                 "queue_call_failed", extra={**log_fields(messages[0]), "error": str(results)}
             )
         elif results.count(pb.SETTLE_RESULT_OK) < len(results):
-            _log_late(messages, results, sent_s)
+            _log_late_settlements(messages, results, sent_s)
             for each, result in zip(messages, results, strict=True):
                 if result not in _SUCCESSES and each.receipt not in repeats:
                     each.may_be_acknowledged = False
         # The end of the event loop also causes ClientClosed.
         if self._loop is not None and not isinstance(results, ClientClosed):
-            self._unconfirmed -= len(messages)
+            self._unconfirmed_count -= len(messages)
 
     def _send(
         self,
-        messages: Iterable[Received],
+        messages: Iterable[AnyMessage],
         how: pb.Disposition,
         for_ms: int | None,
         error: str,
         results_wait_ms: int = 0,
-    ) -> list[Outcome]:
-        receipts, step = [each.receipt for each in messages], SETTLE_RECEIPTS_MAX
+    ) -> list[SettlementFuture]:
+        receipts = [each.receipt for each in messages]
+        step = SETTLE_RECEIPTS_MAX
         create_future = asyncio.get_running_loop().create_future
         pending = [
             (
@@ -201,7 +213,7 @@ class Settlements:
         ]
         if how == pb.DISPOSITION_REJECT:
             self._rejecter.add(pending)
-        elif self.stream.is_open and self._settler.sending is None:  # This keeps their order.
+        elif self.stream.is_open and self._settler.send_task is None:  # This keeps their order.
             for each in pending:
                 self.stream.settle(each, results_wait_ms)
         else:
@@ -209,7 +221,7 @@ class Settlements:
         return [outcome for _, outcome in pending]
 
 
-async def _results(outcomes: list[Outcome]) -> list[pb.SettleResult]:
+async def _await_results(outcomes: list[SettlementFuture]) -> list[pb.SettleResult]:
     results: list[pb.SettleResult] = []
     for outcome in outcomes:
         if isinstance(settled := await outcome, ClientError):
@@ -218,7 +230,9 @@ async def _results(outcomes: list[Outcome]) -> list[pb.SettleResult]:
     return results
 
 
-def _log_late(messages: list[Received], results: list[pb.SettleResult], sent_s: float) -> None:
+def _log_late_settlements(
+    messages: list[AnyMessage], results: list[pb.SettleResult], sent_s: float
+) -> None:
     """Log the settlements that came after the end of their leases."""
     if results.count(pb.SETTLE_RESULT_OK) == len(results):
         return

@@ -8,9 +8,9 @@ from itertools import islice
 from typing import Final
 
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
-from streamlog.client.errors import ClientError, closed, copy_of
-from streamlog.client.queues.calls import call_queues
-from streamlog.client.queues.consume_stream import Outcome, Pending
+from streamlog.client.errors import ClientError, closed_error, copy_error
+from streamlog.client.queues.calls import call_queue_service
+from streamlog.client.queues.consume_stream import PendingSettlement, SettlementFuture
 from streamlog.model.settings.queue import SETTLE_RECEIPTS_MAX
 from streamlog.v1 import queue_service_pb2 as pb
 
@@ -18,41 +18,43 @@ GONE_WHEN_REPEATED: Final = pb.SETTLE_RESULT_UNSPECIFIED
 """The client's own result for GONE after a retry, where an earlier attempt may have succeeded."""
 
 
-class Settler:
+class UnarySettler:
     """Sends one queue's settlements with unary Settle calls, even if nobody awaits them any more."""
 
     def __init__(self, metadata: ClusterMetadata, queue: str) -> None:
-        self._metadata, self._queue = metadata, queue
-        self._waiting: deque[Pending] = deque()
-        self._repeated: set[Outcome] = set()
+        self._metadata = metadata
+        self._queue = queue
+        self._waiting: deque[PendingSettlement] = deque()
+        self._maybe_applied: set[SettlementFuture] = set()
         """The outcomes of the waiting settlements that the cluster may have applied already."""
-        self.sending: asyncio.Task[None] | None = None
+        self.send_task: asyncio.Task[None] | None = None
 
-    def add(self, pending: list[Pending]) -> None:
+    def add(self, pending: list[PendingSettlement]) -> None:
         """Queue settlements of 1 to SETTLE_RECEIPTS_MAX receipts, each with its future result."""
         self._waiting += pending
-        if pending and self.sending is None:
-            self.sending = asyncio.get_running_loop().create_task(self._send_all())
+        if pending and self.send_task is None:
+            self.send_task = asyncio.get_running_loop().create_task(self._send_all())
 
-    def repeat(self, pending: list[Pending]) -> None:
+    def resend(self, pending: list[PendingSettlement]) -> None:
         """Queue the settlements that a broken stream has left unanswered."""
-        self._repeated.update(outcome for _, outcome in pending)
+        self._maybe_applied.update(outcome for _, outcome in pending)
         self.add(pending)
 
     async def _send_all(self) -> None:
-        error: ClientError = closed("queue")
+        error: ClientError = closed_error("queue")
         try:
             while self._waiting:
-                await self._send()
+                await self._send_next_batch()
         except ClientError as failure:
             error = failure
         finally:
-            self.sending = None
+            self.send_task = None
             while self._waiting:
-                self._resolve_next(copy_of(error))
+                self._resolve_next(copy_error(error))
 
-    async def _send(self) -> None:
-        request, room = pb.SettleRequest(queue=self._queue), SETTLE_RECEIPTS_MAX
+    async def _send_next_batch(self) -> None:
+        request = pb.SettleRequest(queue=self._queue)
+        room = SETTLE_RECEIPTS_MAX
         for settlement, _ in self._waiting:
             if (room := room - len(settlement.receipts)) < 0:
                 break
@@ -60,17 +62,17 @@ class Settler:
 
         def note_repeat() -> None:
             sent = islice(self._waiting, len(request.settlements))
-            self._repeated.update(outcome for _, outcome in sent)
+            self._maybe_applied.update(outcome for _, outcome in sent)
 
-        response = await call_queues(self._metadata, request, pb.SettleResponse, note_repeat)
+        response = await call_queue_service(self._metadata, request, pb.SettleResponse, note_repeat)
         results = iter(response.results)
         for settlement in request.settlements:
             self._resolve_next(list(islice(results, len(settlement.receipts))))
 
     def _resolve_next(self, result: list[pb.SettleResult] | ClientError) -> None:
         _, outcome = self._waiting.popleft()
-        if outcome in self._repeated and not isinstance(result, ClientError):
+        if outcome in self._maybe_applied and not isinstance(result, ClientError):
             result = [GONE_WHEN_REPEATED if r == pb.SETTLE_RESULT_GONE else r for r in result]
-        self._repeated.discard(outcome)
+        self._maybe_applied.discard(outcome)
         if not outcome.done():
             outcome.set_result(result)

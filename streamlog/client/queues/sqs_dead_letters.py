@@ -11,11 +11,15 @@ from dataclasses import dataclass
 from typing import Final
 
 from streamlog.client.errors import PermissionDenied, QueueUnknown
-from streamlog.client.queues.admin import DEAD_LETTER_TOPIC, QueueDescription, QueueOperations
-from streamlog.model.text import counted
+from streamlog.client.queues.admin import (
+    DEAD_LETTER_TOPIC_SETTING,
+    QueueDescription,
+    QueueOperations,
+)
+from streamlog.model.text import format_count
 
 _SQS_QUEUE: Final = re.compile(r"sqs\.[A-Za-z0-9_-]+(\.fifo)?")
-_ARN: Final = "arn:aws:sqs:us-east-1:123456789012:"
+_ARN_PREFIX: Final = "arn:aws:sqs:us-east-1:123456789012:"
 """The prefix of a queue's ARN. The gateway ignores the region and the account."""
 
 
@@ -32,14 +36,16 @@ class SqsDeadLetterQueue:
     def summary(self) -> str:
         """A sentence that says where the dead letters are."""
         count = (
-            "" if self.messages is None else f", which holds {counted(self.messages, 'message')}"
+            ""
+            if self.messages is None
+            else f", which holds {format_count(self.messages, 'message')}"
         )
         return f"Dead letters go to the SQS dead-letter queue {self.name}{count}."
 
     @property
     def advice(self) -> str:
         """A sentence that says how to move the dead letters back to their source queue."""
-        arn = _ARN + self.name.removeprefix("sqs.")
+        arn = _ARN_PREFIX + self.name.removeprefix("sqs.")
         return f"To move them back, call StartMessageMoveTask at the SQS gateway with the SourceArn {arn}."
 
     @property
@@ -61,7 +67,7 @@ async def sqs_dead_letter_queue(
     if not _SQS_QUEUE.fullmatch(queue if isinstance(queue, str) else queue.name):
         return None
     source = await admin.describe_queue(queue) if isinstance(queue, str) else queue
-    if not _SQS_QUEUE.fullmatch(name := source.settings.get(DEAD_LETTER_TOPIC, "")):
+    if not _SQS_QUEUE.fullmatch(name := source.settings.get(DEAD_LETTER_TOPIC_SETTING, "")):
         return None
     try:
         return SqsDeadLetterQueue(name, (await admin.describe_queue(name)).backlog)

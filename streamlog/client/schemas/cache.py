@@ -19,14 +19,14 @@ from streamlog.client.errors import (
     PermissionDenied,
     SchemaRejected,
     SchemaUnknown,
-    copy_of,
-    rejected,
+    copy_error,
+    local_error,
 )
 from streamlog.client.operate.schemas import (
     SchemaDefinition,
     SchemaOperations,
     SchemaReference,
-    schema_message,
+    schema_to_proto,
 )
 from streamlog.model.errors import UNIMPLEMENTED, Reason
 from streamlog.model.subjects import REFERENCES_MAX
@@ -35,17 +35,17 @@ from streamlog.schemas import InvalidSchema, Schema, parse
 SCHEMAS_MAX: Final = 1_000
 SCHEMAS_BYTES_MAX: Final = 32 << 20
 """The total size of the cached schemas' texts, including those that they refer to."""
-REFUSALS_MAX: Final = 10_000
-FRESH_MS: Final = 300_000
+CACHED_ERRORS_MAX: Final = 10_000
+SCHEMA_TTL_MS: Final = 300_000
 """How long a cached schema is used before it is fetched again. An import can reassign its id."""
 REFRESH_TIMEOUT_MS: Final = 1_000
 """How long a caller waits for the registry if an expired schema could serve instead."""
-STALE_MS: Final = 30_000
+STALE_REUSE_MS: Final = 30_000
 """How long an expired schema is used again after the registry has failed to answer."""
-REFUSAL_MS: Final = 10_000
+ERROR_TTL_MS: Final = 10_000
 """How long the cache remembers that an id is unknown or forbidden, or that there is no registry."""
 
-_Sources = dict[tuple[str, int | None], SchemaDefinition]
+_ReferencedSchemas = dict[tuple[str, int | None], SchemaDefinition]
 """Referenced schemas by subject and version. Each comes after those that it refers to."""
 
 
@@ -60,7 +60,7 @@ class _Entry:
     fresh_until_ms: float
 
 
-class _Fetch(asyncio.Lock):
+class _FetchLock(asyncio.Lock):
     """The lock for fetching one schema. It exists while a caller holds it or waits for it."""
 
     failure: ClientError | None = None
@@ -84,12 +84,12 @@ class SchemaCache:
         self._entries: dict[int, _Entry] = {}
         """The schemas by id, in the order in which they were fetched."""
         self._size_bytes = 0
-        self._refusals: dict[int | None, tuple[float, ClientError]] = {}
+        self._cached_errors: dict[int | None, tuple[float, ClientError]] = {}
         """Errors by id, with the times at which they expire. The key None stands for all ids."""
-        self._fetching: WeakValueDictionary[int, _Fetch] = WeakValueDictionary()
+        self._fetch_locks: WeakValueDictionary[int, _FetchLock] = WeakValueDictionary()
         self._expects_schemas = expects_schemas
 
-    def cached(self, schema_id: int) -> Schema | None:
+    def get_if_fresh(self, schema_id: int) -> Schema | None:
         """Return a schema without waiting, or None if `get` has to fetch or refresh it."""
         entry = self._entries.get(schema_id)
         return entry.schema if entry and self._now_ms() < entry.fresh_until_ms else None
@@ -98,10 +98,12 @@ class SchemaCache:
         """Return whether `get` can return this schema even if the registry does not answer."""
         return schema_id in self._entries
 
-    def is_settled(self, schema_id: int) -> bool:
+    def has_fresh_result(self, schema_id: int) -> bool:
         """Return whether the cache has the fresh schema, or knows that there is no usable one."""
-        refusal = self._refusal(schema_id, self._now_ms())
-        return isinstance(refusal, SchemaUnknown | SchemaRejected) or bool(self.cached(schema_id))
+        refusal = self._cached_error(schema_id, self._now_ms())
+        return isinstance(refusal, SchemaUnknown | SchemaRejected) or bool(
+            self.get_if_fresh(schema_id)
+        )
 
     def known(self, schema_id: int) -> Schema | None:
         """Return the schema or raise the error that `get` last had for this id, however old it is.
@@ -110,13 +112,13 @@ class SchemaCache:
         """
         if entry := self._entries.get(schema_id):
             return entry.schema
-        if refusal := self._refusal(schema_id, -inf):
-            raise copy_of(refusal)
+        if refusal := self._cached_error(schema_id, -inf):
+            raise copy_error(refusal)
         return None
 
-    def _refusal(self, schema_id: int, now_ms: float) -> ClientError | None:
+    def _cached_error(self, schema_id: int, now_ms: float) -> ClientError | None:
         for key in (schema_id, None):
-            if (refusal := self._refusals.get(key)) and now_ms < refusal[0]:
+            if (refusal := self._cached_errors.get(key)) and now_ms < refusal[0]:
                 return refusal[1]
         return None
 
@@ -130,37 +132,39 @@ class SchemaCache:
             ClientError: The registry did not answer.
             ModuleNotFoundError: The extra `schemas` is not installed.
         """
-        if schema := self.cached(schema_id):
+        if schema := self.get_if_fresh(schema_id):
             return schema
-        fetch = self._fetching.setdefault(schema_id, _Fetch())
+        fetch = self._fetch_locks.setdefault(schema_id, _FetchLock())
         earlier_failure = fetch.failure
         async with fetch:
-            if schema := self.cached(schema_id):
+            if schema := self.get_if_fresh(schema_id):
                 return schema
             if fetch.failure and fetch.failure is not earlier_failure:
-                raise copy_of(fetch.failure)
-            if refusal := self._refusal(schema_id, self._now_ms()):
-                raise copy_of(refusal)
+                raise copy_error(fetch.failure)
+            if refusal := self._cached_error(schema_id, self._now_ms()):
+                raise copy_error(refusal)
             stale = self._entries.get(schema_id)
             try:
                 async with asyncio.timeout(REFRESH_TIMEOUT_MS / 1000 if stale else None):
                     definition = await self._fetch(schema_id)
-                    sources = await self._sources(definition.references, {})
-                return self._keep(schema_id, await self._parse(definition, sources), sources)
+                    sources = await self._fetch_references(definition.references, {})
+                return self._store(schema_id, await self._parse(definition, sources), sources)
             except (SchemaUnknown, SchemaRejected, PermissionDenied) as error:
-                self._refuse(schema_id, error)
+                self._cache_error(schema_id, error)
                 raise
             except (ClientError, TimeoutError) as error:
                 if stale is None:
-                    fetch.failure = copy_of(error) if isinstance(error, ClientError) else None
+                    fetch.failure = copy_error(error) if isinstance(error, ClientError) else None
                     raise
-                stale.fresh_until_ms = self._now_ms() + STALE_MS
+                stale.fresh_until_ms = self._now_ms() + STALE_REUSE_MS
                 return stale.schema
 
-    async def parsed(self, definition: SchemaDefinition) -> Schema:
+    async def parse_definition(self, definition: SchemaDefinition) -> Schema:
         """Parse a schema, after fetching those that it refers to. The result is not cached."""
-        schema_message(definition)  # This checks the types of its parts.
-        return await self._parse(definition, await self._sources(definition.references, {}))
+        schema_to_proto(definition)  # This checks the types of its parts.
+        return await self._parse(
+            definition, await self._fetch_references(definition.references, {})
+        )
 
     async def _fetch(self, schema_id: int) -> SchemaDefinition:
         try:
@@ -173,58 +177,60 @@ class SchemaCache:
         message = "the schema is unknown, because the cluster has no schemas"
         raise RegistryAbsent(message, reason=unknown.name, code=unknown.info.code)
 
-    async def _sources(self, references: Iterable[SchemaReference], found: _Sources) -> _Sources:
+    async def _fetch_references(
+        self, references: Iterable[SchemaReference], found: _ReferencedSchemas
+    ) -> _ReferencedSchemas:
         """Fetch the referenced schemas recursively into `found`, and return `found`."""
         for each in references:
             if (each.subject, each.version) not in found:
                 registered = await self._admin.get_subject_version(
                     each.subject, each.version or "latest", include_deleted=bool(each.version)
                 )
-                await self._sources(registered.schema.references, found)
+                await self._fetch_references(registered.schema.references, found)
                 found[each.subject, each.version] = registered.schema
                 if len(found) > REFERENCES_MAX:
                     why = f"the schema refers to more than {REFERENCES_MAX} schemas"
-                    raise rejected(Reason.INVALID_SCHEMA, why)
+                    raise local_error(Reason.INVALID_SCHEMA, why)
         return found
 
-    async def _parse(self, definition: SchemaDefinition, sources: _Sources) -> Schema:
+    async def _parse(self, definition: SchemaDefinition, sources: _ReferencedSchemas) -> Schema:
         try:
             work = partial(_parse_all, definition, sources)
             schema: Schema = await self._metadata.environment.offload(work)
         except InvalidSchema as error:
-            raise rejected(Reason.INVALID_SCHEMA, str(error)) from None
+            raise local_error(Reason.INVALID_SCHEMA, str(error)) from None
         return schema
 
-    def _keep(self, schema_id: int, schema: Schema, sources: _Sources) -> Schema:
-        old = self._forget(schema_id)
-        self._refusals.pop(schema_id, None)
+    def _store(self, schema_id: int, schema: Schema, sources: _ReferencedSchemas) -> Schema:
+        old = self._evict(schema_id)
+        self._cached_errors.pop(schema_id, None)
         if old is not None and old.fingerprint == schema.fingerprint:
             schema = old  # Callers may have cached things by the identity of the schema.
         size_bytes = len(schema.canonical) + sum(len(each.text) for each in sources.values())
         while self._entries and (
             len(self._entries) >= SCHEMAS_MAX or self._size_bytes + size_bytes > SCHEMAS_BYTES_MAX
         ):
-            self._forget(next(iter(self._entries)))
-        self._entries[schema_id] = _Entry(schema, size_bytes, self._now_ms() + FRESH_MS)
+            self._evict(next(iter(self._entries)))
+        self._entries[schema_id] = _Entry(schema, size_bytes, self._now_ms() + SCHEMA_TTL_MS)
         self._size_bytes += size_bytes
         return schema
 
-    def _forget(self, schema_id: int) -> Schema | None:
+    def _evict(self, schema_id: int) -> Schema | None:
         if (entry := self._entries.pop(schema_id, None)) is None:
             return None
         self._size_bytes -= entry.size_bytes
         return entry.schema
 
-    def _refuse(self, schema_id: int, error: ClientError) -> None:
-        self._forget(schema_id)
+    def _cache_error(self, schema_id: int, error: ClientError) -> None:
+        self._evict(schema_id)
         key = None if isinstance(error, RegistryAbsent) else schema_id
-        self._refusals.pop(key, None)
-        if len(self._refusals) >= REFUSALS_MAX:
-            del self._refusals[next(iter(self._refusals))]
-        self._refusals[key] = (self._now_ms() + REFUSAL_MS, copy_of(error))
+        self._cached_errors.pop(key, None)
+        if len(self._cached_errors) >= CACHED_ERRORS_MAX:
+            del self._cached_errors[next(iter(self._cached_errors))]
+        self._cached_errors[key] = (self._now_ms() + ERROR_TTL_MS, copy_error(error))
 
 
-def _parse_all(definition: SchemaDefinition, sources: _Sources) -> Schema:
+def _parse_all(definition: SchemaDefinition, sources: _ReferencedSchemas) -> Schema:
     parsed: dict[tuple[str, int | None], Schema] = {}
 
     def one(each: SchemaDefinition) -> Schema:

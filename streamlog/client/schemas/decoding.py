@@ -1,7 +1,7 @@
 """Decodes keys and values for tools that show records, and never fails because of one of them.
 
 Any binary value may begin like a header. A tool therefore shows the stored bytes, as it would
-without a registry, unless it gets a `Decoded`.
+without a registry, unless it gets a `DecodedValue`.
 """
 
 from __future__ import annotations
@@ -12,12 +12,12 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from streamlog.client.errors import ClientError, PermissionDenied, SchemaRejected, SchemaUnknown
-from streamlog.client.schemas.cache import REFUSAL_MS, RegistryAbsent, SchemaCache
+from streamlog.client.schemas.cache import ERROR_TTL_MS, RegistryAbsent, SchemaCache
 from streamlog.schemas import InvalidPayload, Schema, split_header
 
 LOAD_TIMEOUT_MS: Final = 5_000
 """How long `load` waits for one schema."""
-MISSES_MAX: Final = 8
+FAILED_LOOKUPS_MAX: Final = 8
 """After this many failed schema lookups in one batch, `load` skips the batch's higher ids."""
 EARLIER_IDS_MAX: Final = 256
 """How many schema ids of earlier batches are kept for `decode`."""
@@ -26,7 +26,7 @@ _NOT_LOADED: Final = "The schema was not looked up, because too many other ids w
 
 
 @dataclass(frozen=True, slots=True)
-class Decoded:
+class DecodedValue:
     """A key or a value that matches its registered schema."""
 
     schema_id: int
@@ -35,7 +35,7 @@ class Decoded:
 
 
 @dataclass(frozen=True, slots=True)
-class Undecoded:
+class UndecodableValue:
     """A key or a value that seems to begin with a schema id, but could not be decoded."""
 
     schema_id: int
@@ -54,7 +54,7 @@ class LenientDecoder:
 
     def __init__(self, cache: SchemaCache) -> None:
         self._cache = cache
-        self._known: dict[int, Schema | str | None] = {}
+        self._schemas_by_id: dict[int, Schema | str | None] = {}
         """Each id's schema, or the problem with it, or None if the cluster has no registry."""
         self._outage: tuple[float, str] = (0, "")
         """The event loop's time until which no schema is fetched after a failure, and that failure."""
@@ -66,16 +66,18 @@ class LenientDecoder:
         misses = 0
         # Registered ids are small, so they come before the ids that binary values seem to have.
         for schema_id in ids:
-            self._known.pop(schema_id, None)
-            if (schema := self._cache.cached(schema_id)) is not None:
-                self._known[schema_id] = schema
-            elif misses < MISSES_MAX:
-                outcome = self._known[schema_id] = await self._fetch(schema_id)
+            self._schemas_by_id.pop(schema_id, None)
+            if (schema := self._cache.get_if_fresh(schema_id)) is not None:
+                self._schemas_by_id[schema_id] = schema
+            elif misses < FAILED_LOOKUPS_MAX:
+                outcome = self._schemas_by_id[schema_id] = await self._fetch(schema_id)
                 misses += isinstance(outcome, str)
-        while len(self._known) > len(ids) + EARLIER_IDS_MAX:
-            del self._known[next(iter(self._known))]
+        while len(self._schemas_by_id) > len(ids) + EARLIER_IDS_MAX:
+            del self._schemas_by_id[next(iter(self._schemas_by_id))]
 
-    def decode(self, value: bytes | None, *, native: bool = False) -> Decoded | Undecoded | None:
+    def decode(
+        self, value: bytes | None, *, native: bool = False
+    ) -> DecodedValue | UndecodableValue | None:
         """Decode a key or a value of the loaded batch, or return None if it has no schema.
 
         With `native`, the fields have Python's types. By default, they can be written as JSON.
@@ -83,15 +85,19 @@ class LenientDecoder:
         if not value or value[0] or (found := split_header(value)) is None or not found[0]:
             return None
         schema_id, payload = found
-        schema = self._known.get(schema_id, _NOT_LOADED)
+        schema = self._schemas_by_id.get(schema_id, _NOT_LOADED)
         if schema is None:
             return None
         if isinstance(schema, str):
-            return Undecoded(schema_id, schema, schema in (_NOT_LOADED, _UNKNOWN.format(schema_id)))
+            return UndecodableValue(
+                schema_id, schema, schema in (_NOT_LOADED, _UNKNOWN.format(schema_id))
+            )
         try:
-            return Decoded(schema_id, schema.decode(payload, native=native))
+            return DecodedValue(schema_id, schema.decode(payload, native=native))
         except InvalidPayload as error:
-            return Undecoded(schema_id, f"The payload does not match schema {schema_id}. {error}")
+            return UndecodableValue(
+                schema_id, f"The payload does not match schema {schema_id}. {error}"
+            )
 
     async def _fetch(self, schema_id: int) -> Schema | str | None:
         now = asyncio.get_running_loop().time
@@ -117,5 +123,5 @@ class LenientDecoder:
             problem = f"The schema registry did not answer: {error.message}."
         except TimeoutError:
             problem = f"The schema registry did not answer within {LOAD_TIMEOUT_MS // 1000} s."
-        self._outage = (now() + REFUSAL_MS / 1000, problem)
+        self._outage = (now() + ERROR_TTL_MS / 1000, problem)
         return problem

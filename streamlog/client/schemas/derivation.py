@@ -16,14 +16,14 @@ from types import NoneType
 from typing import Any, Final
 from uuid import UUID
 
-from streamlog.client.schemas.objects import Builder, plain
-from streamlog.client.schemas.shapes import Field, Shape, shape_of
+from streamlog.client.schemas.objects import ObjectBuilder, to_plain_value
+from streamlog.client.schemas.shapes import ShapeField, TypeShape, shape_of
 from streamlog.schemas import InvalidPayload
 from streamlog.schemas.avro.logical import to_stored
-from streamlog.schemas.avro.types import Type
+from streamlog.schemas.avro.types import AvroType
 from streamlog.schemas.json_text import as_json_text
 
-_AVRO: Final[dict[type, Any]] = {
+_AVRO_TYPES: Final[dict[type, Any]] = {
     NoneType: "null",
     bool: "boolean",
     int: "long",
@@ -36,7 +36,7 @@ _AVRO: Final[dict[type, Any]] = {
     Decimal: {"type": "bytes", "logicalType": "decimal", "precision": 38, "scale": 9},
     UUID: {"type": "string", "logicalType": "uuid"},
 }
-_JSON: Final[dict[type, dict[str, str]]] = {
+_JSON_TYPES: Final[dict[type, dict[str, str]]] = {
     NoneType: {"type": "null"},
     bool: {"type": "boolean"},
     int: {"type": "integer"},
@@ -50,13 +50,17 @@ _JSON: Final[dict[type, dict[str, str]]] = {
     UUID: {"type": "string", "format": "uuid"},
 }
 _AVRO_NAME: Final = re.compile("[A-Za-z_][A-Za-z0-9_]*")
-_OWN_SCHEMA: Final = "Change the annotation, or give a SchemaDefinition"
+_OWN_SCHEMA_HINT: Final = "Change the annotation, or give a SchemaDefinition"
 
 
-def derive(annotation: Any, schema_type: str) -> str:
+def derive_schema(annotation: Any, schema_type: str) -> str:
     """Return the text of an "AVRO" or a "JSON" schema. Raises TypeError."""
     shape = shape_of(annotation)
-    schema = _Avro().of(shape, "the value") if schema_type == "AVRO" else _Json(shape).document()
+    schema = (
+        _AvroDerivation().of(shape, "the value")
+        if schema_type == "AVRO"
+        else _JsonSchemaDerivation(shape).document()
+    )
     return json.dumps(schema, default=as_json_text)
 
 
@@ -64,54 +68,56 @@ class _Derivation:
     """The base class for deriving an Avro schema or a JSON Schema. `where` names a field in errors."""
 
     def __init__(self) -> None:
-        self._named: dict[str, type] = {}
+        self._classes_by_name: dict[str, type] = {}
 
-    def _name(self, shape: Shape, name: str | None = None) -> tuple[str, bool]:
+    def _register_name(self, shape: TypeShape, name: str | None = None) -> tuple[str, bool]:
         """Return the name of a class in the schema, and whether this is its first use."""
         name = re.sub(r"\W", "_", name or shape.python.__name__, flags=re.ASCII)
-        is_new = name not in self._named
-        if self._named.setdefault(name, shape.python) is not shape.python:
+        is_new = name not in self._classes_by_name
+        if self._classes_by_name.setdefault(name, shape.python) is not shape.python:
             raise TypeError(f"Two different classes have the name {name}. Rename one")
         return name, is_new
 
-    def _check(self, shape: Shape, where: str) -> None:
+    def _check_derivable(self, shape: TypeShape, where: str) -> None:
         if shape.kind == "map" and _scalar_of(shape.children[0]) is not str:
-            raise TypeError(f"The keys of {where} must be strings. {_OWN_SCHEMA}")
+            raise TypeError(f"The keys of {where} must be strings. {_OWN_SCHEMA_HINT}")
         if shape.kind == "other" or (shape.kind == "choice" and _scalar_of(shape) is None):
             kind = shape.python.__name__ if isinstance(shape.python, type) else shape.python
-            raise TypeError(f"No schema can be derived for {kind} in {where}. {_OWN_SCHEMA}")
+            raise TypeError(f"No schema can be derived for {kind} in {where}. {_OWN_SCHEMA_HINT}")
         records = [each for each in shape.children if each.kind == "record"]
         for one, other in combinations(records, 2):
-            if _marks(one) == _marks(other):
+            if _distinguishing_fields(one) == _distinguishing_fields(other):
                 raise TypeError(
                     f"{one.python.__name__} and {other.python.__name__} have the same fields, so a"
                     f" reader of {where} could not tell them apart. Give each a field with a Literal string"
                 )
 
 
-class _Avro(_Derivation):
-    def of(self, shape: Shape, where: str) -> Any:
-        self._check(shape, where)
+class _AvroDerivation(_Derivation):
+    def of(self, shape: TypeShape, where: str) -> Any:
+        self._check_derivable(shape, where)
         if shape.kind == "union":
-            return self._union(shape, where)
+            return self._union_schema(shape, where)
         if shape.kind == "list":
             return {"type": "array", "items": self.of(shape.children[0], where)}
         if shape.kind == "map":
             return {"type": "map", "values": self.of(shape.children[1], where)}
         if (scalar := _scalar_of(shape)) and not _is_avro_enum(shape):
-            return _AVRO[scalar]
+            return _AVRO_TYPES[scalar]
         # A Literal has no name of its own, so it gets that of its field, as in "Order_state".
         own_name = None if isinstance(shape.python, type) else where.rpartition(" ")[2]
-        name, is_new = self._name(shape, own_name)
+        name, is_new = self._register_name(shape, own_name)
         if not is_new:
             return name
         if shape.kind == "choice":
-            return {"type": "enum", "name": name, "symbols": plain(shape.choices)}
-        fields = [self._field(each, f"the field {name}.{each.name}") for each in shape.fields]
+            return {"type": "enum", "name": name, "symbols": to_plain_value(shape.choices)}
+        fields = [
+            self._field_schema(each, f"the field {name}.{each.name}") for each in shape.fields
+        ]
         return {"type": "record", "name": name, "fields": fields}
 
-    def _union(self, shape: Shape, where: str) -> list[Any]:
-        branches: dict[str, tuple[Shape, Any]] = {}
+    def _union_schema(self, shape: TypeShape, where: str) -> list[Any]:
+        branches: dict[str, tuple[TypeShape, Any]] = {}
         for child in shape.children:
             branch = self.of(child, where)
             label = str(branch.get("name", branch["type"]) if isinstance(branch, dict) else branch)
@@ -123,17 +129,18 @@ class _Avro(_Derivation):
                 )
         return [branch for _, branch in branches.values()]
 
-    def _field(self, field: Field, where: str) -> dict[str, Any]:
-        shape, default = field.shape, _default_of(field)
+    def _field_schema(self, field: ShapeField, where: str) -> dict[str, Any]:
+        shape = field.shape
+        default = _default_of(field)
         if shape.kind == "union":
             # Older Avro libraries need the default's type to be the first of a union.
             first = None if default is MISSING else _branch_of(shape, default)
             children = sorted(shape.children, key=lambda each: each is not first)
-            shape = Shape("union", shape.python, tuple(children))
+            shape = TypeShape("union", shape.python, tuple(children))
         described = {"name": field.name, "type": self.of(shape, where)}
         if default is not MISSING:
             try:
-                Builder(is_json=False).build(shape, default)
+                ObjectBuilder(is_json=False).build(shape, default)
                 described["default"] = _avro_default(shape, default)
             except ValueError as error:
                 problem = error.problem if isinstance(error, InvalidPayload) else f"must be {error}"
@@ -141,44 +148,52 @@ class _Avro(_Derivation):
         return described
 
 
-class _Json(_Derivation):
-    def __init__(self, root: Shape) -> None:
+class _JsonSchemaDerivation(_Derivation):
+    def __init__(self, root: TypeShape) -> None:
         super().__init__()
         self._root = root
         self._definitions: dict[str, Any] = {}
 
     def document(self) -> dict[str, Any]:
         root = self._root
-        own = self._object(root) if root.kind == "record" else self._of(root, "the value")
+        own = (
+            self._object_schema(root)
+            if root.kind == "record"
+            else self._schema_for(root, "the value")
+        )
         definitions = {"definitions": self._definitions} if self._definitions else {}
         return {"$schema": "http://json-schema.org/draft-07/schema#", **own, **definitions}
 
-    def _of(self, shape: Shape, where: str) -> dict[str, Any]:
+    def _schema_for(self, shape: TypeShape, where: str) -> dict[str, Any]:
         if shape.python is Any:
             return {}
-        self._check(shape, where)
+        self._check_derivable(shape, where)
         if shape.kind == "scalar":
-            return _JSON[shape.python]
+            return _JSON_TYPES[shape.python]
         if shape.kind == "choice":
-            return {"enum": plain(shape.choices)}
+            return {"enum": to_plain_value(shape.choices)}
         if shape.kind == "union":
-            return {"anyOf": [self._of(each, where) for each in shape.children]}
+            return {"anyOf": [self._schema_for(each, where) for each in shape.children]}
         if shape.kind == "list":
-            return {"type": "array", "items": self._of(shape.children[0], where)}
+            return {"type": "array", "items": self._schema_for(shape.children[0], where)}
         if shape.kind == "map":
-            return {"type": "object", "additionalProperties": self._of(shape.children[1], where)}
+            return {
+                "type": "object",
+                "additionalProperties": self._schema_for(shape.children[1], where),
+            }
         if shape is self._root:
             return {"$ref": "#"}
-        name, is_new = self._name(shape)
+        name, is_new = self._register_name(shape)
         if is_new:
-            self._definitions[name] = self._object(shape)
+            self._definitions[name] = self._object_schema(shape)
         return {"$ref": f"#/definitions/{name}"}
 
-    def _object(self, shape: Shape) -> dict[str, Any]:
-        name, properties = shape.python.__name__, {}
+    def _object_schema(self, shape: TypeShape) -> dict[str, Any]:
+        name = shape.python.__name__
+        properties = {}
         for field in shape.fields:
             default = _default_of(field)
-            described = self._of(field.shape, f"the field {name}.{field.name}")
+            described = self._schema_for(field.shape, f"the field {name}.{field.name}")
             properties[field.name] = described | (
                 {} if default is MISSING else {"default": default}
             )
@@ -195,38 +210,40 @@ class _Json(_Derivation):
         }
 
 
-def _scalar_of(shape: Shape) -> type | None:
+def _scalar_of(shape: TypeShape) -> type | None:
     """Return the one scalar type in which the shape's values are written, if there is one."""
-    kinds = {shape.python} if shape.kind == "scalar" else set(map(type, plain(shape.choices)))
-    return kinds.pop() if len(kinds) == 1 and kinds <= _AVRO.keys() else None
+    kinds = (
+        {shape.python} if shape.kind == "scalar" else set(map(type, to_plain_value(shape.choices)))
+    )
+    return kinds.pop() if len(kinds) == 1 and kinds <= _AVRO_TYPES.keys() else None
 
 
-def _is_avro_enum(shape: Shape) -> bool:
+def _is_avro_enum(shape: TypeShape) -> bool:
     is_enum = shape.kind == "choice"
-    symbols = plain(shape.choices)
+    symbols = to_plain_value(shape.choices)
     return is_enum and all(isinstance(each, str) and _AVRO_NAME.fullmatch(each) for each in symbols)
 
 
-def _marks(record: Shape) -> dict[str, tuple[Any, ...]]:
+def _distinguishing_fields(record: TypeShape) -> dict[str, tuple[Any, ...]]:
     """Return what distinguishes a class in a union: its fields' names, and their allowed values."""
     return {each.name: each.shape.choices for each in record.fields}
 
 
-def _default_of(field: Field) -> Any:
-    return None if field.is_required and field.shape.is_optional else plain(field.default)
+def _default_of(field: ShapeField) -> Any:
+    return None if field.is_required and field.shape.is_optional else to_plain_value(field.default)
 
 
-def _branch_of(union: Shape, value: Any) -> Shape | None:
+def _branch_of(union: TypeShape, value: Any) -> TypeShape | None:
     for branch in sorted(union.children, key=lambda each: each.python is not type(value)):
         try:
-            Builder(is_json=False).build(branch, value)
+            ObjectBuilder(is_json=False).build(branch, value)
         except InvalidPayload:
             continue
         return branch
     return None
 
 
-def _avro_default(shape: Shape, value: Any) -> Any:
+def _avro_default(shape: TypeShape, value: Any) -> Any:
     """Convert a plain value to an Avro default, which has no logical types and has bytes as text."""
     if shape.kind == "union":
         return _avro_default(_branch_of(shape, value) or shape.children[0], value)
@@ -237,6 +254,8 @@ def _avro_default(shape: Shape, value: Any) -> Any:
     if shape.kind == "record":
         present = [each for each in shape.fields if each.name in value]
         return {each.name: _avro_default(each.shape, value[each.name]) for each in present}
-    if shape.kind == "scalar" and isinstance(logical := _AVRO[shape.python], dict):
-        value = to_stored(Type(logical["type"], properties=logical), logical["logicalType"], value)
+    if shape.kind == "scalar" and isinstance(logical := _AVRO_TYPES[shape.python], dict):
+        value = to_stored(
+            AvroType(logical["type"], properties=logical), logical["logicalType"], value
+        )
     return value.decode("latin-1") if isinstance(value, bytes) else value

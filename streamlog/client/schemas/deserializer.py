@@ -8,12 +8,12 @@ from typing import Any, Final
 from streamlog.client.errors import SchemaMismatch, SchemaRejected, SchemaUnknown, WrongUse
 from streamlog.client.extras import require_extra
 from streamlog.client.schemas.cache import SchemaCache
-from streamlog.client.schemas.objects import Builder
+from streamlog.client.schemas.objects import ObjectBuilder
 from streamlog.client.schemas.serializer import check_class, is_message_class
 from streamlog.client.schemas.shapes import shape_of
 from streamlog.schemas import InvalidPayload, Schema, SchemaType, split_header
 
-_BUILDERS: Final = {kind: Builder(is_json=kind == SchemaType.JSON) for kind in SchemaType}
+_BUILDERS: Final = {kind: ObjectBuilder(is_json=kind == SchemaType.JSON) for kind in SchemaType}
 
 
 class SchemaDeserializer:
@@ -26,10 +26,11 @@ class SchemaDeserializer:
 
     def __init__(self, cache: SchemaCache, check_client: Callable[[], None], into: Any) -> None:
         require_extra("schemas", "fastavro", "jsonschema_rs", "re2")
-        self._cache, self._check_client = cache, check_client
-        self._message = into if is_message_class(into) else None
+        self._cache = cache
+        self._check_client = check_client
+        self._message_class = into if is_message_class(into) else None
         self._shape = None
-        if into is not None and self._message is None:
+        if into is not None and self._message_class is None:
             wanted = (
                 "a dataclass, a Pydantic model, a Protobuf message class, or a type such as str"
             )
@@ -66,12 +67,12 @@ class SchemaDeserializer:
         """
         if data is None:
             return None
-        await self._prepare(data)
+        await self._load_schema_for(data)
         return self(data)
 
     def __call__(self, data: bytes) -> Any:
         """Convert bytes whose schema has been fetched. Consumers and tables call this."""
-        schema_id, payload = _split(data)
+        schema_id, payload = _split_id_and_payload(data)
         if (schema := self._cache.known(schema_id)) is None:
             raise WrongUse(
                 f"schema {schema_id} has not been fetched; pass the deserializer itself to the"
@@ -84,32 +85,34 @@ class SchemaDeserializer:
             raise SchemaMismatch(problem, error.field) from error.__cause__
 
     def _convert(self, schema: Schema, payload: bytes) -> Any:
-        if self._message is not None:
-            return schema.decode_message(payload, self._message)
+        if self._message_class is not None:
+            return schema.decode_message(payload, self._message_class)
         value = schema.decode(payload, native=True)
         if self._shape is None:
             return value
         return _BUILDERS[schema.schema_type].build(self._shape, value)
 
-    async def _prepare(self, data: bytes) -> None:
+    async def _load_schema_for(self, data: bytes) -> None:
         self._check_client()
-        await self._cache.get(_split(data)[0])
+        await self._cache.get(_split_id_and_payload(data)[0])
 
     # These methods are for `consume.schema_wait`.
 
-    def _lacks(self, header: bytes) -> bool:
+    def _lacks_schema(self, header: bytes) -> bool:
         """Return whether the schema that a header names must be fetched before deserializing."""
-        return (found := split_header(header)) is not None and not self._cache.is_settled(found[0])
+        return (found := split_header(header)) is not None and not self._cache.has_fresh_result(
+            found[0]
+        )
 
-    async def _fetch(self, header: bytes) -> None:
+    async def _fetch_schema(self, header: bytes) -> None:
         """Fetch a schema. Raises ClientError, unless the record itself is at fault."""
         try:
-            await self._prepare(header)
+            await self._load_schema_for(header)
         except (SchemaUnknown, SchemaRejected):
             return  # The cache remembers the error, and the call raises it.
 
 
-def _split(data: bytes) -> tuple[int, bytes]:
+def _split_id_and_payload(data: bytes) -> tuple[int, bytes]:
     if not isinstance(data, bytes | bytearray | memoryview):
         raise TypeError(
             f"data is of type {type(data).__name__}; give the bytes of a key or a value"

@@ -18,14 +18,14 @@ from types import NoneType
 from typing import Any, Final
 from uuid import UUID
 
-from streamlog.client.schemas.objects import Builder, plain
-from streamlog.client.schemas.shapes import Field, Shape, is_model
+from streamlog.client.schemas.objects import ObjectBuilder, to_plain_value
+from streamlog.client.schemas.shapes import ShapeField, TypeShape, is_pydantic_model
 from streamlog.schemas import Schema, SchemaType
-from streamlog.schemas.errors import InvalidPayload, shown
+from streamlog.schemas.errors import InvalidPayload, short_repr
 
 _JSON_TYPES: Final = frozenset((NoneType, bool, int, float, str))
 _AVRO_TYPES: Final = _JSON_TYPES | {bytes}
-_STAND_INS: Final[dict[type, tuple[type, ...]]] = {
+_SUBSTITUTE_TYPES: Final[dict[type, tuple[type, ...]]] = {
     **dict.fromkeys((datetime, date, time, UUID), (str,)),
     Decimal: (str, int, float),
     float: (str, int),
@@ -38,26 +38,27 @@ A number may not stand for a time, because it has no unit.
 """
 
 
-class RoundTrip:
+class RoundTripChecker:
     """Checks that the payloads written from one class can be read back as that class.
 
     Its methods raise InvalidPayload. They see a value in three forms: `written` is the application's
     object, `data` is its plain value, and `decoded` is the plain value that the payload decodes to.
     """
 
-    def __init__(self, shape: Shape, schema: Schema) -> None:
-        self._shape, self._schema = shape, schema
+    def __init__(self, shape: TypeShape, schema: Schema) -> None:
+        self._shape = shape
+        self._schema = schema
         self._is_json = schema.schema_type == SchemaType.JSON
         self._schema_suffices = not self._is_json and _avro_enforces(shape, set())
-        self._reader = Builder(is_json=self._is_json)
-        self._dry_reader = Builder(is_json=self._is_json, dry_run=True)
+        self._reader = ObjectBuilder(is_json=self._is_json)
+        self._dry_reader = ObjectBuilder(is_json=self._is_json, dry_run=True)
 
     def check(self, written: Any, data: Any, payload: bytes, *, native: bool) -> None:
         """Refuse a payload that the class cannot read, or would read as another type.
 
         A value that is not `native` was parsed from JSON, so it has no types to preserve.
         """
-        if self._schema_suffices or _is_certain(self._shape, data):
+        if self._schema_suffices or _is_unambiguous(self._shape, data):
             return
         # Encoding has validated the JSON already.
         decoded = (
@@ -68,53 +69,57 @@ class RoundTrip:
         else:
             self._reader.build(self._shape, decoded)
 
-    def _compare(self, shape: Shape, written: Any, data: Any, decoded: Any) -> None:
+    def _compare(self, shape: TypeShape, written: Any, data: Any, decoded: Any) -> None:
         if data is None:
             return
         if shape.kind == "union":
-            branch = self._branch(shape, written, decoded)
-            if not self._is_json and _names_branch(data, decoded):
-                ((label, written),) = _items(written, data)
+            branch = self._checked_union_branch(shape, written, decoded)
+            if not self._is_json and _is_tagged_union_value(data, decoded):
+                ((label, written),) = _written_items(written, data)
                 data = data[label]
             self._compare(branch, written, data, decoded)
         elif shape.kind == "choice":
-            if plain(member := self._dry_reader.build(shape, decoded)) != data:
-                raise InvalidPayload(f"is {shown(data)}, which would be read as {shown(member)}")
+            if to_plain_value(member := self._dry_reader.build(shape, decoded)) != data:
+                raise InvalidPayload(
+                    f"is {short_repr(data)}, which would be read as {short_repr(member)}"
+                )
         elif shape.kind == "other" and not isinstance(written, Mapping | type(decoded)):
             advice = "Annotate the field with that type, or convert the value"
-            raise _mistaken(written, type(decoded).__name__, type(written).__name__, advice)
+            raise _wrong_type_error(written, type(decoded).__name__, type(written).__name__, advice)
         elif shape.kind == "record":
             self._compare_fields(shape, written, data, decoded)
         elif isinstance(decoded, dict | list) and type(data) is type(decoded):
             self._compare_items(shape, written, data, decoded)
         else:
             read = type(self._dry_reader.build(shape, decoded))
-            if not isinstance(data, (read, *_STAND_INS.get(read, ()))):
+            if not isinstance(data, (read, *_SUBSTITUTE_TYPES.get(read, ()))):
                 advice = f"Convert it to {read.__name__}"
-                raise _mistaken(data, read.__name__, type(data).__name__, advice)
+                raise _wrong_type_error(data, read.__name__, type(data).__name__, advice)
 
-    def _branch(self, union: Shape, written: Any, decoded: Any) -> Shape:
+    def _checked_union_branch(self, union: TypeShape, written: Any, decoded: Any) -> TypeShape:
         """Return the union branch that a reader chooses. Raise if the value belongs to another one."""
-        if len(branches := _branches(union)) == 1 and decoded is not None:
+        if len(branches := _non_null_branches(union)) == 1 and decoded is not None:
             return branches[0]
-        chosen, read = self._dry_reader.choose(union, decoded)
+        chosen, read = self._dry_reader.choose_union_branch(union, decoded)
         if chosen.kind in ("scalar", "choice") and read == written:
             return chosen
-        own = [each for each in branches if _is_exactly(each, written)]
+        own = [each for each in branches if _has_exact_type(each, written)]
         own = own or [each for each in branches if _is_instance(each, written)]
         # A value without a branch of its own stands for another type, as a dict may for a class.
         if own and chosen not in own:
             advice = "Wrap the union's types in classes that have different fields"
-            raise _mistaken(written, chosen.name, own[0].name, advice)
+            raise _wrong_type_error(written, chosen.name, own[0].name, advice)
         return chosen
 
-    def _compare_items(self, shape: Shape, written: Any, data: Any, decoded: Any) -> None:
+    def _compare_items(self, shape: TypeShape, written: Any, data: Any, decoded: Any) -> None:
         item = shape.children[-1] if shape.children else shape  # The parts of Any are Any.
-        for step, part in _items(written, data):
+        for step, part in _written_items(written, data):
             if isinstance(data, dict) and not isinstance(step, str):
-                raise InvalidPayload(f"has the key {shown(step)}, which is not a string")
+                raise InvalidPayload(f"has the key {short_repr(step)}, which is not a string")
             if isinstance(data, dict) and step not in decoded:
-                raise InvalidPayload(f"has the key {shown(step)}, which would not be read back")
+                raise InvalidPayload(
+                    f"has the key {short_repr(step)}, which would not be read back"
+                )
             try:
                 if shape.kind == "map":
                     self._dry_reader.build(shape.children[0], str(step))
@@ -123,7 +128,7 @@ class RoundTrip:
                 error.path.insert(0, step)
                 raise
 
-    def _compare_fields(self, shape: Shape, written: Any, data: Any, decoded: Any) -> None:
+    def _compare_fields(self, shape: TypeShape, written: Any, data: Any, decoded: Any) -> None:
         for field in shape.fields:
             if (name := field.name) not in data or name not in decoded:
                 continue
@@ -134,11 +139,16 @@ class RoundTrip:
             try:
                 self._compare(field.shape, part, data[name], decoded[name])
             except InvalidPayload as error:
-                if not (is_model(shape.python) and self._restores(shape, field, part, decoded)):
+                if not (
+                    is_pydantic_model(shape.python)
+                    and self._model_restores_field(shape, field, part, decoded)
+                ):
                     error.path.insert(0, name)
                     raise
 
-    def _restores(self, model: Shape, field: Field, part: Any, decoded: Any) -> bool:
+    def _model_restores_field(
+        self, model: TypeShape, field: ShapeField, part: Any, decoded: Any
+    ) -> bool:
         """Return whether a model's validators read a field that its annotation alone would not."""
         if getattr(self._reader.build(model, decoded), field.attribute) == part:
             return True
@@ -149,21 +159,21 @@ class RoundTrip:
         return False
 
 
-def _avro_enforces(shape: Shape, seen: set[Shape]) -> bool:
+def _avro_enforces(shape: TypeShape, seen: set[TypeShape]) -> bool:
     """Return whether a shape's Avro schema accepts only the values that the shape reads back."""
     if shape in seen:
         return True
     seen.add(shape)
     if shape.kind in ("scalar", "choice", "other"):
         return shape.kind == "scalar" and shape.python in _AVRO_TYPES
-    kinds = [each.kind for each in _branches(shape)] if shape.kind == "union" else []
+    kinds = [each.kind for each in _non_null_branches(shape)] if shape.kind == "union" else []
     if len(kinds) > 1 and set(kinds) != {"scalar"}:
         return False
     parts = (*shape.children, *(each.shape for each in shape.fields))
     return all(_avro_enforces(each, seen) for each in parts)
 
 
-def _is_certain(shape: Shape, data: Any) -> bool:
+def _is_unambiguous(shape: TypeShape, data: Any) -> bool:
     """Return whether a plain value has exactly the annotated types, and so can be read only one way."""
     kind = type(data)
     if shape.kind == "scalar":
@@ -171,26 +181,29 @@ def _is_certain(shape: Shape, data: Any) -> bool:
         return kind is shape.python and (kind is not datetime or MINYEAR < data.year < MAXYEAR)
     if shape.kind == "record" and kind is dict:
         return all(
-            each.name in data and _is_certain(each.shape, data[each.name]) for each in shape.fields
+            each.name in data and _is_unambiguous(each.shape, data[each.name])
+            for each in shape.fields
         )
     if shape.kind == "union":
-        branches = _branches(shape)
-        return data is None or (len(branches) == 1 and _is_certain(branches[0], data))
+        branches = _non_null_branches(shape)
+        return data is None or (len(branches) == 1 and _is_unambiguous(branches[0], data))
     if shape.kind == "list" and kind is list:
-        return all(_is_certain(shape.children[0], each) for each in data)
+        return all(_is_unambiguous(shape.children[0], each) for each in data)
     if shape.kind == "map" and kind is dict:
         keys, item = shape.children
-        return all(_is_certain(keys, key) and _is_certain(item, each) for key, each in data.items())
-    return kind in _JSON_TYPES and data in map(plain, shape.choices)
+        return all(
+            _is_unambiguous(keys, key) and _is_unambiguous(item, each) for key, each in data.items()
+        )
+    return kind in _JSON_TYPES and data in map(to_plain_value, shape.choices)
 
 
-def _names_branch(data: Any, decoded: Any) -> bool:
+def _is_tagged_union_value(data: Any, decoded: Any) -> bool:
     """Return whether a value was taken as Avro's JSON form of a union, as in {"string": "a"}."""
     keys = decoded if isinstance(decoded, dict) else ()
     return isinstance(data, dict) and len(data) == 1 and next(iter(data)) not in keys
 
 
-def _items(written: Any, data: Any) -> Iterator[tuple[Any, Any]]:
+def _written_items(written: Any, data: Any) -> Iterator[tuple[Any, Any]]:
     """Pair each key or index of `data` with its item in `written`.
 
     If a Pydantic model has replaced the items, those of `data` are used instead.
@@ -198,36 +211,38 @@ def _items(written: Any, data: Any) -> Iterator[tuple[Any, Any]]:
     if isinstance(written, Mapping):
         written = list(written.values())
     elif isinstance(written, set | frozenset):
-        written = sorted(written, key=lambda each: repr(plain(each)))  # As `plain` sorts it.
+        written = sorted(
+            written, key=lambda each: repr(to_plain_value(each))
+        )  # As `to_plain_value` sorts it.
     steps = data if isinstance(data, dict) else range(len(data))
     if not isinstance(written, list | tuple) or len(written) != len(data):
         written = [data[step] for step in steps]
     return zip(steps, written, strict=True)
 
 
-def _branches(union: Shape) -> list[Shape]:
+def _non_null_branches(union: TypeShape) -> list[TypeShape]:
     return [each for each in union.children if each.python is not NoneType]
 
 
-def _is_exactly(shape: Shape, value: Any) -> bool:
+def _has_exact_type(shape: TypeShape, value: Any) -> bool:
     """Return whether a value, and each item in it, has the very type that a shape names."""
     if shape.kind == "union":
-        return any(_is_exactly(each, value) for each in shape.children)
+        return any(_has_exact_type(each, value) for each in shape.children)
     if shape.kind == "choice" and not isinstance(shape.python, type):
         return any(type(each) is type(value) and each == value for each in shape.choices)
     if type(value) is not shape.python:
         return shape.kind == "other"
     items = value.values() if shape.kind == "map" else value if shape.kind == "list" else ()
-    return all(_is_exactly(shape.children[-1], each) for each in items)
+    return all(_has_exact_type(shape.children[-1], each) for each in items)
 
 
-def _is_instance(shape: Shape, value: Any) -> bool:
+def _is_instance(shape: TypeShape, value: Any) -> bool:
     if shape.kind == "map":
         return isinstance(value, Mapping)
     return shape.kind in ("list", "record") and isinstance(value, shape.python)
 
 
-def _mistaken(value: Any, read_as: str, own: str, advice: str) -> InvalidPayload:
+def _wrong_type_error(value: Any, read_as: str, own: str, advice: str) -> InvalidPayload:
     return InvalidPayload(
-        f"is {shown(value)}, which would be read as {read_as} and not as {own}. {advice}"
+        f"is {short_repr(value)}, which would be read as {read_as} and not as {own}. {advice}"
     )

@@ -21,10 +21,10 @@ from streamlog.client.operate.schemas import (
     SubjectVersion,
 )
 from streamlog.client.schemas.cache import SchemaCache
-from streamlog.client.schemas.derivation import derive
-from streamlog.client.schemas.objects import plain
-from streamlog.client.schemas.round_trip import RoundTrip
-from streamlog.client.schemas.shapes import Shape, shape_of
+from streamlog.client.schemas.derivation import derive_schema
+from streamlog.client.schemas.objects import to_plain_value
+from streamlog.client.schemas.round_trip import RoundTripChecker
+from streamlog.client.schemas.shapes import TypeShape, shape_of
 from streamlog.schemas import InvalidPayload, Schema, join_header
 
 
@@ -46,12 +46,15 @@ class SchemaSerializer:
         found: SubjectVersion | RegisteredSchema,
         schema: Schema,
         message: str | None,
-        shape: Shape | None = None,
+        shape: TypeShape | None = None,
     ) -> None:
-        self.subject, self.version, self.schema_id = found.subject, found.version, found.schema_id
+        self.subject = found.subject
+        self.version = found.version
+        self.schema_id = found.schema_id
         self.schema_type = str(schema.schema_type)
-        self._schema, self._message = schema, message
-        self._round_trip = None if shape is None else RoundTrip(shape, schema)
+        self._schema = schema
+        self._message_name = message
+        self._round_trip = None if shape is None else RoundTripChecker(shape, schema)
         self._header = join_header(found.schema_id, b"")
 
     def __call__(self, value: Any) -> bytes:
@@ -85,8 +88,8 @@ class SchemaSerializer:
 
     def _encode(self, value: Any, *, native: bool) -> bytes:
         try:
-            data = plain(value)
-            payload = self._schema.encode(data, self._message, native=native)
+            data = to_plain_value(value)
+            payload = self._schema.encode(data, self._message_name, native=native)
             if self._round_trip is not None:
                 self._round_trip.check(value, data, payload, native=native)
         except InvalidPayload as error:
@@ -135,8 +138,8 @@ async def make_serializer(
     elif isinstance(schema, SchemaDefinition):
         definition = schema
     elif is_message_class(schema):
-        _check_type(schema_type, "PROTOBUF")
-        definition = await _definition_of(schema.DESCRIPTOR.file, admin, register, {})
+        _check_schema_type(schema_type, "PROTOBUF")
+        definition = await _proto_file_definition(schema.DESCRIPTOR.file, admin, register, {})
         message = message or schema.DESCRIPTOR.full_name
     else:
         check_class("schema", schema, "a class, or a SchemaDefinition with the text of a schema")
@@ -146,22 +149,22 @@ async def make_serializer(
                 f"schema_type is {schema_type!r}; a schema is derived as 'AVRO' or 'JSON'. For"
                 " Protobuf, give a generated class or a SchemaDefinition"
             )
-        definition = SchemaDefinition(derive(schema, kind), kind)
+        definition = SchemaDefinition(derive_schema(schema, kind), kind)
         shape = shape_of(schema)
-    _check_type(schema_type, definition.schema_type)
-    parsed = await SchemaCache(admin).parsed(definition)
+    _check_schema_type(schema_type, definition.schema_type)
+    parsed = await SchemaCache(admin).parse_definition(definition)
     if message is not None:
-        _check_message(parsed, message)
-    found = found or await _version_of(admin, subject, definition, register)
+        _check_message_name(parsed, message)
+    found = found or await _register_or_find(admin, subject, definition, register)
     return SchemaSerializer(found, parsed, message, shape)
 
 
-def _check_type(given: str | None, actual: str) -> None:
-    if given is not None and given.upper() != actual.upper():
-        raise ValueError(f"schema_type is {given!r}, but the schema has the type {actual}")
+def _check_schema_type(requested: str | None, actual: str) -> None:
+    if requested is not None and requested.upper() != actual.upper():
+        raise ValueError(f"schema_type is {requested!r}, but the schema has the type {actual}")
 
 
-def _check_message(schema: Schema, message: str) -> None:
+def _check_message_name(schema: Schema, message: str) -> None:
     from streamlog.schemas.protobuf.schema import ProtobufSchema
 
     if not isinstance(schema, ProtobufSchema):
@@ -169,12 +172,12 @@ def _check_message(schema: Schema, message: str) -> None:
             f"a message name is only for Protobuf, but the schema has the type {schema.schema_type}"
         )
     try:
-        schema.indexes(message)
+        schema.message_indexes(message)
     except InvalidPayload as error:
         raise ValueError(f"the serializer {error.problem}") from None
 
 
-async def _version_of(
+async def _register_or_find(
     admin: SchemaOperations, subject: str, definition: SchemaDefinition, register: bool
 ) -> SubjectVersion | RegisteredSchema:
     if register:
@@ -182,7 +185,7 @@ async def _version_of(
     return await admin.find_schema(subject, definition)
 
 
-async def _definition_of(
+async def _proto_file_definition(
     file: Any, admin: SchemaOperations, register: bool, versions: dict[str, int]
 ) -> SchemaDefinition:
     """Build the schema definition of a .proto file, registering or looking up its imports.
@@ -196,8 +199,10 @@ async def _definition_of(
         path = imported.name
         if path not in CONFLUENT_FILES and google_file(path) is None:
             if path not in versions:
-                definition = await _definition_of(imported, admin, register, versions)
-                versions[path] = (await _version_of(admin, path, definition, register)).version
+                definition = await _proto_file_definition(imported, admin, register, versions)
+                versions[path] = (
+                    await _register_or_find(admin, path, definition, register)
+                ).version
             references.append(SchemaReference(path, path, versions[path]))
     text = base64.b64encode(file.serialized_pb).decode()
     return SchemaDefinition(text, "PROTOBUF", tuple(references))

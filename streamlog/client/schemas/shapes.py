@@ -26,23 +26,23 @@ _PYDANTIC_SCALARS: Final = {
     **dict.fromkeys(("PastDate", "FutureDate"), date),
     "EmailStr": str,
 }
-_LISTS: Final = {list: list, abc.Sequence: list, set: set, frozenset: frozenset, tuple: tuple}
+_LIST_TYPES: Final = {list: list, abc.Sequence: list, set: set, frozenset: frozenset, tuple: tuple}
 _EMPTY_FACTORIES: Final = (list, dict, set, frozenset, tuple)
 """The default factories whose result can be a schema's default. Others may give a new value each time."""
 
 
 @dataclass(eq=False, slots=True, repr=False)
-class Shape:
+class TypeShape:
     """The structure of one Python type. The shape of a recursive class contains itself."""
 
     kind: Kind
     python: Any
     """The class of the values, or the annotation if there is no single class."""
-    children: tuple[Shape, ...] = ()
+    children: tuple[TypeShape, ...] = ()
     """The items of a list, the keys and values of a map, or the branches of a union."""
     choices: tuple[Any, ...] = ()
     """The members of an enum, or the values of a `Literal`."""
-    fields: list[Field] = field(default_factory=list)
+    fields: list[ShapeField] = field(default_factory=list)
     by_name: bool = False
     """Whether a model must ignore its aliases, because they give two fields the same input."""
 
@@ -61,16 +61,16 @@ class Shape:
 
 
 @dataclass(frozen=True, slots=True)
-class Field:
+class ShapeField:
     """One field of a dataclass or a Pydantic model."""
 
     name: str
     """The name in the schema."""
-    argument: tuple[str | int, ...]
+    argument_path: tuple[str | int, ...]
     """The path of the field in the constructor's input. Only an `AliasPath` has several steps."""
     attribute: str
     """The name of the attribute that holds the field's value in an object."""
-    shape: Shape
+    shape: TypeShape
     default: Any
     """The default if it is a constant, and otherwise MISSING."""
     is_required: bool
@@ -79,52 +79,61 @@ class Field:
     """False for a field of a dataclass that has `init=False`."""
 
 
-def is_model(kind: object) -> bool:
+def is_pydantic_model(kind: object) -> bool:
     """Return whether this is a model class of Pydantic 2."""
     return (
         isinstance(kind, type) and hasattr(kind, "model_validate") and hasattr(kind, "model_dump")
     )
 
 
-def shape_of(annotation: Any) -> Shape:
+def shape_of(annotation: Any) -> TypeShape:
     """Describe an annotation. Raises TypeError if a class names a type that cannot be found."""
-    return _shape(annotation, {})
+    return _build_shape(annotation, {})
 
 
-def _shape(annotation: Any, records: dict[type, Shape]) -> Shape:
-    origin, arguments = get_origin(annotation) or annotation, get_args(annotation)
+def _build_shape(annotation: Any, records: dict[type, TypeShape]) -> TypeShape:
+    origin = get_origin(annotation) or annotation
+    arguments = get_args(annotation)
     if origin is Annotated:
-        return _shape(arguments[0], records)
+        return _build_shape(arguments[0], records)
     if aliased := getattr(annotation, "__supertype__", getattr(annotation, "__value__", None)):
         # A `type` statement may refer to itself, which only the shape of a class can express.
         if annotation in records:
-            return Shape("other", annotation)
-        records[annotation] = Shape("other", annotation)
-        shape = _shape(aliased, records)
+            return TypeShape("other", annotation)
+        records[annotation] = TypeShape("other", annotation)
+        shape = _build_shape(aliased, records)
         del records[annotation]
         return shape
     if origin in (Union, UnionType):
-        return Shape("union", annotation, tuple(_shape(each, records) for each in arguments))
+        return TypeShape(
+            "union", annotation, tuple(_build_shape(each, records) for each in arguments)
+        )
     if origin is Literal:
-        return Shape("choice", annotation, choices=arguments)
+        return TypeShape("choice", annotation, choices=arguments)
     if annotation is None or annotation in SCALARS:
-        return Shape("scalar", annotation or NoneType)
+        return TypeShape("scalar", annotation or NoneType)
     if not isinstance(origin, type):
-        return Shape("other", annotation)
+        return TypeShape("other", annotation)
     if origin.__module__.startswith("pydantic.") and origin.__name__ in _PYDANTIC_SCALARS:
-        return Shape("scalar", _PYDANTIC_SCALARS[origin.__name__])
-    if origin in _LISTS and (origin is not tuple or arguments[1:] == (...,)):
-        return Shape("list", _LISTS[origin], (_shape(arguments[0] if arguments else Any, records),))
+        return TypeShape("scalar", _PYDANTIC_SCALARS[origin.__name__])
+    if origin in _LIST_TYPES and (origin is not tuple or arguments[1:] == (...,)):
+        return TypeShape(
+            "list",
+            _LIST_TYPES[origin],
+            (_build_shape(arguments[0] if arguments else Any, records),),
+        )
     if origin in (dict, abc.Mapping):
-        return Shape("map", dict, tuple(_shape(each, records) for each in arguments or (str, Any)))
+        return TypeShape(
+            "map", dict, tuple(_build_shape(each, records) for each in arguments or (str, Any))
+        )
     if issubclass(origin, Enum):
-        return Shape("choice", origin, choices=tuple(origin))
+        return TypeShape("choice", origin, choices=tuple(origin))
     is_root = getattr(origin, "__pydantic_root_model__", False)
-    if is_root or not (is_model(origin) or dataclasses.is_dataclass(origin)):
-        return Shape("other", annotation)
+    if is_root or not (is_pydantic_model(origin) or dataclasses.is_dataclass(origin)):
+        return TypeShape("other", annotation)
     if origin not in records:
-        records[origin] = Shape("record", origin)
-        describe = _model_fields if is_model(origin) else _dataclass_fields
+        records[origin] = TypeShape("record", origin)
+        describe = _model_fields if is_pydantic_model(origin) else _dataclass_fields
         try:
             records[origin].fields = describe(origin, records)
         except NameError as error:
@@ -132,23 +141,23 @@ def _shape(annotation: Any, records: dict[type, Shape]) -> Shape:
                 f"an annotation of {origin.__name__} cannot be resolved ({error}); define that type"
                 " at the top level of the module"
             ) from None
-        records[origin].by_name = _needs_names(records[origin])
+        records[origin].by_name = _must_validate_by_name(records[origin])
     return records[origin]
 
 
-def _dataclass_fields(kind: Any, records: dict[type, Shape]) -> list[Field]:
+def _dataclass_fields(kind: Any, records: dict[type, TypeShape]) -> list[ShapeField]:
     # An annotation may name a class that is not in the module: an enclosing or a nested one.
     classes = [each for each in (*records, *vars(kind).values()) if isinstance(each, type)]
     hints = get_type_hints(kind, localns={each.__name__: each for each in classes})
     infos = getattr(kind, "__pydantic_fields__", {})
     config = getattr(kind, "__pydantic_config__", {})
     return [
-        Field(
+        ShapeField(
             each.name,
-            _argument(each.name, infos.get(each.name), config),
+            _argument_path(each.name, infos.get(each.name), config),
             each.name,
-            _shape(hints[each.name], records),
-            _constant(each.default, each.default_factory),
+            _build_shape(hints[each.name], records),
+            _constant_default(each.default, each.default_factory),
             each.init and each.default is MISSING and each.default_factory is MISSING,
             each.init,
         )
@@ -156,15 +165,15 @@ def _dataclass_fields(kind: Any, records: dict[type, Shape]) -> list[Field]:
     ]
 
 
-def _model_fields(kind: Any, records: dict[type, Shape]) -> list[Field]:
+def _model_fields(kind: Any, records: dict[type, TypeShape]) -> list[ShapeField]:
     kind.model_rebuild()  # This resolves references to classes that were defined later.
     return [
-        Field(
+        ShapeField(
             each.serialization_alias or name,
-            _argument(name, each, kind.model_config),
+            _argument_path(name, each, kind.model_config),
             name,
-            _shape(each.annotation, records),
-            _constant(
+            _build_shape(each.annotation, records),
+            _constant_default(
                 MISSING if each.is_required() or each.default_factory else each.default,
                 each.default_factory,
             ),
@@ -175,7 +184,7 @@ def _model_fields(kind: Any, records: dict[type, Shape]) -> list[Field]:
     ]
 
 
-def _argument(name: str, info: Any, config: abc.Mapping[str, Any]) -> tuple[str | int, ...]:
+def _argument_path(name: str, info: Any, config: abc.Mapping[str, Any]) -> tuple[str | int, ...]:
     """Return the first path at which Pydantic looks for the field that `info` describes."""
     alias = getattr(info, "validation_alias", None)
     if alias is None or not config.get("validate_by_alias", True):
@@ -184,18 +193,18 @@ def _argument(name: str, info: Any, config: abc.Mapping[str, Any]) -> tuple[str 
     return tuple(getattr(first, "path", [first]))
 
 
-def _needs_names(record: Shape) -> bool:
+def _must_validate_by_name(record: TypeShape) -> bool:
     """Return whether a model must be validated by field name, because its aliases overlap.
 
     That is possible from Pydantic 2.11 on.
     """
-    pairs = permutations((each.argument for each in record.fields), 2)
+    pairs = permutations((each.argument_path for each in record.fields), 2)
     return (
-        is_model(record.python)
+        is_pydantic_model(record.python)
         and any(one == other[: len(one)] for one, other in pairs)
         and "by_name" in signature(record.python.model_validate).parameters
     )
 
 
-def _constant(default: Any, factory: Any) -> Any:
+def _constant_default(default: Any, factory: Any) -> Any:
     return factory() if factory in _EMPTY_FACTORIES else default

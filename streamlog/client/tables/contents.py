@@ -20,13 +20,13 @@ from streamlog.client.consume.record_source import Deserializer
 from streamlog.client.errors import ClientError, RecordUndecodable, TableFull, WrongUse
 from streamlog.client.log import LOG
 from streamlog.client.records import ConsumerRecord
-from streamlog.client.tables.watch import ABSENT, TableWatch, Undecoded
+from streamlog.client.tables.watch import ABSENT, RefusedTableValue, TableWatch
 from streamlog.model.errors import RESOURCE_EXHAUSTED
-from streamlog.model.text import counted
+from streamlog.model.text import format_count
 
-ENTRY_BYTES: Final = 300
+ENTRY_OVERHEAD_BYTES: Final = 300
 """About how much memory a key takes in addition to its bytes and those of its value."""
-ENTRIES_AT_ONCE: Final = 10_000
+ENTRIES_PER_YIELD: Final = 10_000
 """The number of entries that a removal looks at before it lets other tasks run."""
 
 EVERY_KEY: Final = object()
@@ -34,7 +34,7 @@ EVERY_KEY: Final = object()
 
 
 @dataclass(slots=True)
-class Entry:
+class TableEntry:
     """The latest record of a key."""
 
     value: Any
@@ -43,18 +43,20 @@ class Entry:
     timestamp_ms: int
     size_bytes: int
     generation: int
-    """The `Contents.generation` in which the record was last seen in the topic."""
+    """The `TableContents.generation` in which the record was last seen in the topic."""
 
 
-class Contents:
+class TableContents:
     """A table's keys and values in memory. It applies records, and reports changes to the watches."""
 
     def __init__(
         self, max_bytes: int, of_key: Deserializer | None, of_value: Deserializer | None
     ) -> None:
-        self._max_bytes, self._of_key, self._of_value = max_bytes, of_key, of_value
-        self.entries: dict[Any, Entry] = {}
-        self._tombstones: dict[Any, Entry] = {}
+        self._max_bytes = max_bytes
+        self._key_deserializer = of_key
+        self._value_deserializer = of_value
+        self.entries: dict[Any, TableEntry] = {}
+        self._tombstones: dict[Any, TableEntry] = {}
         """The recent deletions. An older record of the key may still come from another partition."""
         self._watches: WeakValueDictionary[Any, WeakSet[TableWatch]] = WeakValueDictionary()
         self.size_bytes = 0
@@ -66,12 +68,14 @@ class Contents:
 
     def apply(self, records: Sequence[ConsumerRecord], partitions: int) -> None:
         """Apply records of a topic with this many partitions. Raises TableFull or WrongUse."""
-        entries, tombstones, is_watched = self.entries, self._tombstones, bool(self._watches)
+        entries = self.entries
+        tombstones = self._tombstones
+        is_watched = bool(self._watches)
         for record in records:
             _, partition, offset, timestamp_ms, stored_key, stored_value, _ = record
-            key = self._key(record)
+            key = self._deserialize_key(record)
             if key is ABSENT:
-                self._ignore(record)
+                self._count_ignored_record(record)
                 continue
             old = entries.get(key) or tombstones.get(key)
             if (
@@ -81,13 +85,15 @@ class Contents:
             ):
                 continue  # Offsets cannot order the records of two partitions.
             is_kept = stored_value is not None or partitions > 1
-            size = ENTRY_BYTES + len(stored_key) + len(stored_value or b"") if is_kept else 0
+            size = (
+                ENTRY_OVERHEAD_BYTES + len(stored_key) + len(stored_value or b"") if is_kept else 0
+            )
             size_bytes = self.size_bytes + size - (0 if old is None else old.size_bytes)
             if size_bytes > self._max_bytes:
-                raise self._full(record.topic)
+                raise self._table_full_error(record.topic)
             self.size_bytes = size_bytes
-            value = ABSENT if stored_value is None else self._value(record)
-            new = Entry(value, partition, offset, timestamp_ms, size, self.generation)
+            value = ABSENT if stored_value is None else self._deserialize_value(record)
+            new = TableEntry(value, partition, offset, timestamp_ms, size, self.generation)
             if value is not ABSENT:
                 entries[key] = new
                 tombstones.pop(key, None)
@@ -96,17 +102,17 @@ class Contents:
                 if is_kept:
                     tombstones[key] = new
             if is_watched:
-                self._report(key, ABSENT if old is None else old.value, value)
+                self._notify_watches(key, ABSENT if old is None else old.value, value)
 
-    def mark(self, records: Sequence[ConsumerRecord], partitions: int) -> None:
+    def mark_still_stored(self, records: Sequence[ConsumerRecord], partitions: int) -> None:
         """Move each entry whose record is among these records to the current generation."""
         del partitions
         for record in records:
-            entry = self.entries.get(self._key(record))
+            entry = self.entries.get(self._deserialize_key(record))
             if entry and (entry.partition, entry.offset) == (record.partition, record.offset):
                 entry.generation = self.generation
 
-    async def remove(self, is_gone: Callable[[Entry], bool]) -> int:
+    async def remove(self, is_gone: Callable[[TableEntry], bool]) -> int:
         """Delete the keys whose records have left the topic, and return their number."""
         removed = 0
         for number, key in enumerate(list(self.entries), start=1):
@@ -114,9 +120,9 @@ class Contents:
             if entry is not None and is_gone(entry):
                 del self.entries[key]
                 self.size_bytes -= entry.size_bytes
-                self._report(key, entry.value, ABSENT)
+                self._notify_watches(key, entry.value, ABSENT)
                 removed += 1
-            if number % ENTRIES_AT_ONCE == 0:
+            if number % ENTRIES_PER_YIELD == 0:
                 await asyncio.sleep(0)
         return removed
 
@@ -142,24 +148,24 @@ class Contents:
             for watch in list(watches):
                 watch._end(error)  # noqa: SLF001 - a watch is a part of the table
 
-    def _report(self, key: Any, previous: Any, value: Any) -> None:
+    def _notify_watches(self, key: Any, previous: Any, value: Any) -> None:
         if previous is not ABSENT or value is not ABSENT:
             for watched in (key, EVERY_KEY):
                 for watch in self._watches.get(watched, ()):
-                    watch._add(key, previous, value)  # noqa: SLF001 - as above
+                    watch._add_change(key, previous, value)  # noqa: SLF001 - as above
 
     # Deserializing.
 
-    def _key(self, record: ConsumerRecord) -> Any:
+    def _deserialize_key(self, record: ConsumerRecord) -> Any:
         """Return the record's key, or ABSENT if it has none or the deserializer refuses it."""
         if record.key is None:
             return ABSENT
-        if self._of_key is None:
+        if self._key_deserializer is None:
             return record.key
         try:
-            key = self._of_key(record.key)
+            key = self._key_deserializer(record.key)
         except Exception as error:
-            self._key_error = self._key_error or _text_of(error)
+            self._key_error = self._key_error or _error_text(error)
             return ABSENT
         self._has_decoded_key = True
         try:
@@ -179,16 +185,18 @@ class Contents:
                 " must convert the bytes of a key, as bytes.decode does"
             )
 
-    def _value(self, record: ConsumerRecord) -> Any:
-        if self._of_value is None:
+    def _deserialize_value(self, record: ConsumerRecord) -> Any:
+        if self._value_deserializer is None:
             return record.value
         try:
-            return self._of_value(record.value)
+            return self._value_deserializer(record.value)
         except Exception:
             # The exception is not kept, because its traceback would keep the whole batch alive.
-            return Undecoded(partial(_decode, self._of_value, record._replace(headers=())))
+            return RefusedTableValue(
+                partial(_decode, self._value_deserializer, record._replace(headers=()))
+            )
 
-    def _ignore(self, record: ConsumerRecord) -> None:
+    def _count_ignored_record(self, record: ConsumerRecord) -> None:
         self.ignored_records += 1
         if self.ignored_records == 1:
             refused = f"the key_deserializer refused its key ({self._key_error})"
@@ -196,11 +204,11 @@ class Contents:
             place = {"topic": record.topic, "partition": record.partition, "offset": record.offset}
             LOG.warning("table_record_ignored", extra={**place, "why": why})
 
-    def _full(self, topic: str) -> TableFull:
+    def _table_full_error(self, topic: str) -> TableFull:
         return TableFull(
             f"the table of topic {topic} needs more than max_bytes = {self._max_bytes:,} after"
-            f" {counted(len(self.entries), 'key', grouped=True)} and"
-            f" {counted(len(self._tombstones), 'deletion', grouped=True)}; raise"
+            f" {format_count(len(self.entries), 'key', grouped=True)} and"
+            f" {format_count(len(self._tombstones), 'deletion', grouped=True)}; raise"
             " max_bytes, or read the topic with a consumer",
             code=RESOURCE_EXHAUSTED,
         )
@@ -211,7 +219,7 @@ def _decode(deserializer: Deserializer, record: ConsumerRecord) -> Any:
         return deserializer(record.value)
     except Exception as error:
         remedy = (
-            f"the value_deserializer raised {_text_of(error)}. Correct it, or write another value"
+            f"the value_deserializer raised {_error_text(error)}. Correct it, or write another value"
             f" for the key {record.key!r:.100}"
         )
         raise RecordUndecodable(
@@ -219,5 +227,5 @@ def _decode(deserializer: Deserializer, record: ConsumerRecord) -> Any:
         ) from error
 
 
-def _text_of(error: Exception) -> str:
+def _error_text(error: Exception) -> str:
     return f"{type(error).__name__}: {error!s:.200}"

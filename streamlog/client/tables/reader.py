@@ -1,7 +1,7 @@
 """A consumer that follows all partitions of one topic, and can wait until it has reached their ends.
 
 Fetching runs in the background, and survives failovers and outages as any consumer does. It cannot
-tell an idle topic from a dead cluster, so `reach_end` asks the leaders, which confirm their ends with
+tell an idle topic from a dead cluster, so `read_to_end` asks the leaders, which confirm their ends with
 a majority.
 """
 
@@ -20,21 +20,21 @@ from streamlog.client.errors import (
     OffsetOutOfRange,
     TopicUnknown,
     WrongUse,
-    copy_of,
-    defect,
-    is_denial,
-    rejected,
+    client_defect_error,
+    copy_error,
+    is_access_error,
+    local_error,
 )
 from streamlog.client.records import ConsumerRecord, TopicPartition
 from streamlog.client.tasks import Tasks
 from streamlog.model.errors import Reason
 from streamlog.v1.admin_service_pb2 import DescribeTopicRequest, DescribeTopicResponse
 
-RECORDS_AT_ONCE: Final = 2_000
+RECORDS_PER_YIELD: Final = 2_000
 """The number of records that are applied before other tasks run."""
-PROBE_MS: Final = 1_000
+LEADER_PROBE_MS: Final = 1_000
 """How often a reader that has not reached the ends asks whether the leaders are still there."""
-PAUSE_MS: Final = 100
+RETRY_PAUSE_MS: Final = 100
 """The pause before a failed step is repeated."""
 
 OnRecords = Callable[[Sequence[ConsumerRecord], int], None]
@@ -42,10 +42,10 @@ OnRecords = Callable[[Sequence[ConsumerRecord], int], None]
 
 
 @dataclass(frozen=True, slots=True)
-class Bounds:
+class TableTopicBounds:
     """The start and the exclusive end of each partition, by its number."""
 
-    asked_ms: float
+    lookup_started_ms: float
     """A time just before the lookup. Every record acknowledged by then is below its partition's end."""
     starts: dict[int, int]
     ends: dict[int, int]
@@ -55,7 +55,7 @@ class Bounds:
 
 def is_temporary(error: ClientError) -> bool:
     """Return whether a table keeps retrying after this error. Permissions and logins can be restored."""
-    return error.retriable or is_denial(error)
+    return error.retriable or is_access_error(error)
 
 
 class TopicReader(Consumer):
@@ -71,14 +71,18 @@ class TopicReader(Consumer):
         topic_id: int | None = None,
         **settings: Any,
     ) -> None:
-        """Prepare to read a topic. `on_error` is called when `reach_end` has an error to raise."""
+        """Prepare to read a topic. `on_error` is called when `read_to_end` has an error to raise."""
         super().__init__(below_start="earliest", **settings)
-        self._source.as_stored = True  # The deserializers only say which schemas to wait for.
-        # The leader of an added partition may not know it yet. `_describe` notices a deletion.
+        self._source.skips_deserialization = (
+            True  # The deserializers only say which schemas to wait for.
+        )
+        # The leader of an added partition may not know it yet. `_check_topic` notices a deletion.
         self._fetcher.follows_group = True
-        self._topic, self._on_records, self._on_error = topic, on_records, on_error
+        self._topic = topic
+        self._on_records = on_records
+        self._on_error = on_error
         self._require_compaction = require_compaction
-        self._tasks = Tasks(lambda error: self._fail(defect("table", error)))
+        self._tasks = Tasks(lambda error: self._fail(client_defect_error("table", error)))
         self._stopping: asyncio.Future[None] | None = None
         self._error: ClientError | None = None
         self._progress = asyncio.Event()
@@ -86,18 +90,18 @@ class TopicReader(Consumer):
         """The offset of each partition's next record, unless a gap comes first."""
         self.now_ms = self._metadata.environment.session_clock.monotonic_ms
         self.topic_id = topic_id
-        self.gaps = 0
+        self.gap_count = 0
         """The number of times that the reader has stepped over offsets without a record."""
         self.erasures: dict[int, int] = {}
         """For each partition, the newest erasure whose records the table is known not to contain."""
-        self.tombstone_ms = math.inf
+        self.tombstone_retention_ms = math.inf
         """The topic's `delete.retention.ms` at the last lookup."""
 
     def start(self) -> None:
         """Begin to read in the background."""
-        self._enter()
+        self._check_and_end_iteration()
         self._fetcher.start()
-        self._tasks.start(self._follow())
+        self._tasks.start(self._follow_topic())
 
     async def stop(self) -> None:
         """Stop reading, and disconnect. If this call is cancelled, a later call awaits the same stop."""
@@ -108,24 +112,24 @@ class TopicReader(Consumer):
         await self._tasks.close()
         await self.close()
 
-    async def reach_end(self) -> Bounds:
+    async def read_to_end(self) -> TableTopicBounds:
         """Look up the ends, and wait until all records below them have been passed on.
 
         Raises ClientError, also if a leader is silent or refuses for the policy's total timeout.
         """
-        bounds = await self._look_up()
+        bounds = await self._look_up_bounds()
         while True:
             with suppress(TimeoutError):
-                async with asyncio.timeout(PROBE_MS / 1_000):
+                async with asyncio.timeout(LEADER_PROBE_MS / 1_000):
                     for number, end in bounds.ends.items():
                         while not self._has_reached(number, end):
                             self._progress.clear()
                             await self._progress.wait()
                 return bounds
-            await self._look_up()
+            await self._look_up_bounds()
             self._raise_lasting_refusal(bounds)
 
-    def _raise_lasting_refusal(self, bounds: Bounds) -> None:
+    def _raise_lasting_refusal(self, bounds: TableTopicBounds) -> None:
         now_ms = self._metadata.environment.clock.monotonic_ms()
         for number, end in bounds.ends.items():
             state = self._fetcher.state_of(TopicPartition(self._topic, number))
@@ -133,7 +137,7 @@ class TopicReader(Consumer):
                 continue
             since_ms, error = state.refusal
             if error.retriable and now_ms - since_ms >= self._metadata.policy.total_timeout_ms:
-                raise copy_of(error)
+                raise copy_error(error)
 
     def _has_reached(self, number: int, end: int) -> bool:
         self._raise_error()
@@ -142,27 +146,27 @@ class TopicReader(Consumer):
             return False
         if position > self._next_offsets[number]:
             self._next_offsets[number] = position
-            self.gaps += 1
+            self.gap_count += 1
         return True
 
-    async def _follow(self) -> None:
+    async def _follow_topic(self) -> None:
         while True:
             try:
-                await self._prepare()
-                batch = self._source.take(RECORDS_AT_ONCE)
+                await self._prepare_to_read()
+                batch = self._source.take_batch(RECORDS_PER_YIELD)
                 if batch is not None:
                     end = batch.records[-1].offset + 1
-                    self.gaps += end - self._next_offsets[batch.partition] > len(batch.records)
+                    self.gap_count += end - self._next_offsets[batch.partition] > len(batch.records)
                     self._next_offsets[batch.partition] = end
                     self._on_records(batch.records, len(self._next_offsets))
             except ClientError as error:
                 self._fail(error)
                 if not is_temporary(error):
                     return
-                await asyncio.sleep(PAUSE_MS / 1_000)
+                await asyncio.sleep(RETRY_PAUSE_MS / 1_000)
             else:
                 self._progress.set()  # Empty batches move a position too.
-                await (self._fetcher.arrival() if batch is None else asyncio.sleep(0))
+                await (self._fetcher.wait_for_arrival() if batch is None else asyncio.sleep(0))
 
     def _fail(self, error: ClientError) -> None:
         self._error = error
@@ -170,58 +174,60 @@ class TopicReader(Consumer):
         self._on_error()
 
     def _raise_error(self) -> None:
-        error, self._error = self._error, None
+        error = self._error
+        self._error = None
         if error is not None:
             raise error
 
     # Offset lookups.
 
-    async def _look_up(self) -> Bounds:
+    async def _look_up_bounds(self) -> TableTopicBounds:
         """Return the topic's bounds. A node that lags may not know a new topic or partition yet."""
         deadline_ms = self.now_ms() + self._metadata.policy.unknown_topic_wait_ms
         attempts = 0
         while True:
             self._raise_error()
             try:
-                return await self._bounds()
+                return await self._fetch_bounds()
             except TopicUnknown:
                 attempts += 1
                 if self.now_ms() >= deadline_ms and attempts > 1:
                     if not self._next_offsets:
                         raise
-                    raise self._deleted() from None
-            await asyncio.sleep(PAUSE_MS / 1_000)
+                    raise self._topic_deleted_error() from None
+            await asyncio.sleep(RETRY_PAUSE_MS / 1_000)
 
-    async def _bounds(self) -> Bounds:
-        asked_ms, read_up_to = self.now_ms(), dict(self._next_offsets)
-        count = max(await self._describe(), len(read_up_to))
+    async def _fetch_bounds(self) -> TableTopicBounds:
+        asked_ms = self.now_ms()
+        read_up_to = dict(self._next_offsets)
+        count = max(await self._check_topic(), len(read_up_to))
         pairs = [TopicPartition(self._topic, number) for number in range(count)]
         starts = {at.partition: n for at, n in (await self.beginning_offsets(pairs)).items()}
         ids = await self._metadata.partition_ids(pairs)
-        latest = await self._lookup.answers(list(ids.values()), "latest")
+        latest = await self._lookup.list_offsets(list(ids.values()), "latest")
         ends = {each.partition: each.offset for each in latest}
         erasures = {each.partition: each.finished_erasure for each in latest}
         if (await self._metadata.topic(self._topic)).topic_id != self.topic_id:
-            raise self._deleted()
+            raise self._topic_deleted_error()
         for number, offset in read_up_to.items():
             if offset > ends[number]:
-                raise self._lost(number, offset, ends[number])
+                raise self._records_lost_error(number, offset, ends[number])
         if count > len(read_up_to):
             self._next_offsets = starts | self._next_offsets
             self.erasures = erasures | self.erasures
             self.assign(pairs, start="earliest")
         self._fetcher.wake()
-        return Bounds(asked_ms, starts, ends, erasures)
+        return TableTopicBounds(asked_ms, starts, ends, erasures)
 
-    async def _describe(self) -> int:
+    async def _check_topic(self) -> int:
         """Check the topic's identity and settings, and return its number of partitions."""
         if self.topic_id is None:
             self.topic_id = (await self._metadata.topic(self._topic)).topic_id
-        answer = await self._metadata.call_any(
+        answer = await self._metadata.call_any_node(
             DescribeTopicRequest(name=self._topic), DescribeTopicResponse, idempotent=True
         )
         if answer.topic.topic_id != self.topic_id:
-            raise self._deleted()
+            raise self._topic_deleted_error()
         config = {entry.key: entry.value for entry in answer.config}
         policy = config.get("cleanup.policy", "delete")
         if self._require_compaction and "compact" not in policy:
@@ -231,17 +237,17 @@ class TopicReader(Consumer):
                 " require_compaction=False"
             )
         self._require_compaction = False  # A later change of the policy does not end the table.
-        self.tombstone_ms = float(config.get("delete.retention.ms", math.inf))
+        self.tombstone_retention_ms = float(config.get("delete.retention.ms", math.inf))
         return len(answer.topic.partitions)
 
-    def _deleted(self) -> ClientError:
-        return rejected(
+    def _topic_deleted_error(self) -> ClientError:
+        return local_error(
             Reason.UNKNOWN_TOPIC,
             f"topic {self._topic} was deleted; if it has been created again, open a new table",
             {"topic": self._topic},
         )
 
-    def _lost(self, number: int, offset: int, end: int) -> OffsetOutOfRange:
+    def _records_lost_error(self, number: int, offset: int, end: int) -> OffsetOutOfRange:
         return OffsetOutOfRange(
             f"the table has read {self._topic}/{number} up to offset {offset}, but the partition"
             f" ends at {end}, as after a forced recovery; open a new table",

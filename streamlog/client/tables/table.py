@@ -14,7 +14,7 @@ The first reader keeps following during such a rebuild. Loading a second copy in
 double the memory, and would never finish for a topic that takes longer to read than its tombstones
 are kept.
 
-Invariant: the contents reflect every record that was acknowledged before `_complete_ms`.
+Invariant: the contents reflect every record that was acknowledged before `_complete_as_of_ms`.
 """
 
 from __future__ import annotations
@@ -31,8 +31,8 @@ from streamlog.client.arguments import (
     as_ms,
     check_functions,
     check_range,
+    checked_int,
     topic_name,
-    whole_number,
 )
 from streamlog.client.connections.cluster_metadata import CallPolicy
 from streamlog.client.consume.record_source import Deserializer
@@ -40,23 +40,28 @@ from streamlog.client.errors import (
     ClientError,
     ConnectionLost,
     WrongUse,
-    closed,
-    copy_of,
-    defect,
+    client_defect_error,
+    closed_error,
+    copy_error,
     plain_message,
 )
-from streamlog.client.home import Home
 from streamlog.client.log import LOG
+from streamlog.client.loop_guard import LoopGuard
 from streamlog.client.security import Security
-from streamlog.client.tables.contents import EVERY_KEY, Contents
-from streamlog.client.tables.reader import PAUSE_MS, Bounds, TopicReader, is_temporary
-from streamlog.client.tables.watch import TIMEOUT_MS_MAX, TableWatch, decoded
+from streamlog.client.tables.contents import EVERY_KEY, TableContents
+from streamlog.client.tables.reader import (
+    RETRY_PAUSE_MS,
+    TableTopicBounds,
+    TopicReader,
+    is_temporary,
+)
+from streamlog.client.tables.watch import TIMEOUT_MS_MAX, TableWatch, application_value
 from streamlog.client.tasks import Tasks
 from streamlog.client.transport import Environment
 
-CHECK_MS: Final = 5_000
+CHECK_INTERVAL_MS: Final = 5_000
 """The pause between checks while nobody calls `catch_up`."""
-TRUSTED_SHARE: Final = 0.5
+TRUSTED_RETENTION_FRACTION: Final = 0.5
 """The share of `delete.retention.ms` that a table relies on. The rest allows for wrong clocks."""
 
 
@@ -120,15 +125,15 @@ class Table(Mapping[Any, Any]):
     ) -> None:
         self._topic = topic_name(topic)
         check_functions(key_deserializer=key_deserializer, value_deserializer=value_deserializer)
-        max_bytes = whole_number("max_bytes", max_bytes, 1, 2**62)
-        self._of_key = key_deserializer
-        self._contents = Contents(max_bytes, key_deserializer, value_deserializer)
-        self._wanted = asyncio.Event()
+        max_bytes = checked_int("max_bytes", max_bytes, 1, 2**62)
+        self._key_deserializer = key_deserializer
+        self._contents = TableContents(max_bytes, key_deserializer, value_deserializer)
+        self._check_requested = asyncio.Event()
         """An event that is set to start the next check at once."""
         self._new_reader = partial(
             TopicReader,
             topic,
-            on_error=self._wanted.set,
+            on_error=self._check_requested.set,
             bootstrap=bootstrap,
             key_deserializer=key_deserializer,
             value_deserializer=value_deserializer,
@@ -138,18 +143,20 @@ class Table(Mapping[Any, Any]):
             environment=environment,
         )
         self._reader = self._new_reader(self._contents.apply, require_compaction=require_compaction)
-        self._second_reader: TopicReader | None = None
+        self._rebuild_reader: TopicReader | None = None
         """The reader of the latest rebuild."""
-        self._home = Home("table")
-        self._tasks = Tasks(lambda error: self._end(defect("table", error)))
+        self._loop_guard = LoopGuard("table")
+        self._tasks = Tasks(
+            lambda error: self._fail_permanently(client_defect_error("table", error))
+        )
         self._started = False
-        self._checked = asyncio.Event()
+        self._check_ended = asyncio.Event()
         """An event that is set, and replaced, whenever a check ends."""
         self._checks_begun = self._last_good_check = 0
-        self._complete_ms = -math.inf
-        self._gaps = 0
+        self._complete_as_of_ms = -math.inf
+        self._verified_gap_count = 0
         """The number of the reader's offset gaps that are known to hide no tombstone of a table key."""
-        self._tombstone_ms = math.inf
+        self._tombstone_retention_ms = math.inf
         """The topic's `delete.retention.ms` at the last good check."""
         self._starts: dict[int, int] = {}
         self._last_error: ClientError | None = None
@@ -169,19 +176,19 @@ class Table(Mapping[Any, Any]):
 
     async def close(self) -> None:
         """Stop following the topic, end all watches, and disconnect."""
-        self._home.check()
+        self._loop_guard.check()
         self._contents.end_watches(None)
-        self._end(closed("table"))
+        self._fail_permanently(closed_error("table"))
         await self._tasks.close()
         await self._reader.stop()
-        if self._second_reader is not None:
-            await self._second_reader.stop()
+        if self._rebuild_reader is not None:
+            await self._rebuild_reader.stop()
 
     # Reading.
 
     def __getitem__(self, key: Any) -> Any:
         self._check_readable(key)
-        return decoded(self._contents.entries[key].value)
+        return application_value(self._contents.entries[key].value)
 
     def __contains__(self, key: object) -> bool:
         self._check_readable(key)
@@ -206,7 +213,10 @@ class Table(Mapping[Any, Any]):
             RecordUndecodable: The deserializer refuses one of the values.
         """
         self._check_readable()
-        return {key: decoded(entry.value) for key, entry in self._contents.entries.copy().items()}
+        return {
+            key: application_value(entry.value)
+            for key, entry in self._contents.entries.copy().items()
+        }
 
     def items(self) -> ItemsView[Any, Any]:
         """Return the (key, value) pairs of a `copy`, so the table may change during a loop."""
@@ -235,7 +245,7 @@ class Table(Mapping[Any, Any]):
                 print("then", change.value)
             ```
         """
-        self._home.check()
+        self._loop_guard.check()
         if callable(key):
             raise TypeError(
                 f"watch takes a key and no callback, but got {key!r:.100}; iterate over its result"
@@ -244,11 +254,11 @@ class Table(Mapping[Any, Any]):
         return self._contents.watch(key)
 
     def _check_readable(self, key: object = None) -> None:
-        if self._of_key is bytes.decode and isinstance(key, bytes):
+        if self._key_deserializer is bytes.decode and isinstance(key, bytes):
             raise TypeError(
                 f"the keys of this table are text, and {key!r:.100} is bytes; decode it"
             )
-        if self._of_key is None and isinstance(key, str):
+        if self._key_deserializer is None and isinstance(key, str):
             raise TypeError(
                 f"the keys of this table are bytes, and {key!r:.100} is text; encode it, or open the"
                 " table with key_deserializer=bytes.decode"
@@ -259,7 +269,7 @@ class Table(Mapping[Any, Any]):
 
     def _raise_failure(self) -> None:
         if self._failure is not None:
-            raise copy_of(self._failure) from self._failure.__cause__
+            raise copy_error(self._failure) from self._failure.__cause__
 
     # Catching up.
 
@@ -290,21 +300,21 @@ class Table(Mapping[Any, Any]):
         """
         timeout_ms = as_ms(timeout_ms)
         check_range("timeout_ms", timeout_ms, 0, TIMEOUT_MS_MAX, none=True)
-        self._home.check()
+        self._loop_guard.check()
         self._raise_failure()
         if not self._started:
             self._started = True
             self._reader.start()
-            self._tasks.start(self._keep_checking())
+            self._tasks.start(self._check_periodically())
         earlier_checks = self._checks_begun
-        self._wanted.set()
+        self._check_requested.set()
         try:
             async with asyncio.timeout(None if timeout_ms is None else timeout_ms / 1_000):
                 while self._last_good_check <= earlier_checks:
-                    await self._checked.wait()
+                    await self._check_ended.wait()
                     self._raise_failure()
                     if self._last_error is not None:
-                        raise copy_of(self._last_error)
+                        raise copy_error(self._last_error)
         except TimeoutError:
             raise TimeoutError(
                 f"the table of topic {self._topic} has not caught up within {timeout_ms:g} ms;"
@@ -318,7 +328,7 @@ class Table(Mapping[Any, Any]):
         It is an upper bound, which normally stays below about 5,000 ms. It grows while the table
         cannot reach the cluster or falls behind, and is infinite until the table is loaded.
         """
-        return self._reader.now_ms() - self._complete_ms
+        return self._reader.now_ms() - self._complete_as_of_ms
 
     @property
     def last_error(self) -> ClientError | None:
@@ -337,29 +347,30 @@ class Table(Mapping[Any, Any]):
 
     # Checking.
 
-    async def _keep_checking(self) -> None:
+    async def _check_periodically(self) -> None:
         began_ms = self._reader.now_ms()
         while True:
-            self._wanted.clear()
+            self._check_requested.clear()
             self._checks_begun += 1
             try:
-                await self._check(max(began_ms, self._complete_ms))
+                await self._reconcile_with_topic(max(began_ms, self._complete_as_of_ms))
             except ClientError as error:
                 if not is_temporary(error):
-                    self._end(error)
+                    self._fail_permanently(error)
                     await self._reader.stop()
                     return
-                self._last_error = self._explained(error)
+                self._last_error = self._with_table_name(error)
                 self._wake_callers()
-                await asyncio.sleep(PAUSE_MS / 1_000)
+                await asyncio.sleep(RETRY_PAUSE_MS / 1_000)
             else:
-                self._last_good_check, self._last_error = self._checks_begun, None
+                self._last_good_check = self._checks_begun
+                self._last_error = None
                 self._wake_callers()
             with suppress(TimeoutError):
-                async with asyncio.timeout(CHECK_MS / 1_000):
-                    await self._wanted.wait()
+                async with asyncio.timeout(CHECK_INTERVAL_MS / 1_000):
+                    await self._check_requested.wait()
 
-    def _explained(self, error: ClientError) -> ClientError:
+    def _with_table_name(self, error: ClientError) -> ClientError:
         """Name the table in the error of an outage, which otherwise has only a node's address."""
         if not isinstance(error, ConnectionLost):
             return error
@@ -373,23 +384,31 @@ class Table(Mapping[Any, Any]):
             retriable=error.retriable,
         )
 
-    async def _check(self, since_ms: float) -> None:
+    async def _reconcile_with_topic(self, since_ms: float) -> None:
         """Catch up with the topic, and remove the keys whose records have left it.
 
         `since_ms` is a time at which the topic still had every tombstone that the table had not read.
         """
-        reader, contents = self._reader, self._contents
-        bounds, gaps = await self._reach_end(), reader.gaps
+        reader = self._reader
+        contents = self._contents
+        bounds = await self._read_to_end_without_gaps()
+        gaps = reader.gap_count
         erasures = {n: at for n, at in bounds.erasures.items() if at > reader.erasures[n]}
-        while erasures or (gaps > self._gaps and reader.now_ms() - since_ms >= self._trusted_ms()):
-            since_ms, earlier_gaps = bounds.asked_ms, gaps
+        while erasures or (
+            gaps > self._verified_gap_count
+            and reader.now_ms() - since_ms >= self._trusted_retention_ms()
+        ):
+            since_ms = bounds.lookup_started_ms
+            earlier_gaps = gaps
             await self._mark_stored_records()
             # A record may also be missing because a newer one, still unread, has replaced it.
-            bounds, gaps = await self._reach_end(), reader.gaps
+            bounds = await self._read_to_end_without_gaps()
+            gaps = reader.gap_count
             removed = await contents.remove(lambda entry: entry.generation < contents.generation)
             # A new leader may still have the erased records. A later check then rebuilds again.
             reader.erasures |= {n: at for n, at in erasures.items() if at <= bounds.erasures[n]}
-            self._gaps, erasures = earlier_gaps, {}
+            self._verified_gap_count = earlier_gaps
+            erasures = {}
             LOG.info("table_rebuilt", extra={"topic": self._topic, "removed_keys": removed})
         if not self._last_good_check:
             contents.check_key_deserializer(self._topic)
@@ -397,40 +416,45 @@ class Table(Mapping[Any, Any]):
         if any(start > self._starts.get(number, 0) for number, start in starts.items()):
             await contents.remove(lambda entry: entry.offset < starts.get(entry.partition, 0))
         contents.forget_tombstones(bounds.ends)
-        self._complete_ms, self._gaps, self._starts = bounds.asked_ms, gaps, starts
-        self._tombstone_ms = reader.tombstone_ms
+        self._complete_as_of_ms = bounds.lookup_started_ms
+        self._verified_gap_count = gaps
+        self._starts = starts
+        self._tombstone_retention_ms = reader.tombstone_retention_ms
 
-    def _trusted_ms(self) -> float:
-        return min(self._tombstone_ms, self._reader.tombstone_ms) * TRUSTED_SHARE
+    def _trusted_retention_ms(self) -> float:
+        return (
+            min(self._tombstone_retention_ms, self._reader.tombstone_retention_ms)
+            * TRUSTED_RETENTION_FRACTION
+        )
 
-    async def _reach_end(self) -> Bounds:
+    async def _read_to_end_without_gaps(self) -> TableTopicBounds:
         """Read to the topic's end, and repeat until one pass has crossed no gap in the offsets.
 
         The cleaner may have made a gap for a newer record of the same key, which is beyond that end.
         The table would then have neither of the two records.
         """
         while True:
-            gaps = self._reader.gaps
-            bounds = await self._reader.reach_end()
-            if self._reader.gaps == gaps:
+            gaps = self._reader.gap_count
+            bounds = await self._reader.read_to_end()
+            if self._reader.gap_count == gaps:
                 return bounds
 
     async def _mark_stored_records(self) -> None:
         """Begin a generation, and move the entries whose records are still stored into it."""
         self._contents.generation += 1
-        reader = self._new_reader(self._contents.mark, topic_id=self._reader.topic_id)
-        self._second_reader = reader
+        reader = self._new_reader(self._contents.mark_still_stored, topic_id=self._reader.topic_id)
+        self._rebuild_reader = reader
         reader.start()
         try:
-            await reader.reach_end()
+            await reader.read_to_end()
         finally:
             await reader.stop()
 
-    def _end(self, failure: ClientError) -> None:
+    def _fail_permanently(self, failure: ClientError) -> None:
         self._failure = self._failure or failure
         self._contents.end_watches(failure)
         self._wake_callers()
 
     def _wake_callers(self) -> None:
-        self._checked.set()
-        self._checked = asyncio.Event()
+        self._check_ended.set()
+        self._check_ended = asyncio.Event()

@@ -16,7 +16,7 @@ from typing import Any, Final, NamedTuple, Self
 from weakref import WeakSet
 
 from streamlog.client.arguments import Milliseconds, as_ms, check_range
-from streamlog.client.errors import ClientError, copy_of
+from streamlog.client.errors import ClientError, copy_error
 
 UNMERGED_CHANGES_MAX: Final = 1_000
 """Beyond this many waiting changes, a watch keeps only one change for each key."""
@@ -26,7 +26,7 @@ ABSENT: Final = object()
 """The value of a key that the table does not have."""
 
 
-class Undecoded(NamedTuple):
+class RefusedTableValue(NamedTuple):
     """A value that the deserializer refused. Each use of it calls the deserializer again."""
 
     decode: Callable[[], Any]
@@ -95,12 +95,12 @@ class TableWatch:
                     self._arrived.clear()
                     await self._arrived.wait()
         if self._waiting:
-            return _change(*self._waiting.popleft())
+            return _to_table_change(*self._waiting.popleft())
         if self._merged:
             key, values = self._merged.popitem(last=False)
-            return _change(key, *values)
+            return _to_table_change(key, *values)
         if self._error is not None:
-            raise copy_of(self._error) from self._error.__cause__
+            raise copy_error(self._error) from self._error.__cause__
         return None
 
     def close(self) -> None:
@@ -118,7 +118,7 @@ class TableWatch:
             raise StopAsyncIteration
         return change
 
-    def _add(self, key: Any, previous: Any, value: Any) -> None:
+    def _add_change(self, key: Any, previous: Any, value: Any) -> None:
         if not self._merged and len(self._waiting) < UNMERGED_CHANGES_MAX:
             self._waiting.append((key, previous, value))
         else:
@@ -132,18 +132,19 @@ class TableWatch:
     def _end(self, error: ClientError | None) -> None:
         """Accept no more changes. The error is raised after the waiting ones."""
         self._watches.discard(self)
-        self._error, self._ended = error, True
+        self._error = error
+        self._ended = True
         self._arrived.set()
 
 
-def _change(key: Any, previous: Any, value: Any) -> TableChange:
-    if previous is ABSENT or type(previous) is Undecoded:
+def _to_table_change(key: Any, previous: Any, value: Any) -> TableChange:
+    if previous is ABSENT or type(previous) is RefusedTableValue:
         previous = None
     if value is ABSENT:
         return TableChange(key, None, previous, deleted=True)
-    return TableChange(key, decoded(value), previous, deleted=False)
+    return TableChange(key, application_value(value), previous, deleted=False)
 
 
-def decoded(value: Any) -> Any:
+def application_value(value: Any) -> Any:
     """Return a stored value as the application sees it. Raises RecordUndecodable."""
-    return value.decode() if type(value) is Undecoded else value
+    return value.decode() if type(value) is RefusedTableValue else value

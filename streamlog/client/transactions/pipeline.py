@@ -20,8 +20,8 @@ from streamlog.client.arguments import (
     as_ms,
     check_functions,
     check_text,
+    checked_int,
     topic_name,
-    whole_number,
 )
 from streamlog.client.connections.backoff import Backoff
 from streamlog.client.consume.consumer import Consumer
@@ -33,29 +33,29 @@ from streamlog.client.errors import (
     TransactionOutcomeUnknown,
     WrongUse,
 )
-from streamlog.client.groups.options import GroupOptions, subscription
+from streamlog.client.groups.options import GroupOptions, checked_subscription
 from streamlog.client.log import LOG
 from streamlog.client.produce.producer import TRANSACTION_TIMEOUTS_MS, Producer
 from streamlog.client.records import ConsumerRecord
 from streamlog.client.tracing_option import tracing_of
-from streamlog.client.transactions.results import Results, TracedResults
+from streamlog.client.transactions.results import PipelineResults, TracedResults
 from streamlog.model.errors import Reason
 
 POLL_MS: Final = 200
 """How long an idle pipeline takes to notice `stop`."""
-BATCH_MS: Final = 1_000
+BATCH_TARGET_MS: Final = 1_000
 """The target processing time of a batch, so that a slow function misses no consumer group deadline."""
-GROWTH: Final = 10
+BATCH_GROWTH_MAX: Final = 10
 """The largest factor by which a batch may grow over the previous one."""
-TURN_MS: Final = 20
+YIELD_INTERVAL_MS: Final = 20
 """How often a function that never awaits yields to the event loop, so that heartbeats are sent."""
 RETRY_MS_FIRST: Final = 50.0
 RETRY_MS_MAX: Final = 5_000.0
-SKIPPING: Final = (
+SKIP_RECORD_HINT: Final = (
     "A pipeline cannot seek. Skip the record with 'streamlog group reset', or deserialize in the"
     " pipeline's function, which can return None for such a record."
 )
-_BAD_RECORD: Final = frozenset(
+_BAD_RECORD_REASONS: Final = frozenset(
     reason.name
     for reason in (
         Reason.BATCH_TOO_LARGE,
@@ -67,11 +67,11 @@ _BAD_RECORD: Final = frozenset(
 )
 """The error reasons that a single invalid output record can cause."""
 
-Transform = Callable[[Results], Awaitable[Exception | None]]
+Transform = Callable[[PipelineResults], Awaitable[Exception | None]]
 """Applies the function to a batch's inputs until one fails, and returns that one's exception."""
 
 
-class Maker(Protocol):
+class PipelineClient(Protocol):
     """The part of `Client` that a pipeline uses."""
 
     settings: dict[str, Any]
@@ -95,7 +95,7 @@ class Pipeline:
 
     def __init__(
         self,
-        client: Maker,
+        client: PipelineClient,
         source: str | Sequence[str],
         target: str,
         function: Callable[[ConsumerRecord], Any],
@@ -111,26 +111,28 @@ class Pipeline:
         check_functions(coroutines=True, function=function)
         if function is None:
             raise TypeError("function is None; give a function that takes a record")
-        topics = subscription([source] if isinstance(source, str) else source, "")
+        topics = checked_subscription([source] if isinstance(source, str) else source, "")
         if not topics:
             raise ValueError("source is empty; name at least one topic")
         if not group:
             raise ValueError("group is empty; name the consumer group that keeps the offsets")
         GroupOptions(group, topics, instance_id)  # This checks the arguments.
-        self._client, self._target, self._function = client, topic_name(target), function
+        self._client = client
+        self._target = topic_name(target)
+        self._function = function
         if self._target in topics.topics:
             raise ValueError(
                 f"the target {target!r} is also a source, so the pipeline would process its own"
                 " results; choose another topic, or write such a loop with tx.commit_offsets"
             )
-        self._max_records = whole_number("max_records", max_records, 1, 1_000_000)
-        timeout_ms = whole_number(
+        self._max_records = checked_int("max_records", max_records, 1, 1_000_000)
+        timeout_ms = checked_int(
             "transaction_timeout_ms", as_ms(transaction_timeout_ms), *TRANSACTION_TIMEOUTS_MS
         )
         environment = client.settings["environment"]
         # A group's name has no colon, so the pipelines of different groups never fence each other.
-        self._name = f"{group}:{instance_id or environment.random_bytes(12).hex()}"
-        self._consumer_options = _merged(
+        self._transactional_id = f"{group}:{instance_id or environment.random_bytes(12).hex()}"
+        self._consumer_options = _merge_options(
             "consumer_options",
             consumer_options,
             group=group,
@@ -140,19 +142,23 @@ class Pipeline:
             tracing=False,
         )
         self._consumer_options.setdefault("session_timeout_ms", 10_000)
-        self._producer_options = _merged(
+        self._producer_options = _merge_options(
             "producer_options",
             producer_options,
-            transactional_id=self._name,
+            transactional_id=self._transactional_id,
             transaction_timeout_ms=timeout_ms,
             tracing=False,  # A batch mixes many traces, so each result gets its context earlier.
         )
-        self._keys = self._producer_options.pop("key_serializer", None)
-        self._values = self._producer_options.pop("value_serializer", None)
-        check_functions(key_serializer=self._keys, value_serializer=self._values)
-        self._group, self._tracing = group, tracing_of(environment)
+        self._key_serializer = self._producer_options.pop("key_serializer", None)
+        self._value_serializer = self._producer_options.pop("value_serializer", None)
+        check_functions(
+            key_serializer=self._key_serializer, value_serializer=self._value_serializer
+        )
+        self._group = group
+        self._tracing = tracing_of(environment)
         self._backoff = Backoff(RETRY_MS_FIRST, RETRY_MS_MAX, environment.random)
-        self._clock, self._batch_records = environment.clock, 1
+        self._clock = environment.clock
+        self._batch_records = 1
         self._stopping = asyncio.Event()
         self._has_run = False
 
@@ -172,7 +178,7 @@ class Pipeline:
             ClientError: The cluster was unreachable at the start, or the source cannot be read.
             WrongUse: The pipeline has run before.
         """
-        await self._run(self._apply)
+        await self._run(self._apply_function)
 
     async def _run(self, transform: Transform) -> None:
         if self._has_run:
@@ -188,7 +194,7 @@ class Pipeline:
                 raise
             while not self._stopping.is_set():
                 async with self._client.consumer(**self._consumer_options) as consumer:
-                    failure = await self._process(consumer, producer, transform)
+                    failure = await self._process_batches(consumer, producer, transform)
                 if failure is not None:
                     await self._pause_after(failure)
 
@@ -196,7 +202,7 @@ class Pipeline:
         """End `run` when the current batch is finished."""
         self._stopping.set()
 
-    async def _process(
+    async def _process_batches(
         self, consumer: Consumer, producer: Producer, transform: Transform
     ) -> ClientError | None:
         """Process batches until `stop` is called, or return a temporary error after which to restart."""
@@ -206,10 +212,10 @@ class Pipeline:
                     max_records=self._batch_records, timeout_ms=POLL_MS
                 )
             except RecordUndecodable as error:
-                error.add_note(SKIPPING)
+                error.add_note(SKIP_RECORD_HINT)
                 raise
             except ClientError as error:
-                return _if_passing(error)
+                return _raise_unless_transient(error)
             if not arrived:
                 continue
             # The function runs before the transaction begins, so that it holds no reader up.
@@ -217,31 +223,34 @@ class Pipeline:
             results = self._results_for(records)
             began_ms = self._clock.monotonic_ms()
             failure = await transform(results)
-            self._resize(len(records), self._clock.monotonic_ms() - began_ms)
+            self._adjust_batch_size(len(records), self._clock.monotonic_ms() - began_ms)
             passing = None
             try:
-                await self._commit(consumer, producer, results, range(results.finished))
+                await self._commit(consumer, producer, results, range(results.finished_count))
             except ClientError as error:
-                passing = _if_passing(error)
+                passing = _raise_unless_transient(error)
             if failure is not None:
                 if isinstance(failure, StopIteration):  # A coroutine cannot raise that.
-                    cause, failure = failure, RuntimeError("the function raised StopIteration")
+                    cause = failure
+                    failure = RuntimeError("the function raised StopIteration")
                     failure.__cause__ = cause
-                self._explain(failure, records[results.finished], may_skip=passing is None)
+                self._add_source_notes(
+                    failure, records[results.finished_count], may_skip=passing is None
+                )
                 raise failure
             if passing is not None:
                 return passing
             self._backoff.reset()
         return None
 
-    def _results_for(self, records: list[ConsumerRecord]) -> Results:
-        parts = records, self._keys, self._values
+    def _results_for(self, records: list[ConsumerRecord]) -> PipelineResults:
+        parts = records, self._key_serializer, self._value_serializer
         if self._tracing is None:
-            return Results(*parts)
+            return PipelineResults(*parts)
         return TracedResults(*parts, self._tracing, self._group, self._target)
 
     async def _commit(
-        self, consumer: Consumer, producer: Producer, results: Results, part: range
+        self, consumer: Consumer, producer: Producer, results: PipelineResults, part: range
     ) -> None:
         """Commit the results and the offsets of the inputs in `part`.
 
@@ -254,10 +263,10 @@ class Pipeline:
                 await tx.send_many(self._target, results.outputs(part))
                 await tx.commit_offsets(consumer, results.offsets(part))
         except (TransactionAborted, TypeError, ValueError) as error:
-            if isinstance(error, ClientError) and error.reason not in _BAD_RECORD:
+            if isinstance(error, ClientError) and error.reason not in _BAD_RECORD_REASONS:
                 raise
             if len(part) == 1:
-                self._explain(error, results.inputs[part.start], may_skip=True)
+                self._add_source_notes(error, results.inputs[part.start], may_skip=True)
                 raise
         else:
             return
@@ -265,9 +274,13 @@ class Pipeline:
         for half in (part[: len(part) // 2], part[len(part) // 2 :]):
             await self._commit(consumer, producer, results, half)
 
-    def _explain(self, error: Exception, record: ConsumerRecord, *, may_skip: bool) -> None:
+    def _add_source_notes(
+        self, error: Exception, record: ConsumerRecord, *, may_skip: bool
+    ) -> None:
         """Add to an exception the source record that caused it, and the way to continue."""
-        topic, partition, offset = record.topic, record.partition, record.offset
+        topic = record.topic
+        partition = record.partition
+        offset = record.offset
         error.add_note(
             f"The pipeline was processing the record of {topic}/{partition} at offset {offset}."
         )
@@ -279,20 +292,20 @@ class Pipeline:
         else:
             error.add_note("Some records before it may not be committed, so do not skip it yet.")
 
-    def _resize(self, count: int, took_ms: float) -> None:
+    def _adjust_batch_size(self, count: int, took_ms: float) -> None:
         """Choose the size of the next batch from the time that the function took for the last."""
-        most = min(self._max_records, max(self._batch_records, GROWTH * count))
-        self._batch_records = max(1, min(most, int(count * BATCH_MS / max(took_ms, 0.001))))
+        most = min(self._max_records, max(self._batch_records, BATCH_GROWTH_MAX * count))
+        self._batch_records = max(1, min(most, int(count * BATCH_TARGET_MS / max(took_ms, 0.001))))
 
-    async def _apply(self, results: Results) -> Exception | None:
+    async def _apply_function(self, results: PipelineResults) -> Exception | None:
         now_ms = self._clock.monotonic_ms
-        turn_ends_ms = now_ms() + TURN_MS
+        turn_ends_ms = now_ms() + YIELD_INTERVAL_MS
         try:
             with results.processing() as inputs:
                 for record in inputs:
                     if now_ms() > turn_ends_ms:
                         await asyncio.sleep(0)
-                        turn_ends_ms = now_ms() + TURN_MS
+                        turn_ends_ms = now_ms() + YIELD_INTERVAL_MS
                     result = self._function(record)
                     if isawaitable(result):
                         result = await result
@@ -300,7 +313,7 @@ class Pipeline:
                         async for output in result:
                             results.add(record, output)
                         result = None
-                    results.finish(record, result)
+                    results.finish_input(record, result)
         except Exception as error:
             return error
         return None
@@ -309,7 +322,7 @@ class Pipeline:
         LOG.warning(
             "pipeline_restarted",
             extra={
-                "transactional_id": self._name,
+                "transactional_id": self._transactional_id,
                 "reason": failure.reason,
                 "error": failure.message,
             },
@@ -319,14 +332,14 @@ class Pipeline:
                 await self._stopping.wait()
 
 
-def _if_passing(error: ClientError) -> ClientError:
+def _raise_unless_transient(error: ClientError) -> ClientError:
     """Return the error if the pipeline can restart after it, and raise it otherwise."""
     if error.retriable or isinstance(error, TransactionOutcomeUnknown):
         return error
     raise error
 
 
-def _merged(name: str, options: Mapping[str, Any] | None, **own: object) -> dict[str, Any]:
+def _merge_options(name: str, options: Mapping[str, Any] | None, **own: object) -> dict[str, Any]:
     if options is not None and not isinstance(options, Mapping):
         raise TypeError(f"{name} is {options!r}; give a dict of keyword arguments")
     if taken := sorted(own.keys() & (options or {}).keys()):

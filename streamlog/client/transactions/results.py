@@ -20,30 +20,32 @@ if TYPE_CHECKING:
 Serializer = Callable[[Any], bytes] | None
 
 
-class Results:
+class PipelineResults:
     """The output records of a pipeline's function for one batch, in the order of the input records."""
 
     def __init__(self, inputs: list[ConsumerRecord], keys: Serializer, values: Serializer) -> None:
-        self.inputs, self._keys, self._values = inputs, keys, values
+        self.inputs = inputs
+        self._key_serializer = keys
+        self._value_serializer = values
         self._outputs: list[Sendable] = []
-        self._starts = [0]
+        self._output_starts = [0]
         """For each finished input and the next one, the index of its first output."""
 
     @property
-    def finished(self) -> int:
+    def finished_count(self) -> int:
         """The number of inputs whose results are complete."""
-        return len(self._starts) - 1
+        return len(self._output_starts) - 1
 
     @contextmanager
     def processing(self) -> Iterator[Iterable[ConsumerRecord]]:
         """Enclose the loop over the inputs, and yield them."""
         yield self.inputs
 
-    def finish(self, record: ConsumerRecord, result: object) -> None:
+    def finish_input(self, record: ConsumerRecord, result: object) -> None:
         """Add what the function returned for the next input. Raises as `add` does."""
         for output in result if isinstance(result, list | Iterator) else (result,):
             self.add(record, output)
-        self._starts.append(len(self._outputs))
+        self._output_starts.append(len(self._outputs))
 
     def add(self, record: ConsumerRecord, output: object) -> None:
         """Add one output of the next input. Raises TypeError, or what a serializer raises."""
@@ -56,7 +58,8 @@ class Results:
                 raise TypeError("only the asyncio client runs an asynchronous generator")
             output = record.key, output
         value, key, timestamp_ms, headers = parts_of(output, lists=False)
-        key, value = _serialized("key", key, self._keys), _serialized("value", value, self._values)
+        key = _serialize("key", key, self._key_serializer)
+        value = _serialize("value", value, self._value_serializer)
         if timestamp_ms is None and headers is None:
             self._outputs.append((key, value))
         else:
@@ -65,7 +68,7 @@ class Results:
 
     def outputs(self, part: range) -> list[Sendable]:
         """Return the output records of the inputs whose indexes are in `part`."""
-        return self._outputs[self._starts[part.start] : self._starts[part.stop]]
+        return self._outputs[self._output_starts[part.start] : self._output_starts[part.stop]]
 
     def offsets(self, part: range) -> dict[tuple[str, int], int] | None:
         """Return the offsets after these inputs, or None if they are the consumer's positions."""
@@ -75,7 +78,7 @@ class Results:
         return {(each.topic, each.partition): each.offset + 1 for each in inputs}
 
 
-class TracedResults(Results):
+class TracedResults(PipelineResults):
     """Pipeline results whose output records continue the trace of their input record."""
 
     def __init__(
@@ -88,7 +91,9 @@ class TracedResults(Results):
         target: str,
     ) -> None:
         super().__init__(inputs, keys, values)
-        self._tracing, self._group, self._target = tracing, group, target
+        self._tracing = tracing
+        self._group = group
+        self._target = target
 
     @contextmanager
     def processing(self) -> Iterator[Iterable[ConsumerRecord]]:
@@ -96,7 +101,7 @@ class TracedResults(Results):
 
         def inputs() -> Iterator[ConsumerRecord]:
             for record in self.inputs:
-                span.enter_context(self._tracing.processing(record, self._group))
+                span.enter_context(self._tracing.process_span(record, self._group))
                 yield record
                 span.close()
 
@@ -107,11 +112,11 @@ class TracedResults(Results):
         if output is not None:
             super().add(record, output)
             value, key, timestamp_ms, headers = parts_of(self._outputs[-1], lists=False)
-            with self._tracing.creating(self._target, headers) as with_context:
+            with self._tracing.create_span(self._target, headers) as with_context:
                 self._outputs[-1] = key, value, timestamp_ms, with_context
 
 
-def _serialized(part: str, content: Any, serializer: Serializer) -> bytes | None:
+def _serialize(part: str, content: Any, serializer: Serializer) -> bytes | None:
     if content is not None and serializer is not None:
         content = serializer(content)
     if content is None or type(content) is bytes:

@@ -22,13 +22,16 @@ from streamlog.client.errors import (
     ProducerFenced,
     RecordsLost,
     WrongUse,
-    closed,
-    copy_of,
-    defect,
+    client_defect_error,
+    closed_error,
+    copy_error,
 )
-from streamlog.client.groups.coordinator_calls import CoordinatorCalls, TransactionCalls
+from streamlog.client.groups.coordinator_calls import (
+    CoordinatorRouter,
+    TransactionCoordinatorRouter,
+)
 from streamlog.client.produce.partition_queue import ProducerIdentity
-from streamlog.client.produce.sender import Sender
+from streamlog.client.produce.sender import ProducerSender
 from streamlog.client.tasks import Tasks
 from streamlog.model.errors import Reason
 from streamlog.v1 import transaction_service_pb2 as pb
@@ -39,24 +42,25 @@ RENEW_AFTER_MS: Final = 30_000
 """An id that was unused for this long is initialized again before its next transaction, because it
 may have expired. This is half of the lowest `transactional.id.expiration.ms` that nodes allow."""
 
-Outcome = Literal["open", "committed", "aborted", "unknown"]
+TransactionOutcome = Literal["open", "committed", "aborted", "unknown"]
 
-_FENCED, _EXPIRED = Reason.PRODUCER_FENCED.name, Reason.UNKNOWN_TRANSACTIONAL_ID.name
-_FINAL: Final = (_FENCED, _EXPIRED, Reason.INVALID_TRANSACTION_STATE.name)
+_FENCED = Reason.PRODUCER_FENCED.name
+_EXPIRED = Reason.UNKNOWN_TRANSACTIONAL_ID.name
+_FINAL_REASONS: Final = (_FENCED, _EXPIRED, Reason.INVALID_TRANSACTION_STATE.name)
 """After these refusals of a commit, the coordinator will never know more about the transaction."""
 
 
-class Writer(Protocol):
+class TransactionProducer(Protocol):
     """The `Producer` without a transactional id that buffers and sends a transaction's records."""
 
-    _sender: Sender
+    _sender: ProducerSender
 
     @property
     def send_nowait(self) -> Callable[..., None]: ...
 
     async def send_many(self, topic: str, records: Any) -> int: ...
 
-    async def _when_room(self, send: Callable[[], None]) -> None: ...
+    async def _send_when_room(self, send: Callable[[], None]) -> None: ...
 
     async def flush(self) -> None: ...
 
@@ -64,17 +68,17 @@ class Writer(Protocol):
 
 
 @dataclass(slots=True, eq=False)
-class Ending:
+class TransactionEndState:
     """The outcome of one transaction, as far as the client knows it."""
 
-    outcome: Outcome = "open"
-    is_doubtful: bool = False
+    outcome: TransactionOutcome = "open"
+    may_have_committed: bool = False
     """Whether a request to commit has failed, but may have taken effect."""
     error: ClientError | None = None
     """Why the commit was not confirmed."""
 
 
-class Session:
+class TransactionalIdSession:
     """Runs one transaction at a time for a producer that has a transactional id."""
 
     def __init__(
@@ -82,23 +86,27 @@ class Session:
         name: str,
         timeout_ms: int,
         metadata: ClusterMetadata,
-        make_writer: Callable[[], Writer],
+        make_writer: Callable[[], TransactionProducer],
     ) -> None:
-        self.name, self._timeout_ms, self._make_writer = name, timeout_ms, make_writer
-        self.group_calls, self._calls = CoordinatorCalls(metadata), TransactionCalls(metadata)
-        self._turn, self._turns_taken = asyncio.Lock(), 0
-        self._turn_s = (timeout_ms + metadata.policy.total_timeout_ms) / 1_000
+        self.name = name
+        self._timeout_ms = timeout_ms
+        self._make_writer = make_writer
+        self.group_calls = CoordinatorRouter(metadata)
+        self._calls = TransactionCoordinatorRouter(metadata)
+        self._turn_lock = asyncio.Lock()
+        self._turns_taken = 0
+        self._stuck_after_s = (timeout_ms + metadata.policy.total_timeout_ms) / 1_000
         """How long a transaction may block the next one before it is considered stuck."""
         self.owner: object = None
         """The task or the thread whose transaction is running."""
         self.epoch = pb.TransactionEpoch()
-        self._now_ms, self._used_ms = metadata.environment.clock.monotonic_ms, 0.0
+        self._now_ms, self._epoch_received_ms = metadata.environment.clock.monotonic_ms, 0.0
         """The clock, and the time at which the coordinator returned `epoch`."""
-        self.fatal: ClientError | None = None
-        self._init: pb.InitTransactionsRequest | None = self._init_request(None)
+        self.fatal_error: ClientError | None = None
+        self._pending_init: pb.InitTransactionsRequest | None = self._init_request(None)
         """The request that must succeed before the next transaction, if there is one."""
-        self._writer: Writer | None = None
-        self._ending: Ending | None = None
+        self._writer: TransactionProducer | None = None
+        self._ending: TransactionEndState | None = None
         """The transaction that has written with `epoch`, until the coordinator has ended it."""
         self._failure: ClientError | None = None
         self._idle = asyncio.Event()
@@ -110,69 +118,72 @@ class Session:
         while True:
             turns_taken = self._turns_taken
             with suppress(TimeoutError):
-                async with asyncio.timeout(self._turn_s if self._turn.locked() else None):
-                    await self._turn.acquire()
-                self.owner, self._turns_taken = owner, self._turns_taken + 1
+                async with asyncio.timeout(
+                    self._stuck_after_s if self._turn_lock.locked() else None
+                ):
+                    await self._turn_lock.acquire()
+                self.owner = owner
+                self._turns_taken = self._turns_taken + 1
                 return
             if self._turns_taken == turns_taken:
                 raise WrongUse(
-                    f"another transaction of this producer has been open for {self._turn_s:g} s;"
+                    f"another transaction of this producer has been open for {self._stuck_after_s:g} s;"
                     " transactions cannot be nested, not even in another task or thread"
                 )
 
     def pass_turn(self) -> None:
         """Let the next transaction begin."""
         self.owner = None
-        self._turn.release()
+        self._turn_lock.release()
 
-    async def begin(self) -> Writer:
+    async def begin(self) -> TransactionProducer:
         """Begin a transaction, and return its writer. Call `take_turn` first. Raises ClientError."""
-        is_idle = self._init is None and self._ending is None
-        if is_idle and self._now_ms() - self._used_ms >= RENEW_AFTER_MS:
-            self._init = self._init_request(self.epoch)
-        await self.settled()
-        if error := self.fatal or self._failure:
-            raise copy_of(error)
+        is_idle = self._pending_init is None and self._ending is None
+        if is_idle and self._now_ms() - self._epoch_received_ms >= RENEW_AFTER_MS:
+            self._pending_init = self._init_request(self.epoch)
+        await self.wait_for_pending_calls()
+        if error := self.fatal_error or self._failure:
+            raise copy_error(error)
         if self._writer is None:
             self._writer = self._make_writer()
         identity = ProducerIdentity(self.epoch.producer_id, self.epoch.producer_epoch)
         self._writer._sender.begin_transaction(self.name, identity)  # noqa: SLF001
         return self._writer
 
-    def writes(self, ending: Ending) -> None:
+    def note_write(self, ending: TransactionEndState) -> None:
         """Note that the open transaction writes, so that the coordinator must end it."""
         self._ending = ending
 
-    def wrote_nothing(self) -> None:
+    def note_empty_transaction(self) -> None:
         """Note that the transaction is empty after all, as the coordinator would refuse its commit."""
         self._ending = None
 
-    def end(self, ending: Ending, *, commit: bool) -> None:
+    def end(self, ending: TransactionEndState, *, commit: bool) -> None:
         """Begin to commit or abort an open transaction."""
-        if self._ending is ending and self.fatal is None:
+        if self._ending is ending and self.fatal_error is None:
             ending.outcome = "unknown" if commit else "aborted"
-            self.settle()
+            self.start_pending_calls()
         else:
-            ending.error = self.fatal
-            ending.outcome = "committed" if commit and self.fatal is None else "aborted"
+            ending.error = self.fatal_error
+            ending.outcome = "committed" if commit and self.fatal_error is None else "aborted"
 
-    def settle(self) -> None:
+    def start_pending_calls(self) -> None:
         """Start the pending commit, abort or initialization in the background, unless it is running."""
-        is_due = self._init or (self._ending is not None and self._ending.outcome != "open")
-        if is_due and self._idle.is_set() and self.fatal is None:
+        is_due = self._pending_init or (self._ending is not None and self._ending.outcome != "open")
+        if is_due and self._idle.is_set() and self.fatal_error is None:
             self._idle.clear()
             self._failure = None
-            self._tasks.start(self._settle())
+            self._tasks.start(self._make_pending_calls())
 
-    async def settled(self) -> None:
+    async def wait_for_pending_calls(self) -> None:
         """Start the pending calls to the coordinator, and wait for that one attempt to end.
 
         The attempt lasts up to the total timeout.
         """
-        self.settle()
+        self.start_pending_calls()
         await self._idle.wait()
 
-    async def settled_briefly(self) -> None:
+    async def wait_briefly_for_calls(self) -> None:
         """Wait up to ABORT_WAIT_S for the running calls to the coordinator."""
         with suppress(TimeoutError):
             async with asyncio.timeout(ABORT_WAIT_S):
@@ -184,44 +195,50 @@ class Session:
             if self._ending is not None:
                 if self._ending.outcome == "open":
                     self.end(self._ending, commit=False)
-                await self.settled_briefly()
+                await self.wait_briefly_for_calls()
         finally:
-            self.fatal = self.fatal or closed("producer")
+            self.fatal_error = self.fatal_error or closed_error("producer")
             await self._tasks.close()
             self._idle.set()
             await self._discard_writer()
 
-    async def _settle(self) -> None:
+    async def _make_pending_calls(self) -> None:
         try:
             if self._ending is not None and self._ending.outcome == "unknown":
                 await self._commit(self._ending)
             if self._ending is not None:
                 await self._abort()
-            if self._init is not None:
-                answer = await self._calls.call(self.name, self._init, pb.InitTransactionsResponse)
-                self.epoch, self._init, self._used_ms = answer.next, None, self._now_ms()
+            if self._pending_init is not None:
+                answer = await self._calls.call(
+                    self.name, self._pending_init, pb.InitTransactionsResponse
+                )
+                self.epoch, self._pending_init, self._epoch_received_ms = (
+                    answer.next,
+                    None,
+                    self._now_ms(),
+                )
         except ClientError as error:
             self._failure = error
             if error.reason == _FENCED:
-                self._fence()
+                self._mark_fenced()
         finally:
             self._idle.set()
 
-    async def _commit(self, ending: Ending) -> None:
+    async def _commit(self, ending: TransactionEndState) -> None:
         """Commit the transaction. If the coordinator refuses, `_abort` must still end the epoch."""
 
         def note(error: ClientError) -> None:
-            ending.is_doubtful = ending.is_doubtful or error.indefinite
+            ending.may_have_committed = ending.may_have_committed or error.indefinite
 
         try:
-            await self._end(commit=True, on_failure=note)
+            await self._call_end_transaction(commit=True, on_failure=note)
         except ClientError as error:
             ending.error = error
-            if error.reason == Reason.TRANSACTION_TIMED_OUT.name or not ending.is_doubtful:
+            if error.reason == Reason.TRANSACTION_TIMED_OUT.name or not ending.may_have_committed:
                 ending.outcome = "aborted"
                 if error.retriable:
                     raise  # The abort would only wait for the same coordinator again.
-            elif error.reason not in _FINAL:
+            elif error.reason not in _FINAL_REASONS:
                 raise
         else:
             ending.outcome = "committed"
@@ -229,13 +246,13 @@ class Session:
     async def _abort(self) -> None:
         await self._discard_writer()  # Its records must not get into the next transaction.
         try:
-            await self._end(commit=False)
+            await self._call_end_transaction(commit=False)
         except ClientError as error:
             if error.reason != _EXPIRED:
                 raise
-            self._ending, self._init = None, self._init_request(self.epoch)
+            self._ending, self._pending_init = None, self._init_request(self.epoch)
 
-    async def _end(
+    async def _call_end_transaction(
         self, *, commit: bool, on_failure: Callable[[ClientError], None] | None = None
     ) -> None:
         request = pb.EndTransactionRequest(
@@ -244,12 +261,13 @@ class Session:
         answer = await self._calls.call(
             self.name, request, pb.EndTransactionResponse, on_failure=on_failure
         )
-        self.epoch, self._ending, self._used_ms = answer.next, None, self._now_ms()
+        self.epoch, self._ending, self._epoch_received_ms = answer.next, None, self._now_ms()
         if not answer.HasField("next"):
-            self._fence()
+            self._mark_fenced()
 
     async def _discard_writer(self) -> None:
-        writer, self._writer = self._writer, None
+        writer = self._writer
+        self._writer = None
         if writer is not None:
             with suppress(RecordsLost):
                 await writer.close(0)
@@ -259,8 +277,8 @@ class Session:
             transactional_id=self.name, timeout_ms=self._timeout_ms, resumes=resumes
         )
 
-    def _fence(self) -> None:
-        self.fatal = ProducerFenced(
+    def _mark_fenced(self) -> None:
+        self.fatal_error = ProducerFenced(
             f"a newer producer has taken the transactional id {self.name!r} over; close this one,"
             " and give each running producer an id of its own",
             reason=_FENCED,
@@ -268,5 +286,5 @@ class Session:
         )
 
     def _on_defect(self, error: BaseException) -> None:
-        self.fatal = defect("producer", error)
+        self.fatal_error = client_defect_error("producer", error)
         self._idle.set()

@@ -20,18 +20,23 @@ from streamlog.client.errors import (
     TransactionAborted,
     TransactionOutcomeUnknown,
     WrongUse,
-    copy_of,
+    copy_error,
 )
-from streamlog.client.groups.committing import Staging
+from streamlog.client.groups.committing import TransactionOffsets
 from streamlog.client.groups.options import OffsetAndMetadata
-from streamlog.client.home import Home
-from streamlog.client.produce.record_encoder import Headers, reusable
+from streamlog.client.loop_guard import LoopGuard
+from streamlog.client.produce.record_encoder import Headers, reusable_headers
 from streamlog.client.produce.record_forms import Sendable
-from streamlog.client.transactions.session import Ending, Outcome, Session, Writer
+from streamlog.client.transactions.session import (
+    TransactionalIdSession,
+    TransactionEndState,
+    TransactionOutcome,
+    TransactionProducer,
+)
 from streamlog.model.errors import ABORTED, Reason
 from streamlog.v1.transaction_service_pb2 import StageOffsetsResponse
 
-_PASSING: Final = frozenset(
+_TRANSIENT_REASONS: Final = frozenset(
     reason.name
     for reason in (
         Reason.TRANSACTION_TIMED_OUT,
@@ -50,7 +55,7 @@ _PASSING: Final = frozenset(
 class GroupConsumer(Protocol):
     """The part of `Consumer` that a transaction uses."""
 
-    async def _staging(self, offsets: Any) -> Staging: ...
+    async def _offsets_for_transaction(self, offsets: Any) -> TransactionOffsets: ...
 
 
 class Transaction:
@@ -70,25 +75,26 @@ class Transaction:
         ```
     """
 
-    def __init__(self, session: Session, home: Home) -> None:
-        self._session, self._home = session, home
-        self._ending = Ending()
-        self._writer: Writer | None = None
+    def __init__(self, session: TransactionalIdSession, home: LoopGuard) -> None:
+        self._session = session
+        self._loop_guard = home
+        self._end_state = TransactionEndState()
+        self._writer: TransactionProducer | None = None
         """The producer that sends the records. It is set only while the transaction accepts calls."""
         self._is_used = self._has_turn = False
         self._is_empty = True
         self._failure: BaseException | None = None
-        self._calls = 0
+        self._running_calls = 0
         self._no_calls = asyncio.Event()
-        self._stagings: list[Staging] = []
+        self._staged_offsets: list[TransactionOffsets] = []
 
     @property
-    def outcome(self) -> Outcome:
+    def outcome(self) -> TransactionOutcome:
         """The state of the transaction: "open", "committed", "aborted" or "unknown".
 
         It is "unknown" from the request to commit until the coordinator's answer.
         """
-        return self._ending.outcome
+        return self._end_state.outcome
 
     async def __aenter__(self) -> Self:
         await self._enter(asyncio.current_task())
@@ -96,7 +102,7 @@ class Transaction:
 
     async def _enter(self, owner: object) -> None:
         """Wait for earlier transactions, and begin. `owner` identifies the calling task or thread."""
-        self._home.check()
+        self._loop_guard.check()
         session = self._session
         if self._is_used:
             raise WrongUse("a transaction is used once; call producer.transaction() again")
@@ -108,7 +114,7 @@ class Transaction:
             self._has_turn = True
             self._writer = await session.begin()
         except BaseException:
-            self._leave()
+            self._release_turn()
             raise
 
     async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
@@ -116,18 +122,19 @@ class Transaction:
             if error is None:
                 await self._commit()
         finally:
-            self._leave()
+            self._release_turn()
         if self.outcome == "aborted":
-            await self._session.settled_briefly()
+            await self._session.wait_briefly_for_calls()
         is_failed_call = error is self._failure and isinstance(error, ClientError)
         if isinstance(error, WrongUse):
             return
         if self.outcome != "committed" and (error is None or is_failed_call):
-            raise self._explained()
+            raise self._not_committed_error()
 
     async def _commit(self) -> None:
-        writer, self._writer = self._writer, None
-        while self._calls and self._failure is None:
+        writer = self._writer
+        self._writer = None
+        while self._running_calls and self._failure is None:
             self._no_calls.clear()
             await self._no_calls.wait()
         if writer is None or self._failure is not None or self.outcome != "open":
@@ -139,28 +146,29 @@ class Transaction:
             return
         if self.outcome == "open":  # Closing the producer has not aborted it meanwhile.
             if self._is_empty:
-                self._session.wrote_nothing()
-            self._session.end(self._ending, commit=True)
-            await self._session.settled()
-            self._note_offsets()
+                self._session.note_empty_transaction()
+            self._session.end(self._end_state, commit=True)
+            await self._session.wait_for_pending_calls()
+            self._notify_consumers_of_commit()
 
-    def _leave(self) -> None:
+    def _release_turn(self) -> None:
         """Abort unless the commit has begun, and let the next transaction start. Repeats do nothing."""
         self._writer = None
         if self.outcome == "open":
-            self._session.end(self._ending, commit=False)
+            self._session.end(self._end_state, commit=False)
         if self._has_turn:
             self._has_turn = False
             self._session.pass_turn()
 
-    def _note_offsets(self) -> None:
-        while self._stagings and self.outcome == "committed":
-            self._stagings.pop(0).note_committed()
+    def _notify_consumers_of_commit(self) -> None:
+        while self._staged_offsets and self.outcome == "committed":
+            self._staged_offsets.pop(0).note_committed()
 
-    def _explained(self) -> ClientError:
+    def _not_committed_error(self) -> ClientError:
         """Return the error for a transaction that is not known to be committed."""
-        name, fatal = self._session.name, self._session.fatal
-        cause = self._failure or self._ending.error or fatal
+        name = self._session.name
+        fatal = self._session.fatal_error
+        cause = self._failure or self._end_state.error or fatal
         known = cause if isinstance(cause, ClientError) else None
         error: ClientError
         if self.outcome == "unknown":
@@ -172,7 +180,7 @@ class Transaction:
                 indefinite=True,
             )
         elif isinstance(fatal, ProducerFenced):
-            error = copy_of(fatal)
+            error = copy_error(fatal)
         else:
             why = known.message if known else repr(cause)
             if known is None or known.reason != Reason.TRANSACTION_TIMED_OUT.name:
@@ -181,7 +189,8 @@ class Transaction:
                 why,
                 reason=known.reason if known else "",
                 code=ABORTED,
-                retriable=known is not None and (known.retriable or known.reason in _PASSING),
+                retriable=known is not None
+                and (known.retriable or known.reason in _TRANSIENT_REASONS),
             )
         error.__cause__ = cause
         return error
@@ -192,21 +201,23 @@ class Transaction:
             self._failure = error
 
     @contextmanager
-    def _call(self) -> Iterator[Writer]:
+    def _tracked_call(self) -> Iterator[TransactionProducer]:
         """Enclose a call, which the commit waits for and whose failure prevents the commit."""
-        self._home.check()
+        self._loop_guard.check()
         if self._writer is None:
             raise WrongUse("the transaction is not open; use it inside its `with` block")
-        self._calls += 1
+        self._running_calls += 1
         try:
-            if self.outcome != "open" or self._session.fatal is not None:
-                raise copy_of(self._session.fatal or WrongUse("the producer is being closed"))
+            if self.outcome != "open" or self._session.fatal_error is not None:
+                raise copy_error(
+                    self._session.fatal_error or WrongUse("the producer is being closed")
+                )
             yield self._writer
         except BaseException as error:
             self._fail(error)
             raise
         finally:
-            self._calls -= 1
+            self._running_calls -= 1
             self._no_calls.set()
 
     async def send(
@@ -242,20 +253,20 @@ class Transaction:
             TypeError: The key, the value or a header is not bytes.
             ValueError: An argument is out of range.
         """
-        with self._call() as writer:
-            self._session.writes(self._ending)
+        with self._tracked_call() as writer:
+            self._session.note_write(self._end_state)
             self._is_empty = False
             send = partial(
                 writer.send_nowait,
                 topic,
                 value,
                 key=key,
-                headers=reusable(headers),
+                headers=reusable_headers(headers),
                 timestamp_ms=timestamp_ms,
                 partition=partition,
                 expires_at_ms=expires_at_ms,
             )
-            await writer._when_room(send)  # noqa: SLF001
+            await writer._send_when_room(send)  # noqa: SLF001
 
     async def send_many(
         self, topic: str, records: Iterable[Sendable] | AsyncIterator[Sendable]
@@ -274,8 +285,8 @@ class Transaction:
             BufferFull: The buffer had no room within `max_block_ms`.
             WrongUse: The transaction is not open.
         """
-        with self._call() as writer:
-            self._session.writes(self._ending)
+        with self._tracked_call() as writer:
+            self._session.note_write(self._end_state)
             count = await writer.send_many(topic, records)
             self._is_empty = self._is_empty and not count
             return count
@@ -298,20 +309,21 @@ class Transaction:
             WrongUse: The consumer has no `group` or commits automatically, or the transaction is
                 not open.
         """
-        with self._call():
+        with self._tracked_call():
             if not isinstance(consumer, GroupConsumer):
                 raise TypeError(f"consumer is {consumer!r}; give a streamlog.client.Consumer")
-            session, epoch = self._session, self._session.epoch
-            staging = await consumer._staging(offsets)  # noqa: SLF001
+            session = self._session
+            epoch = self._session.epoch
+            staging = await consumer._offsets_for_transaction(offsets)  # noqa: SLF001
             for request in staging.requests:
                 if self.outcome != "open":
                     raise WrongUse("the transaction was aborted during commit_offsets")
-                session.writes(self._ending)
+                session.note_write(self._end_state)
                 self._is_empty = False
                 request.transactional_id = session.name
                 request.epoch.CopyFrom(epoch)
                 await session.group_calls.call(request.group, request, StageOffsetsResponse)
-            self._stagings.append(staging)
+            self._staged_offsets.append(staging)
 
     async def resolve(self) -> bool:
         """Ask the coordinator for an outcome that is still unknown.
@@ -326,12 +338,12 @@ class Transaction:
             TransactionOutcomeUnknown: The coordinator did not answer, or no longer knows.
             WrongUse: The transaction's block has not ended.
         """
-        self._home.check()
+        self._loop_guard.check()
         if self.outcome == "open":
             raise WrongUse("the transaction has not ended; call resolve() after its `with` block")
         if self.outcome == "unknown":
-            await self._session.settled()
+            await self._session.wait_for_pending_calls()
         if self.outcome == "unknown":
-            raise self._explained()
-        self._note_offsets()
+            raise self._not_committed_error()
+        self._notify_consumers_of_commit()
         return self.outcome == "committed"

@@ -11,15 +11,15 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from typing import Final
 
-from replication.runtime.machine import Decision
+from replication.runtime.machine import CommandDecision
 from streamlog.cluster.metadata.records import AccessChanged, AlterAccess, Record
-from streamlog.cluster.metadata.replay import was_done
+from streamlog.cluster.metadata.replay import was_request_executed
 from streamlog.cluster.metadata.state import MetadataState
 from streamlog.model.access.checks import check_entry
 from streamlog.model.access.entries import (
     ANY,
-    OIDC,
-    USER,
+    OIDC_PREFIX,
+    USER_PREFIX,
     AccessEntry,
     Acl,
     ApiKey,
@@ -28,24 +28,24 @@ from streamlog.model.access.entries import (
     User,
     without_secrets,
 )
-from streamlog.model.access.policy import Policy
+from streamlog.model.access.policy import AccessPolicy
 from streamlog.model.cluster_version import (
-    ACCESS,
-    DEVICES,
-    MESSAGING,
-    MQTT_PREFIXES,
-    SCHEMA_REGISTRY,
-    SHARED_ACCESS,
-    TRANSACTIONS,
-    version_needed,
+    VERSION_WITH_ACLS,
+    VERSION_WITH_MESSAGING,
+    VERSION_WITH_MQTT,
+    VERSION_WITH_MQTT_PREFIXES,
+    VERSION_WITH_SCHEMA_REGISTRY,
+    VERSION_WITH_SHARED_ACCESS,
+    VERSION_WITH_TRANSACTIONS,
+    version_needed_message,
 )
 from streamlog.model.errors import Reason, StreamlogError
 
-_LATER_RESOURCE_TYPES: Final = (
-    (ResourceType.SUBJECT, "ACLs on subjects", SCHEMA_REGISTRY),
-    (ResourceType.TRANSACTIONAL_ID, "ACLs on transactional ids", TRANSACTIONS),
-    (ResourceType.EXCHANGE, "ACLs on exchanges", MESSAGING),
-    (ResourceType.MQTT_TOPIC, "ACLs on MQTT topics", DEVICES),
+_VERSION_GATED_RESOURCE_TYPES: Final = (
+    (ResourceType.SUBJECT, "ACLs on subjects", VERSION_WITH_SCHEMA_REGISTRY),
+    (ResourceType.TRANSACTIONAL_ID, "ACLs on transactional ids", VERSION_WITH_TRANSACTIONS),
+    (ResourceType.EXCHANGE, "ACLs on exchanges", VERSION_WITH_MESSAGING),
+    (ResourceType.MQTT_TOPIC, "ACLs on MQTT topics", VERSION_WITH_MQTT),
 )
 ENTRIES_MAX: Final = 20_000
 """The most access entries per cluster.
@@ -57,45 +57,51 @@ EXTRA_DENIALS_MAX: Final = 5_000
 SHOWN_CHARACTERS_MAX: Final = 600
 
 
-def alter_access(state: MetadataState, command: AlterAccess) -> Decision[Record]:
+def alter_access(state: MetadataState, command: AlterAccess) -> CommandDecision[Record]:
     """Decide a change to access entries, and respond with what changes.
 
     Even a request that changes nothing produces a record. Otherwise a late retry of it could undo a
     change that was made in between.
     """
-    for what, needed in features_of_access(command.put):
+    for what, needed in required_access_features(command.put):
         if state.cluster_version < needed:
             raise StreamlogError(
-                Reason.UNSUPPORTED_VERSION, version_needed(what, needed, state.cluster_version)
+                Reason.UNSUPPORTED_VERSION,
+                version_needed_message(what, needed, state.cluster_version),
             )
-    if was_done(state, command.request_id):
-        return Decision((), AccessChanged(command.put, command.remove))
+    if was_request_executed(state, command.request_id):
+        return CommandDecision((), AccessChanged(command.put, command.remove))
     if command.only_first and state.decoy_key:
-        return Decision((), AccessChanged())
+        return CommandDecision((), AccessChanged())
     before = state.access
     if command.merge_credentials:
-        command = replace(command, put=tuple(_merged(before, each) for each in command.put))
-    after = _with(_without(before, command.remove), command)
-    _check_room(before, after)
+        command = replace(
+            command, put=tuple(_merge_credentials(before, each) for each in command.put)
+        )
+    after = _put_entries(_remove_entries(before, command.remove), command)
+    _check_entry_limit(before, after)
     if command.caller:
         _check_not_locked_out(after, command)
     change = AccessChanged(
-        _not_in(before, after), tuple(map(without_secrets, _not_in(after, before)))
+        _entries_missing_from(before, after),
+        tuple(map(without_secrets, _entries_missing_from(after, before))),
     )
     decoy_key = b"" if state.decoy_key else command.decoy_key
     record = replace(change, decoy_key=decoy_key, request_id=command.request_id)
-    return Decision(() if command.validate_only else (record,), change)
+    return CommandDecision(() if command.validate_only else (record,), change)
 
 
-def features_of_access(entries: tuple[AccessEntry, ...]) -> Iterator[tuple[str, int]]:
+def required_access_features(entries: tuple[AccessEntry, ...]) -> Iterator[tuple[str, int]]:
     """Yield the features that these entries use, each with the cluster version that it needs."""
-    yield "users and ACLs", ACCESS
+    yield "users and ACLs", VERSION_WITH_ACLS
     used = {entry.resource_type for entry in entries if isinstance(entry, Acl)}
-    yield from ((what, needed) for each, what, needed in _LATER_RESOURCE_TYPES if each in used)
+    yield from (
+        (what, needed) for each, what, needed in _VERSION_GATED_RESOURCE_TYPES if each in used
+    )
     if any(isinstance(entry, ApiKey) and entry.shared_access for entry in entries):
-        yield "API keys with shared access", SHARED_ACCESS
+        yield "API keys with shared access", VERSION_WITH_SHARED_ACCESS
     if any(map(_is_mqtt_prefix, entries)):
-        yield "ACLs on prefixes of MQTT topics", MQTT_PREFIXES
+        yield "ACLs on prefixes of MQTT topics", VERSION_WITH_MQTT_PREFIXES
 
 
 def _is_mqtt_prefix(entry: AccessEntry) -> bool:
@@ -104,7 +110,7 @@ def _is_mqtt_prefix(entry: AccessEntry) -> bool:
     )
 
 
-def _merged(entries: Mapping[str, AccessEntry], entry: AccessEntry) -> AccessEntry:
+def _merge_credentials(entries: Mapping[str, AccessEntry], entry: AccessEntry) -> AccessEntry:
     """Return a user with its new credentials merged into the stored ones. Other entries are unchanged.
 
     A credential with 0 iterations deletes the stored credential of its mechanism.
@@ -122,7 +128,7 @@ def _merged(entries: Mapping[str, AccessEntry], entry: AccessEntry) -> AccessEnt
     return User(entry.name, tuple(kept.values()))
 
 
-def _not_in(
+def _entries_missing_from(
     others: Mapping[str, AccessEntry], entries: Mapping[str, AccessEntry]
 ) -> tuple[AccessEntry, ...]:
     """Return the `entries` that `others` lacks or has with another value, sorted by key."""
@@ -130,7 +136,7 @@ def _not_in(
     return tuple(entries[key] for key in sorted(keys) if others.get(key) != entries[key])
 
 
-def _without(
+def _remove_entries(
     entries: Mapping[str, AccessEntry], removed: tuple[AccessEntry, ...]
 ) -> dict[str, AccessEntry]:
     """Return the entries without `removed`, and without any entry that refers to a removed user."""
@@ -143,13 +149,15 @@ def _without(
     return left
 
 
-def _with(entries: Mapping[str, AccessEntry], command: AlterAccess) -> dict[str, AccessEntry]:
+def _put_entries(
+    entries: Mapping[str, AccessEntry], command: AlterAccess
+) -> dict[str, AccessEntry]:
     """Validate the command's new entries, and return `entries` with them added."""
     after = {**entries, **{entry.key: entry for entry in command.put}}
     for entry in command.put:
         check_entry(entry)
         if not isinstance(entry, User):
-            check_user(after, _user_of(entry))
+            check_user_exists(after, _user_of(entry))
         elif command.replace_users:
             _check_exists(entries, entry)
         elif entries.get(entry.key, entry) != entry and not command.merge_credentials:
@@ -157,18 +165,19 @@ def _with(entries: Mapping[str, AccessEntry], command: AlterAccess) -> dict[str,
     return after
 
 
-def _check_room(before: Mapping[str, AccessEntry], after: Mapping[str, AccessEntry]) -> None:
+def _check_entry_limit(before: Mapping[str, AccessEntry], after: Mapping[str, AccessEntry]) -> None:
     """Raise INVALID_REQUEST if the change adds entries for which there is no room."""
     if len(after) <= max(ENTRIES_MAX, len(before)):
         return
     added = [entry for key, entry in after.items() if key not in before]
     if all(isinstance(each, Acl) and each.deny for each in added):
         most = ENTRIES_MAX + EXTRA_DENIALS_MAX
-        if len(after) <= most or all(map(_shuts_out_a_user, added)):
+        if len(after) <= most or all(map(_is_total_user_denial, added)):
             return
         advice = 'remove some, or deny a user ALL on "*"'
     else:
-        most, advice = ENTRIES_MAX, "use roles and prefixes; denials can still be added"
+        most = ENTRIES_MAX
+        advice = "use roles and prefixes; denials can still be added"
     raise StreamlogError(
         Reason.INVALID_REQUEST,
         f"the cluster would have {len(after)} users, API keys, members of roles, ACLs and"
@@ -176,14 +185,14 @@ def _check_room(before: Mapping[str, AccessEntry], after: Mapping[str, AccessEnt
     )
 
 
-def _shuts_out_a_user(denial: AccessEntry) -> bool:
+def _is_total_user_denial(denial: AccessEntry) -> bool:
     """Return whether an ACL denies a stored user everything on one type of resource.
 
     Such denials need no limit of their own, because each user can have only one for each type.
     """
     user = _user_of(denial)
     is_total = isinstance(denial, Acl) and (denial.operation, denial.name) == (Operation.ALL, ANY)
-    return is_total and user != ANY and not user.startswith(OIDC)
+    return is_total and user != ANY and not user.startswith(OIDC_PREFIX)
 
 
 def _user_of(entry: AccessEntry) -> str:
@@ -192,14 +201,18 @@ def _user_of(entry: AccessEntry) -> str:
         case User():
             return entry.name
         case Acl():
-            return entry.principal.removeprefix(USER) if entry.principal.startswith(USER) else ANY
+            return (
+                entry.principal.removeprefix(USER_PREFIX)
+                if entry.principal.startswith(USER_PREFIX)
+                else ANY
+            )
         case _:
             return entry.user
 
 
-def check_user(entries: Mapping[str, AccessEntry], name: str) -> None:
+def check_user_exists(entries: Mapping[str, AccessEntry], name: str) -> None:
     """Raise UNKNOWN_ACCESS_ENTRY unless `name` is an existing user, an OpenID user or ANY."""
-    if name != ANY and not name.startswith(OIDC):
+    if name != ANY and not name.startswith(OIDC_PREFIX):
         _check_exists(entries, User(name))
 
 
@@ -213,9 +226,10 @@ def _check_exists(entries: Mapping[str, AccessEntry], entry: AccessEntry) -> Non
 
 def _check_not_locked_out(entries: Mapping[str, AccessEntry], command: AlterAccess) -> None:
     """Raise INVALID_REQUEST if the caller could no longer change users and ACLs after the change."""
-    policy, user = Policy(entries.values()), command.caller
+    policy = AccessPolicy(entries.values())
+    user = command.caller
     principals = policy.principals_of(user, command.caller_roles)
-    exists = user in policy.users or user.startswith(OIDC)
+    exists = user in policy.users or user.startswith(OIDC_PREFIX)
     if not (exists and policy.decide(principals, Operation.ALTER, ResourceType.CLUSTER).allowed):
         raise StreamlogError(
             Reason.INVALID_REQUEST,

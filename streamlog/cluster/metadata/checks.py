@@ -6,28 +6,28 @@ import re
 from collections.abc import Mapping, Sequence
 
 from streamlog.model.cluster_version import (
-    COMPACTION,
-    RESTORE,
-    SCHEMA_VALIDATION,
-    TIERED_STORAGE,
-    version_needed,
+    VERSION_WITH_COMPACTION,
+    VERSION_WITH_RESTORE,
+    VERSION_WITH_SCHEMA_VALIDATION,
+    VERSION_WITH_TIERED_STORAGE,
+    version_needed_message,
 )
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.kafka_topic import (
     CLEANER_SETTINGS,
-    DECLARED,
+    DECLARED_KEY_PREFIX,
     DERIVED_SETTINGS,
     TIER_SETTINGS,
     check_declaration,
     derived_overrides,
     is_declaration,
 )
-from streamlog.model.settings.setting import readable, unknown_key
+from streamlog.model.settings.setting import format_for_display, unknown_key_error
 from streamlog.model.settings.topic import (
+    CLEANUP_POLICY,
     KEY_VALIDATION,
-    MAX_LAG,
-    MIN_LAG,
-    POLICY,
+    MAX_COMPACTION_LAG,
+    MIN_COMPACTION_LAG,
     REMOTE_STORAGE,
     RESTORE_ID,
     RESTORE_IN_PROGRESS,
@@ -35,7 +35,7 @@ from streamlog.model.settings.topic import (
     VALUE_VALIDATION,
     TopicConfig,
 )
-from streamlog.model.text import counted
+from streamlog.model.text import format_count
 
 TOPIC_NAME_CHARACTERS_MAX = 249
 PARTITIONS_PER_TOPIC_MAX = 10_000
@@ -48,22 +48,22 @@ PRODUCER_ID_MAX = 2**62
 ADDRESS_CHARACTERS_MAX = 255
 RACK_CHARACTERS_MAX = 255
 
-_NAME = re.compile(r"[a-zA-Z0-9._-]{1,249}")
-_VERSIONS_NEEDED = {
-    POLICY: COMPACTION,
-    REMOTE_STORAGE: TIERED_STORAGE,
-    "merge.batches": COMPACTION,
-    KEY_VALIDATION: SCHEMA_VALIDATION,
-    VALUE_VALIDATION: SCHEMA_VALIDATION,
-    RESTORE_ID: RESTORE,
-    RESTORE_IN_PROGRESS: RESTORE,
+_TOPIC_NAME_PATTERN = re.compile(r"[a-zA-Z0-9._-]{1,249}")
+_CLUSTER_VERSION_BY_SETTING = {
+    CLEANUP_POLICY: VERSION_WITH_COMPACTION,
+    REMOTE_STORAGE: VERSION_WITH_TIERED_STORAGE,
+    "merge.batches": VERSION_WITH_COMPACTION,
+    KEY_VALIDATION: VERSION_WITH_SCHEMA_VALIDATION,
+    VALUE_VALIDATION: VERSION_WITH_SCHEMA_VALIDATION,
+    RESTORE_ID: VERSION_WITH_RESTORE,
+    RESTORE_IN_PROGRESS: VERSION_WITH_RESTORE,
 }
 """The cluster version from which a topic may override each of these settings."""
 
 
 def check_topic_name(name: str) -> None:
     """Raise INVALID_TOPIC_NAME unless the name is allowed."""
-    if _NAME.fullmatch(name) and name not in {".", ".."}:
+    if _TOPIC_NAME_PATTERN.fullmatch(name) and name not in {".", ".."}:
         return
     shown = ascii(name[:TOPIC_NAME_CHARACTERS_MAX])
     length = len(name)
@@ -95,7 +95,7 @@ def check_replication_factor(wanted: int, nodes: int, hosts: int) -> None:
     if 1 <= wanted <= highest:
         return
     shared = (
-        f" on {counted(hosts, 'host')}, and each replica needs its own host"
+        f" on {format_count(hosts, 'host')}, and each replica needs its own host"
         if hosts < nodes
         else ""
     )
@@ -107,7 +107,7 @@ def check_replication_factor(wanted: int, nodes: int, hosts: int) -> None:
     )
 
 
-def changed_overrides(
+def apply_override_changes(
     before: Sequence[tuple[str, str]],
     set_: Mapping[str, str],
     unset: Sequence[str],
@@ -120,11 +120,11 @@ def changed_overrides(
     """
     for key in unset:
         if key not in TOPIC_SETTINGS and not is_declaration(key):
-            raise unknown_key(key, TOPIC_SETTINGS, "a topic")
+            raise unknown_key_error(key, TOPIC_SETTINGS, "a topic")
         if key in set_:
             raise StreamlogError(
                 Reason.INVALID_CONFIG,
-                f"{key} is both set to {readable(TOPIC_SETTINGS, key, set_[key])} and unset",
+                f"{key} is both set to {format_for_display(TOPIC_SETTINGS, key, set_[key])} and unset",
                 {"key": key, "value": set_[key]},
             )
     # Only what is new must be known and in range.
@@ -136,23 +136,27 @@ def changed_overrides(
     changed = {*set_, *unset}
     for name in DERIVED_SETTINGS:
         # The latest change wins, whether a Kafka client or a native one made it.
-        if name in changed and DECLARED + name not in changed:
-            merged.pop(DECLARED + name, None)
-        elif name not in changed and DECLARED + name in changed:
+        if name in changed and DECLARED_KEY_PREFIX + name not in changed:
+            merged.pop(DECLARED_KEY_PREFIX + name, None)
+        elif name not in changed and DECLARED_KEY_PREFIX + name in changed:
             merged.pop(name, None)
-    if cluster_version >= COMPACTION:
+    if cluster_version >= VERSION_WITH_COMPACTION:
         # Declarations from before this version take effect here, so no later than compaction does.
         merged |= derived_overrides(merged, CLEANER_SETTINGS)
-    tiering = TIER_SETTINGS if cluster_version >= TIERED_STORAGE else [REMOTE_STORAGE]
+    tiering = TIER_SETTINGS if cluster_version >= VERSION_WITH_TIERED_STORAGE else [REMOTE_STORAGE]
     merged |= derived_overrides(merged, tiering)
     config = TopicConfig.from_stored(merged)
-    if config.compacts or {MIN_LAG, MAX_LAG} & {key.removeprefix(DECLARED) for key in changed}:
-        TopicConfig.from_overrides({key: merged[key] for key in merged.keys() & {MIN_LAG, MAX_LAG}})
-    _check_version(config, cluster_version)
-    if config.remote_storage_enable and config.compacts:
+    if config.is_compacted or {MIN_COMPACTION_LAG, MAX_COMPACTION_LAG} & {
+        key.removeprefix(DECLARED_KEY_PREFIX) for key in changed
+    }:
+        TopicConfig.from_overrides(
+            {key: merged[key] for key in merged.keys() & {MIN_COMPACTION_LAG, MAX_COMPACTION_LAG}}
+        )
+    _check_settings_supported(config, cluster_version)
+    if config.remote_storage_enable and config.is_compacted:
         why = (
-            f"a topic cannot have both {REMOTE_STORAGE}=true and {POLICY}={config.cleanup_policy},"
-            f" because records in the object store are not compacted; use {POLICY}=delete"
+            f"a topic cannot have both {REMOTE_STORAGE}=true and {CLEANUP_POLICY}={config.cleanup_policy},"
+            f" because records in the object store are not compacted; use {CLEANUP_POLICY}=delete"
         )
         raise StreamlogError(Reason.INVALID_CONFIG, why, {"key": REMOTE_STORAGE, "value": "true"})
     kept = {key: value for key, value in merged.items() if key not in TOPIC_SETTINGS}
@@ -160,9 +164,9 @@ def changed_overrides(
     return tuple(sorted(kept.items())), config
 
 
-def check_without_store(overrides: Mapping[str, str], node_id: int) -> None:
+def refuse_tiering_without_store(overrides: Mapping[str, str], node_id: int) -> None:
     """Raise INVALID_CONFIG if `overrides` enable tiered storage. Call it on nodes without a store."""
-    for key in (REMOTE_STORAGE, DECLARED + REMOTE_STORAGE):
+    for key in (REMOTE_STORAGE, DECLARED_KEY_PREFIX + REMOTE_STORAGE):
         if key in overrides and TOPIC_SETTINGS[REMOTE_STORAGE].parse(overrides[key]):
             why = (
                 f"{REMOTE_STORAGE}=true needs an object store, and node {node_id} has none; set"
@@ -173,13 +177,13 @@ def check_without_store(overrides: Mapping[str, str], node_id: int) -> None:
             )
 
 
-def _check_version(config: TopicConfig, cluster_version: int) -> None:
+def _check_settings_supported(config: TopicConfig, cluster_version: int) -> None:
     """Raise INVALID_CONFIG if the topic has a setting that a node may not know.
 
     Such a node would ignore it. It would delete a compacted topic's records by their age, or store
     records without validating them.
     """
     for key, value in config.overrides().items():
-        if cluster_version < (needed := _VERSIONS_NEEDED.get(key, 0)):
-            why = version_needed(f"topics with {key}={value}", needed, cluster_version)
+        if cluster_version < (needed := _CLUSTER_VERSION_BY_SETTING.get(key, 0)):
+            why = version_needed_message(f"topics with {key}={value}", needed, cluster_version)
             raise StreamlogError(Reason.INVALID_CONFIG, why, {"key": key, "value": value})

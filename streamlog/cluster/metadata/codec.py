@@ -12,7 +12,7 @@ from typing import Final
 from google.protobuf.message import DecodeError
 
 from streamlog.cluster.metadata.records import ClusterVersionRaised, Record
-from streamlog.cluster.metadata.state import MetadataState, changed_loads, initial_state
+from streamlog.cluster.metadata.state import MetadataState, adjust_loads, initial_state
 from streamlog.cluster.v1 import metadata_pb2 as pb
 from streamlog.cluster.v1.metadata_mapping import (
     metadata_state_from_proto,
@@ -20,7 +20,7 @@ from streamlog.cluster.v1.metadata_mapping import (
     record_from_proto,
     record_to_proto,
 )
-from streamlog.model.cluster_version import NEWEST
+from streamlog.model.cluster_version import NEWEST_VERSION
 
 SNAPSHOT_FORMAT_VERSION: Final = 1
 
@@ -46,7 +46,7 @@ def decode_record(data: bytes) -> Record:
             " downgraded?"
         )
     if isinstance(record, ClusterVersionRaised):
-        _check_version(record.version)
+        _check_version_known(record.version)
     return record
 
 
@@ -67,7 +67,7 @@ def decode_snapshot(data: bytes) -> MetadataState:
             f"the metadata snapshot has format version {message.format_version}, this version"
             f" reads {SNAPSHOT_FORMAT_VERSION}"
         )
-    _check_version(message.cluster_version)
+    _check_version_known(message.cluster_version)
     state = metadata_state_from_proto(message)
     # Earlier releases wrote no list of controllers, no controller flags and no next replica id.
     first = initial_state(state.bootstrap_record)
@@ -84,15 +84,15 @@ def decode_snapshot(data: bytes) -> MetadataState:
         },
         topics_by_name={topic.name: topic for topic in state.topics.values()},
         partition_count=len(partitions),
-        loads=changed_loads({}, partitions),
+        loads=adjust_loads({}, partitions),
         controllers=controllers,
         moving={each.group_id: each for each in partitions if each.moving},
     )
 
 
-def _check_version(cluster_version: int) -> None:
-    if cluster_version > NEWEST:
+def _check_version_known(cluster_version: int) -> None:
+    if cluster_version > NEWEST_VERSION:
         raise UnreadableMetadata(
-            f"the cluster has version {cluster_version}, and this release knows {NEWEST}: start the"
+            f"the cluster has version {cluster_version}, and this release knows {NEWEST_VERSION}: start the"
             " release that the other nodes run"
         )

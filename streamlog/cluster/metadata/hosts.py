@@ -27,7 +27,7 @@ def nodes_of_host(state: MetadataState, node: Node) -> list[Node]:
     return [each for _, each in sorted(state.nodes.items()) if each.host == node.host]
 
 
-def check_hosts(
+def check_distinct_hosts(
     state: MetadataState, what: str, wanted: Iterable[NodeId], present: Collection[NodeId] = ()
 ) -> None:
     """Raise INVALID_REQUEST if two `wanted` nodes share a host, unless both are `present` members.

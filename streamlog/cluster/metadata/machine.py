@@ -31,7 +31,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import assert_never
 
-from replication.runtime.machine import Decision, StateMachine
+from replication.runtime.machine import CommandDecision, StateMachine
 from replication.types import Position
 from streamlog.cluster.metadata import (
     access,
@@ -101,7 +101,7 @@ class MetadataMachine(StateMachine[MetadataState, Command, Record]):
             )
         return state
 
-    def decide(self, state: MetadataState, command: Command) -> Decision[Record]:
+    def decide(self, state: MetadataState, command: Command) -> CommandDecision[Record]:
         match command:
             case RegisterNode():
                 return nodes.register_node(state, command)
@@ -145,12 +145,15 @@ class MetadataMachine(StateMachine[MetadataState, Command, Record]):
         return replay_all(state, records)
 
 
-def _allocate_producer_ids(state: MetadataState, command: AllocateProducerIds) -> Decision[Record]:
-    first, count = state.next_producer_id, command.count
+def _allocate_producer_ids(
+    state: MetadataState, command: AllocateProducerIds
+) -> CommandDecision[Record]:
+    first = state.next_producer_id
+    count = command.count
     if not 1 <= count <= PRODUCER_IDS_PER_BLOCK_MAX or first + count > PRODUCER_ID_MAX:
         raise StreamlogError(
             Reason.INVALID_REQUEST,
             f"a block of {count} producer ids is out of range: 1 to {PRODUCER_IDS_PER_BLOCK_MAX}",
         )
     record = ProducerIdsAllocated(command.node_id, first + count)
-    return Decision((record,), ProducerIdBlock(first, count))
+    return CommandDecision((record,), ProducerIdBlock(first, count))

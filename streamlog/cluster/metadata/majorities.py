@@ -13,30 +13,32 @@ from replication.types import NodeId, Position
 from streamlog.cluster.metadata.state import Partition
 
 
-def is_majority(present: int, of: int) -> bool:
-    """Return whether `present` members out of `of` are a majority."""
-    return 2 * present > of
+def is_majority(present: int, total: int) -> bool:
+    """Return whether `present` members out of `total` are a majority."""
+    return 2 * present > total
 
 
-def keeps_majority(members: Collection[NodeId], away: Collection[NodeId]) -> bool:
-    """Return whether a majority of `members` remains without the nodes in `away`."""
-    return is_majority(sum(each not in away for each in members), len(members))
+def keeps_majority(members: Collection[NodeId], unavailable: Collection[NodeId]) -> bool:
+    """Return whether a majority of `members` remains without the nodes in `unavailable`."""
+    return is_majority(sum(each not in unavailable for each in members), len(members))
 
 
-def stays_available_without(partition: Partition, away: Collection[NodeId]) -> bool:
-    """Return whether every voter set that may be in force keeps a majority without `away`.
+def stays_available_without(partition: Partition, unavailable: Collection[NodeId]) -> bool:
+    """Return whether every voter set that may be in force keeps a majority without `unavailable`.
 
     A replica that its node has lost cannot vote, even though the node is alive.
     """
-    if not keeps_majority(partition.node_ids, away):
+    if not keeps_majority(partition.node_ids, unavailable):
         return False
     if not partition.moving:
         return True
-    without = (*away, *(replica.node_id for replica in partition.renewed))
+    without = (*unavailable, *(replica.node_id for replica in partition.lost_leaving_replicas))
     return all(keeps_majority(nodes, without) for nodes in _earlier_voter_sets(partition, without))
 
 
-def _earlier_voter_sets(partition: Partition, away: Collection[NodeId]) -> list[list[NodeId]]:
+def _earlier_voter_sets(
+    partition: Partition, unavailable: Collection[NodeId]
+) -> list[list[NodeId]]:
     """Return the earlier sets of nodes that may still be the voters until the move is settled.
 
     One set is the leaving nodes plus the staying ones. A replica that the newest assignment added
@@ -44,7 +46,7 @@ def _earlier_voter_sets(partition: Partition, away: Collection[NodeId]) -> list[
 
     If the leaving replicas were placed last, a move was reverted. They may then vote together with
     as many other nodes as make up the replica count. Which ones is unknown, so the worst case is
-    assumed: those in `away`. If a move had several assignments, the intermediate ones are unknown.
+    assumed: those in `unavailable`. If a move had several assignments, the intermediate ones are unknown.
     """
     every = (*partition.replicas, *partition.leaving)
     placed = dict(zip(every, partition.placed_offsets, strict=True))
@@ -54,7 +56,7 @@ def _earlier_voter_sets(partition: Partition, away: Collection[NodeId]) -> list[
     leaving = list(dict.fromkeys(replica.node_id for replica in partition.leaving))
     sets = [list(dict.fromkeys((*leaving, *stay)))]
     if newest < left:
-        worst_first = sorted(partition.node_ids, key=lambda each: each not in away)
+        worst_first = sorted(partition.node_ids, key=lambda each: each not in unavailable)
         others = [each for each in worst_first if each not in leaving]
         sets.append(leaving + others[: max(0, len(partition.replicas) - len(leaving))])
     return sets

@@ -15,10 +15,10 @@ from __future__ import annotations
 from collections.abc import Collection
 from dataclasses import replace
 
-from replication.runtime.machine import Decision
+from replication.runtime.machine import CommandDecision
 from replication.types import NodeId, Position, Replica, ReplicaId
 from streamlog.cluster.metadata.checks import REPLICATION_FACTOR_MAX, check_replication_factor
-from streamlog.cluster.metadata.hosts import check_hosts, host_count
+from streamlog.cluster.metadata.hosts import check_distinct_hosts, host_count
 from streamlog.cluster.metadata.majorities import is_majority
 from streamlog.cluster.metadata.nodes import find_node
 from streamlog.cluster.metadata.records import (
@@ -32,20 +32,22 @@ from streamlog.cluster.metadata.records import (
     SetReplicationFactor,
     SettlePartitions,
 )
-from streamlog.cluster.metadata.relocation import Relocation, in_service, undrained
-from streamlog.cluster.metadata.replay import reassigned_partition, was_done
+from streamlog.cluster.metadata.relocation import MovePlanner, nodes_in_service, undrained_nodes
+from streamlog.cluster.metadata.replay import reassigned_partition, was_request_executed
 from streamlog.cluster.metadata.state import MetadataState, NodeCondition, Partition, Topic
 from streamlog.cluster.metadata.topics import find_topic
 from streamlog.model.errors import Reason, StreamlogError
 
 ASSIGNMENTS_MAX = 1_000
 """The limit per command, which bounds the size of its record."""
-LEAVING_MAX = 2 * REPLICATION_FACTOR_MAX
+LEAVING_REPLICAS_MAX = 2 * REPLICATION_FACTOR_MAX
 """The maximum number of leaving replicas that a partition may have before its move is settled."""
 _UNKNOWN_OFFSET = Position(0)
 
 
-def reassign_partitions(state: MetadataState, command: ReassignPartitions) -> Decision[Record]:
+def reassign_partitions(
+    state: MetadataState, command: ReassignPartitions
+) -> CommandDecision[Record]:
     """Accept all assignments or none, and respond with the partitions' desired placement.
 
     With `order_only`, assignments that no longer apply are skipped.
@@ -55,43 +57,49 @@ def reassign_partitions(state: MetadataState, command: ReassignPartitions) -> De
             Reason.INVALID_REQUEST,
             f"{len(command.assignments)} partitions at once, at most {ASSIGNMENTS_MAX} are allowed",
         )
-    if was_done(state, command.request_id):
-        return Decision((), tuple(_find(state, each) for each in command.assignments))
+    if was_request_executed(state, command.request_id):
+        return CommandDecision(
+            (), tuple(_find_partition(state, each) for each in command.assignments)
+        )
     desired: dict[tuple[int, int], Partition] = {}
     reassignments: list[Reassignment] = []
     for assignment in command.assignments:
-        partition = _find(state, assignment)
-        if command.order_only and not _is_other_order(partition, assignment):
+        partition = _find_partition(state, assignment)
+        if command.order_only and not _is_only_reordering(partition, assignment):
             continue  # Another assignment came first.
         key = (partition.topic_id, partition.number)
         if key in desired:
-            raise _invalid(assignment, "is named twice")
-        _check_nodes(state, assignment, partition, command.dead_nodes, command.force)
-        replicas = _replicas(state, partition, assignment.node_ids)
+            raise _invalid_assignment_error(assignment, "is named twice")
+        _check_assigned_nodes(state, assignment, partition, command.dead_nodes, command.force)
+        replicas = _replicas_for_nodes(state, partition, assignment.node_ids)
         desired[key] = reassigned_partition(partition, replicas, _UNKNOWN_OFFSET)
-        _check_leaving(desired[key], assignment)
+        _check_leaving_limit(desired[key], assignment)
         if replicas != partition.replicas:
             reassignments.append(Reassignment(*key, replicas))
     answer = tuple(desired.values())
     if command.validate_only or not reassignments:
-        return Decision((), answer)
-    return Decision((PartitionsReassigned(tuple(reassignments), command.request_id),), answer)
+        return CommandDecision((), answer)
+    return CommandDecision(
+        (PartitionsReassigned(tuple(reassignments), command.request_id),), answer
+    )
 
 
-def set_replication_factor(state: MetadataState, command: SetReplicationFactor) -> Decision[Record]:
+def set_replication_factor(
+    state: MetadataState, command: SetReplicationFactor
+) -> CommandDecision[Record]:
     """Add or remove replicas of all partitions of a topic, and respond with the topic."""
     topic = find_topic(state, command.topic)
-    if was_done(state, command.request_id):
-        return Decision((), topic)
-    able = undrained(state)
+    if was_request_executed(state, command.request_id):
+        return CommandDecision((), topic)
+    able = undrained_nodes(state)
     check_replication_factor(command.replication_factor, len(able), host_count(able))
-    relocation = Relocation(state, command.dead_nodes)
+    relocation = MovePlanner(state, command.dead_nodes)
     partitions: list[Partition] = []
     reassignments: list[Reassignment] = []
     for partition in topic.partitions:
-        move = relocation.resized(partition, command.replication_factor)
+        move = relocation.plan_replica_count(partition, command.replication_factor)
         if move is None:
-            serving = in_service(state, command.dead_nodes)
+            serving = nodes_in_service(state, command.dead_nodes)
             unit = "hosts" if host_count(serving) < len(serving) else "nodes"
             raise StreamlogError(
                 Reason.INVALID_REPLICATION_FACTOR,
@@ -100,39 +108,41 @@ def set_replication_factor(state: MetadataState, command: SetReplicationFactor) 
                 " bring nodes back",
             )
         assignment = Assignment(topic.name, partition.number, move.node_ids)
-        _check_nodes(state, assignment, partition, command.dead_nodes, force=False)
-        replicas = _replicas(state, partition, move.node_ids)
+        _check_assigned_nodes(state, assignment, partition, command.dead_nodes, force=False)
+        replicas = _replicas_for_nodes(state, partition, move.node_ids)
         partitions.append(reassigned_partition(partition, replicas, _UNKNOWN_OFFSET))
         if replicas != partition.replicas:
             reassignments.append(Reassignment(topic.topic_id, partition.number, replicas))
     resized = replace(topic, partitions=tuple(partitions))
     if command.validate_only or not reassignments:
-        return Decision((), resized)
-    return Decision((PartitionsReassigned(tuple(reassignments), command.request_id),), resized)
+        return CommandDecision((), resized)
+    return CommandDecision(
+        (PartitionsReassigned(tuple(reassignments), command.request_id),), resized
+    )
 
 
-def renew_replica(state: MetadataState, command: RenewReplica) -> Decision[Record]:
+def renew_replica(state: MetadataState, command: RenewReplica) -> CommandDecision[Record]:
     """Replace a replica that its node has lost with one of a new id on the same node.
 
     Nothing is done if the partition has no other replica, desired or leaving, to copy from.
     """
     topic = state.topics.get(command.topic_id)
     if topic is None or command.partition >= len(topic.partitions):
-        return Decision((), None)
+        return CommandDecision((), None)
     partition = topic.partitions[command.partition]
     ids = [replica.replica_id for replica in partition.replicas]
     if command.replica_id not in ids or len(ids) + len(partition.leaving) == 1:
-        return Decision((), None)
+        return CommandDecision((), None)
     new_id = ReplicaId(partition.next_replica_id)
     replicas = tuple(
         replace(replica, replica_id=new_id) if replica.replica_id == command.replica_id else replica
         for replica in partition.replicas
     )
     record = PartitionsReassigned((Reassignment(topic.topic_id, partition.number, replicas),))
-    return Decision((record,), None)
+    return CommandDecision((record,), None)
 
 
-def settle_partitions(state: MetadataState, command: SettlePartitions) -> Decision[Record]:
+def settle_partitions(state: MetadataState, command: SettlePartitions) -> CommandDecision[Record]:
     """Complete the moves of the partitions that have reached their desired placement.
 
     Reports about an earlier assignment are ignored.
@@ -146,13 +156,13 @@ def settle_partitions(state: MetadataState, command: SettlePartitions) -> Decisi
         desired = tuple(sorted(replica.replica_id for replica in partition.replicas))
         if partition.moving and group.version == partition.version and group.replica_ids == desired:
             settled[(group.topic_id, group.partition)] = None
-    return Decision((PartitionsSettled(tuple(settled)),) if settled else (), None)
+    return CommandDecision((PartitionsSettled(tuple(settled)),) if settled else (), None)
 
 
 # -- checks ---------------------------------------------------------------------------------------
 
 
-def _find(state: MetadataState, assignment: Assignment) -> Partition:
+def _find_partition(state: MetadataState, assignment: Assignment) -> Partition:
     topic: Topic = find_topic(state, assignment.topic)
     if not 0 <= assignment.partition < len(topic.partitions):
         raise StreamlogError(
@@ -163,11 +173,11 @@ def _find(state: MetadataState, assignment: Assignment) -> Partition:
     return topic.partitions[assignment.partition]
 
 
-def _is_other_order(partition: Partition, assignment: Assignment) -> bool:
+def _is_only_reordering(partition: Partition, assignment: Assignment) -> bool:
     return not partition.moving and sorted(partition.node_ids) == sorted(assignment.node_ids)
 
 
-def _check_nodes(
+def _check_assigned_nodes(
     state: MetadataState,
     assignment: Assignment,
     partition: Partition,
@@ -176,9 +186,9 @@ def _check_nodes(
 ) -> None:
     nodes = assignment.node_ids
     if not 1 <= len(nodes) <= REPLICATION_FACTOR_MAX or len(dict.fromkeys(nodes)) != len(nodes):
-        raise _invalid(
+        raise _invalid_assignment_error(
             assignment,
-            f"is assigned to nodes {_listed(nodes)}: 1 to {REPLICATION_FACTOR_MAX} different ones are"
+            f"is assigned to nodes {_format_node_ids(nodes)}: 1 to {REPLICATION_FACTOR_MAX} different ones are"
             " needed",
         )
     present = dict.fromkeys(
@@ -189,33 +199,35 @@ def _check_nodes(
         if node_id in present:
             continue
         if node_id in dead:
-            raise _invalid(assignment, f"cannot move to node {node_id}, which seems dead")
+            raise _invalid_assignment_error(
+                assignment, f"cannot move to node {node_id}, which seems dead"
+            )
         if node.condition is not NodeCondition.ACTIVE:
-            raise _invalid(
+            raise _invalid_assignment_error(
                 assignment, f"cannot move to node {node_id}, which is drained or in maintenance"
             )
     what = f"the replicas of {assignment.topic}/{assignment.partition}"
-    check_hosts(state, what, nodes, partition.node_ids)
+    check_distinct_hosts(state, what, nodes, partition.node_ids)
     if force or sorted(nodes) == sorted(partition.node_ids):
         return
     for what, members in (("present", partition.node_ids), ("new", nodes)):
         live = sum(node_id not in dead for node_id in members)
         if not is_majority(live, len(members)):
-            raise _at_risk(
-                assignment, f"only {live} of its {what} nodes {_listed(members)} are alive"
+            raise _majority_at_risk_error(
+                assignment, f"only {live} of its {what} nodes {_format_node_ids(members)} are alive"
             )
 
 
-def _check_leaving(desired: Partition, assignment: Assignment) -> None:
-    if len(desired.leaving) > LEAVING_MAX:
-        raise _invalid(
+def _check_leaving_limit(desired: Partition, assignment: Assignment) -> None:
+    if len(desired.leaving) > LEAVING_REPLICAS_MAX:
+        raise _invalid_assignment_error(
             assignment,
-            f"has left {len(desired.leaving)} replicas behind, at most {LEAVING_MAX} are allowed:"
+            f"has left {len(desired.leaving)} replicas behind, at most {LEAVING_REPLICAS_MAX} are allowed:"
             " wait until the move is settled",
         )
 
 
-def _replicas(
+def _replicas_for_nodes(
     state: MetadataState, partition: Partition, nodes: Collection[NodeId]
 ) -> tuple[Replica, ...]:
     """Return a replica for each node: its desired or leaving one if it has any, or a new one."""
@@ -233,18 +245,18 @@ def _replicas(
     return tuple(replicas)
 
 
-def _listed(nodes: Collection[NodeId]) -> str:
+def _format_node_ids(nodes: Collection[NodeId]) -> str:
     return ", ".join(str(node_id) for node_id in nodes) or "none"
 
 
-def _invalid(assignment: Assignment, what: str) -> StreamlogError:
+def _invalid_assignment_error(assignment: Assignment, what: str) -> StreamlogError:
     return StreamlogError(
         Reason.INVALID_REQUEST,
         f"{assignment.topic}/{assignment.partition} {what}",
     )
 
 
-def _at_risk(assignment: Assignment, what: str) -> StreamlogError:
+def _majority_at_risk_error(assignment: Assignment, what: str) -> StreamlogError:
     return StreamlogError(
         Reason.MAJORITY_AT_RISK,
         f"{assignment.topic}/{assignment.partition}: {what}",

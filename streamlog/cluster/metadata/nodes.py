@@ -14,10 +14,10 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass
 
-from replication.runtime.machine import Decision
+from replication.runtime.machine import CommandDecision
 from replication.types import NodeId, ReplicaId
 from streamlog.cluster.metadata.checks import ADDRESS_CHARACTERS_MAX, RACK_CHARACTERS_MAX
-from streamlog.cluster.metadata.hosts import check_hosts, host_count, nodes_of_host
+from streamlog.cluster.metadata.hosts import check_distinct_hosts, host_count, nodes_of_host
 from streamlog.cluster.metadata.majorities import (
     is_majority,
     keeps_majority,
@@ -37,11 +37,16 @@ from streamlog.cluster.metadata.records import (
     SetNodeCondition,
     TopicConfigured,
 )
-from streamlog.cluster.metadata.replay import registered_node, was_done
+from streamlog.cluster.metadata.replay import registered_node, was_request_executed
 from streamlog.cluster.metadata.state import MetadataState, Node, NodeCondition, Partition
-from streamlog.model.cluster_version import HOSTS, LISTENERS, PURPOSES, version_needed
+from streamlog.model.cluster_version import (
+    VERSION_WITH_HOSTS,
+    VERSION_WITH_LISTENERS,
+    VERSION_WITH_TOPIC_PURPOSES,
+    version_needed_message,
+)
 from streamlog.model.errors import FORCE_ADVICE, Reason, StreamlogError
-from streamlog.model.purposes import with_purpose
+from streamlog.model.purposes import with_inferred_purpose
 
 CONTROLLERS_MAX = 7
 
@@ -53,7 +58,7 @@ class ClusterVersion:
     version: int
 
 
-_NAMED_MAX = 5
+_LISTED_IN_ERROR_MAX = 5
 """The maximum number of partitions or nodes that an error message lists."""
 
 
@@ -71,7 +76,7 @@ def find_node(state: MetadataState, node_id: NodeId) -> Node:
     return node
 
 
-def register_node(state: MetadataState, command: RegisterNode) -> Decision[Record]:
+def register_node(state: MetadataState, command: RegisterNode) -> CommandDecision[Record]:
     """Register a new or restarted node, and respond with the node."""
     bootstrap_record = state.bootstrap_record
     if command.cluster_id not in {0, bootstrap_record.cluster_id}:
@@ -112,9 +117,11 @@ def register_node(state: MetadataState, command: RegisterNode) -> Decision[Recor
             " never used",
             {"node_id": str(command.node_id), "directory_id": f"{directory_id:032x}"},
         )
-    if command.host and known is None and state.cluster_version < HOSTS:
+    if command.host and known is None and state.cluster_version < VERSION_WITH_HOSTS:
         # It would get replicas that the other nodes of its host already have.
-        why = version_needed("new nodes with a host name", HOSTS, state.cluster_version)
+        why = version_needed_message(
+            "new nodes with a host name", VERSION_WITH_HOSTS, state.cluster_version
+        )
         raise StreamlogError(Reason.UNSUPPORTED_VERSION, why)
     if known is not None:
         replica_id = known.metadata_replica_id
@@ -135,13 +142,13 @@ def register_node(state: MetadataState, command: RegisterNode) -> Decision[Recor
         command.registered_at_ms,
         replica_id,
         command.supported_version,
-        command.listeners if state.cluster_version >= LISTENERS else (),
-        command.host if state.cluster_version >= HOSTS else "",
+        command.listeners if state.cluster_version >= VERSION_WITH_LISTENERS else (),
+        command.host if state.cluster_version >= VERSION_WITH_HOSTS else "",
     )
     node = registered_node(state, record)
     if known == node:
-        return Decision((), node)
-    return Decision((record,), node)
+        return CommandDecision((), node)
+    return CommandDecision((record,), node)
 
 
 def _check_registration(command: RegisterNode) -> None:
@@ -163,11 +170,11 @@ def _check_registration(command: RegisterNode) -> None:
         )
 
 
-def set_node_condition(state: MetadataState, command: SetNodeCondition) -> Decision[Record]:
+def set_node_condition(state: MetadataState, command: SetNodeCondition) -> CommandDecision[Record]:
     """Take a node or its host out of service or back into service, and respond with the node."""
     node = find_node(state, command.node_id)
-    if was_done(state, command.request_id):
-        return Decision((), node)
+    if was_request_executed(state, command.request_id):
+        return CommandDecision((), node)
     if command.replacement and command.condition is not NodeCondition.DRAINING:
         raise StreamlogError(
             Reason.INVALID_REQUEST,
@@ -181,7 +188,7 @@ def set_node_condition(state: MetadataState, command: SetNodeCondition) -> Decis
             " drain the host's nodes one at a time",
         )
     nodes = nodes_of_host(state, node) if command.whole_host else [node]
-    together = [each.node_id for each in nodes]
+    affected_nodes = [each.node_id for each in nodes]
     records = []
     for each in nodes:
         wanted = (command.condition, command.replacement)
@@ -190,12 +197,12 @@ def set_node_condition(state: MetadataState, command: SetNodeCondition) -> Decis
         )
         # Validating a maintenance asks whether the node may go down now, whatever its condition is.
         if command.condition is NodeCondition.MAINTENANCE and (changed or command.validate_only):
-            _check_maintenance(state, each, command, together)
+            _check_maintenance(state, each, command, affected_nodes)
         elif command.condition is NodeCondition.DRAINING and changed:
-            _check_draining(state, each, command, together)
+            _check_draining(state, each, command, affected_nodes)
         if changed:
             records.append(NodeConditionSet(each.node_id, *wanted, command.request_id))
-    return Decision(() if command.validate_only else tuple(records), node)
+    return CommandDecision(() if command.validate_only else tuple(records), node)
 
 
 def _keeps_draining(node: Node, of_host: list[Node], command: SetNodeCondition) -> bool:
@@ -206,62 +213,62 @@ def _keeps_draining(node: Node, of_host: list[Node], command: SetNodeCondition) 
 
 
 def _check_maintenance(
-    state: MetadataState, node: Node, command: SetNodeCondition, together: Collection[NodeId]
+    state: MetadataState, node: Node, command: SetNodeCondition, affected_nodes: Collection[NodeId]
 ) -> None:
     """Raise MAJORITY_AT_RISK if the metadata or a partition needs the node for its majority."""
     if command.force:
         return
-    resting = (
+    in_maintenance = (
         other.node_id
         for other in state.nodes.values()
         if other.condition is NodeCondition.MAINTENANCE
     )
-    away = dict.fromkeys((*together, *command.dead_nodes, *resting))
-    _check_metadata(state, node, command, away)
+    unavailable = dict.fromkeys((*affected_nodes, *command.dead_nodes, *in_maintenance))
+    _check_controller_majority(state, node, command, unavailable)
     stuck = [
         partition
-        for partition in state.node_groups(node.node_id)
-        if not stays_available_without(partition, away)
+        for partition in state.partitions_on_nodes(node.node_id)
+        if not stays_available_without(partition, unavailable)
     ]
     moving = [partition for partition in stuck if partition.moving]
-    wait = f"; wait for the move of {_named(state, moving)} to finish" if moving else ""
+    wait = f"; wait for the move of {_format_partitions(state, moving)} to finish" if moving else ""
     what = f"would be without a majority while node {node.node_id} is in maintenance"
-    _refuse_stuck(state, node, stuck, what, away, wait)
+    _refuse_if_majority_lost(state, node, stuck, what, unavailable, wait)
 
 
-def _check_metadata(
+def _check_controller_majority(
     state: MetadataState,
     node: Node,
     command: SetNodeCondition,
-    away: Collection[NodeId],
+    unavailable: Collection[NodeId],
 ) -> None:
     """Raise MAJORITY_AT_RISK if the actual or desired controllers need the node for a majority."""
-    away = dict.fromkeys((*away, *command.lost_voters))
+    unavailable = dict.fromkeys((*unavailable, *command.lost_voters))
     for what, members in (
         ("controllers", state.controllers),
         ("nodes that vote on the metadata now", command.voters),
         ("nodes that voted on the metadata before", command.old_voters),
     ):
-        if node.node_id not in members or keeps_majority(members, away):
+        if node.node_id not in members or keeps_majority(members, unavailable):
             continue
-        left = sum(each not in away for each in members)
+        left = sum(each not in unavailable for each in members)
         change = ""
         if command.voters and (command.old_voters or command.voters != state.controllers):
             present = sorted(dict.fromkeys((*command.voters, *command.old_voters)))
             change = (
-                f"; the controllers are changing (desired: {_listed(state.controllers)};"
-                f" voting: {_listed(present)}): wait until that is done"
+                f"; the controllers are changing (desired: {_format_node_ids(state.controllers)};"
+                f" voting: {_format_node_ids(present)}): wait until that is done"
             )
         raise StreamlogError(
             Reason.MAJORITY_AT_RISK,
             f"without node {node.node_id} only {left} of {len(members)} {what}"
-            f" would serve (away: {_listed(away)}): the metadata would have no majority{change}",
+            f" would serve (away: {_format_node_ids(unavailable)}): the metadata would have no majority{change}",
             {"node_id": str(node.node_id)},
         )
 
 
 def _check_draining(
-    state: MetadataState, node: Node, command: SetNodeCondition, together: Collection[NodeId]
+    state: MetadataState, node: Node, command: SetNodeCondition, affected_nodes: Collection[NodeId]
 ) -> None:
     """Raise StreamlogError unless the node's replicas can be copied to other nodes."""
     if command.replacement:
@@ -276,14 +283,14 @@ def _check_draining(
     others = host_count(
         other
         for other in state.nodes.values()
-        if other.node_id not in together and other.condition is not NodeCondition.DRAINING
+        if other.node_id not in affected_nodes and other.condition is not NodeCondition.DRAINING
     )
     unit = "host" if any(each.host for each in state.nodes.values()) else "node"
-    for partition in state.node_groups(node.node_id):
+    for partition in state.partitions_on_nodes(node.node_id):
         if len(partition.replicas) > others:
             raise StreamlogError(
                 Reason.INVALID_REPLICATION_FACTOR,
-                f"{_named(state, [partition])} has {len(partition.replicas)} replicas, and only"
+                f"{_format_partitions(state, [partition])} has {len(partition.replicas)} replicas, and only"
                 f" {others} other {unit}s can hold one: add a {unit}, or lower the replication factor",
             )
     if command.force:
@@ -293,72 +300,72 @@ def _check_draining(
     dead = command.dead_nodes
     stuck = [
         partition
-        for partition in state.node_groups(node.node_id)
+        for partition in state.partitions_on_nodes(node.node_id)
         if not keeps_majority(partition.node_ids, dead)
     ]
-    _refuse_stuck(state, node, stuck, "has no majority that could copy it", dead)
+    _refuse_if_majority_lost(state, node, stuck, "has no majority that could copy it", dead)
 
 
-def _refuse_stuck(
+def _refuse_if_majority_lost(
     state: MetadataState,
     node: Node,
     stuck: list[Partition],
     what: str,
-    away: Collection[NodeId],
+    unavailable: Collection[NodeId],
     more: str = "",
 ) -> None:
     """Raise MAJORITY_AT_RISK for the partitions in `stuck`, which lack a majority, if there are any."""
     if stuck:
         raise StreamlogError(
             Reason.MAJORITY_AT_RISK,
-            f"{_named(state, stuck)} {what} (away: {_listed(away)}){more}; bring nodes back, add"
+            f"{_format_partitions(state, stuck)} {what} (away: {_format_node_ids(unavailable)}){more}; bring nodes back, add"
             f" replicas{FORCE_ADVICE}",
             {"node_id": str(node.node_id), "partitions": str(len(stuck))},
         )
 
 
-def remove_node(state: MetadataState, command: RemoveNode) -> Decision[Record]:
+def remove_node(state: MetadataState, command: RemoveNode) -> CommandDecision[Record]:
     """Remove a node that holds no replicas and does not vote. Repeating this is not an error."""
     if command.node_id in state.removed_nodes:
-        return Decision((), None)
+        return CommandDecision((), None)
     node = find_node(state, command.node_id)
     if node.node_id in state.controllers:
         raise StreamlogError(
             Reason.NODE_IN_USE,
             f"node {node.node_id} is a controller: name other controllers first"
-            f" (now {_listed(state.controllers)})",
+            f" (now {_format_node_ids(state.controllers)})",
             {"node_id": str(node.node_id)},
         )
     if node.node_id in command.voters:
         raise StreamlogError(
             Reason.NODE_IN_USE,
-            f"node {node.node_id} still votes on the metadata (voting: {_listed(command.voters)};"
-            f" desired: {_listed(state.controllers)}): wait until it no longer votes",
+            f"node {node.node_id} still votes on the metadata (voting: {_format_node_ids(command.voters)};"
+            f" desired: {_format_node_ids(state.controllers)}): wait until it no longer votes",
             {"node_id": str(node.node_id)},
         )
-    held = state.node_groups(node.node_id)
+    held = state.partitions_on_nodes(node.node_id)
     if held:
         raise StreamlogError(
             Reason.NODE_IN_USE,
-            f"node {node.node_id} holds {len(held)} replicas ({_named(state, held)}): drain it"
+            f"node {node.node_id} holds {len(held)} replicas ({_format_partitions(state, held)}): drain it"
             " first",
             {"node_id": str(node.node_id), "partitions": str(len(held))},
         )
     record = NodeRemoved(node.node_id, command.request_id)
-    return Decision(() if command.validate_only else (record,), node)
+    return CommandDecision(() if command.validate_only else (record,), node)
 
 
-def set_controllers(state: MetadataState, command: SetControllers) -> Decision[Record]:
+def set_controllers(state: MetadataState, command: SetControllers) -> CommandDecision[Record]:
     """Set the nodes that should vote on the metadata."""
     wanted = tuple(sorted(dict.fromkeys(command.node_ids)))
     if not 1 <= len(command.node_ids) <= CONTROLLERS_MAX or len(wanted) != len(command.node_ids):
         raise StreamlogError(
             Reason.INVALID_REQUEST,
-            f"controllers {_listed(command.node_ids)}: 1 to {CONTROLLERS_MAX} different nodes are"
+            f"controllers {_format_node_ids(command.node_ids)}: 1 to {CONTROLLERS_MAX} different nodes are"
             " needed, best 1, 3 or 5",
         )
     if wanted == state.controllers:
-        return Decision((), wanted)
+        return CommandDecision((), wanted)
     for node_id in wanted:
         node = find_node(state, node_id)
         if node_id not in state.controllers and node.condition is not NodeCondition.ACTIVE:
@@ -366,24 +373,26 @@ def set_controllers(state: MetadataState, command: SetControllers) -> Decision[R
                 Reason.INVALID_REQUEST,
                 f"node {node_id} is drained or in maintenance: it cannot become a controller",
             )
-    check_hosts(state, "the controllers", wanted, state.controllers)
+    check_distinct_hosts(state, "the controllers", wanted, state.controllers)
     # The current voters need no check, because this commits only if a majority of them is alive.
     live = sum(node_id not in command.dead_nodes for node_id in wanted)
     if not is_majority(live, len(wanted)):
         raise StreamlogError(
             Reason.MAJORITY_AT_RISK,
-            f"only {live} of the {len(wanted)} new controllers {_listed(wanted)} are alive",
+            f"only {live} of the {len(wanted)} new controllers {_format_node_ids(wanted)} are alive",
         )
     if command.validate_only:
-        return Decision((), wanted)
-    return Decision((ControllersSet(wanted, command.request_id),), wanted)
+        return CommandDecision((), wanted)
+    return CommandDecision((ControllersSet(wanted, command.request_id),), wanted)
 
 
-def raise_cluster_version(state: MetadataState, command: RaiseClusterVersion) -> Decision[Record]:
+def raise_cluster_version(
+    state: MetadataState, command: RaiseClusterVersion
+) -> CommandDecision[Record]:
     """Raise the cluster version to one that all nodes support, and respond with the version."""
-    version = command.version or max(state.newest_version, state.cluster_version)
+    version = command.version or max(state.newest_supported_version, state.cluster_version)
     if version == state.cluster_version:
-        return Decision((), ClusterVersion(version))
+        return CommandDecision((), ClusterVersion(version))
     if version < state.cluster_version:
         raise StreamlogError(
             Reason.INVALID_REQUEST,
@@ -393,31 +402,37 @@ def raise_cluster_version(state: MetadataState, command: RaiseClusterVersion) ->
     if behind:
         known = ", ".join(
             f"node {node.node_id} supports {node.supported_version}"
-            for node in sorted(behind, key=lambda node: node.node_id)[:_NAMED_MAX]
+            for node in sorted(behind, key=lambda node: node.node_id)[:_LISTED_IN_ERROR_MAX]
         )
         raise StreamlogError(
             Reason.INVALID_REQUEST,
             f"cluster version {version} is not known to all nodes ({known}): start the new release on"
             " every node first",
         )
-    marks = _purposes(state) if state.cluster_version < PURPOSES <= version else ()
+    marks = (
+        _topic_purpose_records(state)
+        if state.cluster_version < VERSION_WITH_TOPIC_PURPOSES <= version
+        else ()
+    )
     records = (*marks, ClusterVersionRaised(version, command.request_id))
-    return Decision(() if command.validate_only else records, ClusterVersion(version))
+    return CommandDecision(() if command.validate_only else records, ClusterVersion(version))
 
 
-def _purposes(state: MetadataState) -> Iterator[Record]:
+def _topic_purpose_records(state: MetadataState) -> Iterator[Record]:
     """Yield the records that store the purpose of each existing topic of a queue or a stream."""
     for topic in state.topics.values():
         if state.purpose_of(topic) != topic.config.purpose:
-            overrides = with_purpose(topic.name, dict(topic.overrides))
+            overrides = with_inferred_purpose(topic.name, dict(topic.overrides))
             yield TopicConfigured(topic.topic_id, tuple(sorted(overrides.items())), 0)
 
 
-def _listed(nodes: Iterable[NodeId]) -> str:
+def _format_node_ids(nodes: Iterable[NodeId]) -> str:
     return ", ".join(str(node_id) for node_id in sorted(nodes)) or "none"
 
 
-def _named(state: MetadataState, partitions: list[Partition]) -> str:
-    names = [f"{state.topics[p.topic_id].name}/{p.number}" for p in partitions[:_NAMED_MAX]]
+def _format_partitions(state: MetadataState, partitions: list[Partition]) -> str:
+    names = [
+        f"{state.topics[p.topic_id].name}/{p.number}" for p in partitions[:_LISTED_IN_ERROR_MAX]
+    ]
     more = len(partitions) - len(names)
     return ", ".join(names) + (f" and {more} more" if more else "")

@@ -7,7 +7,7 @@ are used again in turn. No node or host gets two replicas of a partition.
 with the fewest replicas of other topics. Remaining ties are broken differently each time, so that a
 node shares partitions with all of its partners, and they share its load when it dies.
 4. Every node leads equally many partitions of the topic.
-5. A node with a higher `reserve` gets replicas only if the nodes with a lower one do not suffice,
+5. A node with a higher `fallback_tier` gets replicas only if the nodes with a lower one do not suffice,
 and it leads none.
 
 With racks of equal size and at most nine nodes, the counts differ by at most 1. Taking the k least
@@ -31,7 +31,7 @@ from typing import Final
 
 from replication.errors import invariant
 from replication.types import NodeId
-from streamlog.cluster.metadata.ring import Ring
+from streamlog.cluster.metadata.ring import PlacementRing
 
 _LEEWAY_REPLICAS: Final = 3
 """How many more replicas than the others a node may get while they still have time to catch up."""
@@ -43,7 +43,7 @@ Fewer nodes cannot fall into separate groups of three, so they are simply taken 
 
 
 @dataclass(frozen=True, slots=True)
-class Candidate:
+class PlacementCandidate:
     """A node that may get replicas, with its load before the placement."""
 
     node_id: NodeId
@@ -54,7 +54,7 @@ class Candidate:
     total_replicas: int = 0
     """The node's replicas of all topics."""
     total_leaders: int = 0
-    reserve: int = 0
+    fallback_tier: int = 0
     """The fallback tier, normally 0. Higher tiers are used only if lower ones have too few nodes.
     """
     host: str = ""
@@ -62,41 +62,41 @@ class Candidate:
 
 @dataclass(slots=True)
 class _Load:
-    candidate: Candidate
+    candidate: PlacementCandidate
     replicas: int
     leaders: int
 
     def leader_rank(self) -> tuple[int, int, int, int]:
         who = self.candidate
-        return (who.reserve, self.leaders, who.total_leaders, who.node_id)
+        return (who.fallback_tier, self.leaders, who.total_leaders, who.node_id)
 
 
-class _Chooser:
+class _NodeChooser:
     """Chooses the nodes of one partition after another, and adds them to the nodes' loads."""
 
     def __init__(self, loads: dict[NodeId, _Load]) -> None:
         self._loads = loads
         nodes = [load.candidate for load in loads.values()]
-        self._ring = Ring(nodes, {node.node_id: node.reserve for node in nodes})
-        self._turn = sum(node.total_replicas for node in nodes)
+        self._ring = PlacementRing(nodes, {node.node_id: node.fallback_tier for node in nodes})
+        self._shuffle_seed = sum(node.total_replicas for node in nodes)
         self._is_shuffled = len(nodes) >= _SHUFFLED_FROM_NODES
         self._weighs_other_topics = True
-        self._tolerated = 0
+        self._tolerated_replica_count = 0
         """Nodes with up to this many replicas of the topic count as equally loaded."""
         self._rack_sizes: Counter[str] = Counter()
         self._rack_replicas: Counter[str] = Counter()
         self._rack_totals: Counter[str] = Counter()
-        first_tier = min(node.reserve for node in nodes)
+        first_tier = min(node.fallback_tier for node in nodes)
         for node in nodes:
-            if node.reserve == first_tier:
+            if node.fallback_tier == first_tier:
                 self._rack_sizes[node.rack] += 1
                 self._rack_replicas[node.rack] += node.topic_replicas
                 self._rack_totals[node.rack] += node.total_replicas
-        self._by_load = sorted(map(self._heap_entry, self._ring.choices(())))
+        self._load_heap = sorted(map(self._heap_entry, self._ring.suitable_nodes(())))
 
-    def choose(self, count: int, partitions_left: int) -> list[NodeId]:
+    def choose_nodes(self, count: int, partitions_left: int) -> list[NodeId]:
         """Return `count` nodes for the next partition."""
-        self._turn += count
+        self._shuffle_seed += count
         # Other topics only decide who gets the remainder. Before that, they would bring the same
         # nodes together in every round.
         rounds_left = (partitions_left - 1) * count // len(self._loads)
@@ -104,8 +104,10 @@ class _Chooser:
         first = self._least_loaded()
         if not self._ring.is_small:
             # An exact balance in every round would leave a node little choice among its partners.
-            self._tolerated = self._loads[first].replicas + min(rounds_left // 4, _LEEWAY_REPLICAS)
-        nodes = self._ring.completed(first, count, self._rank)
+            self._tolerated_replica_count = self._loads[first].replicas + min(
+                rounds_left // 4, _LEEWAY_REPLICAS
+            )
+        nodes = self._ring.complete_replica_set(first, count, self._rank_node)
         for node_id in nodes:
             load = self._loads[node_id]
             load.replicas += 1
@@ -114,22 +116,24 @@ class _Chooser:
 
     def _least_loaded(self) -> NodeId:
         if self._ring.is_small:
-            return min(self._ring.choices(()), key=self._rank)
-        while (current := self._heap_entry(self._by_load[0][-1])) != self._by_load[0]:
-            heapq.heapreplace(self._by_load, current)
+            return min(self._ring.suitable_nodes(()), key=self._rank_node)
+        while (current := self._heap_entry(self._load_heap[0][-1])) != self._load_heap[0]:
+            heapq.heapreplace(self._load_heap, current)
         return current[-1]
 
     def _heap_entry(self, node_id: NodeId) -> tuple[int, int, NodeId]:
         load = self._loads[node_id]
         return (load.replicas, load.candidate.total_replicas, node_id)
 
-    def _rank(self, node_id: NodeId) -> tuple[float | str, ...]:
+    def _rank_node(self, node_id: NodeId) -> tuple[float | str, ...]:
         load = self._loads[node_id]
         has_partners = load.replicas or load.candidate.total_replicas
         rank = (
-            max(load.replicas, self._tolerated),
+            max(load.replicas, self._tolerated_replica_count),
             load.candidate.total_replicas if self._weighs_other_topics else 0,
-            _shuffled(node_id, self._turn) if self._is_shuffled and has_partners else node_id,
+            _shuffle_key(node_id, self._shuffle_seed)
+            if self._is_shuffled and has_partners
+            else node_id,
         )
         if not self._ring.is_small:
             return rank
@@ -140,13 +144,13 @@ class _Chooser:
         return (self._rack_replicas[rack] / size, self._rack_totals[rack] / size, rack, *rank)
 
 
-def _shuffled(node_id: NodeId, turn: int) -> int:
+def _shuffle_key(node_id: NodeId, turn: int) -> int:
     """Return a number by which nodes sort in a different order in each turn."""
     return pow(node_id * 1_000_003 + turn * 7_919, 5, 2**31 - 1)
 
 
-def place(
-    partition_count: int, replication_factor: int, candidates: Sequence[Candidate]
+def place_partitions(
+    partition_count: int, replication_factor: int, candidates: Sequence[PlacementCandidate]
 ) -> tuple[tuple[NodeId, ...], ...]:
     """Return the nodes for each partition's replicas, with the preferred leader first.
 
@@ -160,20 +164,20 @@ def place(
     )
     ordered = sorted(candidates, key=lambda c: c.node_id)
     loads = {c.node_id: _Load(c, c.topic_replicas, c.topic_leaders) for c in ordered}
-    chooser = _Chooser(loads)
+    chooser = _NodeChooser(loads)
     sets: list[list[NodeId]] = []
     leaders: list[NodeId] = []
     for left in range(partition_count, 0, -1):
-        nodes = chooser.choose(replication_factor, left)
+        nodes = chooser.choose_nodes(replication_factor, left)
         leader = min(nodes, key=lambda node: loads[node].leader_rank())
         loads[leader].leaders += 1
         sets.append(nodes)
         leaders.append(leader)
-    first = min(candidate.reserve for candidate in candidates)
-    able = {node: load for node, load in loads.items() if load.candidate.reserve == first}
+    first = min(candidate.fallback_tier for candidate in candidates)
+    able = {node: load for node, load in loads.items() if load.candidate.fallback_tier == first}
     _balance_leaders(sets, leaders, able)
     return tuple(
-        (leader, *_rotated([node for node in nodes if node != leader], number))
+        (leader, *_rotate_followers([node for node in nodes if node != leader], number))
         for number, (nodes, leader) in enumerate(zip(sets, leaders, strict=True))
     )
 
@@ -192,11 +196,11 @@ def _balance_leaders(
         least = min(load.leaders for load in loads.values())
         heavy = [node for node in loads if led[node] and loads[node].leaders >= least + 2]
         heavy.sort(key=lambda node: (-loads[node].leaders, node))
-        if not any(_shed(node, sets, leaders, led, loads) for node in heavy):
+        if not any(_shed_one_leadership(node, sets, leaders, led, loads) for node in heavy):
             return
 
 
-def _shed(
+def _shed_one_leadership(
     start: NodeId,
     sets: list[list[NodeId]],
     leaders: list[NodeId],
@@ -231,7 +235,7 @@ def _shed(
     return False
 
 
-def _rotated(nodes: list[NodeId], by: int) -> list[NodeId]:
+def _rotate_followers(nodes: list[NodeId], by: int) -> list[NodeId]:
     """Rotate the followers, so that a dead leader's partitions do not all go to one node."""
     if not nodes:
         return nodes

@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from replication.types import DirectoryId, GroupId, NodeId, Replica, ReplicaId
 from streamlog.cluster.metadata.state import NodeCondition
 from streamlog.model.access.entries import AccessEntry, User
-from streamlog.model.cluster_version import FIRST
+from streamlog.model.cluster_version import FIRST_VERSION
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,7 +30,7 @@ class RegisterNode:
     registered_at_ms: int
     lost_metadata_replica: ReplicaId = ReplicaId(0)
     """The id of the node's metadata replica if that may have forgotten its votes and needs a new id."""
-    supported_version: int = FIRST
+    supported_version: int = FIRST_VERSION
     """The newest cluster version that the node's release supports."""
     listeners: tuple[tuple[str, str], ...] = ()
     """Name and advertised address of each listener for clients besides the first one."""
@@ -281,7 +281,7 @@ class NodeRegistered:
     boot_id: int
     registered_at_ms: int
     metadata_replica_id: ReplicaId
-    supported_version: int = FIRST
+    supported_version: int = FIRST_VERSION
     listeners: tuple[tuple[str, str], ...] = ()
     host: str = ""
 

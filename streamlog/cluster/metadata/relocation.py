@@ -23,37 +23,37 @@ from itertools import chain
 
 from replication.types import NodeId
 from streamlog.cluster.metadata.hosts import host_count
-from streamlog.cluster.metadata.placement import Candidate
-from streamlog.cluster.metadata.ring import REACH, Ring
+from streamlog.cluster.metadata.placement import PlacementCandidate
+from streamlog.cluster.metadata.ring import REPLICA_DISTANCE_MAX, PlacementRing
 from streamlog.cluster.metadata.state import (
-    Load,
     MetadataState,
     Node,
     NodeCondition,
+    NodeLoad,
     Partition,
     Topic,
-    changed_loads,
+    adjust_loads,
 )
-from streamlog.model.internal_topics import MESSAGING, QUEUES
+from streamlog.model.internal_topics import MESSAGING_TOPIC, QUEUES_TOPIC
 
-PAIRS_TRIED = 4
+NODES_TRIED_MAX = 4
 """How many of the fullest and emptiest nodes are tried. This bounds the work if racks prevent balance."""
 PARTNERS_MAX = 10
 """The most nodes with which one node shares partitions after balancing.
 
 This is more than placement gives a node, so that a small change of the ring copies little data.
 """
-DRAIN_SURPLUS = 1.15
+DRAIN_LOAD_FACTOR_MAX = 1.15
 """A drain fills the nodes that are nearby in the ring up to this multiple of the average load."""
-_NOTHING = Load(0, 0)
+_NO_LOAD = NodeLoad(0, 0)
 
 
-def undrained(state: MetadataState) -> list[Node]:
+def undrained_nodes(state: MetadataState) -> list[Node]:
     """Return the nodes that may hold new replicas, which are all that are not drained."""
     return [node for node in state.nodes.values() if node.condition is not NodeCondition.DRAINING]
 
 
-def in_service(state: MetadataState, dead: Collection[NodeId]) -> list[Node]:
+def nodes_in_service(state: MetadataState, dead: Collection[NodeId]) -> list[Node]:
     """Return the nodes that should get new replicas: alive, not drained and not in maintenance."""
     return [
         node
@@ -62,35 +62,35 @@ def in_service(state: MetadataState, dead: Collection[NodeId]) -> list[Node]:
     ]
 
 
-def candidates(
+def placement_candidates(
     state: MetadataState, topic: Topic | None, dead: Collection[NodeId]
-) -> list[Candidate]:
+) -> list[PlacementCandidate]:
     """Return the nodes with their current loads, as candidates for placement."""
-    of_topic = changed_loads({}, topic.partitions if topic else ())
+    of_topic = adjust_loads({}, topic.partitions if topic else ())
     return [
-        Candidate(
+        PlacementCandidate(
             node.node_id,
             node.rack,
-            of_topic.get(node.node_id, _NOTHING).replicas,
-            of_topic.get(node.node_id, _NOTHING).leaders,
-            state.loads.get(node.node_id, _NOTHING).replicas,
-            state.loads.get(node.node_id, _NOTHING).leaders,
+            of_topic.get(node.node_id, _NO_LOAD).replicas,
+            of_topic.get(node.node_id, _NO_LOAD).leaders,
+            state.loads.get(node.node_id, _NO_LOAD).replicas,
+            state.loads.get(node.node_id, _NO_LOAD).leaders,
             2 if node.node_id in dead else int(node.condition is NodeCondition.MAINTENANCE),
             node.host,
         )
-        for node in undrained(state)
+        for node in undrained_nodes(state)
     ]
 
 
 @dataclass(frozen=True, slots=True)
-class Move:
+class PlannedMove:
     """A partition and its desired nodes, with the preferred leader first."""
 
     partition: Partition
     node_ids: tuple[NodeId, ...]
 
 
-class Relocation:
+class MovePlanner:
     """Plans a sequence of moves. Each move takes the earlier ones into account.
 
     Args:
@@ -100,49 +100,55 @@ class Relocation:
 
     def __init__(self, state: MetadataState, dead: Collection[NodeId] = ()) -> None:
         self._state = state
-        self._serving = {node.node_id: node for node in in_service(state, dead)}
-        self._loads = {node_id: state.loads.get(node_id, _NOTHING) for node_id in state.nodes}
-        self._by_topic: dict[int, dict[NodeId, Load]] = {}
-        self._held: dict[NodeId, dict[int, Partition]] = {}
+        self._nodes_in_service = {node.node_id: node for node in nodes_in_service(state, dead)}
+        self._loads = {node_id: state.loads.get(node_id, _NO_LOAD) for node_id in state.nodes}
+        self._loads_by_topic: dict[int, dict[NodeId, NodeLoad]] = {}
+        self._partitions_by_node: dict[NodeId, dict[int, Partition]] = {}
         """The partitions that balancing may move, as planned, by node and Raft group."""
-        self._ring = Ring(undrained(state), dict.fromkeys(self._serving, 0), state.nodes.values())
+        self._ring = PlacementRing(
+            undrained_nodes(state), dict.fromkeys(self._nodes_in_service, 0), state.nodes.values()
+        )
 
-    def replacement(self, partition: Partition, gone: NodeId) -> Move | None:
+    def plan_replacement(self, partition: Partition, gone: NodeId) -> PlannedMove | None:
         """Plan a move that replaces the node `gone`. Return None if no node is available."""
         named = self._state.nodes[gone].replacement if gone in self._state.nodes else NodeId(0)
         kept = [node_id for node_id in partition.node_ids if node_id != gone]
-        if named and named in self._serving and not self._shares_host(named, kept):
+        if named and named in self._nodes_in_service and not self._shares_host(named, kept):
             found: NodeId | None = named
         else:
-            found = self._best(partition, kept)
+            found = self._best_additional_node(partition, kept)
         if found is None:
             return None
-        nodes = _exchanged(partition.node_ids, gone, found)
+        nodes = _replace_node(partition.node_ids, gone, found)
         if found != named and not self._ring.is_small:
-            nodes = self._with_room(partition, nodes, found)
-        return self._note(Move(partition, nodes))
+            nodes = self._relocate_if_overloaded(partition, nodes, found)
+        return self._apply_to_loads(PlannedMove(partition, nodes))
 
-    def resized(self, partition: Partition, count: int) -> Move | None:
+    def plan_replica_count(self, partition: Partition, count: int) -> PlannedMove | None:
         """Plan a move to `count` replicas. Return None if there are not enough nodes."""
         nodes = list(partition.node_ids)
         while len(nodes) > count:
-            nodes.remove(self._most_dispensable(partition, nodes))
+            nodes.remove(self._best_node_to_remove(partition, nodes))
         while len(nodes) < count:
-            found = self._best(partition, nodes)
+            found = self._best_additional_node(partition, nodes)
             if found is None:
                 return None
             nodes.append(found)
-        return self._note(Move(partition, tuple(nodes)))
+        return self._apply_to_loads(PlannedMove(partition, tuple(nodes)))
 
-    def balance(self, count: int) -> list[Move]:
+    def plan_balance(self, count: int) -> list[PlannedMove]:
         """Plan at most `count` moves towards an even spread. Moving partitions are skipped."""
-        fixes = chain(self._separating(), self._gathering())
-        return self._plan(
+        fixes = chain(self._plan_host_separation(), self._plan_partner_reduction())
+        return self._plan_moves(
             count,
-            lambda each: next(fixes, None) or self._even_replicas() or self._even_leaders(each),
+            lambda each: (
+                next(fixes, None)
+                or self._plan_one_replica_move()
+                or self._plan_one_leader_move(each)
+            ),
         )
 
-    def even_leaders(self, count: int) -> list[Move]:
+    def plan_leader_balance(self, count: int) -> list[PlannedMove]:
         """Plan at most `count` reorderings of replica lists that balance the preferred leaders.
 
         Moving partitions are skipped.
@@ -151,15 +157,15 @@ class Relocation:
         leaders = [load.leaders for load in self._loads.values()]
         if max(leaders, default=0) - min(leaders, default=0) < 2:
             return []
-        return self._plan(count, self._even_leaders)
+        return self._plan_moves(count, self._plan_one_leader_move)
 
-    def _plan(
-        self, count: int, choose: Callable[[Collection[Partition]], Move | None]
-    ) -> list[Move]:
-        present = {partition.group_id: partition for partition in self._settled()}
+    def _plan_moves(
+        self, count: int, choose: Callable[[Collection[Partition]], PlannedMove | None]
+    ) -> list[PlannedMove]:
+        present = {partition.group_id: partition for partition in self._settled_partitions()}
         for partition in present.values():
-            self._index(partition)
-        moves: dict[int, Move] = {}
+            self._index_partition(partition)
+        moves: dict[int, PlannedMove] = {}
         while len(moves) < count:
             move = choose(present.values())
             if move is None:
@@ -167,18 +173,20 @@ class Relocation:
             group_id = move.partition.group_id
             # If a partition is planned twice, merge both into one move.
             first = moves.get(group_id)
-            moves[group_id] = Move(first.partition if first else move.partition, move.node_ids)
-            present[group_id] = self._as_planned(move)
+            moves[group_id] = PlannedMove(
+                first.partition if first else move.partition, move.node_ids
+            )
+            present[group_id] = self._partition_after(move)
             for node_id in move.partition.node_ids:
-                del self._held[node_id][group_id]
-            self._index(present[group_id])
+                del self._partitions_by_node[node_id][group_id]
+            self._index_partition(present[group_id])
         return [move for move in moves.values() if move.node_ids != move.partition.node_ids]
 
-    def _index(self, partition: Partition) -> None:
+    def _index_partition(self, partition: Partition) -> None:
         for node_id in partition.node_ids:
-            self._held.setdefault(node_id, {})[partition.group_id] = partition
+            self._partitions_by_node.setdefault(node_id, {})[partition.group_id] = partition
 
-    def _settled(self) -> list[Partition]:
+    def _settled_partitions(self) -> list[Partition]:
         return [
             partition
             for topic_id in sorted(self._state.topics)
@@ -188,40 +196,47 @@ class Relocation:
 
     # -- choice ----------------------------------------------------------------------------------
 
-    def _best(self, partition: Partition, kept: Sequence[NodeId]) -> NodeId | None:
+    def _best_additional_node(self, partition: Partition, kept: Sequence[NodeId]) -> NodeId | None:
         """Return the least loaded node that suits one more replica besides those on `kept`, or None."""
         of_topic = self._topic_loads(partition.topic_id)
         return min(
-            self._ring.choices(kept),
-            key=lambda node_id: (of_topic.get(node_id, _NOTHING).replicas, *self._load(node_id)),
+            self._ring.suitable_nodes(kept),
+            key=lambda node_id: (
+                of_topic.get(node_id, _NO_LOAD).replicas,
+                *self._load_sort_key(node_id),
+            ),
             default=None,
         )
 
-    def _with_room(
+    def _relocate_if_overloaded(
         self, partition: Partition, nodes: tuple[NodeId, ...], added: NodeId
     ) -> tuple[NodeId, ...]:
         """Return `nodes`, or a set of emptier nodes if the `added` node is too full or too far away."""
-        average = sum(load.replicas for load in self._loads.values()) / len(self._serving)
+        average = sum(load.replicas for load in self._loads.values()) / len(self._nodes_in_service)
         load = self._loads[added].replicas
-        if load <= average * DRAIN_SURPLUS and self._ring.overreach(nodes) <= REACH:
+        if (
+            load <= average * DRAIN_LOAD_FACTOR_MAX
+            and self._ring.excess_distance(nodes) <= REPLICA_DISTANCE_MAX
+        ):
             return nodes
-        for empty in self._emptiest(added):
-            other = self._around(partition, empty)
+        for empty in self._emptiest_nodes(added):
+            other = self._replica_nodes_around(partition, empty)
             new = [self._loads[each].replicas for each in other if each not in partition.node_ids]
-            has_room = bool(new) and max(new) < max(load, average * DRAIN_SURPLUS)
-            if has_room and self._is_no_worse(other, nodes):
+            has_room = bool(new) and max(new) < max(load, average * DRAIN_LOAD_FACTOR_MAX)
+            if has_room and self._is_placement_no_worse(other, nodes):
                 return other
         return nodes
 
-    def _emptiest(self, full: NodeId) -> list[NodeId]:
+    def _emptiest_nodes(self, full: NodeId) -> list[NodeId]:
         """Return the emptiest nodes of the cluster, and of the rack and the host of the node `full`."""
-        nodes, by_load = self._state.nodes, sorted(self._serving, key=self._load)
+        nodes = self._state.nodes
+        by_load = sorted(self._nodes_in_service, key=self._load_sort_key)
         in_rack = [each for each in by_load if nodes[each].rack == nodes[full].rack]
         on_host = [each for each in in_rack if each != full and self._shares_host(each, [full])]
         lists = (by_load, in_rack, on_host)
-        return list(dict.fromkeys(each for some in lists for each in some[:PAIRS_TRIED]))
+        return list(dict.fromkeys(each for some in lists for each in some[:NODES_TRIED_MAX]))
 
-    def _around(
+    def _replica_nodes_around(
         self, partition: Partition, first: NodeId, *, keep: bool = False
     ) -> tuple[NodeId, ...]:
         """Return a new replica set for the partition: `first` and the emptiest nodes near it.
@@ -235,152 +250,173 @@ class Relocation:
             holds = node_id in present
             return (keep and not holds, self._loads[node_id].replicas - holds, not holds, node_id)
 
-        nodes = self._ring.completed(first, len(present), rank)
+        nodes = self._ring.complete_replica_set(first, len(present), rank)
         if len(nodes) < len(present):
             return present
         added = (node_id for node_id in nodes if node_id not in present)
         return tuple(node_id if node_id in nodes else next(added) for node_id in present)
 
-    def _separating(self) -> Iterator[Move]:
+    def _plan_host_separation(self) -> Iterator[PlannedMove]:
         """Yield moves that give each replica its own host, as far as there are enough hosts."""
         if host_count(self._state.nodes.values()) == len(self._state.nodes):
             return
-        for partition in self._settled():
+        for partition in self._settled_partitions():
             nodes = partition.node_ids
-            if self._are_apart(nodes):
+            if self._are_on_distinct_hosts(nodes):
                 continue
             for node_id in reversed(partition.node_ids):
                 kept = [each for each in nodes if each != node_id]
-                if self._shares_host(node_id, kept) and (found := self._best(partition, kept)):
-                    nodes = _exchanged(nodes, node_id, found)
+                if self._shares_host(node_id, kept) and (
+                    found := self._best_additional_node(partition, kept)
+                ):
+                    nodes = _replace_node(nodes, node_id, found)
             if nodes != partition.node_ids:
-                yield self._note(Move(partition, nodes))
+                yield self._apply_to_loads(PlannedMove(partition, nodes))
 
-    def _gathering(self) -> Iterator[Move]:
+    def _plan_partner_reduction(self) -> Iterator[PlannedMove]:
         """Yield moves that bring replicas closer in the ring, for nodes with too many partners."""
         if self._ring.is_small:
             return
         by_nodes: dict[tuple[NodeId, ...], list[Partition]] = {}
-        for partition in self._settled():
+        for partition in self._settled_partitions():
             by_nodes.setdefault(partition.node_ids, []).append(partition)
         sharing: dict[NodeId, set[NodeId]] = {}
         for nodes in by_nodes:
             for node_id in nodes:
                 sharing.setdefault(node_id, set()).update(nodes)
         for nodes, partitions in by_nodes.items():
-            overreach = self._ring.overreach(nodes)
+            overreach = self._ring.excess_distance(nodes)
             has_too_many = any(len(sharing[each]) - 1 > PARTNERS_MAX for each in nodes)
-            can_move = self._are_apart(nodes) and all(each in self._serving for each in nodes)
+            can_move = self._are_on_distinct_hosts(nodes) and all(
+                each in self._nodes_in_service for each in nodes
+            )
             if not (overreach and has_too_many and can_move):
                 continue
             for partition in partitions:
-                options = [self._around(partition, first, keep=True) for first in nodes]
+                options = [
+                    self._replica_nodes_around(partition, first, keep=True) for first in nodes
+                ]
                 best = min((len({*each, *nodes}), each) for each in options)[1]
-                if self._ring.overreach(best) == overreach or not self._is_no_worse(best, nodes):
+                if self._ring.excess_distance(best) == overreach or not self._is_placement_no_worse(
+                    best, nodes
+                ):
                     break
-                yield self._note(Move(partition, best))
+                yield self._apply_to_loads(PlannedMove(partition, best))
 
-    def _most_dispensable(self, partition: Partition, nodes: Sequence[NodeId]) -> NodeId:
+    def _best_node_to_remove(self, partition: Partition, nodes: Sequence[NodeId]) -> NodeId:
         """Return the best node to remove from a partition.
 
         Nodes that are out of service go first, and then nodes that share a host. After that the
         preferred leader is spared, and the choice is by most used rack, then by highest load.
         """
         of_topic = self._topic_loads(partition.topic_id)
-        used = self._racks(nodes)
+        used = self._count_by_rack(nodes)
 
         def rank(node_id: NodeId) -> tuple[bool, bool, bool, int, int, int, int]:
             node = self._state.nodes.get(node_id)
             return (
-                node_id not in self._serving,
+                node_id not in self._nodes_in_service,
                 self._shares_host(node_id, [each for each in nodes if each != node_id]),
                 node_id != nodes[0],
                 used[node.rack if node else ""],
-                of_topic.get(node_id, _NOTHING).replicas,
-                self._loads.get(node_id, _NOTHING).replicas,
+                of_topic.get(node_id, _NO_LOAD).replicas,
+                self._loads.get(node_id, _NO_LOAD).replicas,
                 node_id,
             )
 
         return max(nodes, key=rank)
 
-    def _even_replicas(self) -> Move | None:
+    def _plan_one_replica_move(self) -> PlannedMove | None:
         """Plan to move one replica from a full node to one that has at least two fewer."""
-        by_load = sorted(self._serving, key=self._load)
-        for full in by_load[: -1 - PAIRS_TRIED : -1]:
-            held = self._held.get(full, {}).values()
-            for empty in self._emptiest(full):
+        by_load = sorted(self._nodes_in_service, key=self._load_sort_key)
+        for full in by_load[: -1 - NODES_TRIED_MAX : -1]:
+            held = self._partitions_by_node.get(full, {}).values()
+            for empty in self._emptiest_nodes(full):
                 if self._loads[full].replicas - self._loads[empty].replicas < 2:
                     break
-                move = self._shift(held, full, empty) or self._shift_whole(held, empty)
+                move = self._best_replica_move(
+                    held, full, empty
+                ) or self._best_whole_partition_move(held, empty)
                 if move is not None:
-                    return self._note(move)
+                    return self._apply_to_loads(move)
         return None
 
-    def _shift(self, partitions: Collection[Partition], full: NodeId, empty: NodeId) -> Move | None:
+    def _best_replica_move(
+        self, partitions: Collection[Partition], full: NodeId, empty: NodeId
+    ) -> PlannedMove | None:
         """Return the best move of a replica from `full` to `empty`, or None if there is none."""
         leads = self._loads[full].leaders > self._loads[empty].leaders
 
         def rank(partition: Partition) -> tuple[int, bool, int]:
             of_topic = self._topic_loads(partition.topic_id)
-            surplus = of_topic.get(full, _NOTHING).replicas - of_topic.get(empty, _NOTHING).replicas
+            surplus = of_topic.get(full, _NO_LOAD).replicas - of_topic.get(empty, _NO_LOAD).replicas
             return (-surplus, (partition.preferred_leader == full) is not leads, partition.group_id)
 
         @cache
         def allows(nodes: tuple[NodeId, ...]) -> bool:
-            return empty not in nodes and self._is_no_worse(_exchanged(nodes, full, empty), nodes)
+            return empty not in nodes and self._is_placement_no_worse(
+                _replace_node(nodes, full, empty), nodes
+            )
 
         able = [partition for partition in partitions if allows(partition.node_ids)]
         if not able:
             return None
         chosen = min(able, key=rank)
-        return Move(chosen, _exchanged(chosen.node_ids, full, empty))
+        return PlannedMove(chosen, _replace_node(chosen.node_ids, full, empty))
 
-    def _shift_whole(self, partitions: Collection[Partition], empty: NodeId) -> Move | None:
+    def _best_whole_partition_move(
+        self, partitions: Collection[Partition], empty: NodeId
+    ) -> PlannedMove | None:
         """Return the move of a whole partition to the nodes around `empty` that helps the most."""
         if self._ring.is_small:
             return None
-        best, best_gain = None, 0
+        best = None
+        best_gain = 0
         for old, partition in {each.node_ids: each for each in partitions}.items():
-            new = self._around(partition, empty)
+            new = self._replica_nodes_around(partition, empty)
             # A positive gain lowers the sum of the squared loads, so balancing comes to an end.
             gain = sum(self._loads[each].replicas - 1 for each in old if each not in new)
             gain -= sum(self._loads[each].replicas for each in new if each not in old)
-            if gain > best_gain and self._is_no_worse(new, old):
-                best, best_gain = Move(partition, new), gain
+            if gain > best_gain and self._is_placement_no_worse(new, old):
+                best = PlannedMove(partition, new)
+                best_gain = gain
         return best
 
-    def _even_leaders(self, partitions: Collection[Partition]) -> Move | None:
+    def _plan_one_leader_move(self, partitions: Collection[Partition]) -> PlannedMove | None:
         """Plan to move one preferred leadership to a node that has at least two fewer."""
         for partition in partitions:
             leader = partition.preferred_leader
             able = [
                 node_id
                 for node_id in partition.node_ids[1:]
-                if node_id in self._serving
+                if node_id in self._nodes_in_service
                 and self._loads[leader].leaders - self._loads[node_id].leaders >= 2
-                and not self._crowds_queues(partition, node_id)
+                and not self._moves_queues_needlessly(partition, node_id)
             ]
             if able:
                 least = min(able, key=lambda node_id: (self._loads[node_id].leaders, node_id))
                 rest = [node_id for node_id in partition.node_ids if node_id != least]
-                return self._note(Move(partition, (least, *rest)))
+                return self._apply_to_loads(PlannedMove(partition, (least, *rest)))
         return None
 
-    def _crowds_queues(self, partition: Partition, to: NodeId) -> bool:
+    def _moves_queues_needlessly(self, partition: Partition, to: NodeId) -> bool:
         """Return whether making `to` the leader would move a queue coordinator without spreading them.
 
         Messaging places each queue's topic beside its coordinator. Moving coordinators to make up
         for those topics would send all of them, and so all queues, from one node to the next.
         """
         state = self._state
-        if state.topics[partition.topic_id].name != QUEUES or MESSAGING not in state.topics_by_name:
+        if (
+            state.topics[partition.topic_id].name != QUEUES_TOPIC
+            or MESSAGING_TOPIC not in state.topics_by_name
+        ):
             return False
         loads = self._topic_loads(partition.topic_id)
         return loads[partition.preferred_leader].leaders - loads[to].leaders < 2
 
     # -- bookkeeping -----------------------------------------------------------------------------
 
-    def _racks(self, nodes: Iterable[NodeId]) -> dict[str, int]:
+    def _count_by_rack(self, nodes: Iterable[NodeId]) -> dict[str, int]:
         used: dict[str, int] = {}
         for node_id in nodes:
             node = self._state.nodes.get(node_id)
@@ -388,40 +424,43 @@ class Relocation:
             used[rack] = used.get(rack, 0) + 1
         return used
 
-    def _is_no_worse(self, new: Sequence[NodeId], old: Sequence[NodeId]) -> bool:
+    def _is_placement_no_worse(self, new: Sequence[NodeId], old: Sequence[NodeId]) -> bool:
         """Return whether `new` is on distinct hosts, and as good as `old` in racks and ring distance."""
-        is_as_near = self._ring.overreach(new) <= self._ring.overreach(old)
+        is_as_near = self._ring.excess_distance(new) <= self._ring.excess_distance(old)
         return (
-            is_as_near and self._are_apart(new) and len(self._racks(new)) >= len(self._racks(old))
+            is_as_near
+            and self._are_on_distinct_hosts(new)
+            and len(self._count_by_rack(new)) >= len(self._count_by_rack(old))
         )
 
-    def _are_apart(self, nodes: Sequence[NodeId]) -> bool:
+    def _are_on_distinct_hosts(self, nodes: Sequence[NodeId]) -> bool:
         return len(set(map(self._ring.host_of, nodes))) == len(nodes)
 
     def _shares_host(self, node_id: NodeId, others: Iterable[NodeId]) -> bool:
         return self._ring.host_of(node_id) in map(self._ring.host_of, others)
 
-    def _load(self, node_id: NodeId) -> tuple[int, NodeId]:
+    def _load_sort_key(self, node_id: NodeId) -> tuple[int, NodeId]:
         return (self._loads[node_id].replicas, node_id)
 
-    def _topic_loads(self, topic_id: int) -> dict[NodeId, Load]:
-        loads = self._by_topic.get(topic_id)
+    def _topic_loads(self, topic_id: int) -> dict[NodeId, NodeLoad]:
+        loads = self._loads_by_topic.get(topic_id)
         if loads is None:
-            loads = changed_loads({}, self._state.topics[topic_id].partitions)
-            self._by_topic[topic_id] = loads
+            loads = adjust_loads({}, self._state.topics[topic_id].partitions)
+            self._loads_by_topic[topic_id] = loads
         return loads
 
-    def _note(self, move: Move) -> Move:
+    def _apply_to_loads(self, move: PlannedMove) -> PlannedMove:
         """Apply the move to the planned loads, and return it."""
-        before, after = move.partition, self._as_planned(move)
+        before = move.partition
+        after = self._partition_after(move)
         topic_id = before.topic_id
-        of_topic = changed_loads(self._topic_loads(topic_id), [before], -1)
-        self._by_topic[topic_id] = changed_loads(of_topic, [after])
-        totals = changed_loads(changed_loads(self._loads, [before], -1), [after])
-        self._loads = {node_id: totals.get(node_id, _NOTHING) for node_id in self._loads}
+        of_topic = adjust_loads(self._topic_loads(topic_id), [before], -1)
+        self._loads_by_topic[topic_id] = adjust_loads(of_topic, [after])
+        totals = adjust_loads(adjust_loads(self._loads, [before], -1), [after])
+        self._loads = {node_id: totals.get(node_id, _NO_LOAD) for node_id in self._loads}
         return move
 
-    def _as_planned(self, move: Move) -> Partition:
+    def _partition_after(self, move: PlannedMove) -> Partition:
         """Return the partition after the move. Only the node ids of its replicas are meaningful."""
         some = move.partition.replicas[0]
         return replace(
@@ -430,5 +469,5 @@ class Relocation:
         )
 
 
-def _exchanged(nodes: Iterable[NodeId], old: NodeId, new: NodeId) -> tuple[NodeId, ...]:
+def _replace_node(nodes: Iterable[NodeId], old: NodeId, new: NodeId) -> tuple[NodeId, ...]:
     return tuple(new if node_id == old else node_id for node_id in nodes)

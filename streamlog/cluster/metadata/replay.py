@@ -38,12 +38,12 @@ from streamlog.cluster.metadata.state import (
     NodeCondition,
     Partition,
     Topic,
-    changed_loads,
+    adjust_loads,
     config_of,
 )
 
 
-def was_done(state: MetadataState, request_id: int) -> bool:
+def was_request_executed(state: MetadataState, request_id: int) -> bool:
     """Return whether a request with this id was executed recently."""
     return request_id != 0 and request_id in state.recent_requests
 
@@ -68,7 +68,7 @@ def registered_node(state: MetadataState, record: NodeRegistered) -> Node:
     )
 
 
-def _partitions(
+def _new_partitions(
     topic_id: int, placed: tuple[Placed, ...], first: int, offset: Position
 ) -> tuple[Partition, ...]:
     return tuple(
@@ -89,29 +89,31 @@ def new_topic(record: TopicCreated, offset: Position) -> Topic:
     return Topic(
         record.topic_id,
         record.name,
-        _partitions(record.topic_id, record.partitions, 0, offset),
+        _new_partitions(record.topic_id, record.partitions, 0, offset),
         config_of(record.overrides),
         interned(record.overrides),
         1,
         record.request_id,
         record.user,
-        interned(_with_created((), record.user, len(record.partitions))),
+        interned(_add_created_partitions((), record.user, len(record.partitions))),
         record.slot_bits,
     )
 
 
-def grown_topic(topic: Topic, placed: tuple[Placed, ...], offset: Position, user: str) -> Topic:
+def topic_with_added_partitions(
+    topic: Topic, placed: tuple[Placed, ...], offset: Position, user: str
+) -> Topic:
     """Return the topic with the partitions that the user has added."""
-    more = _partitions(topic.topic_id, placed, len(topic.partitions), offset)
+    more = _new_partitions(topic.topic_id, placed, len(topic.partitions), offset)
     return replace(
         topic,
         partitions=topic.partitions + more,
         routing_epoch=topic.routing_epoch + 1,
-        created_partitions=_with_created(topic.created_partitions, user, len(more)),
+        created_partitions=_add_created_partitions(topic.created_partitions, user, len(more)),
     )
 
 
-def _with_created(
+def _add_created_partitions(
     before: tuple[CreatedPartitions, ...], user: str, count: int
 ) -> tuple[CreatedPartitions, ...]:
     """Return the partition counts per creator, with `count` more partitions for `user`."""
@@ -132,16 +134,16 @@ def replay_all(state: MetadataState, records: Sequence[tuple[Position, Record]])
     if any(topics_changed_by(record) for _, record in records):
         state = replace(state, topics=dict(state.topics), topics_by_name=dict(state.topics_by_name))
     for offset, record in records:
-        state = _applied(state, record, offset)
+        state = _apply_record(state, record, offset)
     return state
 
 
-def _tables_of(state: MetadataState) -> tuple[dict[int, Topic], dict[str, Topic]]:
+def _mutable_topic_tables(state: MetadataState) -> tuple[dict[int, Topic], dict[str, Topic]]:
     """Return the topics by id and by name. They may be changed, because `replay_all` copied them."""
     return cast("dict[int, Topic]", state.topics), cast("dict[str, Topic]", state.topics_by_name)
 
 
-def _applied(state: MetadataState, record: Record, offset: Position) -> MetadataState:
+def _apply_record(state: MetadataState, record: Record, offset: Position) -> MetadataState:
     match record:
         case NodeRegistered():
             return _with_registration(state, record)
@@ -160,7 +162,7 @@ def _applied(state: MetadataState, record: Record, offset: Position) -> Metadata
             topic = state.topics.get(record.topic_id)
             if topic is None:
                 return state
-            grown = grown_topic(topic, record.partitions, offset, record.user)
+            grown = topic_with_added_partitions(topic, record.partitions, offset, record.user)
             return _with_request_id(_with_topic(state, grown), record.request_id)
         case TopicDeleted():
             return _with_request_id(_without_topic(state, record.topic_id), record.request_id)
@@ -178,10 +180,10 @@ def _applied(state: MetadataState, record: Record, offset: Position) -> Metadata
             return _with_request_id(replace(state, cluster_version=version), record.request_id)
         case PartitionsReassigned():
             for each in record.reassignments:
-                state = _reassigned(state, each, offset)
+                state = _with_reassignment(state, each, offset)
             return _with_request_id(state, record.request_id)
         case PartitionsSettled():
-            return _settled(state, record.partitions)
+            return _with_settled_partitions(state, record.partitions)
         case AccessChanged():
             return _with_request_id(_with_access(state, record), record.request_id)
         case _:
@@ -207,7 +209,8 @@ def _with_access(state: MetadataState, record: AccessChanged) -> MetadataState:
 
 
 def _with_registration(state: MetadataState, record: NodeRegistered) -> MetadataState:
-    known, node_id = state.nodes.get(record.node_id), record.node_id
+    known = state.nodes.get(record.node_id)
+    node_id = record.node_id
     voters = {each.node_id: each.replica_id for each in state.bootstrap_record.membership.voters}
     before = voters.get(node_id) if known is None else known.metadata_replica_id
     joins = known is None and node_id not in state.controllers
@@ -279,15 +282,19 @@ def reassigned_partition(
     )
 
 
-def _reassigned(state: MetadataState, record: Reassignment, offset: Position) -> MetadataState:
-    partition = _find(state, record.topic_id, record.partition)
+def _with_reassignment(
+    state: MetadataState, record: Reassignment, offset: Position
+) -> MetadataState:
+    partition = _find_partition(state, record.topic_id, record.partition)
     if partition is None:
         return state
     return _with_partitions(state, [reassigned_partition(partition, record.replicas, offset)])
 
 
-def _settled(state: MetadataState, partitions: Iterable[tuple[int, int]]) -> MetadataState:
-    found = (_find(state, topic_id, number) for topic_id, number in partitions)
+def _with_settled_partitions(
+    state: MetadataState, partitions: Iterable[tuple[int, int]]
+) -> MetadataState:
+    found = (_find_partition(state, topic_id, number) for topic_id, number in partitions)
     return _with_partitions(
         state,
         [
@@ -304,7 +311,7 @@ def _settled(state: MetadataState, partitions: Iterable[tuple[int, int]]) -> Met
     )
 
 
-def _find(state: MetadataState, topic_id: int, number: int) -> Partition | None:
+def _find_partition(state: MetadataState, topic_id: int, number: int) -> Partition | None:
     topic = state.topics.get(topic_id)
     if topic is None or number >= len(topic.partitions):
         return None
@@ -313,8 +320,9 @@ def _find(state: MetadataState, topic_id: int, number: int) -> Partition | None:
 
 def _with_partitions(state: MetadataState, changed: list[Partition]) -> MetadataState:
     """Return the state with these existing partitions replaced. Each may occur only once."""
-    topics, by_name = _tables_of(state)
-    loads, moving = state.loads, dict(state.moving)
+    topics, by_name = _mutable_topic_tables(state)
+    loads = state.loads
+    moving = dict(state.moving)
     by_topic: dict[int, dict[int, Partition]] = {}
     for partition in changed:
         by_topic.setdefault(partition.topic_id, {})[partition.number] = partition
@@ -323,8 +331,8 @@ def _with_partitions(state: MetadataState, changed: list[Partition]) -> Metadata
             moving[partition.group_id] = partition
     for topic_id, numbers in by_topic.items():
         topic = topics[topic_id]
-        loads = changed_loads(loads, [topic.partitions[number] for number in numbers], -1)
-        loads = changed_loads(loads, numbers.values())
+        loads = adjust_loads(loads, [topic.partitions[number] for number in numbers], -1)
+        loads = adjust_loads(loads, numbers.values())
         partitions = tuple(numbers.get(each.number, each) for each in topic.partitions)
         topics[topic_id] = by_name[topic.name] = replace(topic, partitions=partitions)
     return replace(state, loads=loads, moving=moving)
@@ -338,14 +346,14 @@ def _with_topic(state: MetadataState, topic: Topic) -> MetadataState:
     present = len(before.partitions) if before else 0
     more = topic.partitions[present:]
     new_groups = (partition.group_id for partition in more)
-    topics, by_name = _tables_of(state)
+    topics, by_name = _mutable_topic_tables(state)
     topics[topic.topic_id] = by_name[topic.name] = topic
     return replace(
         state,
         next_topic_id=max(state.next_topic_id, topic.topic_id + 1),
         next_group_id=max(state.next_group_id, max(new_groups, default=0) + 1),
         partition_count=state.partition_count + len(more),
-        loads=changed_loads(state.loads, more),
+        loads=adjust_loads(state.loads, more),
     )
 
 
@@ -353,13 +361,13 @@ def _without_topic(state: MetadataState, topic_id: int) -> MetadataState:
     topic = state.topics.get(topic_id)
     if topic is None:
         return state
-    topics, by_name = _tables_of(state)
+    topics, by_name = _mutable_topic_tables(state)
     del topics[topic_id]
     del by_name[topic.name]
     return replace(
         state,
         partition_count=state.partition_count - len(topic.partitions),
-        loads=changed_loads(state.loads, topic.partitions, -1),
+        loads=adjust_loads(state.loads, topic.partitions, -1),
         moving={
             group_id: partition
             for group_id, partition in state.moving.items()

@@ -19,11 +19,11 @@ from typing import Final, Protocol
 
 from replication.types import NodeId
 
-REACH: Final = 4
+REPLICA_DISTANCE_MAX: Final = 4
 """How many positions apart in the ring the replicas of one partition may be."""
 
 
-class Located(Protocol):
+class LocatedNode(Protocol):
     """A node with its failure domains."""
 
     @property
@@ -39,7 +39,7 @@ class Located(Protocol):
         """The host of the node, or "" if it shares its host with no other node."""
 
 
-class Ring:
+class PlacementRing:
     """Orders the nodes, and finds those that suit a partition.
 
     Args:
@@ -51,13 +51,15 @@ class Ring:
 
     def __init__(
         self,
-        members: Iterable[Located],
+        members: Iterable[LocatedNode],
         tiers: Mapping[NodeId, int],
-        leaving: Iterable[Located] = (),
+        leaving: Iterable[LocatedNode] = (),
     ) -> None:
         by_id = sorted(members, key=lambda node: node.node_id)
-        self._order = [node.node_id for node in _alternating(by_id)]
-        self._places = {node_id: place for place, node_id in enumerate(self._order)}
+        self._nodes_in_order = [node.node_id for node in _alternate_racks_and_hosts(by_id)]
+        self._position_by_node = {
+            node_id: place for place, node_id in enumerate(self._nodes_in_order)
+        }
         every = (*by_id, *leaving)
         self._racks = {node.node_id: node.rack for node in every}
         self._hosts = {node.node_id: node.host for node in every if node.host}
@@ -66,32 +68,41 @@ class Ring:
         for node_id in sorted(tiers):
             key = (tiers[node_id], self._racks[node_id])
             self._by_tier_and_rack.setdefault(key, []).append(node_id)
-        self._choices: dict[tuple[NodeId, ...], list[NodeId]] = {}
-        self.is_small = len(by_id) <= 2 * REACH + 1
+        self._suitable_nodes_cache: dict[tuple[NodeId, ...], list[NodeId]] = {}
+        self.is_small = len(by_id) <= 2 * REPLICA_DISTANCE_MAX + 1
         """Whether the ring is so small that any two nodes are near enough to share a partition."""
 
     def host_of(self, node_id: NodeId) -> str | NodeId:
         """Return a value that is equal exactly for the nodes of one host."""
         return self._hosts.get(node_id, node_id)
 
-    def overreach(self, nodes: Iterable[NodeId]) -> int:
-        """Return by how many ring positions the most distant two of these nodes exceed `REACH`, or 0."""
-        places = [self._places[node_id] for node_id in nodes if node_id in self._places]
+    def excess_distance(self, nodes: Iterable[NodeId]) -> int:
+        """Return by how many ring positions the most distant two of these nodes exceed `REPLICA_DISTANCE_MAX`, or 0."""
+        places = [
+            self._position_by_node[node_id]
+            for node_id in nodes
+            if node_id in self._position_by_node
+        ]
         gaps = (abs(one - other) for one, other in combinations(places, 2))
-        return max([REACH, *(min(gap, len(self._order) - gap) for gap in gaps)]) - REACH
+        return (
+            max(
+                [REPLICA_DISTANCE_MAX, *(min(gap, len(self._nodes_in_order) - gap) for gap in gaps)]
+            )
+            - REPLICA_DISTANCE_MAX
+        )
 
-    def choices(self, kept: Sequence[NodeId]) -> Sequence[NodeId]:
+    def suitable_nodes(self, kept: Sequence[NodeId]) -> Sequence[NodeId]:
         """Return the nodes that are equally suitable for one more replica besides those on `kept`.
 
         They are on other hosts. They have the lowest tier, then the least used rack, and then the
-        smallest `overreach`.
+        smallest `excess_distance`.
         """
         key = tuple(sorted(kept))
-        if key not in self._choices:
-            self._choices[key] = self._find_choices(key)
-        return self._choices[key]
+        if key not in self._suitable_nodes_cache:
+            self._suitable_nodes_cache[key] = self._find_suitable_nodes(key)
+        return self._suitable_nodes_cache[key]
 
-    def completed(
+    def complete_replica_set(
         self, first: NodeId, count: int, rank: Callable[[NodeId], tuple[float | str, ...]]
     ) -> list[NodeId]:
         """Return `count` nodes for a partition: `first`, then the suitable nodes of the lowest `rank`.
@@ -99,11 +110,11 @@ class Ring:
         The result is shorter if there are not enough suitable nodes.
         """
         nodes = [first]
-        while len(nodes) < count and (choices := self.choices(nodes)):
+        while len(nodes) < count and (choices := self.suitable_nodes(nodes)):
             nodes.append(min(choices, key=rank))
         return nodes
 
-    def _find_choices(self, kept: Sequence[NodeId]) -> list[NodeId]:
+    def _find_suitable_nodes(self, kept: Sequence[NodeId]) -> list[NodeId]:
         racks = [self._racks.get(node_id, "") for node_id in kept]
         hosts = [self.host_of(node_id) for node_id in kept]
 
@@ -121,35 +132,38 @@ class Ring:
 
         def overreaches(nodes: Iterable[NodeId]) -> dict[NodeId, int]:
             return {
-                node_id: self.overreach((*kept, node_id))
+                node_id: self.excess_distance((*kept, node_id))
                 for node_id in filter(is_free, nodes)
                 if (self._tiers[node_id], racks.count(self._racks[node_id])) == lowest
             }
 
         # Widen the search only until no node outside of it could be a better choice.
-        size, radius = len(self._order), REACH
-        centre = next((self._places[each] for each in kept if each in self._places), None)
+        size = len(self._nodes_in_order)
+        radius = REPLICA_DISTANCE_MAX
+        centre = next(
+            (self._position_by_node[each] for each in kept if each in self._position_by_node), None
+        )
         while centre is not None and 2 * radius < size:
             places = range(centre - radius, centre + radius + 1)
-            found = overreaches(self._order[place % size] for place in places)
-            if found and REACH + min(found.values()) <= radius:
+            found = overreaches(self._nodes_in_order[place % size] for place in places)
+            if found and REPLICA_DISTANCE_MAX + min(found.values()) <= radius:
                 break
             radius *= 2
         else:
-            found = overreaches(self._order)
+            found = overreaches(self._nodes_in_order)
         least = min(found.values())
         return [node_id for node_id, overreach in found.items() if overreach == least]
 
 
-def _alternating(nodes: Sequence[Located]) -> list[Located]:
+def _alternate_racks_and_hosts(nodes: Sequence[LocatedNode]) -> list[LocatedNode]:
     """Order the nodes so that those of one rack, or of one host, are as far apart as possible."""
-    racks: dict[str, dict[str | NodeId, list[Located]]] = {}
+    racks: dict[str, dict[str | NodeId, list[LocatedNode]]] = {}
     for node in nodes:
         racks.setdefault(node.rack, {}).setdefault(node.host or node.node_id, []).append(node)
-    return _interleaved([_interleaved(list(racks[name].values())) for name in sorted(racks)])
+    return _interleave([_interleave(list(racks[name].values())) for name in sorted(racks)])
 
 
-def _interleaved(lists: Sequence[Sequence[Located]]) -> list[Located]:
+def _interleave(lists: Sequence[Sequence[LocatedNode]]) -> list[LocatedNode]:
     """Merge the lists so that each is spread evenly over the result."""
     spaced = [
         ((index + (number + 0.5) / len(lists)) / len(nodes), node)

@@ -22,8 +22,8 @@ from functools import lru_cache
 from replication.interning import interned
 from replication.types import DirectoryId, GroupId, Membership, NodeId, Position, Replica, ReplicaId
 from streamlog.model.access.entries import AccessEntry
-from streamlog.model.cluster_version import FIRST, PURPOSES
-from streamlog.model.purposes import former_purpose
+from streamlog.model.cluster_version import FIRST_VERSION, VERSION_WITH_TOPIC_PURPOSES
+from streamlog.model.purposes import infer_purpose
 from streamlog.model.settings.topic import TopicConfig
 
 RECENT_REQUESTS_MAX = 1_024
@@ -38,7 +38,7 @@ class BootstrapRecord:
     """The cluster's id, which is 128 random bits and never 0."""
     membership: Membership
     """The initial voters of the metadata's Raft group."""
-    cluster_version: int = FIRST
+    cluster_version: int = FIRST_VERSION
     """The cluster version that the cluster began with."""
 
 
@@ -70,7 +70,7 @@ class Node:
     condition: NodeCondition = NodeCondition.ACTIVE
     replacement: NodeId = NodeId(0)
     """While DRAINING, the node that should take over its replicas, or 0 for the most suitable."""
-    supported_version: int = FIRST
+    supported_version: int = FIRST_VERSION
     """The newest cluster version that the node's release supports."""
     listeners: tuple[tuple[str, str], ...] = ()
     """Name and advertised address of each listener for clients besides the first one."""
@@ -130,7 +130,7 @@ class Partition:
         return None
 
     @property
-    def renewed(self) -> tuple[Replica, ...]:
+    def lost_leaving_replicas(self) -> tuple[Replica, ...]:
         """Leaving replicas that their node has lost, and that are replaced on the same node."""
         places = [(each.node_id, each.directory_id) for each in self.replicas]
         return tuple(each for each in self.leaving if (each.node_id, each.directory_id) in places)
@@ -213,7 +213,7 @@ class Topic:
 
 
 @dataclass(frozen=True, slots=True)
-class Load:
+class NodeLoad:
     """How many replicas a node holds, and of how many it is the preferred leader."""
 
     replicas: int
@@ -236,7 +236,7 @@ class MetadataState:
     recent_requests: tuple[int, ...] = ()
     """The request ids of the newest changes, oldest first. There are at most RECENT_REQUESTS_MAX.
     """
-    loads: Mapping[NodeId, Load] = field(default_factory=dict)
+    loads: Mapping[NodeId, NodeLoad] = field(default_factory=dict)
     """Each node's load over all topics. Nodes without replicas are left out."""
     controllers: tuple[NodeId, ...] = ()
     """The desired voters of the metadata, in ascending order."""
@@ -249,7 +249,7 @@ class MetadataState:
     """The ids of removed nodes, which are never reused. The set is for lookups, not iteration."""
     moving: Mapping[GroupId, Partition] = field(default_factory=dict)
     """The partitions whose replicas are being moved, by Raft group id."""
-    cluster_version: int = FIRST
+    cluster_version: int = FIRST_VERSION
     """Determines the features that nodes may use. See `streamlog.model.cluster_version`."""
     access: Mapping[str, AccessEntry] = field(default_factory=dict)
     """Users, API keys, members of roles, ACLs and quotas, by their keys."""
@@ -260,19 +260,19 @@ class MetadataState:
 
     def purpose_of(self, topic: Topic) -> str:
         """Return a topic's purpose, which marks the topics that store a queue or a stream."""
-        is_set = self.cluster_version >= PURPOSES
-        return topic.config.purpose if is_set else former_purpose(topic.name, topic.config)
+        is_set = self.cluster_version >= VERSION_WITH_TOPIC_PURPOSES
+        return topic.config.purpose if is_set else infer_purpose(topic.name, topic.config)
 
     @property
-    def newest_version(self) -> int:
+    def newest_supported_version(self) -> int:
         """The newest cluster version that all registered nodes support."""
-        return min((node.supported_version for node in self.nodes.values()), default=FIRST)
+        return min((node.supported_version for node in self.nodes.values()), default=FIRST_VERSION)
 
     def dead_nodes(self, live: Collection[NodeId]) -> tuple[NodeId, ...]:
         """Return the registered nodes that are not in `live`, in ascending order."""
         return tuple(node_id for node_id in sorted(self.nodes) if node_id not in live)
 
-    def node_groups(self, *node_ids: NodeId) -> list[Partition]:
+    def partitions_on_nodes(self, *node_ids: NodeId) -> list[Partition]:
         """Return the partitions that have a desired or leaving replica on one of the nodes."""
         return [
             partition
@@ -301,9 +301,9 @@ def initial_state(bootstrap_record: BootstrapRecord) -> MetadataState:
     )
 
 
-def changed_loads(
-    before: Mapping[NodeId, Load], partitions: Iterable[Partition], sign: int = 1
-) -> dict[NodeId, Load]:
+def adjust_loads(
+    before: Mapping[NodeId, NodeLoad], partitions: Iterable[Partition], sign: int = 1
+) -> dict[NodeId, NodeLoad]:
     """Return the loads with these partitions added (`sign` 1) or subtracted (`sign` -1)."""
     replicas: dict[NodeId, int] = {}
     leaders: dict[NodeId, int] = {}
@@ -314,8 +314,8 @@ def changed_loads(
             replicas[replica.node_id] = replicas.get(replica.node_id, 0) + sign
     after = dict(before)
     for node_id, change in replicas.items():
-        load = after.get(node_id, Load(0, 0))
-        after[node_id] = Load(load.replicas + change, load.leaders + leaders.get(node_id, 0))
+        load = after.get(node_id, NodeLoad(0, 0))
+        after[node_id] = NodeLoad(load.replicas + change, load.leaders + leaders.get(node_id, 0))
         if after[node_id].replicas == 0:
             del after[node_id]
     return after

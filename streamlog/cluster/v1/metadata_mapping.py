@@ -7,7 +7,14 @@ from __future__ import annotations
 
 from typing import assert_never, cast
 
-from replication.types import DirectoryId, GroupId, NodeId, ReplicaId, halves, whole
+from replication.types import (
+    DirectoryId,
+    GroupId,
+    NodeId,
+    ReplicaId,
+    join_128_bits,
+    split_128_bits,
+)
 from replication.v1.membership_mapping import (
     membership_from_proto,
     membership_to_proto,
@@ -195,7 +202,7 @@ def assignment_to_proto(value: Assignment, message: pb.Assignment) -> None:
 def bootstrap_record_from_proto(message: pb.Founding) -> BootstrapRecord:
     """The inverse."""
     return BootstrapRecord(
-        whole(message.cluster_id_high, message.cluster_id_low),
+        join_128_bits(message.cluster_id_high, message.cluster_id_low),
         membership_from_proto(message.membership),
         message.cluster_version or 1,
     )
@@ -207,7 +214,7 @@ def bootstrap_record_to_proto(
     """Fills the message, or a new one."""
     if message is None:
         message = pb.Founding()
-    message.cluster_id_high, message.cluster_id_low = halves(value.cluster_id)
+    message.cluster_id_high, message.cluster_id_low = split_128_bits(value.cluster_id)
     membership_to_proto(value.membership, message.membership)
     message.cluster_version = 0 if value.cluster_version == 1 else value.cluster_version
     return message
@@ -440,7 +447,7 @@ def node_from_proto(message: pb.NodeRegistration) -> Node:
         NodeId(message.node_id),
         message.address,
         message.rack,
-        DirectoryId(whole(message.directory_id_high, message.directory_id_low)),
+        DirectoryId(join_128_bits(message.directory_id_high, message.directory_id_low)),
         message.boot_id,
         message.registered_at_ms,
         ReplicaId(message.metadata_replica_id),
@@ -459,7 +466,7 @@ def node_registered_from_proto(message: pb.NodeRegistered) -> NodeRegistered:
         NodeId(message.node.node_id),
         message.node.address,
         message.node.rack,
-        DirectoryId(whole(message.node.directory_id_high, message.node.directory_id_low)),
+        DirectoryId(join_128_bits(message.node.directory_id_high, message.node.directory_id_low)),
         message.node.boot_id,
         message.node.registered_at_ms,
         ReplicaId(message.node.metadata_replica_id),
@@ -478,7 +485,9 @@ def node_registered_to_proto(
     message.node.node_id = value.node_id
     message.node.address = value.address
     message.node.rack = value.rack
-    message.node.directory_id_high, message.node.directory_id_low = halves(value.directory_id)
+    message.node.directory_id_high, message.node.directory_id_low = split_128_bits(
+        value.directory_id
+    )
     message.node.boot_id = value.boot_id
     message.node.registered_at_ms = value.registered_at_ms
     message.node.metadata_replica_id = value.metadata_replica_id
@@ -509,7 +518,7 @@ def node_to_proto(value: Node, message: pb.NodeRegistration | None = None) -> pb
     message.node_id = value.node_id
     message.address = value.address
     message.rack = value.rack
-    message.directory_id_high, message.directory_id_low = halves(value.directory_id)
+    message.directory_id_high, message.directory_id_low = split_128_bits(value.directory_id)
     message.boot_id = value.boot_id
     message.registered_at_ms = value.registered_at_ms
     message.metadata_replica_id = value.metadata_replica_id
@@ -747,11 +756,11 @@ def record_to_proto(value: Record, message: pb.MetadataRecord | None = None) -> 
 def register_node_from_proto(message: pb.RegisterNode) -> RegisterNode:
     """The inverse."""
     return RegisterNode(
-        whole(message.cluster_id_high, message.cluster_id_low),
+        join_128_bits(message.cluster_id_high, message.cluster_id_low),
         NodeId(message.node.node_id),
         message.node.address,
         message.node.rack,
-        DirectoryId(whole(message.node.directory_id_high, message.node.directory_id_low)),
+        DirectoryId(join_128_bits(message.node.directory_id_high, message.node.directory_id_low)),
         message.node.boot_id,
         message.node.registered_at_ms,
         ReplicaId(message.lost_metadata_replica_id),
@@ -767,11 +776,13 @@ def register_node_to_proto(
     """Fills the message, or a new one."""
     if message is None:
         message = pb.RegisterNode()
-    message.cluster_id_high, message.cluster_id_low = halves(value.cluster_id)
+    message.cluster_id_high, message.cluster_id_low = split_128_bits(value.cluster_id)
     message.node.node_id = value.node_id
     message.node.address = value.address
     message.node.rack = value.rack
-    message.node.directory_id_high, message.node.directory_id_low = halves(value.directory_id)
+    message.node.directory_id_high, message.node.directory_id_low = split_128_bits(
+        value.directory_id
+    )
     message.node.boot_id = value.boot_id
     message.node.registered_at_ms = value.registered_at_ms
     message.lost_metadata_replica_id = value.lost_metadata_replica

@@ -22,36 +22,38 @@ pb: Final = SimpleNamespace(**{name: getattr(pubsub, name).pb() for name in pubs
 PAGE_SIZE_MAX: Final = 100
 
 
-class Refusal(Exception):
+class PubSubError(Exception):
     """The gRPC status with which a call fails. `details` is a serialized google.rpc.Status, or empty."""
 
     def __init__(self, code: StatusCode, message: str, details: bytes = b"") -> None:
         super().__init__(message)
-        self.code, self.message, self.details = code, message, details
+        self.code = code
+        self.message = message
+        self.details = details
 
 
-def invalid(message: str) -> Refusal:
+def invalid_argument(message: str) -> PubSubError:
     """Return the INVALID_ARGUMENT error for a malformed request."""
-    return Refusal(StatusCode.INVALID_ARGUMENT, message)
+    return PubSubError(StatusCode.INVALID_ARGUMENT, message)
 
 
-def unsupported(feature: str) -> Refusal:
+def unsupported_error(feature: str) -> PubSubError:
     """Return the error for a feature of Pub/Sub that the gateway does not have."""
     why = f"The Pub/Sub gateway of streamlog does not support {feature}."
-    return Refusal(StatusCode.UNIMPLEMENTED, why)
+    return PubSubError(StatusCode.UNIMPLEMENTED, why)
 
 
-def in_range(name: str, value: int, least: int, most: int) -> int:
+def require_in_range(name: str, value: int, least: int, most: int) -> int:
     """Return the value, or raise Refusal if it is outside the inclusive bounds."""
     if not least <= value <= most:
-        raise invalid(f"{name} is {value:,}, but it must be from {least:,} to {most:,}.")
+        raise invalid_argument(f"{name} is {value:,}, but it must be from {least:,} to {most:,}.")
     return value
 
 
 def duration_ms(name: str, duration: Proto, least_s: int, most_s: int) -> int:
     """Convert a Duration to milliseconds, or raise Refusal if it is out of range."""
-    in_range(f"{name}.seconds", duration.seconds, least_s, most_s)
-    in_range(f"{name}.nanos", duration.nanos, 0, 999_999_999)
+    require_in_range(f"{name}.seconds", duration.seconds, least_s, most_s)
+    require_in_range(f"{name}.nanos", duration.nanos, 0, 999_999_999)
     return int(duration.ToMilliseconds())
 
 
@@ -63,9 +65,9 @@ def check_supported(resource: Proto, supported: Collection[str]) -> None:
     kind = resource.DESCRIPTOR.name
     for field, value in resource.ListFields():
         if field.name not in supported and (not hasattr(value, "ByteSize") or value.ByteSize()):
-            raise unsupported(f"{kind}.{field.name}")
+            raise unsupported_error(f"{kind}.{field.name}")
     if unknown := UnknownFieldSet(resource):
-        raise unsupported(f"field number {unknown[0].field_number} of {kind}")
+        raise unsupported_error(f"field number {unknown[0].field_number} of {kind}")
 
 
 def page_of(names: Iterable[str], request: Proto) -> tuple[list[str], str]:
@@ -73,9 +75,11 @@ def page_of(names: Iterable[str], request: Proto) -> tuple[list[str], str]:
 
     A token is the last name of its page, so it is valid at every gateway and after any change.
     """
-    size = in_range("page_size", request.page_size, 0, 2**31 - 1)
+    size = require_in_range("page_size", request.page_size, 0, 2**31 - 1)
     size = min(size or PAGE_SIZE_MAX, PAGE_SIZE_MAX)
     if (token := request.page_token) and not token.startswith("projects/"):
-        raise invalid(f"The page_token {token[:100]!r} is not the next_page_token of a response.")
+        raise invalid_argument(
+            f"The page_token {token[:100]!r} is not the next_page_token of a response."
+        )
     rest = sorted(name for name in names if name > token)
     return rest[:size], rest[size - 1] if len(rest) > size else ""

@@ -9,68 +9,75 @@ from typing import Final
 from grpc import StatusCode
 
 from streamlog.client import Client
-from streamlog.client.queues.receipts import Receipts
-from streamlog.gateways.pubsub.api import Proto, Refusal
+from streamlog.client.queues.receipts import ReceiptClient
+from streamlog.gateways.pubsub.api import Proto, PubSubError
 from streamlog.gateways.pubsub.definitions import subscription_of
-from streamlog.gateways.pubsub.flow_control import Window
-from streamlog.gateways.pubsub.names import Names
-from streamlog.model.shares import Shares
+from streamlog.gateways.pubsub.flow_control import PullWindow
+from streamlog.gateways.pubsub.names import PubSubNames
+from streamlog.model.shares import SharedLimit
 
 CACHE_S: Final = 1.0
-CACHED_MAX: Final = 1_024
+CACHED_SUBSCRIPTIONS_MAX: Final = 1_024
 PULLS_MAX: Final = 800
 """The most pulls and streams of a login. A connection carries 1,000 calls, and acks need some."""
 PUBLISHING_BYTES_MAX: Final = 64 << 20
 """The size of the publish requests in progress, which all users of a gateway share."""
-SEND_MS: Final = 20_000
+DELIVERY_TIMEOUT_MS: Final = 20_000
 
 
-class Budget:
+class UserBudget:
     """A user's share of a limited resource, which calls borrow. Clients retry if it is used up."""
 
-    def __init__(self, shares: Shares, user: str, unit: str) -> None:
-        self._shares, self._user, self._unit = shares, user, unit
+    def __init__(self, shares: SharedLimit, user: str, unit: str) -> None:
+        self._shares = shares
+        self._user = user
+        self._unit = unit
 
-    def holding(self, amount: int) -> AbstractContextManager[None]:
+    def borrow(self, amount: int) -> AbstractContextManager[None]:
         """Borrow for the duration of a block. Raises Refusal."""
-        if not self._shares.fits(self._user, amount):
+        if not self._shares.may_take(self._user, amount):
             why = f"The gateway allows {self._shares.limit:,} {self._unit} at a time. Try again."
-            raise Refusal(StatusCode.RESOURCE_EXHAUSTED, why)
+            raise PubSubError(StatusCode.RESOURCE_EXHAUSTED, why)
         return self._shares.holding(self._user, amount)
 
 
-class Caller:
+class PubSubCaller:
     """The admin client, producer, limits and cache of one login. Closing the client closes them all."""
 
-    def __init__(self, client: Client, names: Names, user: str, publishing: Shares) -> None:
-        self.names, self.admin, self.receipts = names, client.admin(), Receipts(client)
+    def __init__(
+        self, client: Client, names: PubSubNames, user: str, publishing: SharedLimit
+    ) -> None:
+        self.names = names
+        self.admin = client.admin()
+        self.receipts = ReceiptClient(client)
         self.producer = client.producer(
             linger_ms=0,
-            delivery_timeout_ms=SEND_MS,
+            delivery_timeout_ms=DELIVERY_TIMEOUT_MS,
             max_block_ms=0,
             buffer_bytes=2 * PUBLISHING_BYTES_MAX,  # It also holds the records of cancelled calls.
         )
-        self.pulls = Budget(Shares(PULLS_MAX), user, "pulls and streams per login")
-        self.publishing = Budget(publishing, user, "bytes of publish requests")
-        self.windows: dict[Window, str] = {}
+        self.pull_budget = UserBudget(SharedLimit(PULLS_MAX), user, "pulls and streams per login")
+        self.publish_budget = UserBudget(publishing, user, "bytes of publish requests")
+        self.windows: dict[PullWindow, str] = {}
         """The window of each open stream, with the name of its queue."""
-        self._cached: dict[str, tuple[float, Proto]] = {}
+        self._subscription_cache: dict[str, tuple[float, Proto]] = {}
 
-    def queue(self, subscription: str) -> str:
+    def queue_name_of(self, subscription: str) -> str:
         """Return the name of a subscription's queue. Raises Refusal."""
-        return self.names.stored("subscriptions", subscription)
+        return self.names.to_cluster_name("subscriptions", subscription)
 
-    async def subscription(self, queue: str) -> Proto:
+    async def cached_subscription(self, queue: str) -> Proto:
         """Return a queue's subscription from a cache, which may be CACHE_S behind other gateways."""
-        cache, now_s = self._cached, time.monotonic()
+        cache = self._subscription_cache
+        now_s = time.monotonic()
         until_s, found = cache.get(queue, (0.0, None))
         if now_s >= until_s:
             found = subscription_of(await self.admin.describe_queue(queue), self.names)
-            if len(cache) >= CACHED_MAX:
+            if len(cache) >= CACHED_SUBSCRIPTIONS_MAX:
                 cache.clear()
             cache[queue] = now_s + CACHE_S, found
         return found
 
-    def forget_subscriptions(self) -> None:
+    def clear_subscription_cache(self) -> None:
         """Clear the cache by replacing it, so that a lookup in progress cannot add a stale entry."""
-        self._cached = {}
+        self._subscription_cache = {}

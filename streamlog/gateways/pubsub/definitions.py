@@ -15,9 +15,16 @@ from typing import Final
 from google.protobuf.json_format import Error, MessageToDict, ParseDict
 
 from streamlog.client import QueueDescription
-from streamlog.gateways.pubsub.api import Proto, duration_ms, in_range, invalid, pb, unsupported
-from streamlog.gateways.pubsub.names import Names
-from streamlog.model.settings.queue import ORPHAN_LABEL, QUEUE_SETTINGS, QueueConfig
+from streamlog.gateways.pubsub.api import (
+    Proto,
+    duration_ms,
+    invalid_argument,
+    pb,
+    require_in_range,
+    unsupported_error,
+)
+from streamlog.gateways.pubsub.names import PubSubNames
+from streamlog.model.settings.queue import QUEUE_SETTINGS, TOPIC_DELETED_LABEL, QueueConfig
 
 DAY_S: Final = 86_400
 DEADLINE_S_MIN: Final = 10
@@ -25,15 +32,15 @@ DEADLINE_S_MAX: Final = 600
 EXACTLY_ONCE_DEADLINE_S: Final = 60
 """The default ack deadline with exactly-once delivery. Without it, the default is the minimum."""
 BACKOFF_S_MAX: Final = 600
-RETENTION: Final = "message_retention_duration"
+RETENTION_FIELD: Final = "message_retention_duration"
 CREATION_LABEL: Final = "pubsub.creation"
 """A random id of the request that created the queue. Queues made in other ways lack it."""
-_IN_LABELS: Final = (
-    *("filter", "labels", RETENTION, "retain_acked_messages"),
+_FIELDS_IN_LABELS: Final = (
+    *("filter", "labels", RETENTION_FIELD, "retain_acked_messages"),
     *("expiration_policy", "enable_exactly_once_delivery"),
 )
-FIELDS: Final = (
-    *_IN_LABELS,
+SUPPORTED_FIELDS: Final = (
+    *_FIELDS_IN_LABELS,
     *("ack_deadline_seconds", "enable_message_ordering", "dead_letter_policy", "retry_policy"),
     "push_config",
 )
@@ -42,33 +49,41 @@ FIELDS: Final = (
 def retention_ms(resource: Proto) -> int:
     """Return the retention that a topic or subscription asks for, or 0. Raises Refusal."""
     duration = resource.message_retention_duration
-    return duration_ms(RETENTION, duration, 600, 31 * DAY_S) if duration.ByteSize() else 0
+    return duration_ms(RETENTION_FIELD, duration, 600, 31 * DAY_S) if duration.ByteSize() else 0
 
 
-def settings_of(given: Proto, fields: Collection[str], names: Names) -> dict[str, str | int]:
+def queue_settings_of(
+    subscription: Proto, fields: Collection[str], names: PubSubNames
+) -> dict[str, str | int]:
     """Return the queue settings for these fields of a subscription. Raises Refusal."""
     settings: dict[str, str | int] = {}
-    if "push_config" in fields and given.push_config.push_endpoint:
-        raise unsupported("push subscriptions (push_config)")
+    if "push_config" in fields and subscription.push_config.push_endpoint:
+        raise unsupported_error("push subscriptions (push_config)")
     if "ack_deadline_seconds" in fields:
-        seconds = in_range("ack_deadline_seconds", given.ack_deadline_seconds, 0, DEADLINE_S_MAX)
-        if not seconds and given.enable_exactly_once_delivery:
+        seconds = require_in_range(
+            "ack_deadline_seconds", subscription.ack_deadline_seconds, 0, DEADLINE_S_MAX
+        )
+        if not seconds and subscription.enable_exactly_once_delivery:
             seconds = EXACTLY_ONCE_DEADLINE_S
         settings["lease.ms"] = max(seconds, DEADLINE_S_MIN) * 1_000
     if "enable_message_ordering" in fields:
-        settings["order"] = "key" if given.enable_message_ordering else "none"
+        settings["order"] = "key" if subscription.enable_message_ordering else "none"
     if "dead_letter_policy" in fields:
-        policy = given.dead_letter_policy
-        topic = names.stored("topics", policy.dead_letter_topic) if policy.ByteSize() else ""
-        attempts = in_range("max_delivery_attempts", policy.max_delivery_attempts or 5, 5, 100)
+        policy = subscription.dead_letter_policy
+        topic = (
+            names.to_cluster_name("topics", policy.dead_letter_topic) if policy.ByteSize() else ""
+        )
+        attempts = require_in_range(
+            "max_delivery_attempts", policy.max_delivery_attempts or 5, 5, 100
+        )
         settings |= {"dead.letter.topic": topic, "max.deliveries": attempts}
     if "retry_policy" in fields:
         least_ms = most_ms = 0
-        if given.HasField("retry_policy"):
-            least_ms = _backoff_ms(given.retry_policy, "minimum_backoff", 10)
-            most_ms = _backoff_ms(given.retry_policy, "maximum_backoff", BACKOFF_S_MAX)
+        if subscription.HasField("retry_policy"):
+            least_ms = _backoff_ms(subscription.retry_policy, "minimum_backoff", 10)
+            most_ms = _backoff_ms(subscription.retry_policy, "maximum_backoff", BACKOFF_S_MAX)
         if least_ms > most_ms:
-            raise invalid(
+            raise invalid_argument(
                 f"minimum_backoff ({least_ms} ms) exceeds maximum_backoff ({most_ms} ms)."
             )
         settings |= {"backoff.ms": least_ms, "backoff.max.ms": most_ms}
@@ -81,37 +96,41 @@ def _backoff_ms(policy: Proto, field: str, default_s: int) -> int:
     return duration_ms(field, getattr(policy, field), 0, BACKOFF_S_MAX)
 
 
-def labels_of(given: Proto, fields: Collection[str]) -> tuple[dict[str, str], list[str]]:
+def queue_labels_of(
+    subscription: Proto, fields: Collection[str]
+) -> tuple[dict[str, str], list[str]]:
     """Return the queue labels to set for these fields, and those to remove. Raises Refusal."""
     try:
-        values = MessageToDict(given, preserving_proto_field_name=True)
+        values = MessageToDict(subscription, preserving_proto_field_name=True)
     except (ValueError, Error) as error:
-        raise invalid(f"The subscription is invalid: {error}") from None
-    labels = {f"pubsub.{each}": values.get(each) for each in _IN_LABELS if each in fields}
+        raise invalid_argument(f"The subscription is invalid: {error}") from None
+    labels = {f"pubsub.{each}": values.get(each) for each in _FIELDS_IN_LABELS if each in fields}
     kept = {label: json.dumps(value) for label, value in labels.items() if value is not None}
     return kept, [label for label in labels if label not in kept]
 
 
-def subscription_of(queue: QueueDescription, names: Names) -> Proto:
+def subscription_of(queue: QueueDescription, names: PubSubNames) -> Proto:
     """Describe any queue as a subscription."""
     known = {key: value for key, value in queue.settings.items() if key in QUEUE_SETTINGS}
     config = QueueConfig.from_overrides(known)
-    topic = names.path("topics", queue.bindings[0].topic)
+    topic = names.to_resource_name("topics", queue.bindings[0].topic)
     found = pb.Subscription(
-        name=names.path("subscriptions", queue.name),
-        topic="_deleted-topic_" if ORPHAN_LABEL in queue.labels else topic,
+        name=names.to_resource_name("subscriptions", queue.name),
+        topic="_deleted-topic_" if TOPIC_DELETED_LABEL in queue.labels else topic,
         push_config={},
         ack_deadline_seconds=-(-config.lease_ms // 1_000),
         enable_message_ordering=config.order == "key",
         state="ACTIVE",
     )
     if config.dead_letter_topic:
-        found.dead_letter_policy.dead_letter_topic = names.path("topics", config.dead_letter_topic)
+        found.dead_letter_policy.dead_letter_topic = names.to_resource_name(
+            "topics", config.dead_letter_topic
+        )
         found.dead_letter_policy.max_delivery_attempts = max(0, config.max_deliveries)
     if config.backoff_ms or config.backoff_max_ms:
         found.retry_policy.minimum_backoff.FromMilliseconds(config.backoff_ms)
         found.retry_policy.maximum_backoff.FromMilliseconds(config.backoff_max_ms)
-    for field in _IN_LABELS:
+    for field in _FIELDS_IN_LABELS:
         # An operator can write anything into a label, which must not break the listings.
         with suppress(KeyError, ValueError, RecursionError, Error):
             ParseDict({field: json.loads(queue.labels[f"pubsub.{field}"])}, found)

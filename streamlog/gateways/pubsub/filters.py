@@ -31,7 +31,7 @@ _STRING: Final = re.compile(r""""(?:[^"\\]|\\.)*"|'(?:[^'\\]|\\.)*'""", re.DOTAL
 _ESCAPE: Final = re.compile(
     r"\\(?:([xX][0-9a-fA-F]{2}|u[0-9a-fA-F]{4}|U[0-9a-fA-F]{8})|([0-3][0-7]{2})|(.))", re.DOTALL
 )
-_ESCAPED: Final = dict(zip("abfnrtv\\\"'?`", "\a\b\f\n\r\t\v\\\"'?`", strict=True))
+_SIMPLE_ESCAPES: Final = dict(zip("abfnrtv\\\"'?`", "\a\b\f\n\r\t\v\\\"'?`", strict=True))
 
 
 class _Alternative(NamedTuple):
@@ -41,7 +41,7 @@ class _Alternative(NamedTuple):
     excluded: tuple[HeaderCondition, ...] = ()
 
 
-def bindings_of(topic: str, text: str) -> list[Binding]:
+def filter_to_bindings(topic: str, text: str) -> list[Binding]:
     """Return the bindings that select the records which match a filter. An empty one matches all.
 
     Raises:
@@ -51,7 +51,7 @@ def bindings_of(topic: str, text: str) -> list[Binding]:
         raise ValueError(f"The filter has {size:,} bytes. At most {FILTER_BYTES_MAX} are allowed.")
     if not text.strip():
         return [Binding(topic)]
-    found = (_bindings(topic, each) for each in _Parser(text).parse())
+    found = (_alternative_to_bindings(topic, each) for each in _Parser(text).parse())
     bindings = list(dict.fromkeys(chain.from_iterable(found)))
     if len(bindings) > ALTERNATIVES_MAX:
         raise ValueError(
@@ -61,7 +61,7 @@ def bindings_of(topic: str, text: str) -> list[Binding]:
     return bindings
 
 
-def _bindings(topic: str, alternative: _Alternative) -> Iterator[Binding]:
+def _alternative_to_bindings(topic: str, alternative: _Alternative) -> Iterator[Binding]:
     """Yield the bindings for an alternative.
 
     A binding has only one `any_of` list. The widest choice goes there, and the others are expanded.
@@ -72,12 +72,12 @@ def _bindings(topic: str, alternative: _Alternative) -> Iterator[Binding]:
         yield Binding(topic, all_of=chosen, any_of=widest, none_of=alternative.excluded)
 
 
-def _both(left: list[_Alternative], right: list[_Alternative]) -> list[_Alternative]:
+def _combine_with_and(left: list[_Alternative], right: list[_Alternative]) -> list[_Alternative]:
     pairs = product(left, right)
     return [_Alternative(a.choices + b.choices, a.excluded + b.excluded) for a, b in pairs]
 
 
-def _either(left: list[_Alternative], right: list[_Alternative]) -> list[_Alternative]:
+def _combine_with_or(left: list[_Alternative], right: list[_Alternative]) -> list[_Alternative]:
     """Return all alternatives, with those that are a single choice merged into one."""
     merged: tuple[HeaderCondition, ...] = ()
     others = []
@@ -93,95 +93,98 @@ class _Parser:
     """Reads one filter. It passes negations down to the tests, by De Morgan's laws."""
 
     def __init__(self, text: str) -> None:
-        self._length, self._rest = len(text), text.lstrip()
+        self._length = len(text)
+        self._rest = text.lstrip()
 
     def parse(self) -> list[_Alternative]:
-        found = self._filter(negated=False)
+        found = self._parse_filter(negated=False)
         if self._rest:
-            raise self._error("Expected AND or OR in capitals, or the end of the filter.")
+            raise self._syntax_error("Expected AND or OR in capitals, or the end of the filter.")
         return found
 
-    def _filter(self, *, negated: bool) -> list[_Alternative]:
-        found = self._term(negated=negated)
-        operator, other = ("AND", "OR") if self._sees("AND") else ("OR", "AND")
-        join = _both if (operator == "AND") != negated else _either
-        while self._takes(operator):
-            found = join(found, self._term(negated=negated))
-        if self._sees(other):
-            raise self._error("Use parentheses to combine AND with OR.")
+    def _parse_filter(self, *, negated: bool) -> list[_Alternative]:
+        found = self._parse_term(negated=negated)
+        operator, other = ("AND", "OR") if self._is_next("AND") else ("OR", "AND")
+        join = _combine_with_and if (operator == "AND") != negated else _combine_with_or
+        while self._accept(operator):
+            found = join(found, self._parse_term(negated=negated))
+        if self._is_next(other):
+            raise self._syntax_error("Use parentheses to combine AND with OR.")
         return found
 
-    def _term(self, *, negated: bool) -> list[_Alternative]:
-        while self._takes("NOT") or self._takes("-"):
+    def _parse_term(self, *, negated: bool) -> list[_Alternative]:
+        while self._accept("NOT") or self._accept("-"):
             negated = not negated
-        if self._takes("("):
-            found = self._filter(negated=negated)
+        if self._accept("("):
+            found = self._parse_filter(negated=negated)
             self._expect(")", "AND or OR in capitals, or a closing parenthesis")
             return found
-        test, must_hold = self._test()
+        test, must_hold = self._parse_test()
         return [_Alternative(((test,),)) if must_hold != negated else _Alternative((), (test,))]
 
-    def _test(self) -> tuple[HeaderCondition, bool]:
+    def _parse_test(self) -> tuple[HeaderCondition, bool]:
         """Read a test of one attribute, and return its condition and whether that must hold."""
-        if self._takes("hasPrefix"):
+        if self._accept("hasPrefix"):
             form = 'the form hasPrefix(attributes.KEY, "PREFIX")'
             for token in ("(", "attributes", "."):
                 self._expect(token, form)
-            key = self._key()
+            key = self._parse_key()
             self._expect(",", form)
-            prefix = self._string()
+            prefix = self._parse_string()
             self._expect(")", form)
             return HeaderCondition(key, prefix=prefix), True
         self._expect("attributes", "attributes, hasPrefix, NOT or an opening parenthesis")
-        if self._takes(":"):
-            return HeaderCondition(self._key()), True
+        if self._accept(":"):
+            return HeaderCondition(self._parse_key()), True
         self._expect(".", "attributes.KEY or attributes:KEY")
-        key = self._key()
-        if not (is_equal := self._takes("=")):
+        key = self._parse_key()
+        if not (is_equal := self._accept("=")):
             self._expect("!=", "= or !=. A key with punctuation other than - and _ needs quotes")
-        return HeaderCondition(key, equals=self._string()), is_equal
+        return HeaderCondition(key, equals=self._parse_string()), is_equal
 
-    def _key(self) -> str:
+    def _parse_key(self) -> str:
         if word := _WORD.match(self._rest):
             self._skip(word[0])
             return word[0]
         if not self._rest.startswith(('"', "'")) or self._rest.startswith(('""', "''")):
-            raise self._error("Expected the key of an attribute.")
-        return self._string()
+            raise self._syntax_error("Expected the key of an attribute.")
+        return self._parse_string()
 
-    def _string(self) -> str:
+    def _parse_string(self) -> str:
         if not (literal := _STRING.match(self._rest)):
-            raise self._error('Expected a string between quotes, such as "42".')
-        value = _ESCAPE.sub(self._character, literal[0][1:-1])
+            raise self._syntax_error('Expected a string between quotes, such as "42".')
+        value = _ESCAPE.sub(self._unescape, literal[0][1:-1])
         self._skip(literal[0])
         return value
 
-    def _character(self, escape: re.Match[str]) -> str:
+    def _unescape(self, escape: re.Match[str]) -> str:
         hexadecimal, octal, letter = escape.groups()
-        if letter in _ESCAPED:
-            return _ESCAPED[letter]
+        if letter in _SIMPLE_ESCAPES:
+            return _SIMPLE_ESCAPES[letter]
         if not letter:
             code = int(octal, 8) if octal else int(hexadecimal[1:], 16)
             if code < 0xD800 or 0xE000 <= code <= 0x10FFFF:
                 return chr(code)
-        raise self._error(rf"{escape[0]} is not a valid escape, such as \\, \n, \x41 or \u00e9.")
+        raise self._syntax_error(
+            rf"{escape[0]} is not a valid escape, such as \\, \n, \x41 or \u00e9."
+        )
 
-    def _sees(self, token: str) -> bool:
+    def _is_next(self, token: str) -> bool:
         return bool(re.match(rf"{token}\b" if token.isalpha() else re.escape(token), self._rest))
 
-    def _takes(self, token: str) -> bool:
-        if is_next := self._sees(token):
+    def _accept(self, token: str) -> bool:
+        if is_next := self._is_next(token):
             self._skip(token)
         return is_next
 
     def _expect(self, token: str, expected: str) -> None:
-        if not self._takes(token):
-            raise self._error(f"Expected {expected}.")
+        if not self._accept(token):
+            raise self._syntax_error(f"Expected {expected}.")
 
     def _skip(self, token: str) -> None:
         self._rest = self._rest.removeprefix(token).lstrip()
 
-    def _error(self, advice: str) -> ValueError:
+    def _syntax_error(self, advice: str) -> ValueError:
         place = f"character {self._length - len(self._rest) + 1} ({self._rest[:20]!r})"
         return ValueError(
             f"The filter is invalid at {place if self._rest else 'its end'}. {advice}"

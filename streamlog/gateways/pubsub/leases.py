@@ -16,14 +16,14 @@ from google.rpc.error_details_pb2 import ErrorInfo
 from google.rpc.status_pb2 import Status
 from grpc import StatusCode
 
-from streamlog.gateways.pubsub.api import Proto, Refusal, in_range, invalid, pb
-from streamlog.gateways.pubsub.caller import Caller
+from streamlog.gateways.pubsub.api import Proto, PubSubError, invalid_argument, pb, require_in_range
+from streamlog.gateways.pubsub.caller import PubSubCaller
 from streamlog.gateways.pubsub.definitions import DEADLINE_S_MAX
-from streamlog.gateways.pubsub.messages import message_of
+from streamlog.gateways.pubsub.messages import record_to_message
 from streamlog.model.errors import INVALID_ARGUMENT
 from streamlog.model.settings.queue import RECEIVE_MESSAGES_MAX, SETTLE_RECEIPTS_MAX
 
-WAIT_S: Final = 5.0
+PULL_WAIT_S: Final = 5.0
 """The longest wait for messages in one call. It also bounds the time lost at a frozen node."""
 ACK_IDS_MAX: Final = 20_000
 NAMED_FAILURES_MAX: Final = 60
@@ -31,36 +31,37 @@ NAMED_FAILURES_MAX: Final = 60
 _ACK_ID: Final = re.compile("[A-Za-z0-9_-]{32}")
 
 
-async def pull(caller: Caller, request: Proto, time_left_s: float | None) -> Proto:
+async def pull(caller: PubSubCaller, request: Proto, time_left_s: float | None) -> Proto:
     """Return the ready messages, or wait for some. An empty answer precedes the call's deadline."""
-    queue = caller.queue(request.subscription)
-    count = in_range("max_messages", request.max_messages, 1, 2**31 - 1)
-    wait_s = WAIT_S if time_left_s is None else min(WAIT_S, time_left_s / 2)
-    with caller.pulls.holding(1):
-        lease_s = (await caller.subscription(queue)).ack_deadline_seconds
-        found = await receive(caller, queue, count, 0, lease_s)
+    queue = caller.queue_name_of(request.subscription)
+    count = require_in_range("max_messages", request.max_messages, 1, 2**31 - 1)
+    wait_s = PULL_WAIT_S if time_left_s is None else min(PULL_WAIT_S, time_left_s / 2)
+    with caller.pull_budget.borrow(1):
+        lease_s = (await caller.cached_subscription(queue)).ack_deadline_seconds
+        found = await lease_messages(caller, queue, count, 0, lease_s)
         if not (found or request.return_immediately):
-            found = await receive(caller, queue, count, wait_s, lease_s)
+            found = await lease_messages(caller, queue, count, wait_s, lease_s)
     return pb.PullResponse(received_messages=found.values())
 
 
-async def receive(
-    caller: Caller, queue: str, count: int, wait_s: float, lease_s: int
+async def lease_messages(
+    caller: PubSubCaller, queue: str, count: int, wait_s: float, lease_s: int
 ) -> dict[bytes, Proto]:
     """Lease messages, and return them by receipt. Drop those beyond the subscription's retention."""
-    count, found = min(count, RECEIVE_MESSAGES_MAX), dict[bytes, Proto]()
+    count = min(count, RECEIVE_MESSAGES_MAX)
+    found = dict[bytes, Proto]()
     while True:
         leased = await caller.receipts.receive(queue, count, int(wait_s * 1_000), lease_s * 1_000)
         if not leased:
             return found
-        subscription = await caller.subscription(queue)
+        subscription = await caller.cached_subscription(queue)
         kept_s = subscription.message_retention_duration.seconds
         counts_attempts = subscription.HasField("dead_letter_policy")
         for each in leased:
             if kept_s <= 0 or each.record.timestamp_ms >= (time.time() - kept_s) * 1_000:
                 found[each.receipt] = pb.ReceivedMessage(
                     ack_id=urlsafe_b64encode(each.receipt),
-                    message=message_of(each.record, caller.names),
+                    message=record_to_message(each.record, caller.names),
                     delivery_attempt=each.deliveries if counts_attempts else 0,
                 )
         await caller.receipts.ack(queue, [e.receipt for e in leased if e.receipt not in found])
@@ -69,29 +70,32 @@ async def receive(
         wait_s = 0
 
 
-async def acknowledge(caller: Caller, request: Proto) -> Proto:
-    return await _answer(caller, request, None)
+async def acknowledge(caller: PubSubCaller, request: Proto) -> Proto:
+    return await _settle_request(caller, request, None)
 
 
-async def modify_deadline(caller: Caller, request: Proto) -> Proto:
-    return await _answer(caller, request, request.ack_deadline_seconds)
+async def modify_deadline(caller: PubSubCaller, request: Proto) -> Proto:
+    return await _settle_request(caller, request, request.ack_deadline_seconds)
 
 
 def check_settlement(ack_ids: Sequence[str], deadlines_s: Sequence[int]) -> None:
     """Refuse malformed ack ids and deadlines, before any message of the request is settled."""
-    in_range("The number of ack ids", len(ack_ids), 1, ACK_IDS_MAX)
+    require_in_range("The number of ack ids", len(ack_ids), 1, ACK_IDS_MAX)
     for seconds in deadlines_s:
-        in_range("The ack deadline in seconds", seconds, 0, DEADLINE_S_MAX)
+        require_in_range("The ack deadline in seconds", seconds, 0, DEADLINE_S_MAX)
     for each in ack_ids:
         if not _ACK_ID.fullmatch(each):
-            raise invalid(f"The ack id {each[:100]!r} is not the ack_id of a received message.")
+            raise invalid_argument(
+                f"The ack id {each[:100]!r} is not the ack_id of a received message."
+            )
 
 
 async def settle(
-    caller: Caller, queue: str, ack_ids: Sequence[str], deadline_s: int | None
+    caller: PubSubCaller, queue: str, ack_ids: Sequence[str], deadline_s: int | None
 ) -> list[str]:
     """Acknowledge (None), nack (0) or extend messages. Return the ack ids that had no effect."""
-    ack_ids, failed = list(dict.fromkeys(ack_ids)), list[str]()
+    ack_ids = list(dict.fromkeys(ack_ids))
+    failed = list[str]()
     for first in range(0, len(ack_ids), SETTLE_RECEIPTS_MAX):
         some = ack_ids[first : first + SETTLE_RECEIPTS_MAX]
         receipts = [urlsafe_b64decode(each) for each in some]
@@ -107,12 +111,12 @@ async def settle(
     return failed
 
 
-async def _answer(caller: Caller, request: Proto, deadline_s: int | None) -> Proto:
+async def _settle_request(caller: PubSubCaller, request: Proto, deadline_s: int | None) -> Proto:
     """Settle a request's messages. Only exactly-once subscriptions report expired ack ids."""
-    queue = caller.queue(request.subscription)
+    queue = caller.queue_name_of(request.subscription)
     check_settlement(request.ack_ids, [deadline_s or 0])
     failed = await settle(caller, queue, request.ack_ids, deadline_s)
-    if not (failed and (await caller.subscription(queue)).enable_exactly_once_delivery):
+    if not (failed and (await caller.cached_subscription(queue)).enable_exactly_once_delivery):
         return Empty()
     why = f"{len(failed)} of the ack ids have expired, or their messages are already acknowledged."
     status = Status(code=INVALID_ARGUMENT, message=why)
@@ -120,4 +124,4 @@ async def _answer(caller: Caller, request: Proto, deadline_s: int | None) -> Pro
         info = ErrorInfo(reason="EXACTLY_ONCE_ACKID_FAILURE", domain="pubsub.googleapis.com")
         info.metadata.update(dict.fromkeys(failed, "PERMANENT_FAILURE_INVALID_ACK_ID"))
         status.details.add().Pack(info)
-    raise Refusal(StatusCode.INVALID_ARGUMENT, why, status.SerializeToString())
+    raise PubSubError(StatusCode.INVALID_ARGUMENT, why, status.SerializeToString())

@@ -16,15 +16,15 @@ from grpc.aio import ServicerContext
 
 from streamlog.client import Client, ClientError
 from streamlog.client.errors import plain_message
-from streamlog.gateways.log import Log
-from streamlog.gateways.logins import KeptLogins, Login, TooManyLogins, is_refused_login
+from streamlog.gateways.log import GatewayLog
+from streamlog.gateways.logins import GatewayLogin, LoginCache, TooManyLogins, is_refused_login
 from streamlog.model.shares import ANONYMOUS
 
 _Context = ServicerContext[Any, Any]
-_HOW: Final = "Send a streamlog API key or a JWT, as the bearer token or as x-goog-api-key."
+_LOGIN_HINT: Final = "Send a streamlog API key or a JWT, as the bearer token or as x-goog-api-key."
 
 
-class Clients:
+class PubSubClients:
     """Provides the cluster client for each Pub/Sub call.
 
     Args:
@@ -33,52 +33,56 @@ class Clients:
     """
 
     def __init__(self, connect: Callable[[str | None], Client], *, logins: bool = False) -> None:
-        self.log = Log()
+        self.log = GatewayLog()
         self._needs_logins = logins
-        self._shared = Login(connect(None), ANONYMOUS)
-        self._kept = KeptLogins(connect)
+        self._shared_login = GatewayLogin(connect(None), ANONYMOUS)
+        self._login_cache = LoginCache(connect)
 
     @asynccontextmanager
-    async def of(self, context: _Context) -> AsyncIterator[Client]:
+    async def use_client(self, context: _Context) -> AsyncIterator[Client]:
         """Yield the caller's client, which stays open during the block, or abort the call."""
-        async with AsyncExitStack() as held:
-            yield (await self._login(context, held)).client
+        async with AsyncExitStack() as exit_stack:
+            yield (await self._authenticate(context, exit_stack)).client
 
     async def user_of(self, context: _Context) -> str:
         """Return the caller's principal, or abort the call."""
-        async with AsyncExitStack() as held:
-            return (await self._login(context, held)).user
+        async with AsyncExitStack() as exit_stack:
+            return (await self._authenticate(context, exit_stack)).user
 
     async def aclose(self) -> None:
         """Close all connections."""
-        await self._shared.close()
-        await self._kept.aclose()
+        await self._shared_login.close()
+        await self._login_cache.aclose()
 
-    async def _login(self, context: _Context, held: AsyncExitStack) -> Login[Client]:
+    async def _authenticate(
+        self, context: _Context, exit_stack: AsyncExitStack
+    ) -> GatewayLogin[Client]:
         if not self._needs_logins:
-            return self._shared
+            return self._shared_login
         if not (token := _token_of(context)):
-            await self._refuse(context, "the call has no token")
+            await self._refuse_login(context, "the call has no token")
         try:
-            login = await held.enter_async_context(self._kept.of(token, _address_of(context)))
+            login = await exit_stack.enter_async_context(
+                self._login_cache.use_login(token, _address_of(context))
+            )
         except ValueError as error:
-            await self._refuse(context, str(error))
+            await self._refuse_login(context, str(error))
         except TooManyLogins as error:
             await context.abort(StatusCode.UNAVAILABLE, str(error))
         except ClientError as error:
             if is_refused_login(error):
-                await self._refuse(context, plain_message(error))
+                await self._refuse_login(context, plain_message(error))
             why = f"The gateway cannot check the login with the cluster: {plain_message(error)}"
             await context.abort(StatusCode.UNAVAILABLE, why)
         if login.user == ANONYMOUS:  # Such a cluster would accept any token.
-            await self._refuse(context, "the cluster does not have authentication turned on")
+            await self._refuse_login(context, "the cluster does not have authentication turned on")
         return login
 
-    async def _refuse(self, context: _Context, why: str) -> NoReturn:
+    async def _refuse_login(self, context: _Context, why: str) -> NoReturn:
         # The cluster's audit log has only the gateway's address.
         address = _address_of(context)
         self.log.warn("login_refused", source=address, address=address)  # noqa: G010 - not logging
-        await context.abort(StatusCode.UNAUTHENTICATED, f"The login failed: {why}. {_HOW}")
+        await context.abort(StatusCode.UNAUTHENTICATED, f"The login failed: {why}. {_LOGIN_HINT}")
 
 
 def _token_of(context: _Context) -> str:

@@ -7,16 +7,18 @@ from typing import Final
 
 from streamlog.client import ConsumerRecord
 from streamlog.client.produce.record_encoder import HEADER_NAME_BYTES_MAX
-from streamlog.gateways.pubsub.api import Proto, in_range, invalid, pb
-from streamlog.gateways.pubsub.names import Names
-from streamlog.model.dead_letter import PREFIX, QUEUE_HEADER, origin_of
+from streamlog.gateways.pubsub.api import Proto, invalid_argument, pb, require_in_range
+from streamlog.gateways.pubsub.names import PubSubNames
+from streamlog.model.dead_letter import DLQ_HEADER_PREFIX, QUEUE_HEADER, parse_dead_letter_origin
 
 ATTRIBUTES_MAX: Final = 100
 TEXT_BYTES_MAX: Final = 1_024
 """The longest ordering key, and the longest value of an attribute."""
 _TIME_MS_MAX: Final = 253_402_300_799_999
 """The end of the year 9999. Clients cannot read a later time."""
-_GOOGLES_NAMES: Final = {name: f"googclient_{name}" for name in ("traceparent", "tracestate")}
+_TRACE_ATTRIBUTE_NAMES: Final = {
+    name: f"googclient_{name}" for name in ("traceparent", "tracestate")
+}
 """The attribute that Google's clients use for each of W3C's trace context headers."""
 
 
@@ -31,46 +33,50 @@ def checked_headers(message: Proto) -> list[tuple[str, bytes]]:
     A trace context of Google's clients is first copied to W3C's names in the message.
     """
     if not (message.attributes or message.data):
-        raise invalid("A message is empty. Give it data or at least one attribute.")
-    in_range("The ordering key's size", len(message.ordering_key.encode()), 0, TEXT_BYTES_MAX)
-    in_range("The number of attributes", len(message.attributes), 0, ATTRIBUTES_MAX)
-    _copy_context(message.attributes, {b: a for a, b in _GOOGLES_NAMES.items()})
+        raise invalid_argument("A message is empty. Give it data or at least one attribute.")
+    require_in_range(
+        "The ordering key's size", len(message.ordering_key.encode()), 0, TEXT_BYTES_MAX
+    )
+    require_in_range("The number of attributes", len(message.attributes), 0, ATTRIBUTES_MAX)
+    _copy_trace_context(message.attributes, {b: a for a, b in _TRACE_ATTRIBUTE_NAMES.items()})
     headers = sorted((name, value.encode()) for name, value in message.attributes.items())
     for name, value in headers:
-        in_range("The size of an attribute's name", len(name.encode()), 1, HEADER_NAME_BYTES_MAX)
-        in_range(f"The size of the attribute {name!r}", len(value), 0, TEXT_BYTES_MAX)
+        require_in_range(
+            "The size of an attribute's name", len(name.encode()), 1, HEADER_NAME_BYTES_MAX
+        )
+        require_in_range(f"The size of the attribute {name!r}", len(value), 0, TEXT_BYTES_MAX)
         if name.startswith("goog") and not name.startswith("googclient_"):
-            raise invalid(f"The attribute {name!r} starts with 'goog', which is reserved.")
+            raise invalid_argument(f"The attribute {name!r} starts with 'goog', which is reserved.")
     return headers
 
 
-def message_of(record: ConsumerRecord, names: Names) -> Proto:
+def record_to_message(record: ConsumerRecord, names: PubSubNames) -> Proto:
     """Convert a record. A queue's dead letter gets Google's attributes in place of its own."""
-    attributes = {name: _text(value) for name, value in record.headers}
+    attributes = {name: _decode_text(value) for name, value in record.headers}
     queue = attributes.get(QUEUE_HEADER, "")
-    origin = origin_of(record.headers, queue) if queue else None
-    if origin and (path := names.path("subscriptions", queue)):
+    origin = parse_dead_letter_origin(record.headers, queue) if queue else None
+    if origin and (path := names.to_resource_name("subscriptions", queue)):
         _, project, _, subscription = path.split("/")
-        published = _published_at(origin.timestamp_ms).publish_time.ToDatetime()
+        published = _message_published_at(origin.timestamp_ms).publish_time.ToDatetime()
         source = {
             "DeliveryCount": str(origin.attempts),
             "Subscription": subscription,
             "SubscriptionProject": project,
             "TopicPublishTime": published.isoformat(timespec="milliseconds") + "+00:00",
         }
-        attributes = {k: v for k, v in attributes.items() if not k.startswith(PREFIX)}
+        attributes = {k: v for k, v in attributes.items() if not k.startswith(DLQ_HEADER_PREFIX)}
         attributes |= {f"CloudPubSubDeadLetterSource{k}": v for k, v in source.items()}
-    _copy_context(attributes, _GOOGLES_NAMES)
-    return _published_at(
+    _copy_trace_context(attributes, _TRACE_ATTRIBUTE_NAMES)
+    return _message_published_at(
         record.timestamp_ms,
         data=record.value,
         attributes=attributes,
         message_id=message_id(record.partition, record.offset),
-        ordering_key=_text(record.key),
+        ordering_key=_decode_text(record.key),
     )
 
 
-def _copy_context(attributes: MutableMapping[str, str], names: Mapping[str, str]) -> None:
+def _copy_trace_context(attributes: MutableMapping[str, str], names: Mapping[str, str]) -> None:
     """Copy attributes to their other names, unless one of those exists or there is no room."""
     copies = {names[key.lower()]: attributes[key] for key in attributes if key.lower() in names}
     fits = 0 < len(copies) <= ATTRIBUTES_MAX - len(attributes)
@@ -78,11 +84,11 @@ def _copy_context(attributes: MutableMapping[str, str], names: Mapping[str, str]
         attributes.update(copies)
 
 
-def _published_at(time_ms: int, **fields: object) -> Proto:
+def _message_published_at(time_ms: int, **fields: object) -> Proto:
     message = pb.PubsubMessage(**fields)
     message.publish_time.FromMilliseconds(min(max(0, time_ms), _TIME_MS_MAX))
     return message
 
 
-def _text(value: bytes | None) -> str:
+def _decode_text(value: bytes | None) -> str:
     return (value or b"").decode(errors="backslashreplace")

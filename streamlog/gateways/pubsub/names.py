@@ -13,64 +13,69 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Final, Literal
 
-from streamlog.gateways.pubsub.api import Refusal, invalid
+from streamlog.gateways.pubsub.api import PubSubError, invalid_argument
 
-Kind = Literal["topics", "subscriptions"]
+ResourceKind = Literal["topics", "subscriptions"]
 _PROJECT: Final = "projects/([A-Za-z0-9_.:-]{1,100})"
 _ID: Final = "[A-Za-z0-9][A-Za-z0-9_.~+%-]*"
 _LENGTH_MAX: Final = {"topics": 249, "subscriptions": 200}
 
 
 @dataclass(frozen=True, slots=True)
-class Names:
+class PubSubNames:
     """Maps Pub/Sub resource names to topics and queues and back, given the gateway's default project."""
 
     project: str
 
-    def stored(self, kind: Kind, path: str, *, is_new: bool = False) -> str:
+    def to_cluster_name(self, kind: ResourceKind, path: str, *, is_new: bool = False) -> str:
         """Return a resource's name in the cluster. Raises Refusal.
 
         Google's stricter rules apply only to new names, so that existing topics remain reachable.
         """
         found = re.fullmatch(f"{_PROJECT}/{kind}/({_ID})", path[:1_000])
         if not found or (is_new and not re.match("(?!goog)[A-Za-z]..", found[2])):
-            raise invalid(
+            raise invalid_argument(
                 f"The name {path[:300]!r} is invalid. Use projects/PROJECT/{kind}/ID, where ID has"
                 " at least 3 letters, digits or characters of -_.~+%, starts with a letter, and"
                 " does not start with 'goog'."
             )
         project, name = found.groups()
         if project != self.project or re.search(r"^pubsub\.|[~+%]", name):
-            name = f"pubsub.{_escaped(project, '.:')}.{_escaped(name, '~+%')}"
+            name = f"pubsub.{_escape(project, '.:')}.{_escape(name, '~+%')}"
         if len(name) > _LENGTH_MAX[kind]:
-            raise invalid(
+            raise invalid_argument(
                 f"The name {path[:300]!r} is too long. It takes {len(name)} characters in the"
                 f" cluster, which allows {_LENGTH_MAX[kind]}."
             )
         return name
 
-    def path(self, kind: Kind, stored: str) -> str:
+    def to_resource_name(self, kind: ResourceKind, stored: str) -> str:
         """Return the resource name of a topic or queue, or "" if no resource name leads to it."""
-        project, name = self.project, stored
+        project = self.project
+        name = stored
         if found := re.fullmatch(r"pubsub\.([^.]+)\.(.+)", stored):
-            project, name = map(_unescaped, found.groups())
+            project, name = map(_unescape, found.groups())
         path = f"projects/{project}/{kind}/{name}"
         try:
-            return path if self.stored(kind, path) == stored else ""
-        except Refusal:
+            return path if self.to_cluster_name(kind, path) == stored else ""
+        except PubSubError:
             return ""
 
-    def paths_in(self, project: str, kind: Kind, stored: Iterable[str]) -> list[str]:
+    def resource_names_in(
+        self, project: str, kind: ResourceKind, stored: Iterable[str]
+    ) -> list[str]:
         """Return the resource names that belong to `projects/P`. Raises Refusal."""
         if not re.fullmatch(_PROJECT, project):
-            raise invalid(f"The project {project[:300]!r} is invalid. Use projects/PROJECT.")
-        paths = (self.path(kind, each) for each in stored)
+            raise invalid_argument(
+                f"The project {project[:300]!r} is invalid. Use projects/PROJECT."
+            )
+        paths = (self.to_resource_name(kind, each) for each in stored)
         return [each for each in paths if each.startswith(f"{project}/")]
 
 
-def _escaped(text: str, special: str) -> str:
+def _escape(text: str, special: str) -> str:
     return re.sub(f"[{special}]|_(?=[0-9A-F]{{2}})", lambda found: f"_{ord(found[0]):02X}", text)
 
 
-def _unescaped(text: str) -> str:
+def _unescape(text: str) -> str:
     return re.sub("_([0-9A-F]{2})", lambda found: chr(int(found[1], 16)), text)

@@ -16,15 +16,21 @@ from grpc import StatusCode
 from streamlog.client import Client, ClientError, ConnectionLost, QueueUnknown, TopicUnknown
 from streamlog.client.errors import plain_message
 from streamlog.gateways.pubsub import leases, subscriptions, topics
-from streamlog.gateways.pubsub.api import Proto, Refusal, invalid, pb, unsupported
-from streamlog.gateways.pubsub.caller import PUBLISHING_BYTES_MAX, Caller
-from streamlog.gateways.pubsub.logins import Clients
-from streamlog.gateways.pubsub.names import Kind, Names
-from streamlog.gateways.pubsub.streaming import Stream
-from streamlog.model.shares import Shares
+from streamlog.gateways.pubsub.api import (
+    Proto,
+    PubSubError,
+    invalid_argument,
+    pb,
+    unsupported_error,
+)
+from streamlog.gateways.pubsub.caller import PUBLISHING_BYTES_MAX, PubSubCaller
+from streamlog.gateways.pubsub.logins import PubSubClients
+from streamlog.gateways.pubsub.names import PubSubNames, ResourceKind
+from streamlog.gateways.pubsub.streaming import StreamingPullCall
+from streamlog.model.shares import SharedLimit
 
 _Context: TypeAlias = "grpc.aio.ServicerContext[Proto, Proto]"
-_Method = Callable[[Caller, Proto], Awaitable[Proto]]
+_Method = Callable[[PubSubCaller, Proto], Awaitable[Proto]]
 _METHODS: Final[dict[str, tuple[Proto, _Method]]] = {
     "Publisher/CreateTopic": (pb.Topic, topics.create),
     "Publisher/GetTopic": (pb.GetTopicRequest, topics.get),
@@ -46,75 +52,86 @@ _METHODS: Final[dict[str, tuple[Proto, _Method]]] = {
     "Subscriber/Acknowledge": (pb.AcknowledgeRequest, leases.acknowledge),
     "Subscriber/ModifyAckDeadline": (pb.ModifyAckDeadlineRequest, leases.modify_deadline),
 }
-_MISSING: Final = {
+_UNSUPPORTED_FEATURES: Final = {
     "Snapshot": "snapshots",
     "SchemaService": "schemas",
     "IAMPolicy": "IAM policies",
     "DetachSubscription": "detaching a subscription",
 }
 """The features that are refused, by a word in the names of their methods."""
-_CODES: Final = {each.value[0]: each for each in StatusCode}
+_STATUS_BY_NUMBER: Final = {each.value[0]: each for each in StatusCode}
 
 
-def handlers(clients: Clients, project: str) -> list[grpc.GenericRpcHandler]:
+def grpc_handlers(clients: PubSubClients, project: str) -> list[grpc.GenericRpcHandler]:
     """Return the handlers for a grpc.aio server. Names in `project` are stored without a prefix."""
-    return [_Service(clients, Names(project))]
+    return [_Service(clients, PubSubNames(project))]
 
 
 class _Service(grpc.GenericRpcHandler):
-    def __init__(self, clients: Clients, names: Names) -> None:
-        self._clients, self._names = clients, names
-        self._publishing = Shares(PUBLISHING_BYTES_MAX)
-        self._callers: WeakKeyDictionary[Client, Caller] = WeakKeyDictionary()
+    def __init__(self, clients: PubSubClients, names: PubSubNames) -> None:
+        self._clients = clients
+        self._names = names
+        self._publish_shares = SharedLimit(PUBLISHING_BYTES_MAX)
+        self._callers: WeakKeyDictionary[Client, PubSubCaller] = WeakKeyDictionary()
 
     def service(
         self, details: grpc.HandlerCallDetails
     ) -> grpc.RpcMethodHandler[Proto, Proto] | None:
         name = details.method.removeprefix("/google.pubsub.v1.")
-        unary = partial(grpc.unary_unary_rpc_method_handler, response_serializer=_serialized)
+        unary = partial(
+            grpc.unary_unary_rpc_method_handler, response_serializer=_serialize_response
+        )
         if name in _METHODS:
-            return unary(partial(self._call, *_METHODS[name]))
+            return unary(partial(self._handle_unary, *_METHODS[name]))
         if name == "Subscriber/Pull":
-            return unary(self._pull)
+            return unary(self._handle_pull)
         if name == "Subscriber/StreamingPull":
-            return grpc.stream_stream_rpc_method_handler(self._stream, None, _serialized)
-        feature = next((feature for word, feature in _MISSING.items() if word in name), None)
-        return unary(partial(_refuse, feature)) if feature else None
+            return grpc.stream_stream_rpc_method_handler(
+                self._handle_streaming_pull, None, _serialize_response
+            )
+        feature = next(
+            (feature for word, feature in _UNSUPPORTED_FEATURES.items() if word in name), None
+        )
+        return unary(partial(_refuse_unsupported, feature)) if feature else None
 
-    async def _call(self, kind: Proto, method: _Method, request: bytes, context: _Context) -> Proto:
-        async with self._caller(context) as caller:
-            return await method(caller, _parsed(kind, request))
+    async def _handle_unary(
+        self, kind: Proto, method: _Method, request: bytes, context: _Context
+    ) -> Proto:
+        async with self._use_caller(context) as caller:
+            return await method(caller, _parse_request(kind, request))
 
-    async def _pull(self, request: bytes, context: _Context) -> Proto:
+    async def _handle_pull(self, request: bytes, context: _Context) -> Proto:
         method = partial(leases.pull, time_left_s=context.time_remaining())
-        return await self._call(pb.PullRequest, method, request, context)
+        return await self._handle_unary(pb.PullRequest, method, request, context)
 
-    async def _stream(self, received: AsyncIterator[bytes], context: _Context) -> None:
-        requests = (_parsed(pb.StreamingPullRequest, each) async for each in received)
-        async with self._caller(context) as caller:
+    async def _handle_streaming_pull(
+        self, received: AsyncIterator[bytes], context: _Context
+    ) -> None:
+        requests = (_parse_request(pb.StreamingPullRequest, each) async for each in received)
+        async with self._use_caller(context) as caller:
             if (first := await anext(requests, None)) is not None:
-                await Stream(caller, first, context).run(requests)
+                await StreamingPullCall(caller, first, context).run(requests)
 
     @asynccontextmanager
-    async def _caller(self, context: _Context) -> AsyncIterator[Caller]:
+    async def _use_caller(self, context: _Context) -> AsyncIterator[PubSubCaller]:
         """Yield the caller's view of the cluster, and end the call with the status of any error."""
         try:
-            async with self._clients.of(context) as client:
+            async with self._clients.use_client(context) as client:
                 if client not in self._callers:
                     user = await self._clients.user_of(context)
                     self._callers.setdefault(
-                        client, Caller(client, self._names, user, self._publishing)
+                        client, PubSubCaller(client, self._names, user, self._publish_shares)
                     )
                 yield self._callers[client]
-        except Refusal as refusal:
+        except PubSubError as refusal:
             await _abort(context, refusal)
         except ClientError as error:
             if isinstance(error, ConnectionLost):
                 events = self._clients.log
                 events.warn("cluster_unreachable", "cluster", error=plain_message(error))
-            await _abort(context, Refusal(_code_of(error), self._explained(error)))
+            await _abort(context, PubSubError(_status_code_of(error), self._error_message(error)))
 
-    def _explained(self, error: ClientError) -> str:
+    def _error_message(self, error: ClientError) -> str:
         """Return the message of an error of the cluster, with the names that the caller knows."""
         message = plain_message(error)
         if isinstance(error, ConnectionLost):
@@ -122,37 +139,37 @@ class _Service(grpc.GenericRpcHandler):
         if isinstance(error, TopicUnknown | QueueUnknown) and (
             name := re.search("'(.+?)'", message)
         ):
-            kind: Kind = "topics" if isinstance(error, TopicUnknown) else "subscriptions"
-            path = self._names.path(kind, name[1]) or name[1]
+            kind: ResourceKind = "topics" if isinstance(error, TopicUnknown) else "subscriptions"
+            path = self._names.to_resource_name(kind, name[1]) or name[1]
             message = f"The {kind[:-1]} {path} does not exist."
             if not path.startswith(f"projects/{self._names.project}/"):
                 message += f" The cluster's own names are in the project {self._names.project!r} (--project)."
         return message
 
 
-def _code_of(error: ClientError) -> StatusCode:
+def _status_code_of(error: ClientError) -> StatusCode:
     """Return the status for an error of the cluster. All of Google's clients retry UNAVAILABLE."""
-    code = _CODES[error.code]
+    code = _STATUS_BY_NUMBER[error.code]
     is_specific = code in (StatusCode.NOT_FOUND, StatusCode.RESOURCE_EXHAUSTED)
     is_temporary = error.retriable or error.indefinite
     return StatusCode.UNAVAILABLE if is_temporary and not is_specific else code
 
 
-async def _refuse(feature: str, _: bytes, context: _Context) -> None:
-    await _abort(context, unsupported(feature))
+async def _refuse_unsupported(feature: str, _: bytes, context: _Context) -> None:
+    await _abort(context, unsupported_error(feature))
 
 
-async def _abort(context: _Context, refusal: Refusal) -> None:
+async def _abort(context: _Context, refusal: PubSubError) -> None:
     trailers = (("grpc-status-details-bin", refusal.details),) if refusal.details else ()
     await context.abort(refusal.code, refusal.message[:600], trailers)
 
 
-def _parsed(kind: Proto, request: bytes) -> Proto:
+def _parse_request(kind: Proto, request: bytes) -> Proto:
     try:
         return kind.FromString(request)
     except DecodeError:
-        raise invalid(f"The request is not a valid {kind.DESCRIPTOR.full_name}.") from None
+        raise invalid_argument(f"The request is not a valid {kind.DESCRIPTOR.full_name}.") from None
 
 
-def _serialized(response: Proto) -> bytes:
+def _serialize_response(response: Proto) -> bytes:
     return bytes(response.SerializeToString())

@@ -15,68 +15,86 @@ from typing import Final
 from grpc.aio import ServicerContext
 
 from streamlog.gateways.pubsub import leases
-from streamlog.gateways.pubsub.api import Proto, in_range, invalid, pb
-from streamlog.gateways.pubsub.caller import Caller
+from streamlog.gateways.pubsub.api import Proto, invalid_argument, pb, require_in_range
+from streamlog.gateways.pubsub.caller import PubSubCaller
 from streamlog.gateways.pubsub.definitions import DEADLINE_S_MAX, DEADLINE_S_MIN
-from streamlog.gateways.pubsub.flow_control import Window
+from streamlog.gateways.pubsub.flow_control import PullWindow
 
-_FIRST_ONLY: Final = ("max_outstanding_messages", "max_outstanding_bytes", "protocol_version")
+_FIRST_REQUEST_FIELDS: Final = (
+    "max_outstanding_messages",
+    "max_outstanding_bytes",
+    "protocol_version",
+)
 
 
-class Stream:
+class StreamingPullCall:
     """One call of StreamingPull, which begins with the request `first`."""
 
     def __init__(
-        self, caller: Caller, first: Proto, context: ServicerContext[Proto, Proto]
+        self, caller: PubSubCaller, first: Proto, context: ServicerContext[Proto, Proto]
     ) -> None:
-        self._caller, self._first, self._context = caller, first, context
-        self._queue = caller.queue(first.subscription)
+        self._caller = caller
+        self._first_request = first
+        self._context = context
+        self._queue = caller.queue_name_of(first.subscription)
         self._lease_s = _lease_s(first)
-        self._window = Window(first.max_outstanding_messages, first.max_outstanding_bytes)
-        self._writing = asyncio.Lock()
+        self._window = PullWindow(first.max_outstanding_messages, first.max_outstanding_bytes)
+        self._write_lock = asyncio.Lock()
 
     async def run(self, requests: AsyncIterator[Proto]) -> None:
         """Serve until the client closes its side. Raises Refusal or ClientError."""
-        with self._caller.pulls.holding(1):
-            await self._caller.subscription(self._queue)
+        with self._caller.pull_budget.borrow(1):
+            await self._caller.cached_subscription(self._queue)
             await self._context.send_initial_metadata(())
-            await self._settle(self._first)
+            await self._settle(self._first_request)
             self._caller.windows[self._window] = self._queue
             try:
                 async with asyncio.TaskGroup() as tasks:
-                    delivering = tasks.create_task(self._deliver())
+                    delivering = tasks.create_task(self._deliver_messages())
                     async for request in requests:
-                        await self._handle(request)
-                    async with self._writing:  # A call cannot end in the middle of a response.
+                        await self._handle_request(request)
+                    async with self._write_lock:  # A call cannot end in the middle of a response.
                         delivering.cancel()
             except ExceptionGroup as errors:
                 raise errors.exceptions[0] from None
             finally:
                 del self._caller.windows[self._window]
 
-    async def _deliver(self) -> None:
-        caller, queue = self._caller, self._queue
+    async def _deliver_messages(self) -> None:
+        caller = self._caller
+        queue = self._queue
         while True:
-            count = await self._window.room(partial(caller.receipts.ended, queue))
-            if found := await leases.receive(caller, queue, count, leases.WAIT_S, self._lease_s):
+            count = await self._window.wait_for_room(
+                partial(caller.receipts.find_ended_leases, queue)
+            )
+            if found := await leases.lease_messages(
+                caller, queue, count, leases.PULL_WAIT_S, self._lease_s
+            ):
                 for receipt, each in found.items():
                     self._window.add(receipt, each.message.ByteSize())
-                await self._write(pb.StreamingPullResponse(received_messages=found.values()))
+                await self._write_response(
+                    pb.StreamingPullResponse(received_messages=found.values())
+                )
 
-    async def _handle(self, request: Proto) -> None:
-        for field in _FIRST_ONLY:
+    async def _handle_request(self, request: Proto) -> None:
+        for field in _FIRST_REQUEST_FIELDS:
             if getattr(request, field):
-                raise invalid(f"Only the first request of a stream may set {field}.")
+                raise invalid_argument(f"Only the first request of a stream may set {field}.")
         if request.stream_ack_deadline_seconds:
             self._lease_s = _lease_s(request)
         await self._settle(request)
-        if self._first.protocol_version:  # Such clients reconnect unless their pings are answered.
-            await self._write(pb.StreamingPullResponse())
+        if (
+            self._first_request.protocol_version
+        ):  # Such clients reconnect unless their pings are answered.
+            await self._write_response(pb.StreamingPullResponse())
 
     async def _settle(self, request: Proto) -> None:
-        acked, modified = request.ack_ids, request.modify_deadline_ack_ids
+        acked = request.ack_ids
+        modified = request.modify_deadline_ack_ids
         if len(modified) != len(request.modify_deadline_seconds):
-            raise invalid("Give one modify_deadline_seconds for each of modify_deadline_ack_ids.")
+            raise invalid_argument(
+                "Give one modify_deadline_seconds for each of modify_deadline_ack_ids."
+            )
         if not (acked or modified):
             return
         leases.check_settlement([*acked, *modified], request.modify_deadline_seconds)
@@ -90,19 +108,19 @@ class Stream:
             results = response.acknowledge_confirmation if seconds is None else results
             for each in ack_ids:
                 (results.invalid_ack_ids if each in failed else results.ack_ids).append(each)
-        if (await self._caller.subscription(self._queue)).enable_exactly_once_delivery:
-            await self._write(response)
+        if (await self._caller.cached_subscription(self._queue)).enable_exactly_once_delivery:
+            await self._write_response(response)
 
-    async def _write(self, response: Proto) -> None:
+    async def _write_response(self, response: Proto) -> None:
         """Send a response. Clients take the subscription's properties from every one."""
-        subscription = await self._caller.subscription(self._queue)
+        subscription = await self._caller.cached_subscription(self._queue)
         properties = response.subscription_properties
         properties.exactly_once_delivery_enabled = subscription.enable_exactly_once_delivery
         properties.message_ordering_enabled = subscription.enable_message_ordering
-        async with self._writing:
+        async with self._write_lock:
             await self._context.write(response)
 
 
 def _lease_s(request: Proto) -> int:
     seconds = request.stream_ack_deadline_seconds
-    return in_range("stream_ack_deadline_seconds", seconds, DEADLINE_S_MIN, DEADLINE_S_MAX)
+    return require_in_range("stream_ack_deadline_seconds", seconds, DEADLINE_S_MIN, DEADLINE_S_MAX)

@@ -16,121 +16,143 @@ from streamlog.client import PermissionDenied, QueueExists, QueueUnknown, TopicU
 from streamlog.gateways.pubsub import definitions, topics
 from streamlog.gateways.pubsub.api import (
     Proto,
-    Refusal,
+    PubSubError,
     check_supported,
-    in_range,
-    invalid,
+    invalid_argument,
     page_of,
     pb,
-    unsupported,
+    require_in_range,
+    unsupported_error,
 )
-from streamlog.gateways.pubsub.caller import Caller
-from streamlog.gateways.pubsub.definitions import FIELDS, RETENTION
-from streamlog.gateways.pubsub.filters import bindings_of
+from streamlog.gateways.pubsub.caller import PubSubCaller
+from streamlog.gateways.pubsub.definitions import RETENTION_FIELD, SUPPORTED_FIELDS
+from streamlog.gateways.pubsub.filters import filter_to_bindings
 
-_OUTPUT_ONLY: Final = ("state", "topic_message_retention_duration")
-_FIXED: Final = ("name", "topic", "filter", "enable_message_ordering", *_OUTPUT_ONLY)
-_SETTINGS: Final[dict[str, str | int]] = {"breaker.percent": -1, "backoff.jitter.percent": 0}
+_OUTPUT_ONLY_FIELDS: Final = ("state", "topic_message_retention_duration")
+_IMMUTABLE_FIELDS: Final = (
+    "name",
+    "topic",
+    "filter",
+    "enable_message_ordering",
+    *_OUTPUT_ONLY_FIELDS,
+)
+_BASE_QUEUE_SETTINGS: Final[dict[str, str | int]] = {
+    "breaker.percent": -1,
+    "backoff.jitter.percent": 0,
+}
 
 
-async def create(caller: Caller, given: Proto) -> Proto:
-    queue = caller.names.stored("subscriptions", given.name, is_new=True)
-    topic = caller.names.stored("topics", given.topic)
-    check_supported(given, (*FIELDS, *_FIXED))
-    settings = _SETTINGS | definitions.settings_of(given, FIELDS, caller.names)
-    labels, _ = definitions.labels_of(given, FIELDS)
+async def create(caller: PubSubCaller, subscription: Proto) -> Proto:
+    queue = caller.names.to_cluster_name("subscriptions", subscription.name, is_new=True)
+    topic = caller.names.to_cluster_name("topics", subscription.topic)
+    check_supported(subscription, (*SUPPORTED_FIELDS, *_IMMUTABLE_FIELDS))
+    settings = _BASE_QUEUE_SETTINGS | definitions.queue_settings_of(
+        subscription, SUPPORTED_FIELDS, caller.names
+    )
+    labels, _ = definitions.queue_labels_of(subscription, SUPPORTED_FIELDS)
     # With this label, the cluster can tell a retry of this request from a second, equal request.
     labels[definitions.CREATION_LABEL] = uuid4().hex
     try:
-        bindings = bindings_of(topic, given.filter)
+        bindings = filter_to_bindings(topic, subscription.filter)
     except ValueError as error:
-        raise invalid(str(error)) from None
+        raise invalid_argument(str(error)) from None
     try:
-        async with _retained(caller, topic, definitions.retention_ms(given)):
+        async with _ensure_retention(caller, topic, definitions.retention_ms(subscription)):
             await caller.admin.create_queue(
                 queue, bindings=bindings, settings=settings, labels=labels, from_end=True
             )
     except QueueExists:
-        why = f"The subscription {given.name} already exists."
-        raise Refusal(StatusCode.ALREADY_EXISTS, why) from None
-    caller.forget_subscriptions()
-    return await _described(caller, queue)
+        why = f"The subscription {subscription.name} already exists."
+        raise PubSubError(StatusCode.ALREADY_EXISTS, why) from None
+    caller.clear_subscription_cache()
+    return await _describe_subscription(caller, queue)
 
 
-async def get(caller: Caller, request: Proto) -> Proto:
-    return await _described(caller, caller.queue(request.subscription))
+async def get(caller: PubSubCaller, request: Proto) -> Proto:
+    return await _describe_subscription(caller, caller.queue_name_of(request.subscription))
 
 
-async def update(caller: Caller, request: Proto) -> Proto:
+async def update(caller: PubSubCaller, request: Proto) -> Proto:
     """Change the fields of the mask, which may also name parts such as `retry_policy.minimum_backoff`."""
-    queue, paths = caller.queue(request.subscription.name), request.update_mask.paths
+    queue = caller.queue_name_of(request.subscription.name)
+    paths = request.update_mask.paths
     fields = {path.partition(".")[0] for path in paths}
     is_valid = FieldMask(paths=paths).IsValidForDescriptor(pb.Subscription.DESCRIPTOR)
-    if fixed := fields.intersection(_FIXED):
-        raise invalid(f"The field {min(fixed)!r} cannot be changed. Create a new subscription.")
+    if fixed := fields.intersection(_IMMUTABLE_FIELDS):
+        raise invalid_argument(
+            f"The field {min(fixed)!r} cannot be changed. Create a new subscription."
+        )
     if not (fields and is_valid):
-        allowed = ", ".join(each for each in FIELDS if each not in _FIXED)
-        raise invalid(f"The update_mask is {','.join(paths)[:200]!r}. Name some of {allowed}.")
+        allowed = ", ".join(each for each in SUPPORTED_FIELDS if each not in _IMMUTABLE_FIELDS)
+        raise invalid_argument(
+            f"The update_mask is {','.join(paths)[:200]!r}. Name some of {allowed}."
+        )
     before = await caller.admin.describe_queue(queue)
     after = definitions.subscription_of(before, caller.names)
     FieldMask(paths=paths).MergeMessage(request.subscription, after, True, True)
-    check_supported(after, (*FIELDS, *_FIXED))
-    settings = definitions.settings_of(after, fields, caller.names)
-    labels, removed = definitions.labels_of(after, fields)
-    wanted_ms = definitions.retention_ms(after) if RETENTION in fields else 0
-    async with _retained(caller, before.bindings[0].topic, wanted_ms):
+    check_supported(after, (*SUPPORTED_FIELDS, *_IMMUTABLE_FIELDS))
+    settings = definitions.queue_settings_of(after, fields, caller.names)
+    labels, removed = definitions.queue_labels_of(after, fields)
+    wanted_ms = definitions.retention_ms(after) if RETENTION_FIELD in fields else 0
+    async with _ensure_retention(caller, before.bindings[0].topic, wanted_ms):
         await caller.admin.alter_queue(
             queue, settings=settings, labels=labels, remove_labels=removed
         )
-    caller.forget_subscriptions()
-    return await _described(caller, queue)
+    caller.clear_subscription_cache()
+    return await _describe_subscription(caller, queue)
 
 
-async def modify_push_config(caller: Caller, request: Proto) -> Proto:
+async def modify_push_config(caller: PubSubCaller, request: Proto) -> Proto:
     """Accept only a configuration without an endpoint, which asks for pull delivery."""
     if request.push_config.push_endpoint:
-        raise unsupported("push subscriptions")
+        raise unsupported_error("push subscriptions")
     await get(caller, request)
     return Empty()
 
 
-async def list_(caller: Caller, request: Proto) -> Proto:
+async def list_(caller: PubSubCaller, request: Proto) -> Proto:
     stored = [each.name for each in await caller.admin.list_queues()]
-    paths, token = page_of(caller.names.paths_in(request.project, "subscriptions", stored), request)
+    paths, token = page_of(
+        caller.names.resource_names_in(request.project, "subscriptions", stored), request
+    )
     response = pb.ListSubscriptionsResponse(next_page_token=token)
     for path in paths:
         with suppress(QueueUnknown):
-            response.subscriptions.append(await _described(caller, caller.queue(path)))
+            response.subscriptions.append(
+                await _describe_subscription(caller, caller.queue_name_of(path))
+            )
     return response
 
 
-async def delete(caller: Caller, request: Proto) -> Proto:
-    await caller.admin.delete_queue(caller.queue(request.subscription))
-    caller.forget_subscriptions()
+async def delete(caller: PubSubCaller, request: Proto) -> Proto:
+    await caller.admin.delete_queue(caller.queue_name_of(request.subscription))
+    caller.clear_subscription_cache()
     return Empty()
 
 
-async def seek(caller: Caller, request: Proto) -> Proto:
+async def seek(caller: PubSubCaller, request: Proto) -> Proto:
     if request.snapshot:
-        raise unsupported("snapshots")
+        raise unsupported_error("snapshots")
     if not request.HasField("time"):
-        raise invalid("A seek needs a time.")
-    seconds = in_range("time.seconds", request.time.seconds, -62_135_596_800, 253_402_300_799)
-    nanos = in_range("time.nanos", request.time.nanos, 0, 999_999_999)
+        raise invalid_argument("A seek needs a time.")
+    seconds = require_in_range(
+        "time.seconds", request.time.seconds, -62_135_596_800, 253_402_300_799
+    )
+    nanos = require_in_range("time.nanos", request.time.nanos, 0, 999_999_999)
     # Rounding down may repeat a message of the same millisecond, but it never skips a later one.
     time_ms = max(0, seconds * 1_000 + nanos // 1_000_000)
     time = datetime.fromtimestamp(0, UTC) + timedelta(milliseconds=time_ms)
-    await caller.admin.seek_queue(caller.queue(request.subscription), time)
+    await caller.admin.seek_queue(caller.queue_name_of(request.subscription), time)
     return pb.SeekResponse()
 
 
-async def _described(caller: Caller, queue: str) -> Proto:
+async def _describe_subscription(caller: PubSubCaller, queue: str) -> Proto:
     """Describe a subscription, with no longer retention than its topic provides."""
     described = await caller.admin.describe_queue(queue)
     found = definitions.subscription_of(described, caller.names)
     kept_ms = found.message_retention_duration.ToMilliseconds() or topics.RETENTION_MS_MIN
     with suppress(TopicUnknown, PermissionDenied):
-        config = await topics.config_of(caller, described.bindings[0].topic)
+        config = await topics.read_topic_config(caller, described.bindings[0].topic)
         if (topic_ms := config.effective_retention_ms) > 0:
             found.topic_message_retention_duration.FromMilliseconds(topic_ms)
             kept_ms = min(kept_ms, topic_ms)
@@ -139,7 +161,9 @@ async def _described(caller: Caller, queue: str) -> Proto:
 
 
 @asynccontextmanager
-async def _retained(caller: Caller, topic: str, wanted_ms: int) -> AsyncIterator[None]:
+async def _ensure_retention(
+    caller: PubSubCaller, topic: str, wanted_ms: int
+) -> AsyncIterator[None]:
     """Raise the topic's retention to `wanted_ms`, before and after the block stores a subscription.
 
     The first step makes an interrupted call keep too much rather than too little. The second repairs a

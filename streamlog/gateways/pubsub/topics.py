@@ -13,30 +13,30 @@ from streamlog.client import PermissionDenied, QueueUnknown, TopicUnknown
 from streamlog.client.operate.propagation import wait_for_topic
 from streamlog.gateways.pubsub.api import (
     Proto,
-    Refusal,
+    PubSubError,
     check_supported,
-    in_range,
-    invalid,
+    invalid_argument,
     page_of,
     pb,
-    unsupported,
+    require_in_range,
+    unsupported_error,
 )
-from streamlog.gateways.pubsub.caller import Caller
+from streamlog.gateways.pubsub.caller import PubSubCaller
 from streamlog.gateways.pubsub.definitions import (
     CREATION_LABEL,
-    RETENTION,
+    RETENTION_FIELD,
     retention_ms,
     subscription_of,
 )
 from streamlog.gateways.pubsub.messages import checked_headers, message_id
 from streamlog.model.settings.quantity import KIB
-from streamlog.model.settings.queue import ORPHAN_LABEL
+from streamlog.model.settings.queue import TOPIC_DELETED_LABEL
 from streamlog.model.settings.topic import DAY_MS, TopicConfig
 
 PUBLISH_MESSAGES_MAX: Final = 1_000
 PUBLISH_BYTES_MAX: Final = 10_000_000
 _FRAMING_BYTES: Final = 256
-SMALL_BYTES: Final = KIB - _FRAMING_BYTES
+ALWAYS_FITS_BYTES: Final = KIB - _FRAMING_BYTES
 """The largest message that fits into any topic.
 
 A larger one is compared with the topic's limit first, because the cluster would refuse only that
@@ -44,93 +44,107 @@ message, and store the rest of its request.
 """
 RETENTION_MS_MIN: Final = 7 * DAY_MS
 """The least retention of a topic. It is Pub/Sub's default for the backlog, which the topic holds here."""
-_CONFIG: Final[dict[str, str | int]] = {
+_NEW_TOPIC_CONFIG: Final[dict[str, str | int]] = {
     "max.batch.bytes": 10 << 20,
     "message.timestamp.type": "append",  # A seek must not depend on the gateways' clocks.
 }
 
 
-async def create(caller: Caller, topic: Proto) -> Proto:
+async def create(caller: PubSubCaller, topic: Proto) -> Proto:
     """Create a topic. The response has no labels, because a topic cannot store them."""
-    name = caller.names.stored("topics", topic.name, is_new=True)
-    check_supported(topic, ("name", "labels", "state", "satisfies_pzs", RETENTION))
+    name = caller.names.to_cluster_name("topics", topic.name, is_new=True)
+    check_supported(topic, ("name", "labels", "state", "satisfies_pzs", RETENTION_FIELD))
     kept_ms = max(retention_ms(topic), RETENTION_MS_MIN)
-    await caller.admin.create_topic(name, config={**_CONFIG, "retention.ms": kept_ms})
+    await caller.admin.create_topic(name, config={**_NEW_TOPIC_CONFIG, "retention.ms": kept_ms})
     await wait_for_topic(caller.admin, name, {})
-    return _topic(topic.name, kept_ms)
+    return _topic_message(topic.name, kept_ms)
 
 
-async def get(caller: Caller, request: Proto) -> Proto:
-    return await _described(caller, request.topic)
+async def get(caller: PubSubCaller, request: Proto) -> Proto:
+    return await _describe_topic(caller, request.topic)
 
 
-async def update(caller: Caller, request: Proto) -> Proto:
+async def update(caller: PubSubCaller, request: Proto) -> Proto:
     """Change the retention, but not to less than a subscription of the topic needs."""
-    name = caller.names.stored("topics", request.topic.name)
+    name = caller.names.to_cluster_name("topics", request.topic.name)
     paths = request.update_mask.paths
     for path in paths or [""]:
         if path == "name" or path not in pb.Topic.DESCRIPTOR.fields_by_name:
-            raise invalid(f"The update_mask has {path[:100]!r}, but it must name {RETENTION}.")
-        if path != RETENTION:
-            raise unsupported(f"Topic.{path}")
+            raise invalid_argument(
+                f"The update_mask has {path[:100]!r}, but it must name {RETENTION_FIELD}."
+            )
+        if path != RETENTION_FIELD:
+            raise unsupported_error(f"Topic.{path}")
     wanted_ms = max(retention_ms(request.topic), RETENTION_MS_MIN)
-    return _topic(request.topic.name, await _keep_at_least(caller, name, wanted_ms, may_lower=True))
+    return _topic_message(
+        request.topic.name, await _set_sufficient_retention(caller, name, wanted_ms, may_lower=True)
+    )
 
 
-async def list_(caller: Caller, request: Proto) -> Proto:
+async def list_(caller: PubSubCaller, request: Proto) -> Proto:
     stored = [each.name for each in await caller.admin.list_topics()]
-    paths, token = page_of(caller.names.paths_in(request.project, "topics", stored), request)
+    paths, token = page_of(
+        caller.names.resource_names_in(request.project, "topics", stored), request
+    )
     response = pb.ListTopicsResponse(next_page_token=token)
     for path in paths:
         with suppress(TopicUnknown):
-            response.topics.append(await _described(caller, path))
+            response.topics.append(await _describe_topic(caller, path))
     return response
 
 
-async def list_subscriptions(caller: Caller, request: Proto) -> Proto:
-    name = caller.names.stored("topics", request.topic)
+async def list_subscriptions(caller: PubSubCaller, request: Proto) -> Proto:
+    name = caller.names.to_cluster_name("topics", request.topic)
     await caller.admin.describe_topic(name)
-    found = (caller.names.path("subscriptions", each) for each in await _queues_on(caller, name))
+    found = (
+        caller.names.to_resource_name("subscriptions", each)
+        for each in await _queues_bound_to(caller, name)
+    )
     paths, token = page_of(found, request)
     response = pb.ListTopicSubscriptionsResponse(next_page_token=token)
     for path in paths:
         with suppress(QueueUnknown):
-            if ORPHAN_LABEL not in (await caller.admin.describe_queue(caller.queue(path))).labels:
+            if (
+                TOPIC_DELETED_LABEL
+                not in (await caller.admin.describe_queue(caller.queue_name_of(path))).labels
+            ):
                 response.subscriptions.append(path)
     return response
 
 
-async def delete(caller: Caller, request: Proto) -> Proto:
+async def delete(caller: PubSubCaller, request: Proto) -> Proto:
     """Delete a topic, and pause its subscriptions so that they ignore a new topic of that name.
 
     Comparing topic ids would need no second step, but a restored topic has a new id too.
     """
-    name = caller.names.stored("topics", request.topic)
-    queues = await _queues_on(caller, name)
+    name = caller.names.to_cluster_name("topics", request.topic)
+    queues = await _queues_bound_to(caller, name)
     await caller.admin.delete_topic(name)
     for queue in queues:
         with suppress(QueueUnknown, PermissionDenied):
             if CREATION_LABEL in (await caller.admin.describe_queue(queue)).labels:
                 await caller.admin.alter_queue(
-                    queue, settings={"paused": "true"}, labels={ORPHAN_LABEL: "true"}
+                    queue, settings={"paused": "true"}, labels={TOPIC_DELETED_LABEL: "true"}
                 )
     await wait_for_topic(caller.admin, name, None)
     return Empty()
 
 
-async def publish(caller: Caller, request: Proto) -> Proto:
+async def publish(caller: PubSubCaller, request: Proto) -> Proto:
     """Check all messages, store them in their order, and answer when all are replicated."""
-    name = caller.names.stored("topics", request.topic)
-    in_range("The number of messages", len(request.messages), 1, PUBLISH_MESSAGES_MAX)
-    size_bytes = in_range("The request's size in bytes", request.ByteSize(), 0, PUBLISH_BYTES_MAX)
+    name = caller.names.to_cluster_name("topics", request.topic)
+    require_in_range("The number of messages", len(request.messages), 1, PUBLISH_MESSAGES_MAX)
+    size_bytes = require_in_range(
+        "The request's size in bytes", request.ByteSize(), 0, PUBLISH_BYTES_MAX
+    )
     checked = [(each, checked_headers(each)) for each in request.messages]
-    with caller.publishing.holding(size_bytes):
+    with caller.publish_budget.borrow(size_bytes):
         await caller.producer.writer(name)
         largest = max(each.ByteSize() for each in request.messages)
-        if len(checked) > 1 and largest > SMALL_BYTES:
-            allowed = (await config_of(caller, name)).max_batch_bytes - _FRAMING_BYTES
+        if len(checked) > 1 and largest > ALWAYS_FITS_BYTES:
+            allowed = (await read_topic_config(caller, name)).max_batch_bytes - _FRAMING_BYTES
             if largest > allowed:
-                raise invalid(
+                raise invalid_argument(
                     f"A message has {largest:,} bytes, but the topic allows {allowed:,}. Raise the"
                     f" setting max.batch.bytes of the topic {name}."
                 )
@@ -142,21 +156,23 @@ async def publish(caller: Caller, request: Proto) -> Proto:
     return pb.PublishResponse(message_ids=[message_id(p.partition, p.offset) for p in places])
 
 
-async def extend_retention(caller: Caller, name: str, wanted_ms: int) -> None:
+async def extend_retention(caller: PubSubCaller, name: str, wanted_ms: int) -> None:
     """Raise the retention of the topic with this name in the cluster, if it is below `wanted_ms`."""
-    kept_ms = (await config_of(caller, name)).effective_retention_ms if wanted_ms else 0
+    kept_ms = (await read_topic_config(caller, name)).effective_retention_ms if wanted_ms else 0
     if 0 < kept_ms < wanted_ms:
         try:
-            await _keep_at_least(caller, name, wanted_ms, may_lower=False)
+            await _set_sufficient_retention(caller, name, wanted_ms, may_lower=False)
         except PermissionDenied as error:
-            raise Refusal(
+            raise PubSubError(
                 StatusCode.PERMISSION_DENIED,
-                f"{RETENTION} is {wanted_ms // 1_000:,} s, but the topic keeps messages for only"
+                f"{RETENTION_FIELD} is {wanted_ms // 1_000:,} s, but the topic keeps messages for only"
                 f" {kept_ms // 1_000:,} s, and you may not raise that: {error.message}",
             ) from None
 
 
-async def _keep_at_least(caller: Caller, name: str, wanted_ms: int, *, may_lower: bool) -> int:
+async def _set_sufficient_retention(
+    caller: PubSubCaller, name: str, wanted_ms: int, *, may_lower: bool
+) -> int:
     """Set the retention to `wanted_ms` or to the longest of a subscription, and return it.
 
     A write may replace that of another gateway, so the subscriptions are read again after each one.
@@ -168,17 +184,17 @@ async def _keep_at_least(caller: Caller, name: str, wanted_ms: int, *, may_lower
     return kept_ms
 
 
-async def _longest_retention_ms(caller: Caller, name: str) -> int:
+async def _longest_retention_ms(caller: PubSubCaller, name: str) -> int:
     longest_ms = 0
-    for queue in await _queues_on(caller, name):
+    for queue in await _queues_bound_to(caller, name):
         with suppress(QueueUnknown):
             each = subscription_of(await caller.admin.describe_queue(queue), caller.names)
-            if each.topic == caller.names.path("topics", name):
+            if each.topic == caller.names.to_resource_name("topics", name):
                 longest_ms = max(longest_ms, each.message_retention_duration.ToMilliseconds())
     return longest_ms
 
 
-async def set_retention(caller: Caller, name: str, kept_ms: int, *, only_raise: bool) -> None:
+async def set_retention(caller: PubSubCaller, name: str, kept_ms: int, *, only_raise: bool) -> None:
     """Change the retention of the topic with this name in the cluster."""
     config = {"retention.ms": kept_ms}
     stored = await caller.admin.alter_topic(name, config=config, only_raise=only_raise)
@@ -186,24 +202,24 @@ async def set_retention(caller: Caller, name: str, kept_ms: int, *, only_raise: 
     await wait_for_topic(caller.admin, name, {"retention.ms": str(kept_ms)})
 
 
-async def config_of(caller: Caller, name: str) -> TopicConfig:
+async def read_topic_config(caller: PubSubCaller, name: str) -> TopicConfig:
     """Return the settings of the topic with this name in the cluster."""
     config = (await caller.admin.describe_topic(name)).config
     return TopicConfig.from_stored({each.key: each.value for each in config if each.overridden})
 
 
-async def _described(caller: Caller, path: str) -> Proto:
-    config = await config_of(caller, caller.names.stored("topics", path))
-    return _topic(path, config.effective_retention_ms)
+async def _describe_topic(caller: PubSubCaller, path: str) -> Proto:
+    config = await read_topic_config(caller, caller.names.to_cluster_name("topics", path))
+    return _topic_message(path, config.effective_retention_ms)
 
 
-def _topic(path: str, kept_ms: int) -> Proto:
+def _topic_message(path: str, kept_ms: int) -> Proto:
     topic = pb.Topic(name=path)
     if kept_ms > 0:
         topic.message_retention_duration.FromMilliseconds(kept_ms)
     return topic
 
 
-async def _queues_on(caller: Caller, topic: str) -> list[str]:
+async def _queues_bound_to(caller: PubSubCaller, topic: str) -> list[str]:
     queues = await caller.admin.list_queues()
     return [queue.name for queue in queues if any(each.topic == topic for each in queue.bindings)]

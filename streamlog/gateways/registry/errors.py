@@ -11,7 +11,7 @@ from streamlog.gateways.logins import is_refused_login
 from streamlog.model.errors import Reason
 
 
-class Code(IntEnum):
+class ConfluentErrorCode(IntEnum):
     """The `error_code` of a response. Its first three digits are the HTTP status."""
 
     BAD_REQUEST = 400
@@ -48,19 +48,19 @@ class Code(IntEnum):
     UNKNOWN_LEADER = 50004
 
     @property
-    def status(self) -> int:
+    def http_status(self) -> int:
         """The HTTP status."""
         return int(str(self.value)[:3])
 
 
-_HEADLINES: Final = {
-    Code.SUBJECT_NOT_FOUND: "Subject not found.",
-    Code.VERSION_NOT_FOUND: "Version not found.",
-    Code.SCHEMA_NOT_FOUND: "Schema not found.",
-    Code.INCOMPATIBLE_SCHEMA: "Schema being registered is incompatible with an earlier schema.",
-    Code.INVALID_SCHEMA: "Invalid schema.",
-    Code.INVALID_VERSION: "The specified version is not a valid version id.",
-    Code.INVALID_COMPATIBILITY: "Invalid compatibility level.",
+_MESSAGE_PREFIXES: Final = {
+    ConfluentErrorCode.SUBJECT_NOT_FOUND: "Subject not found.",
+    ConfluentErrorCode.VERSION_NOT_FOUND: "Version not found.",
+    ConfluentErrorCode.SCHEMA_NOT_FOUND: "Schema not found.",
+    ConfluentErrorCode.INCOMPATIBLE_SCHEMA: "Schema being registered is incompatible with an earlier schema.",
+    ConfluentErrorCode.INVALID_SCHEMA: "Invalid schema.",
+    ConfluentErrorCode.INVALID_VERSION: "The specified version is not a valid version id.",
+    ConfluentErrorCode.INVALID_COMPATIBILITY: "Invalid compatibility level.",
 }
 """Confluent's wording for some errors. Messages begin with it, because programs look for it."""
 
@@ -68,40 +68,41 @@ _HEADLINES: Final = {
 class RestError(Exception):
     """An error response of the REST API, with Confluent's error code."""
 
-    def __init__(self, code: Code, message: str) -> None:
-        if code in _HEADLINES:
-            message = f"{_HEADLINES[code]} {message}"
+    def __init__(self, code: ConfluentErrorCode, message: str) -> None:
+        if code in _MESSAGE_PREFIXES:
+            message = f"{_MESSAGE_PREFIXES[code]} {message}"
         super().__init__(message)
-        self.code, self.message = code, message
+        self.code = code
+        self.message = message
 
 
-_CODES: Final = {
-    Reason.INVALID_REQUEST.name: Code.UNPROCESSABLE,
-    Reason.PERMISSION_DENIED.name: Code.FORBIDDEN,
-    Reason.UNKNOWN_SUBJECT.name: Code.SUBJECT_NOT_FOUND,
-    Reason.UNKNOWN_SUBJECT_VERSION.name: Code.VERSION_NOT_FOUND,
-    Reason.UNKNOWN_SCHEMA.name: Code.SCHEMA_NOT_FOUND,
-    Reason.ALREADY_SOFT_DELETED.name: Code.SUBJECT_SOFT_DELETED,
-    Reason.NOT_SOFT_DELETED.name: Code.SUBJECT_NOT_SOFT_DELETED,
-    Reason.INCOMPATIBLE_SCHEMA.name: Code.INCOMPATIBLE_SCHEMA,
-    Reason.INVALID_SCHEMA.name: Code.INVALID_SCHEMA,
-    Reason.INVALID_SUBJECT_NAME.name: Code.INVALID_SUBJECT,
-    Reason.SCHEMA_TOO_LARGE.name: Code.SCHEMA_TOO_LARGE,
-    Reason.MESSAGE_TOO_LARGE.name: Code.SCHEMA_TOO_LARGE,
-    Reason.SCHEMA_REFERENCED.name: Code.REFERENCE_EXISTS,
-    Reason.SCHEMA_CONFLICT.name: Code.NOT_PERMITTED,
-    Reason.WRONG_SUBJECT_MODE.name: Code.NOT_PERMITTED,
-    Reason.REGISTRY_FULL.name: Code.NOT_PERMITTED,
-    Reason.UNSUPPORTED_VERSION.name: Code.NOT_PERMITTED,
-    Reason.QUOTA_EXCEEDED.name: Code.TOO_MANY_REQUESTS,
-    Reason.OVERLOADED.name: Code.TOO_MANY_REQUESTS,
-    Reason.LEADER_NOT_AVAILABLE.name: Code.UNKNOWN_LEADER,
-    "": Code.FORWARDING_FAILED,
+_CODES_BY_REASON: Final = {
+    Reason.INVALID_REQUEST.name: ConfluentErrorCode.UNPROCESSABLE,
+    Reason.PERMISSION_DENIED.name: ConfluentErrorCode.FORBIDDEN,
+    Reason.UNKNOWN_SUBJECT.name: ConfluentErrorCode.SUBJECT_NOT_FOUND,
+    Reason.UNKNOWN_SUBJECT_VERSION.name: ConfluentErrorCode.VERSION_NOT_FOUND,
+    Reason.UNKNOWN_SCHEMA.name: ConfluentErrorCode.SCHEMA_NOT_FOUND,
+    Reason.ALREADY_SOFT_DELETED.name: ConfluentErrorCode.SUBJECT_SOFT_DELETED,
+    Reason.NOT_SOFT_DELETED.name: ConfluentErrorCode.SUBJECT_NOT_SOFT_DELETED,
+    Reason.INCOMPATIBLE_SCHEMA.name: ConfluentErrorCode.INCOMPATIBLE_SCHEMA,
+    Reason.INVALID_SCHEMA.name: ConfluentErrorCode.INVALID_SCHEMA,
+    Reason.INVALID_SUBJECT_NAME.name: ConfluentErrorCode.INVALID_SUBJECT,
+    Reason.SCHEMA_TOO_LARGE.name: ConfluentErrorCode.SCHEMA_TOO_LARGE,
+    Reason.MESSAGE_TOO_LARGE.name: ConfluentErrorCode.SCHEMA_TOO_LARGE,
+    Reason.SCHEMA_REFERENCED.name: ConfluentErrorCode.REFERENCE_EXISTS,
+    Reason.SCHEMA_CONFLICT.name: ConfluentErrorCode.NOT_PERMITTED,
+    Reason.WRONG_SUBJECT_MODE.name: ConfluentErrorCode.NOT_PERMITTED,
+    Reason.REGISTRY_FULL.name: ConfluentErrorCode.NOT_PERMITTED,
+    Reason.UNSUPPORTED_VERSION.name: ConfluentErrorCode.NOT_PERMITTED,
+    Reason.QUOTA_EXCEEDED.name: ConfluentErrorCode.TOO_MANY_REQUESTS,
+    Reason.OVERLOADED.name: ConfluentErrorCode.TOO_MANY_REQUESTS,
+    Reason.LEADER_NOT_AVAILABLE.name: ConfluentErrorCode.UNKNOWN_LEADER,
+    "": ConfluentErrorCode.FORWARDING_FAILED,
 }
 """The codes by reason. A failure without a reason means that no node answered."""
-_FOR_A_VERSION: Final = {
-    Code.SUBJECT_SOFT_DELETED: Code.VERSION_SOFT_DELETED,
-    Code.SUBJECT_NOT_SOFT_DELETED: Code.VERSION_NOT_SOFT_DELETED,
+_VERSION_CODES: Final = {
+    ConfluentErrorCode.SUBJECT_SOFT_DELETED: ConfluentErrorCode.VERSION_SOFT_DELETED,
+    ConfluentErrorCode.SUBJECT_NOT_SOFT_DELETED: ConfluentErrorCode.VERSION_NOT_SOFT_DELETED,
 }
 
 
@@ -112,10 +113,12 @@ def as_rest_error(error: ClientError) -> RestError:
         message = f"the gateway cannot reach the cluster: {message}"
     message = message[:1].upper() + message[1:]
     if error.indefinite:
-        return RestError(Code.TIMEOUT, f"The request may or may not have taken effect. {message}")
+        return RestError(
+            ConfluentErrorCode.TIMEOUT, f"The request may or may not have taken effect. {message}"
+        )
     if is_refused_login(error):
-        return RestError(Code.UNAUTHORIZED, message)
-    code = _CODES.get(error.reason, Code.STORE_ERROR)
+        return RestError(ConfluentErrorCode.UNAUTHORIZED, message)
+    code = _CODES_BY_REASON.get(error.reason, ConfluentErrorCode.STORE_ERROR)
     if error.metadata.get("version"):
-        code = _FOR_A_VERSION.get(code, code)
+        code = _VERSION_CODES.get(code, code)
     return RestError(code, message)

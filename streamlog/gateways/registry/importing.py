@@ -15,26 +15,27 @@ from typing import Any, Final
 from urllib.parse import quote, urlsplit
 
 from streamlog.client import Admin, ClientError, RegisteredSchema
-from streamlog.client.operate.schemas import LEVELS
+from streamlog.client.operate.schemas import COMPATIBILITY_LEVELS
 from streamlog.gateways.logins import is_refused_login
 from streamlog.gateways.registry import messages
-from streamlog.gateways.registry.errors import Code, RestError
+from streamlog.gateways.registry.errors import ConfluentErrorCode, RestError
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.subjects import ALL_SUBJECTS
 
 TIMEOUT_S: Final = 30.0
 RESPONSE_BYTES_MAX: Final = 32 << 20
-_SUPPORTED: Final = ("compatibilityLevel", "normalize")
+_SUPPORTED_SETTINGS: Final = ("compatibilityLevel", "normalize")
 
 
-class Source:
+class SourceRegistry:
     """Reads another registry over one HTTP connection. It follows no redirect and uses no proxy."""
 
     def __init__(self, url: str, authorization: str = "", ca_file: str | None = None) -> None:
         """Validate the arguments without connecting. Raises CommandFailed."""
         try:
             parts = urlsplit(url)
-            host, port = parts.hostname, parts.port
+            host = parts.hostname
+            port = parts.port
         except ValueError:
             host = None
         if not host or parts.scheme not in ("http", "https") or "@" in parts.netloc:
@@ -42,7 +43,8 @@ class Source:
                 "the URL must have the form http://host:port or https://host:port, without a login"
             )
             raise CommandFailed(why, EXIT_USAGE)
-        self._url, self._prefix = url, parts.path.rstrip("/")
+        self._url = url
+        self._prefix = parts.path.rstrip("/")
         self._headers = {"Accept": "application/vnd.schemaregistry.v1+json, application/json"}
         if authorization:
             self._headers["Authorization"] = authorization
@@ -61,7 +63,7 @@ class Source:
     async def get(self, kind: type[Any], *parts: object, deleted: bool = False) -> Any:
         """Return the list or the dict at a path, or None if it is not found. Raises CommandFailed."""
         path = "".join(f"/{quote(str(part), safe='')}" for part in parts)
-        status, body = await asyncio.to_thread(self._get, path + "?deleted=true" * deleted)
+        status, body = await asyncio.to_thread(self._get_blocking, path + "?deleted=true" * deleted)
         if status == 404:
             return None
         try:
@@ -76,7 +78,7 @@ class Source:
             f" {str(why or 'the response is not that of a schema registry')[:300]}"
         )
 
-    def _get(self, path: str) -> tuple[int, bytes]:
+    def _get_blocking(self, path: str) -> tuple[int, bytes]:
         try:
             self._connection.request("GET", self._prefix + path, headers=self._headers)
             response = self._connection.getresponse()
@@ -86,7 +88,7 @@ class Source:
 
 
 @dataclass(slots=True)
-class Report:
+class RegistryImportReport:
     """The result of an import."""
 
     subjects: int = 0
@@ -95,16 +97,17 @@ class Report:
     failures: list[str] = field(default_factory=list)
 
 
-class Import:
+class RegistryImport:
     """One run of an import. Its methods raise CommandFailed, or ClientError if the cluster fails."""
 
-    def __init__(self, source: Source, admin: Admin) -> None:
-        self._source, self._admin = source, admin
-        self._report = Report()
+    def __init__(self, source: SourceRegistry, admin: Admin) -> None:
+        self._source = source
+        self._admin = admin
+        self._report = RegistryImportReport()
         self._visited: set[tuple[str, int]] = set()
-        self._live: dict[str, list[int]] = {}
+        self._live_versions: dict[str, list[int]] = {}
 
-    async def run(self, *, force: bool) -> Report:
+    async def run(self, *, force: bool) -> RegistryImportReport:
         """Put the cluster's registry into the mode IMPORT, and copy everything."""
         subjects = await self._source.get(list, "subjects", deleted=True)
         if subjects is None or not all(isinstance(each, str) for each in subjects):
@@ -112,13 +115,13 @@ class Import:
         await self._admin.alter_subject_config(mode="IMPORT", force=force)
         await self._copy_config(ALL_SUBJECTS)
         for subject in subjects:
-            for number in await self._numbers(subject, deleted=True):
+            for number in await self._version_numbers(subject, deleted=True):
                 await self._copy_with_references(subject, number)
             await self._copy_config(subject)
             self._report.subjects += 1
         return self._report
 
-    async def _numbers(self, subject: str, *, deleted: bool = False) -> list[int]:
+    async def _version_numbers(self, subject: str, *, deleted: bool = False) -> list[int]:
         numbers = await self._source.get(list, "subjects", subject, "versions", deleted=deleted)
         if not all(type(each) is int and each > 0 for each in numbers or ()):
             raise CommandFailed(f"the source's versions of subject {subject!r} are not numbers")
@@ -129,27 +132,35 @@ class Import:
         while pending:
             item = pending.pop()
             if isinstance(item, RegisteredSchema):
-                await self._store(item)
+                await self._import_version(item)
             elif item not in self._visited:
                 self._visited.add(item)
-                if (found := await self._read(*item)) is not None:
+                if (found := await self._read_version(*item)) is not None:
                     references = found.schema.references
                     pending += [found, *((r.subject, r.version) for r in references if r.version)]
 
-    async def _read(self, subject: str, number: int) -> RegisteredSchema | None:
+    async def _read_version(self, subject: str, number: int) -> RegisteredSchema | None:
         fields = await self._source.get(dict, "subjects", subject, "versions", number, deleted=True)
         try:
-            if fields is None or not (id_ := messages.number(fields, "id", Code.UNPROCESSABLE)):
-                raise RestError(Code.VERSION_NOT_FOUND, "The source does not have this version.")
-            schema = messages.schema_of(fields)
+            if fields is None or not (
+                id_ := messages.number_field(fields, "id", ConfluentErrorCode.UNPROCESSABLE)
+            ):
+                raise RestError(
+                    ConfluentErrorCode.VERSION_NOT_FOUND, "The source does not have this version."
+                )
+            schema = messages.parse_schema(fields)
         except RestError as error:
-            self._failed(f"version {number} of {subject!r}", error)
+            self._record_failure(f"version {number} of {subject!r}", error)
             return None
-        if subject not in self._live or number > max(self._live[subject], default=0):
-            self._live[subject] = await self._numbers(subject)
-        return RegisteredSchema(subject, number, id_, number not in self._live[subject], schema)
+        if subject not in self._live_versions or number > max(
+            self._live_versions[subject], default=0
+        ):
+            self._live_versions[subject] = await self._version_numbers(subject)
+        return RegisteredSchema(
+            subject, number, id_, number not in self._live_versions[subject], schema
+        )
 
-    async def _store(self, each: RegisteredSchema) -> None:
+    async def _import_version(self, each: RegisteredSchema) -> None:
         try:
             await self._admin.import_schema(
                 each.subject,
@@ -159,7 +170,7 @@ class Import:
                 deleted=each.deleted,
             )
         except ClientError as error:
-            self._failed(f"version {each.version} of {each.subject!r}", error)
+            self._record_failure(f"version {each.version} of {each.subject!r}", error)
         else:
             self._report.versions += 1
 
@@ -169,19 +180,23 @@ class Import:
             return
         what = f"the settings of {subject!r}"
         try:
-            level = messages.choice(fields, "compatibilityLevel", LEVELS, Code.UNPROCESSABLE)
-            normalize = messages.field(fields, "normalize", bool, Code.UNPROCESSABLE)
+            level = messages.choice_field(
+                fields, "compatibilityLevel", COMPATIBILITY_LEVELS, ConfluentErrorCode.UNPROCESSABLE
+            )
+            normalize = messages.typed_field(
+                fields, "normalize", bool, ConfluentErrorCode.UNPROCESSABLE
+            )
             await self._admin.alter_subject_config(
                 subject, compatibility=level, normalize=normalize
             )
         except (RestError, ClientError) as error:
-            self._failed(what, error)
+            self._record_failure(what, error)
         if rest := [
-            k for k, v in fields.items() if k not in _SUPPORTED and messages.has_content(v)
+            k for k, v in fields.items() if k not in _SUPPORTED_SETTINGS and messages.has_content(v)
         ]:
             self._report.failures.append(f"{what}: {', '.join(rest)} cannot be copied")
 
-    def _failed(self, what: str, error: RestError | ClientError) -> None:
+    def _record_failure(self, what: str, error: RestError | ClientError) -> None:
         """Record a failure, or raise it if it would also affect everything that follows."""
         if isinstance(error, ClientError) and (
             error.retriable or error.indefinite or is_refused_login(error)

@@ -8,13 +8,13 @@ from contextlib import asynccontextmanager
 from dataclasses import replace
 
 from streamlog.client import Admin, Security
-from streamlog.gateways.logins import KeptLogins, Login, TooManyLogins
-from streamlog.gateways.registry.errors import Code, RestError
-from streamlog.model.access.entries import API_KEY
+from streamlog.gateways.logins import GatewayLogin, LoginCache, TooManyLogins
+from streamlog.gateways.registry.errors import ConfluentErrorCode, RestError
+from streamlog.model.access.entries import API_KEY_PREFIX
 from streamlog.model.shares import ANONYMOUS
 
 
-class Logins:
+class RegistryLogins:
     """The clients of all callers.
 
     Only the CA and the TLS switch of `trust` are used, because a login or a client certificate would
@@ -22,43 +22,47 @@ class Logins:
     """
 
     def __init__(self, trust: Security, connect: Callable[[Security], Admin]) -> None:
-        self._trust = Security(ca_file=trust.ca_file, tls=trust.uses_tls)
+        self._tls_settings = Security(ca_file=trust.ca_file, tls=trust.uses_tls)
         self._connect = connect
-        self._anonymous = Login(connect(self._trust), ANONYMOUS)
-        self._kept = KeptLogins(self._client_of)
+        self._anonymous = GatewayLogin(connect(self._tls_settings), ANONYMOUS)
+        self._login_cache = LoginCache(self._connect_with_header)
 
     @asynccontextmanager
-    async def of(self, authorization: str, address: str) -> AsyncIterator[Login[Admin]]:
+    async def use_login(
+        self, authorization: str, address: str
+    ) -> AsyncIterator[GatewayLogin[Admin]]:
         """Yield the caller's login for one request. Raises RestError or ClientError."""
-        if _is_empty(authorization):
+        if _has_no_credentials(authorization):
             yield self._anonymous
             return
         try:
-            async with self._kept.of(authorization, address) as login:
+            async with self._login_cache.use_login(authorization, address) as login:
                 yield login
         except TooManyLogins as error:
-            raise RestError(Code.TOO_MANY_REQUESTS, str(error)) from None
+            raise RestError(ConfluentErrorCode.TOO_MANY_REQUESTS, str(error)) from None
 
     async def aclose(self) -> None:
         """Close all connections."""
         await self._anonymous.close()
-        await self._kept.aclose()
+        await self._login_cache.aclose()
 
-    def _client_of(self, authorization: str) -> Admin:
+    def _connect_with_header(self, authorization: str) -> Admin:
         try:
-            return self._connect(_security(self._trust, authorization))
+            return self._connect(_security_from_header(self._tls_settings, authorization))
         except ValueError as error:
-            raise RestError(Code.UNAUTHORIZED, f"The login cannot be used: {error}.") from None
+            raise RestError(
+                ConfluentErrorCode.UNAUTHORIZED, f"The login cannot be used: {error}."
+            ) from None
 
 
-def _is_empty(authorization: str) -> bool:
+def _has_no_credentials(authorization: str) -> bool:
     """Return whether a header has no credentials. Some clients send Basic with only a colon."""
     scheme, _, value = authorization.partition(" ")
     empty = (("", ""), ("basic", ""), ("basic", "Og=="), ("bearer", ""))
     return (scheme.lower(), value.strip()) in empty
 
 
-def _security(trust: Security, authorization: str) -> Security:
+def _security_from_header(trust: Security, authorization: str) -> Security:
     """Return the settings for a header. Raises ValueError, whose text never quotes a secret."""
     scheme, _, value = authorization.partition(" ")
     if scheme.lower() == "bearer":
@@ -69,7 +73,7 @@ def _security(trust: Security, authorization: str) -> Security:
         user, _, password = b64decode(value.strip(), validate=True).decode().partition(":")
     except ValueError:
         raise ValueError("Basic must be followed by user:password in UTF-8 and base64") from None
-    if password.startswith(API_KEY):
+    if password.startswith(API_KEY_PREFIX):
         return replace(trust, token=password)
     if not (user and password):
         raise ValueError("Basic needs a user and a password, or an API key as the password")

@@ -7,13 +7,13 @@ from collections.abc import Mapping
 from typing import Any, TypeVar
 
 from streamlog.client import RegisteredSchema, SchemaDefinition, SchemaReference
-from streamlog.client.arguments import is_text
+from streamlog.client.arguments import is_utf8_encodable
 from streamlog.client.operate.schemas import SCHEMA_TYPES
-from streamlog.gateways.registry.errors import Code, RestError
-from streamlog.model.subjects import NUMBER_MAX
+from streamlog.gateways.registry.errors import ConfluentErrorCode, RestError
+from streamlog.model.subjects import ID_AND_VERSION_MAX
 
 ValueT = TypeVar("ValueT", str, int, bool, list[Any])
-_KINDS: Mapping[type, str] = {
+_TYPE_NAMES: Mapping[type, str] = {
     str: "a string",
     int: "a whole number",
     bool: "true or false",
@@ -21,53 +21,64 @@ _KINDS: Mapping[type, str] = {
 }
 
 
-def decode(body: bytes) -> dict[str, Any]:
+def decode_body(body: bytes) -> dict[str, Any]:
     """Parse the body of a request. Raises RestError."""
     try:
         fields = json.loads(body)
     except (ValueError, RecursionError) as error:
-        raise RestError(Code.BAD_REQUEST, f"The body is not valid JSON: {error}.") from None
+        raise RestError(
+            ConfluentErrorCode.BAD_REQUEST, f"The body is not valid JSON: {error}."
+        ) from None
     if not isinstance(fields, dict):
-        raise RestError(Code.BAD_REQUEST, "The body must be a JSON object.")
+        raise RestError(ConfluentErrorCode.BAD_REQUEST, "The body must be a JSON object.")
     return fields
 
 
-def field(fields: Mapping[str, Any], name: str, kind: type[ValueT], code: Code) -> ValueT | None:
+def typed_field(
+    fields: Mapping[str, Any], name: str, kind: type[ValueT], code: ConfluentErrorCode
+) -> ValueT | None:
     """Return a field, or None if it is absent or null. Another type raises RestError."""
     value = fields.get(name)
-    if value is None or (type(value) is kind and (not isinstance(value, str) or is_text(value))):
+    if value is None or (
+        type(value) is kind and (not isinstance(value, str) or is_utf8_encodable(value))
+    ):
         return value
-    raise RestError(code, f'The field "{name}" must be {_KINDS[kind]}.')
+    raise RestError(code, f'The field "{name}" must be {_TYPE_NAMES[kind]}.')
 
 
-def choice(fields: Mapping[str, Any], name: str, words: tuple[str, ...], code: Code) -> str | None:
+def choice_field(
+    fields: Mapping[str, Any], name: str, words: tuple[str, ...], code: ConfluentErrorCode
+) -> str | None:
     """Return a field that holds one of the words in any case, or None if it is absent."""
-    value = field(fields, name, str, code)
+    value = typed_field(fields, name, str, code)
     if value is not None and value.upper() not in words:
         why = f'The field "{name}" is {value[:50]!r}. Use one of {", ".join(words)}.'
         raise RestError(code, why)
     return value and value.upper()
 
 
-def number(fields: Mapping[str, Any], name: str, code: Code) -> int | None:
+def number_field(fields: Mapping[str, Any], name: str, code: ConfluentErrorCode) -> int | None:
     """Return an id or a version number. Clients send -1 or 0 for "none" and for "the latest"."""
-    value = field(fields, name, int, code)
-    if value is not None and not -1 <= value <= NUMBER_MAX:
-        raise RestError(code, f'The field "{name}" must be between 1 and {NUMBER_MAX}.')
+    value = typed_field(fields, name, int, code)
+    if value is not None and not -1 <= value <= ID_AND_VERSION_MAX:
+        raise RestError(code, f'The field "{name}" must be between 1 and {ID_AND_VERSION_MAX}.')
     return value if value and value > 0 else None
 
 
-def schema_of(fields: Mapping[str, Any]) -> SchemaDefinition:
+def parse_schema(fields: Mapping[str, Any]) -> SchemaDefinition:
     """Return the schema in a request. Raises RestError."""
     # Ignoring a rule could leave fields unencrypted that their producer wants encrypted.
-    for name, code in (("ruleSet", Code.INVALID_RULE_SET), ("metadata", Code.INVALID_SCHEMA)):
+    for name, code in (
+        ("ruleSet", ConfluentErrorCode.INVALID_RULE_SET),
+        ("metadata", ConfluentErrorCode.INVALID_SCHEMA),
+    ):
         if has_content(fields.get(name)):
             raise RestError(code, f'This registry does not support "{name}". Remove the field.')
-    invalid = Code.INVALID_SCHEMA
-    if not (text := field(fields, "schema", str, invalid)):
+    invalid = ConfluentErrorCode.INVALID_SCHEMA
+    if not (text := typed_field(fields, "schema", str, invalid)):
         raise RestError(invalid, 'The schema is empty. Give its text in the field "schema".')
-    references = map(_reference_of, field(fields, "references", list, invalid) or ())
-    schema_type = choice(fields, "schemaType", SCHEMA_TYPES, invalid) or "AVRO"
+    references = map(_parse_reference, typed_field(fields, "references", list, invalid) or ())
+    schema_type = choice_field(fields, "schemaType", SCHEMA_TYPES, invalid) or "AVRO"
     return SchemaDefinition(text, schema_type, tuple(references))
 
 
@@ -95,12 +106,12 @@ def version_json(found: RegisteredSchema) -> dict[str, Any]:
     return {**fields, **schema_json(found.schema), **({"deleted": True} if found.deleted else {})}
 
 
-def _reference_of(fields: object) -> SchemaReference:
-    invalid = Code.INVALID_SCHEMA
+def _parse_reference(fields: object) -> SchemaReference:
+    invalid = ConfluentErrorCode.INVALID_SCHEMA
     if isinstance(fields, dict):
-        name, subject = (field(fields, each, str, invalid) for each in ("name", "subject"))
+        name, subject = (typed_field(fields, each, str, invalid) for each in ("name", "subject"))
         if name and subject:
-            return SchemaReference(name, subject, number(fields, "version", invalid))
+            return SchemaReference(name, subject, number_field(fields, "version", invalid))
     raise RestError(
         invalid, 'Each reference must be an object with "name", "subject" and "version".'
     )

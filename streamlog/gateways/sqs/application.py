@@ -17,7 +17,7 @@ from starlette.types import Receive, Scope, Send
 
 from streamlog.client import ClientError
 from streamlog.client.tasks import Tasks
-from streamlog.gateways.log import Log
+from streamlog.gateways.log import GatewayLog
 from streamlog.gateways.sqs import (
     move_tasks,
     permissions,
@@ -30,21 +30,21 @@ from streamlog.gateways.sqs import (
     subscriptions,
     topics,
 )
-from streamlog.gateways.sqs.call import Action, Call
+from streamlog.gateways.sqs.call import Action, AwsCall
 from streamlog.gateways.sqs.errors import AwsError, as_aws_error
-from streamlog.gateways.sqs.fan_out import SAVE_S, FanOut
-from streamlog.gateways.sqs.keys import Keys
-from streamlog.gateways.sqs.moves import Moves
-from streamlog.gateways.sqs.parameters import Parameters
-from streamlog.gateways.sqs.protocols import Result
+from streamlog.gateways.sqs.fan_out import SAVE_TIMEOUT_S, FanOut
+from streamlog.gateways.sqs.keys import GatewayKeys
+from streamlog.gateways.sqs.moves import LocalMoveTasks
+from streamlog.gateways.sqs.parameters import AwsParameters
+from streamlog.gateways.sqs.protocols import ActionResult
 from streamlog.gateways.sqs.resources import ACCOUNT, SNS, SQS
-from streamlog.gateways.sqs.signatures import Signature, Signed
-from streamlog.gateways.sqs.store import Store
-from streamlog.model.shares import ANONYMOUS, Shares
+from streamlog.gateways.sqs.signatures import AwsSignature, SignedRequest
+from streamlog.gateways.sqs.store import ResourceStore
+from streamlog.model.shares import ANONYMOUS, SharedLimit
 
 BODY_BYTES_MAX: Final = 4 << 20
 """The largest request body. A message of 1 MiB grows up to threefold in a form or in JSON."""
-HELD_BYTES_MAX: Final = 256 << 20
+BUFFERED_BYTES_MAX: Final = 256 << 20
 """The limit for the bodies of all requests in progress, which users share."""
 SMALL_BODY_BYTES: Final = 16 << 10
 """The part of each body that is exempt from the memory limit if the gateway has a keys file.
@@ -52,19 +52,19 @@ SMALL_BODY_BYTES: Final = 16 << 10
 The limit on connections bounds the total of these parts.
 """
 CONNECTIONS_MAX: Final = 4_096
-THREAD_BYTES: Final = 64 << 10
+INLINE_FORM_BYTES_MAX: Final = 64 << 10
 """The size above which a form is decoded in a thread instead of on the event loop."""
-_REFUSALS: Final = (
+_LOGIN_ERROR_NAMES: Final = (
     "IncompleteSignature",
     "InvalidClientTokenId",
     "MissingAuthenticationToken",
     "RequestExpired",
     "SignatureDoesNotMatch",
 )
-_ANYBODY: Final = Signature("", "", "us-east-1", "", "", "")
+_ANONYMOUS_SIGNATURE: Final = AwsSignature("", "", "us-east-1", "", "", "")
 
 
-async def _get_caller_identity(call: Call) -> Result:
+async def _get_caller_identity(call: AwsCall) -> ActionResult:
     """Return the caller's account, which tools request before they construct ARNs."""
     arn = f"arn:aws:iam::{ACCOUNT}:user/{call.key_id}"
     return {"Account": ACCOUNT, "UserId": call.key_id, "Arn": arn}
@@ -83,12 +83,13 @@ ACTIONS: Final[Mapping[str, Mapping[str, Action]]] = {
 }
 
 
-class _Exchange:
+class _HttpExchange:
     """One HTTP request, and the state that is collected while it is handled."""
 
     def __init__(self, request: Request) -> None:
-        self.request, self.body = request, bytearray()
-        self.signature = signatures.parse(request.headers.get("authorization", ""))
+        self.request = request
+        self.body = bytearray()
+        self.signature = signatures.parse_authorization(request.headers.get("authorization", ""))
         self.account, self.charged_bytes = ANONYMOUS, 0
         """The account whose share of memory the body counts against, and the bytes counted."""
         self.address = request.client.host if request.client else ""
@@ -97,27 +98,36 @@ class _Exchange:
         self.service = signed_for if signed_for in ACTIONS and not self.target else SQS
         self.action = self.target.removeprefix("AmazonSQS.")
 
-    def response(self, result: Result | AwsError) -> Response:
+    def response(self, result: ActionResult | AwsError) -> Response:
         if self.target:
-            return Response(*protocols.json_answer(result, str(uuid4())))
-        return Response(*protocols.xml_answer(result, str(uuid4()), self.service, self.action))
+            return Response(*protocols.encode_json_response(result, str(uuid4())))
+        return Response(
+            *protocols.encode_xml_response(result, str(uuid4()), self.service, self.action)
+        )
 
 
-class Application:
+class SqsApplication:
     """The ASGI application of one gateway. It watches the keys file until `aclose` is called."""
 
-    def __init__(self, keys: Keys, connections_max: int = CONNECTIONS_MAX) -> None:
+    def __init__(self, keys: GatewayKeys, connections_max: int = CONNECTIONS_MAX) -> None:
         report = asyncio.get_running_loop().call_exception_handler
         self._keys = keys
         self._tasks = Tasks(lambda error: report({"message": "a task failed", "exception": error}))
-        self._log, self._moves = Log(), Moves()
+        self._log = GatewayLog()
+        self._moves = LocalMoveTasks()
         self._fan_out = FanOut(keys, self._tasks, self._log)
-        for task in (keys.follow(), self._log.flush_forever(), self._fan_out.sweep_forever()):
+        for task in (
+            keys.reload_forever(),
+            self._log.flush_forever(),
+            self._fan_out.sweep_forever(),
+        ):
             self._tasks.start(task)
-        self._memory = Shares(HELD_BYTES_MAX)
+        self._memory_shares = SharedLimit(BUFFERED_BYTES_MAX)
         # A request in progress, such as a long poll, keeps its connection. Even with the reserve,
         # some connections must be left over, so that a new caller can be identified.
-        self._requests = Shares(connections_max * 3 // 4 if keys.are_checked else connections_max)
+        self._request_shares = SharedLimit(
+            connections_max * 3 // 4 if keys.verifies_signatures else connections_max
+        )
         self.stopping = asyncio.Event()
         """Set when the gateway stops, so that long polls are answered at once."""
 
@@ -125,18 +135,18 @@ class Application:
         """End the tasks that outlive calls."""
         await self._tasks.close()
         with suppress(TimeoutError):
-            async with asyncio.timeout(SAVE_S):
-                await self._fan_out.save_all()
+            async with asyncio.timeout(SAVE_TIMEOUT_S):
+                await self._fan_out.save_all_positions()
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        exchange = _Exchange(Request(scope, receive))
+        exchange = _HttpExchange(Request(scope, receive))
         try:
             if scope["path"] == "/health":
                 response: Response = PlainTextResponse("ok\n")
             else:
-                response = exchange.response(await self._answer(exchange))
+                response = exchange.response(await self._handle_request(exchange))
         except (AwsError, ClientError) as error:
-            if (aws_error := as_aws_error(error)).name in _REFUSALS:
+            if (aws_error := as_aws_error(error)).name in _LOGIN_ERROR_NAMES:
                 self._log_refusal(exchange, aws_error)
             response = exchange.response(aws_error)
         except ClientDisconnect:
@@ -146,31 +156,34 @@ class Application:
             await exchange.response(defect)(scope, receive, send)
             raise
         finally:
-            self._memory.give(exchange.account, exchange.charged_bytes)
+            self._memory_shares.release(exchange.account, exchange.charged_bytes)
         await response(scope, receive, send)
 
-    async def _answer(self, exchange: _Exchange) -> Result:
-        signature = await self._authenticated(exchange)
-        store = self._keys.store(signature.key_id)
-        user = await store.identify() if self._keys.are_checked else ANONYMOUS
-        self._charge(exchange, user)
-        if not self._requests.fits(user):
-            why = f"The gateway has too many requests in progress{self._requests.explain(user)}."
+    async def _handle_request(self, exchange: _HttpExchange) -> ActionResult:
+        signature = await self._authenticate(exchange)
+        store = self._keys.store_for(signature.key_id)
+        user = await store.identify_user() if self._keys.verifies_signatures else ANONYMOUS
+        self._charge_body_memory(exchange, user)
+        if not self._request_shares.may_take(user):
+            why = f"The gateway has too many requests in progress{self._request_shares.explain_refusal(user)}."
             raise AwsError("RequestThrottled", why)
-        with self._requests.holding(user):
-            return await self._carry_out(exchange, signature, store)
+        with self._request_shares.holding(user):
+            return await self._run_action(exchange, signature, store)
 
-    async def _carry_out(self, exchange: _Exchange, signature: Signature, store: Store) -> Result:
+    async def _run_action(
+        self, exchange: _HttpExchange, signature: AwsSignature, store: ResourceStore
+    ) -> ActionResult:
         request = exchange.request
         if exchange.target:
             values = protocols.decode_json(bytes(exchange.body))
         else:
-            values = await _form(store, request.scope["query_string"] + b"&" + exchange.body)
-            exchange.action = Parameters(values).text("Action")
-            exchange.service = protocols.VERSIONS.get(
-                Parameters(values).text("Version"), exchange.service
+            values = await _decode_form(store, request.scope["query_string"] + b"&" + exchange.body)
+            exchange.action = AwsParameters(values).text("Action")
+            exchange.service = protocols.SERVICE_BY_API_VERSION.get(
+                AwsParameters(values).text("Version"), exchange.service
             )
-        service, action = exchange.service, exchange.action
+        service = exchange.service
+        action = exchange.action
         if not action:
             raise AwsError(
                 "MissingAction", "This is streamlog's gateway for SQS and SNS; name an Action."
@@ -179,23 +192,23 @@ class Application:
             raise AwsError(
                 "InvalidAction", f"The action {action:.100} is not valid for this endpoint."
             )
-        call = Call(
+        call = AwsCall(
             service,
             action,
-            Parameters(values),
+            AwsParameters(values),
             store,
             key_id=signature.key_id[:128] or ACCOUNT,
             region=signature.region,
-            origin=_origin(request),
+            origin=_request_origin(request),
             path=request.scope["path"],
             tasks=self._tasks,
             fan_out=self._fan_out,
-            moves=self._moves,
-            interruptions=(request.receive, self.stopping.wait),
+            move_tasks=self._moves,
+            interruption_waiters=(request.receive, self.stopping.wait),
         )
         return await ACTIONS[service][action](call)
 
-    def _log_refusal(self, exchange: _Exchange, error: AwsError) -> None:
+    def _log_refusal(self, exchange: _HttpExchange, error: AwsError) -> None:
         """Log a refused login. The cluster's audit log lacks it, or has only the gateway's address."""
         key_id = exchange.signature.key_id if exchange.signature else ""
         self._log.warn(
@@ -208,16 +221,17 @@ class Application:
             reason=error.name,
         )
 
-    async def _authenticated(self, exchange: _Exchange) -> Signature:
+    async def _authenticate(self, exchange: _HttpExchange) -> AwsSignature:
         """Read the body and verify the signature. Refuse before reading if the headers suffice."""
-        request, signature = exchange.request, exchange.signature
-        if not self._keys.are_checked:
+        request = exchange.request
+        signature = exchange.signature
+        if not self._keys.verifies_signatures:
             # Otherwise any web page could call a gateway on its visitor's machine.
             if request.method != "POST" or "origin" in request.headers:
                 why = "Without signatures, the gateway accepts only POST, and no requests from browsers."
                 raise AwsError("AccessDenied", why)
-            await self._read(exchange, ANONYMOUS)
-            return signature or _ANYBODY
+            await self._read_body(exchange, ANONYMOUS)
+            return signature or _ANONYMOUS_SIGNATURE
         if signature is None:
             name = (
                 "IncompleteSignature"
@@ -227,44 +241,48 @@ class Application:
             raise AwsError(
                 name, "Sign the request with Signature Version 4, in the header Authorization."
             )
-        secret, scope = self._keys.secret(signature.key_id), request.scope
+        secret = self._keys.secret_of(signature.key_id)
+        scope = request.scope
         # Anyone can name a key. Until the signature is checked, that must not use its user's share.
-        claimed = self._keys.store(signature.key_id).user or signature.key_id
-        await self._read(exchange, f"{claimed} at {exchange.address}")
+        claimed = self._keys.store_for(signature.key_id).user or signature.key_id
+        await self._read_body(exchange, f"{claimed} at {exchange.address}")
         parts = scope["raw_path"], scope["query_string"], scope["headers"], bytes(exchange.body)
-        signatures.verify(signature, Signed(request.method, *parts), secret, time.time())
+        signatures.verify(signature, SignedRequest(request.method, *parts), secret, time.time())
         return signature
 
-    async def _read(self, exchange: _Exchange, account: str) -> None:
+    async def _read_body(self, exchange: _HttpExchange, account: str) -> None:
         async for chunk in exchange.request.stream():
             if len(exchange.body) + len(chunk) > BODY_BYTES_MAX:
                 raise AwsError(
                     "RequestEntityTooLarge", f"A request may have at most {BODY_BYTES_MAX} bytes."
                 )
             exchange.body += chunk
-            self._charge(exchange, account)
+            self._charge_body_memory(exchange, account)
 
-    def _charge(self, exchange: _Exchange, account: str) -> None:
+    def _charge_body_memory(self, exchange: _HttpExchange, account: str) -> None:
         """Count the body as it is now against an account. Raises AwsError if it does not fit."""
-        self._memory.give(exchange.account, exchange.charged_bytes)
-        exchange.account, exchange.charged_bytes = account, 0
-        size_bytes = len(exchange.body) - (SMALL_BODY_BYTES if self._keys.are_checked else 0)
+        self._memory_shares.release(exchange.account, exchange.charged_bytes)
+        exchange.account = account
+        exchange.charged_bytes = 0
+        size_bytes = len(exchange.body) - (
+            SMALL_BODY_BYTES if self._keys.verifies_signatures else 0
+        )
         if size_bytes > 0:
-            if not self._memory.fits(account, size_bytes):
+            if not self._memory_shares.may_take(account, size_bytes):
                 raise AwsError(
                     "ServiceUnavailable", "The gateway holds too many requests; try again."
                 )
-            self._memory.take(account, size_bytes)
+            self._memory_shares.take(account, size_bytes)
             exchange.charged_bytes = size_bytes
 
 
-async def _form(store: Store, form: bytes) -> dict[str, Any]:
-    if len(form) > THREAD_BYTES:
-        return await store.in_thread(partial(protocols.decode_form, form))
+async def _decode_form(store: ResourceStore, form: bytes) -> dict[str, Any]:
+    if len(form) > INLINE_FORM_BYTES_MAX:
+        return await store.run_in_thread(partial(protocols.decode_form, form))
     return protocols.decode_form(form)
 
 
-def _origin(request: Request) -> str:
+def _request_origin(request: Request) -> str:
     """Return the scheme and host that the caller used.
 
     The headers need not be trusted, because the result is sent only to that caller.

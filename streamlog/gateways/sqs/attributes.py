@@ -13,16 +13,16 @@ from streamlog.gateways.sqs.errors import AwsError
 from streamlog.gateways.sqs.parameters import parse_json, whole_number
 from streamlog.gateways.sqs.resources import SQS, name_in_arn
 
-Rule = Callable[[str], str]
+AttributeRule = Callable[[str], str]
 MESSAGE_BYTES_MAX: Final = 1 << 20
 VISIBILITY_S_MAX: Final = 12 * 3_600
 DELAY_S_MAX: Final = 900
 WAIT_S_MAX: Final = 20
-RECEIVE_COUNT: Final = 10
+DEFAULT_MAX_RECEIVE_COUNT: Final = 10
 """The default of maxReceiveCount."""
 
 
-def _number(least: int, most: int) -> Rule:
+def _number_rule(least: int, most: int) -> AttributeRule:
     def rule(value: str) -> str:
         if (number := whole_number(value, least, most)) is None:
             raise ValueError(f"It must be from {least} to {most}")
@@ -31,7 +31,7 @@ def _number(least: int, most: int) -> Rule:
     return rule
 
 
-def _choice(*choices: str) -> Rule:
+def _choice_rule(*choices: str) -> AttributeRule:
     def rule(value: str) -> str:
         for choice in choices:
             if choice.lower() == value.lower():
@@ -41,35 +41,38 @@ def _choice(*choices: str) -> Rule:
     return rule
 
 
-def _object(value: str) -> str:
+def _validate_json_object(value: str) -> str:
     if value and not isinstance(parse_json(value), dict):
         raise ValueError("It must be a JSON object")
     return value if parse_json(value) else ""
 
 
-def _compact(value: str) -> str:
-    return _object(value) and json.dumps(parse_json(value), separators=(",", ":"))
+def _compact_json_object(value: str) -> str:
+    return _validate_json_object(value) and json.dumps(parse_json(value), separators=(",", ":"))
 
 
-def _dead_letter_target(value: str) -> str:
-    if _object(value) and not name_in_arn(SQS, parse_json(value).get("deadLetterTargetArn")):
+def _validate_dead_letter_target(value: str) -> str:
+    if _validate_json_object(value) and not name_in_arn(
+        SQS, parse_json(value).get("deadLetterTargetArn")
+    ):
         raise ValueError("It needs a deadLetterTargetArn, the ARN of a queue")
-    return _object(value)
+    return _validate_json_object(value)
 
 
-def _redrive(value: str) -> str:
-    if _dead_letter_target(value) and not whole_number(
-        parse_json(value).get("maxReceiveCount", RECEIVE_COUNT), 1, 1_000
+def _validate_redrive_policy(value: str) -> str:
+    if _validate_dead_letter_target(value) and not whole_number(
+        parse_json(value).get("maxReceiveCount", DEFAULT_MAX_RECEIVE_COUNT), 1, 1_000
     ):
         raise ValueError("Its maxReceiveCount must be from 1 to 1000")
-    return _object(value)
+    return _validate_json_object(value)
 
 
-def _redrive_allow(value: str) -> str:
-    if not _object(value):
+def _validate_redrive_allow_policy(value: str) -> str:
+    if not _validate_json_object(value):
         return ""
     policy = parse_json(value)
-    permission, sources = policy.get("redrivePermission"), policy.get("sourceQueueArns")
+    permission = policy.get("redrivePermission")
+    sources = policy.get("sourceQueueArns")
     if permission == "byQueue" and isinstance(sources, list) and 1 <= len(sources) <= 10:
         return value
     if permission in ("allowAll", "denyAll") and not sources:
@@ -79,35 +82,35 @@ def _redrive_allow(value: str) -> str:
     )
 
 
-_BOOLEAN: Final = _choice("true", "false")
-QUEUE: Final[Mapping[str, Rule]] = {
-    "DelaySeconds": _number(0, DELAY_S_MAX),
-    "MaximumMessageSize": _number(1_024, MESSAGE_BYTES_MAX),
-    "MessageRetentionPeriod": _number(60, 14 * 86_400),
-    "ReceiveMessageWaitTimeSeconds": _number(0, WAIT_S_MAX),
-    "VisibilityTimeout": _number(0, VISIBILITY_S_MAX),
-    "RedrivePolicy": _redrive,
-    "RedriveAllowPolicy": _redrive_allow,
-    "Policy": _compact,
+_BOOLEAN: Final = _choice_rule("true", "false")
+QUEUE_RULES: Final[Mapping[str, AttributeRule]] = {
+    "DelaySeconds": _number_rule(0, DELAY_S_MAX),
+    "MaximumMessageSize": _number_rule(1_024, MESSAGE_BYTES_MAX),
+    "MessageRetentionPeriod": _number_rule(60, 14 * 86_400),
+    "ReceiveMessageWaitTimeSeconds": _number_rule(0, WAIT_S_MAX),
+    "VisibilityTimeout": _number_rule(0, VISIBILITY_S_MAX),
+    "RedrivePolicy": _validate_redrive_policy,
+    "RedriveAllowPolicy": _validate_redrive_allow_policy,
+    "Policy": _compact_json_object,
     "KmsMasterKeyId": str,
-    "KmsDataKeyReusePeriodSeconds": _number(60, 86_400),
+    "KmsDataKeyReusePeriodSeconds": _number_rule(60, 86_400),
     "SqsManagedSseEnabled": _BOOLEAN,
     "FifoQueue": _BOOLEAN,
 }
-FIFO_QUEUE: Final[Mapping[str, Rule]] = {
-    **QUEUE,
+FIFO_QUEUE_RULES: Final[Mapping[str, AttributeRule]] = {
+    **QUEUE_RULES,
     "ContentBasedDeduplication": _BOOLEAN,
-    "DeduplicationScope": _choice("queue", "messageGroup"),
-    "FifoThroughputLimit": _choice("perQueue", "perMessageGroupId"),
+    "DeduplicationScope": _choice_rule("queue", "messageGroup"),
+    "FifoThroughputLimit": _choice_rule("perQueue", "perMessageGroupId"),
 }
-TOPIC: Final[Mapping[str, Rule]] = {
+TOPIC_RULES: Final[Mapping[str, AttributeRule]] = {
     "DisplayName": str,
-    "MaximumMessageSize": _number(1_024, MESSAGE_BYTES_MAX),
-    "Policy": _compact,
-    "DeliveryPolicy": _object,
+    "MaximumMessageSize": _number_rule(1_024, MESSAGE_BYTES_MAX),
+    "Policy": _compact_json_object,
+    "DeliveryPolicy": _validate_json_object,
     "KmsMasterKeyId": str,
-    "SignatureVersion": _choice("1", "2"),
-    "TracingConfig": _choice("PassThrough", "Active"),
+    "SignatureVersion": _choice_rule("1", "2"),
+    "TracingConfig": _choice_rule("PassThrough", "Active"),
     "FifoTopic": _BOOLEAN,
     **{
         protocol + feedback: str
@@ -119,27 +122,29 @@ TOPIC: Final[Mapping[str, Rule]] = {
         )
     },
 }
-FIFO_TOPIC: Final[Mapping[str, Rule]] = {
-    **TOPIC,
+FIFO_TOPIC_RULES: Final[Mapping[str, AttributeRule]] = {
+    **TOPIC_RULES,
     "ContentBasedDeduplication": _BOOLEAN,
-    "FifoThroughputScope": _choice("Topic", "MessageGroup"),
+    "FifoThroughputScope": _choice_rule("Topic", "MessageGroup"),
 }
-SUBSCRIPTION: Final[Mapping[str, Rule]] = {
+SUBSCRIPTION_RULES: Final[Mapping[str, AttributeRule]] = {
     "RawMessageDelivery": _BOOLEAN,
-    "FilterPolicy": _object,
-    "FilterPolicyScope": _choice("MessageAttributes", "MessageBody"),
-    "RedrivePolicy": _dead_letter_target,
-    "DeliveryPolicy": _object,
+    "FilterPolicy": _validate_json_object,
+    "FilterPolicyScope": _choice_rule("MessageAttributes", "MessageBody"),
+    "RedrivePolicy": _validate_dead_letter_target,
+    "DeliveryPolicy": _validate_json_object,
     "SubscriptionRoleArn": str,
 }
 
 
-def checked(rules: Mapping[str, Rule], given: Mapping[str, str], service: str) -> dict[str, str]:
+def validate_attributes(
+    rules: Mapping[str, AttributeRule], requested_values: Mapping[str, str], service: str
+) -> dict[str, str]:
     """Validate attributes and return their stored form, in which empty means unset. Raises
     AwsError.
     """
     found = {}
-    for name, value in given.items():
+    for name, value in requested_values.items():
         if name not in rules:
             error = "InvalidAttributeName" if service == SQS else "InvalidParameter"
             raise AwsError(error, f"Unknown Attribute {name:.300}.")

@@ -1,4 +1,4 @@
-"""Defines the `Call` that each action receives, and the helpers that SQS and SNS actions share.
+"""Defines the `AwsCall` that each action receives, and the helpers that SQS and SNS actions share.
 
 All functions raise AwsError for an invalid request.
 """
@@ -13,27 +13,41 @@ from typing import Final, TypeVar
 
 from streamlog.client import ClientError
 from streamlog.client.tasks import Tasks
-from streamlog.gateways.sqs.errors import AwsError, as_aws_error, invalid, missing, no_queue
+from streamlog.gateways.sqs.errors import (
+    AwsError,
+    as_aws_error,
+    invalid_parameter,
+    missing_parameter,
+    no_queue_error,
+)
 from streamlog.gateways.sqs.fan_out import FanOut
-from streamlog.gateways.sqs.moves import Moves
-from streamlog.gateways.sqs.parameters import Parameters
-from streamlog.gateways.sqs.protocols import Result
-from streamlog.gateways.sqs.resources import ACCOUNT, SNS, SQS, TAG, Resource, name_in_arn, prefixed
-from streamlog.gateways.sqs.store import Store
+from streamlog.gateways.sqs.moves import LocalMoveTasks
+from streamlog.gateways.sqs.parameters import AwsParameters
+from streamlog.gateways.sqs.protocols import ActionResult
+from streamlog.gateways.sqs.resources import (
+    ACCOUNT,
+    SNS,
+    SQS,
+    TAG_LABEL_PREFIX,
+    AwsResource,
+    name_in_arn,
+    with_key_prefix,
+)
+from streamlog.gateways.sqs.store import ResourceStore
 
-BATCH_MAX: Final = 10
+BATCH_ENTRIES_MAX: Final = 10
 T = TypeVar("T")
 Failure = AwsError | ClientError
 
 
 @dataclass(frozen=True, slots=True)
-class Call:
+class AwsCall:
     """One authenticated request, with its parameters and the gateway's services."""
 
     service: str
     action: str
-    parameters: Parameters
-    store: Store
+    parameters: AwsParameters
+    store: ResourceStore
     key_id: str
     region: str
     origin: str
@@ -42,42 +56,42 @@ class Call:
     tasks: Tasks
     """The gateway's background tasks, which outlive the call."""
     fan_out: FanOut
-    moves: Moves
-    interruptions: Sequence[Callable[[], Awaitable[object]]]
+    move_tasks: LocalMoveTasks
+    interruption_waiters: Sequence[Callable[[], Awaitable[object]]]
     """Functions that return when the caller disconnects, or when the gateway stops."""
 
     def arn(self, service: str, name: str) -> str:
         """Return the ARN of a queue or topic in the caller's region."""
         return f"arn:aws:{service}:{self.region}:{ACCOUNT}:{name}"
 
-    def url(self, name: str) -> str:
+    def queue_url(self, name: str) -> str:
         """Return the URL of a queue."""
         return f"{self.origin}/{ACCOUNT}/{name}"
 
     def queue_name(self) -> str:
         """Return the queue's name from the parameter QueueUrl, or else from the request's path."""
         if not (url := self.parameters.text("QueueUrl") or self.path.strip("/")):
-            raise missing("QueueUrl")
+            raise missing_parameter("QueueUrl")
         return url.rstrip("/").rpartition("/")[2]
 
-    async def queue(self, *, cached: bool = False) -> Resource:
+    async def requested_queue(self, *, cached: bool = False) -> AwsResource:
         """Return the queue that the request names."""
         if (queue := await self.store.find(SQS, self.queue_name(), cached=cached)) is None:
-            raise no_queue()
+            raise no_queue_error()
         return queue
 
-    async def topic(self, parameter: str = "TopicArn") -> Resource:
+    async def requested_topic(self, parameter: str = "TopicArn") -> AwsResource:
         """Return the topic that the request names.
 
         The cache is not used, so that a new subscription takes effect at every gateway immediately.
         """
-        if not (name := name_in_arn(SNS, arn := self.parameters.required(parameter))):
-            raise invalid(parameter, arn, f"It must look like {self.arn(SNS, 'NAME')}")
+        if not (name := name_in_arn(SNS, arn := self.parameters.required_text(parameter))):
+            raise invalid_parameter(parameter, arn, f"It must look like {self.arn(SNS, 'NAME')}")
         if (topic := await self.store.find(SNS, name)) is None:
             raise AwsError("NotFound", "Topic does not exist")
         return topic
 
-    def page(self, items: Mapping[str, T], size: int) -> tuple[list[T], str | None]:
+    def paginate(self, items: Mapping[str, T], size: int) -> tuple[list[T], str | None]:
         """Return one page of items, sorted by their unique keys, and the NextToken.
 
         The token holds the last key, so deleting an item between two pages skips no other item.
@@ -85,23 +99,26 @@ class Call:
         try:
             after = urlsafe_b64decode(token := self.parameters.text("NextToken")).decode()
         except ValueError:
-            raise invalid("NextToken", token, "It must come from an earlier response") from None
+            raise invalid_parameter(
+                "NextToken", token, "It must come from an earlier response"
+            ) from None
         keys = sorted(key for key in items if key > after)
         following = urlsafe_b64encode(keys[size - 1].encode()).decode() if keys[size:] else None
         return [items[key] for key in keys[:size]], following
 
-    def entries(self, name: str = "Entries") -> dict[str, Parameters]:
+    def batch_entries(self, name: str = "Entries") -> dict[str, AwsParameters]:
         """Validate the entries of a batch request, and return them by id."""
-        given, entries = self.parameters.structures(name), dict[str, Parameters]()
-        if not given:
+        raw_entries = self.parameters.structures(name)
+        entries = dict[str, AwsParameters]()
+        if not raw_entries:
             why = f"There should be at least one {self.action}RequestEntry in the request."
             raise AwsError("EmptyBatchRequest", why)
-        if len(given) > BATCH_MAX:
-            why = f"Maximum number of entries per request are 10. You have sent {len(given)}."
+        if len(raw_entries) > BATCH_ENTRIES_MAX:
+            why = f"Maximum number of entries per request are 10. You have sent {len(raw_entries)}."
             if self.service == SNS:
                 why = "The batch request contains more entries than permissible."
             raise AwsError("TooManyEntriesInBatchRequest", why)
-        for entry in given:
+        for entry in raw_entries:
             if not re.fullmatch("[A-Za-z0-9_-]{1,80}", id_ := entry.text("Id")):
                 raise AwsError(
                     "InvalidBatchEntryId",
@@ -115,22 +132,23 @@ class Call:
                 raise AwsError("BatchEntryIdsNotDistinct", why)
         return entries
 
-    async def batch(
+    async def run_batch(
         self,
-        entries: Mapping[str, Parameters],
-        check: Callable[[Parameters], T],
-        carry_out: Callable[[list[T]], Awaitable[Sequence[Result | Failure]]],
-    ) -> Result:
+        entries: Mapping[str, AwsParameters],
+        check: Callable[[AwsParameters], T],
+        execute: Callable[[list[T]], Awaitable[Sequence[ActionResult | Failure]]],
+    ) -> ActionResult:
         """Execute the entries that pass `check`, and report each entry's success or failure."""
-        outcomes: dict[str, Result | Failure] = {}
+        outcomes: dict[str, ActionResult | Failure] = {}
         checked = {}
         for id_, entry in entries.items():
             try:
                 checked[id_] = check(entry)
             except AwsError as refusal:
                 outcomes[id_] = refusal
-        outcomes.update(zip(checked, await carry_out([*checked.values()]), strict=True))
-        successful, failed = [], []
+        outcomes.update(zip(checked, await execute([*checked.values()]), strict=True))
+        successful = []
+        failed = []
         for id_ in entries:
             if isinstance(outcome := outcomes[id_], Failure):
                 error = as_aws_error(outcome)
@@ -141,24 +159,24 @@ class Call:
         return {"Successful": successful, "Failed": failed}
 
 
-Action = Callable[[Call], Awaitable[Result]]
+Action = Callable[[AwsCall], Awaitable[ActionResult]]
 
 
-def only(outcomes: Sequence[T | Failure]) -> T:
+def single_outcome(outcomes: Sequence[T | Failure]) -> T:
     """Return the outcome of a batch with one entry, or raise it if it is a failure."""
     if isinstance(outcome := outcomes[0], Failure):
         raise outcome
     return outcome
 
 
-def raise_failure(outcomes: Iterable[object]) -> None:
+def raise_first_failure(outcomes: Iterable[object]) -> None:
     """Raise the first failure among the outcomes, if there is one."""
     for each in outcomes:
         if isinstance(each, Failure):
             raise each
 
 
-def check_batch_size(entries: Mapping[str, Parameters], body: str, most_bytes: int) -> None:
+def check_batch_size(entries: Mapping[str, AwsParameters], body: str, most_bytes: int) -> None:
     """Raise AwsError if the entries' bodies and attributes together exceed `most_bytes`."""
     size = sum(len(each.text(body).encode()) for each in entries.values()) + sum(
         len((name + each.text("DataType") + each.text("StringValue")).encode())
@@ -177,13 +195,13 @@ def tag_labels(tags: Mapping[str, str | None]) -> dict[str, str | None]:
     """Validate tags and convert them to labels. A value of None removes the tag."""
     for key, value in tags.items():
         if not 1 <= len(key) <= 128:
-            raise bad_tag_key()
+            raise bad_tag_key_error()
         if len(value or "") > 256:
-            raise invalid("Tags", value, "A tag's value may have at most 256 characters")
-    return prefixed(TAG, tags)
+            raise invalid_parameter("Tags", value, "A tag's value may have at most 256 characters")
+    return with_key_prefix(TAG_LABEL_PREFIX, tags)
 
 
-def bad_tag_key() -> AwsError:
+def bad_tag_key_error() -> AwsError:
     """Return the error for a tag key that is too short or too long."""
     return AwsError(
         "InvalidParameterValue", "Tag keys must be between 1 and 128 characters in length."

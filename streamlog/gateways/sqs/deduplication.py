@@ -16,8 +16,8 @@ from secrets import token_hex
 from typing import Final, NamedTuple
 
 from streamlog.gateways.sqs.errors import AwsError
-from streamlog.gateways.sqs.messages import Message
-from streamlog.gateways.sqs.resources import Labels, Resource
+from streamlog.gateways.sqs.messages import AwsMessage
+from streamlog.gateways.sqs.resources import AwsResource, LabelChanges
 
 WINDOW_MS: Final = 300_000
 """How long a topic remembers a record id."""
@@ -25,12 +25,12 @@ CLOCK_MARGIN_MS: Final = 60_000
 EARLIER_EPOCHS_MAX: Final = 5
 SCOPE_ATTRIBUTES: Final = ("DeduplicationScope", "FifoThroughputScope")
 """The attributes that set the deduplication scope of a queue and of a topic."""
-_CURRENT: Final = "deduplication.epoch"
-_EARLIER: Final = "deduplication.earlier"
+_CURRENT_EPOCH_LABEL: Final = "deduplication.epoch"
+_EARLIER_EPOCHS_LABEL: Final = "deduplication.earlier"
 _STORED_EPOCH: Final = re.compile(r"([0-9a-f]*),([01]),([0-9]{1,19}),([0-9]{1,19})")
 
 
-class Epoch(NamedTuple):
+class DeduplicationEpoch(NamedTuple):
     """A period in which record ids were derived in one way. The first epoch has an empty name."""
 
     name: str
@@ -38,35 +38,39 @@ class Epoch(NamedTuple):
     end_offset: int = 0
     ended_ms: int = 0
 
-    def record_id(self, message: Message) -> str:
+    def record_id(self, message: AwsMessage) -> str:
         """Return the id that the message has in this epoch."""
-        group = message.group if self.is_per_group else b""
+        group = message.group_id if self.is_per_group else b""
         suffix = f" {self.name}".encode() if self.name else b""
         token = message.system["MessageDeduplicationId"].encode()
         return sha256(token + b" " + group + suffix).hexdigest()
 
 
-def current_epoch(resource: Resource) -> Epoch:
+def current_epoch(resource: AwsResource) -> DeduplicationEpoch:
     """Return the epoch of the messages that are sent now."""
     is_per_group = any(
         resource.attribute(name).lower() == "messagegroup" for name in SCOPE_ATTRIBUTES
     )
-    return Epoch(resource.description.labels.get(_CURRENT, ""), is_per_group)
+    return DeduplicationEpoch(
+        resource.description.labels.get(_CURRENT_EPOCH_LABEL, ""), is_per_group
+    )
 
 
-def earlier_epochs(resource: Resource, now_ms: int) -> list[Epoch]:
+def earlier_epochs(resource: AwsResource, now_ms: int) -> list[DeduplicationEpoch]:
     """Return the ended epochs whose ids the topic may still remember, oldest first."""
-    stored = _STORED_EPOCH.findall(resource.description.labels.get(_EARLIER, ""))
-    epochs = [Epoch(name, flag == "1", int(end), int(ms)) for name, flag, end, ms in stored]
+    stored = _STORED_EPOCH.findall(resource.description.labels.get(_EARLIER_EPOCHS_LABEL, ""))
+    epochs = [
+        DeduplicationEpoch(name, flag == "1", int(end), int(ms)) for name, flag, end, ms in stored
+    ]
     recent = [each for each in epochs if now_ms - each.ended_ms < WINDOW_MS + CLOCK_MARGIN_MS]
     return recent[-EARLIER_EPOCHS_MAX:]
 
 
-def changes_scope(resource: Resource, attributes: dict[str, str], now_ms: int) -> bool:
+def changes_scope(resource: AwsResource, attributes: dict[str, str], now_ms: int) -> bool:
     """Return whether setting these attributes ends the epoch. Raises AwsError if too many have ended."""
     is_per_group = current_epoch(resource).is_per_group
-    given = [attributes[name].lower() for name in SCOPE_ATTRIBUTES if name in attributes]
-    if all((scope == "messagegroup") == is_per_group for scope in given):
+    scopes = [attributes[name].lower() for name in SCOPE_ATTRIBUTES if name in attributes]
+    if all((scope == "messagegroup") == is_per_group for scope in scopes):
         return False
     if len(earlier_epochs(resource, now_ms)) >= EARLIER_EPOCHS_MAX:
         why = f"The deduplication scope can change {EARLIER_EPOCHS_MAX} times in six minutes."
@@ -74,16 +78,16 @@ def changes_scope(resource: Resource, attributes: dict[str, str], now_ms: int) -
     return True
 
 
-def end_epoch(resource: Resource, end_offset: int, now_ms: int) -> Labels:
+def end_epoch_labels(resource: AwsResource, end_offset: int, now_ms: int) -> LabelChanges:
     """Return the labels that start a new epoch and keep the ids below `end_offset` in force."""
     ended = current_epoch(resource)._replace(end_offset=end_offset, ended_ms=now_ms)
     texts = (
         f"{each.name},{each.is_per_group:d},{each.end_offset},{each.ended_ms}"
         for each in (*earlier_epochs(resource, now_ms), ended)
     )
-    return {_CURRENT: token_hex(4), _EARLIER: " ".join(texts)}
+    return {_CURRENT_EPOCH_LABEL: token_hex(4), _EARLIER_EPOCHS_LABEL: " ".join(texts)}
 
 
-def forget_ids() -> Labels:
+def forget_ids_labels() -> LabelChanges:
     """Return the labels that start a new epoch, in which no earlier message is seen as a duplicate."""
-    return {_CURRENT: token_hex(4), _EARLIER: None}
+    return {_CURRENT_EPOCH_LABEL: token_hex(4), _EARLIER_EPOCHS_LABEL: None}

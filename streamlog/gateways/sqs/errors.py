@@ -9,7 +9,7 @@ from streamlog.client import ClientError
 from streamlog.client.errors import AuthenticationFailed, PermissionDenied
 from streamlog.model.errors import INVALID_ARGUMENT, RESOURCE_EXHAUSTED, Reason
 
-_STATUS: Final = {
+_HTTP_STATUS_BY_NAME: Final = {
     "AccessDenied": 403,
     "FilterPolicyLimitExceeded": 403,
     "InvalidClientTokenId": 403,
@@ -26,13 +26,13 @@ _STATUS: Final = {
     "InternalFailure": 500,
     "ServiceUnavailable": 503,
 }
-_SQS: Final = "AWS.SimpleQueueService."
-_CODES: Final = {
+_SQS_CODE_PREFIX: Final = "AWS.SimpleQueueService."
+_QUERY_ERROR_CODES: Final = {
     "sqs": {
-        "QueueDoesNotExist": f"{_SQS}NonExistentQueue",
+        "QueueDoesNotExist": f"{_SQS_CODE_PREFIX}NonExistentQueue",
         "QueueNameExists": "QueueAlreadyExists",
         **{
-            name: _SQS + name
+            name: _SQS_CODE_PREFIX + name
             for name in (
                 "BatchEntryIdsNotDistinct",
                 "BatchRequestTooLong",
@@ -63,31 +63,33 @@ class AwsError(Exception):
 
     def __init__(self, name: str, message: str) -> None:
         super().__init__(f"{name}: {message}")
-        self.name, self.message, self.status = name, message, _STATUS.get(name, 400)
+        self.name = name
+        self.message = message
+        self.status = _HTTP_STATUS_BY_NAME.get(name, 400)
         self.fault = "Sender" if self.status < 500 else "Receiver"
 
     def code(self, service: str) -> str:
         """Return the error's code in the query protocol, which is the name that most programs see."""
-        return _CODES.get(service, {}).get(self.name, self.name)
+        return _QUERY_ERROR_CODES.get(service, {}).get(self.name, self.name)
 
 
-def invalid(name: str, value: object, reason: str) -> AwsError:
+def invalid_parameter(name: str, value: object, reason: str) -> AwsError:
     """Return the error for a parameter with an invalid value."""
     why = f"Value {value!s:.300} for parameter {name} is invalid. Reason: {reason}."
     return AwsError("InvalidParameterValue", why)
 
 
-def missing(name: str) -> AwsError:
+def missing_parameter(name: str) -> AwsError:
     """Return the error for a missing parameter."""
     return AwsError("MissingParameter", f"The request must contain the parameter {name}.")
 
 
-def no_queue() -> AwsError:
+def no_queue_error() -> AwsError:
     """Return the error for a queue that does not exist."""
     return AwsError("QueueDoesNotExist", "The specified queue does not exist.")
 
 
-async def outcome_of(call: Awaitable[T]) -> T | ClientError:
+async def result_or_error(call: Awaitable[T]) -> T | ClientError:
     """Return the call's result, or its error instead of raising it."""
     try:
         return await call
@@ -104,7 +106,7 @@ def as_aws_error(error: AwsError | ClientError) -> AwsError:
     if isinstance(error, AwsError):
         return error
     if error.reason in (Reason.UNKNOWN_QUEUE.name, Reason.UNKNOWN_TOPIC.name):
-        return no_queue()
+        return no_queue_error()
     if isinstance(error, PermissionDenied):
         name = "AccessDenied"
     elif isinstance(error, AuthenticationFailed):

@@ -1,6 +1,6 @@
 """Keeps the subscriptions of all SNS topics up to date with their topics' logs (ADR 48).
 
-Each subscription has a `Courier`. Publish wakes these and waits briefly for them. In addition, every
+Each subscription has a `SubscriptionDeliverer`. Publish wakes these and waits briefly for them. In addition, every
 gateway sweeps the topics every few seconds. A sweep delivers what a stopped gateway left behind,
 retries blocked subscriptions, and stores the delivery positions in the topic's labels.
 
@@ -18,28 +18,28 @@ from typing import Final
 
 from streamlog.client import AuthenticationFailed, ClientError, PermissionDenied
 from streamlog.client.tasks import Tasks
-from streamlog.gateways.log import Log
-from streamlog.gateways.sqs.courier import Courier, Held
-from streamlog.gateways.sqs.keys import Keys
+from streamlog.gateways.log import GatewayLog
+from streamlog.gateways.sqs.keys import GatewayKeys
 from streamlog.gateways.sqs.notifications import destination_problem
-from streamlog.gateways.sqs.resources import SNS, Resource, guards_subscriptions
-from streamlog.gateways.sqs.store import Store
+from streamlog.gateways.sqs.resources import SNS, AwsResource, requires_subscription_owners
+from streamlog.gateways.sqs.store import ResourceStore
+from streamlog.gateways.sqs.subscription_delivery import DeliveryBlocked, SubscriptionDeliverer
 from streamlog.gateways.sqs.subscription_labels import (
-    Subscription,
-    masked_endpoints,
+    SnsSubscription,
+    masked_endpoint_labels,
     subscriptions_of,
 )
 
 PUBLISH_WAIT_S: Final = 2.0
 """How long Publish waits for its copies. It does not wait for a subscription that is late already."""
-SWEEP_S: Final = 3.0
+SWEEP_INTERVAL_S: Final = 3.0
 USER_GAP_S: Final = 0.02
 """The pause between two users' parts of a sweep, which bounds its cost with many keys."""
-SAVE_S: Final = 3.0
+SAVE_TIMEOUT_S: Final = 3.0
 """The time limit for storing positions."""
-FORGET_S: Final = 600.0
+TOPIC_IDLE_S: Final = 600.0
 """The time after which an unlisted topic is dropped from memory, and an idle one is checked again."""
-_NO_OWNER: Final = (
+_NO_OWNER_PROBLEM: Final = (
     "The subscription has no owner, so each Publish delivers with the publisher's permissions, and"
     " concurrent messages may arrive out of order. Messages that a publisher may not send to the queue"
     " are held. Call Subscribe again to become its owner."
@@ -47,74 +47,78 @@ _NO_OWNER: Final = (
 
 
 @dataclass(slots=True)
-class _Topic:
+class _TopicState:
     """The state that one gateway keeps for a topic."""
 
     created_at_ms: int
-    couriers: dict[str, Courier] = field(default_factory=dict)
-    settled: object = None
+    deliverers: dict[str, SubscriptionDeliverer] = field(default_factory=dict)
+    idle_fingerprint: object = None
     """The topic's end and the gateway's logins when a sweep last found nothing to do."""
-    swept_s: float = -SWEEP_S
-    listed_s: float = field(default_factory=time.monotonic)
+    swept_at_s: float = -SWEEP_INTERVAL_S
+    listed_at_s: float = field(default_factory=time.monotonic)
 
 
 class FanOut:
     """Runs one gateway's deliveries from SNS topics to subscriptions, and stores their positions."""
 
-    def __init__(self, keys: Keys, tasks: Tasks, log: Log) -> None:
-        self._keys, self._tasks, self._log = keys, tasks, log
-        self._topics: dict[str, _Topic] = {}
-        self._sweeping: set[Store] = set()
+    def __init__(self, keys: GatewayKeys, tasks: Tasks, log: GatewayLog) -> None:
+        self._keys = keys
+        self._tasks = tasks
+        self._log = log
+        self._topics: dict[str, _TopicState] = {}
+        self._sweeping_stores: set[ResourceStore] = set()
 
-    async def published(self, topic: Resource, to: Iterable[Subscription], end_offset: int) -> None:
+    async def deliver_published(
+        self, topic: AwsResource, to: Iterable[SnsSubscription], end_offset: int
+    ) -> None:
         """Deliver the messages below an offset to these subscriptions, and wait briefly for that."""
-        couriers = [self._courier(topic, each) for each in to]
-        for each in couriers:
-            self._start(each, end_offset)
+        deliverers = [self._deliverer_for(topic, each) for each in to]
+        for each in deliverers:
+            self._start_delivery(each, end_offset)
         try:
             async with asyncio.timeout(PUBLISH_WAIT_S):
-                for each in couriers:
+                for each in deliverers:
                     if not (each.is_late or each.problem):
-                        await each.reached(end_offset)
+                        await each.wait_until_delivered(end_offset)
         except TimeoutError:
-            for each in couriers:
+            for each in deliverers:
                 each.is_late |= each.is_running and each.position < end_offset
 
-    def changed(self, topic: Resource) -> None:
+    def mark_changed(self, topic: AwsResource) -> None:
         """Make the next sweep check a topic, because a subscription may have a new owner."""
-        self._topic(topic).settled = None
+        self._topic_state(topic).idle_fingerprint = None
 
-    async def relies_on_publishers(self, topic: Resource, subscription: Subscription) -> bool:
+    async def relies_on_publishers(self, topic: AwsResource, subscription: SnsSubscription) -> bool:
         """Return whether a subscription is delivered with each publisher's permissions.
 
         Earlier releases created such subscriptions, which have no owner. A user could forge their
         labels with a native client, and so use the permissions of publishers. The labels are
         therefore honored only where an earlier release can have written them.
         """
-        if subscription.owner or await self._keys.logins_of(""):
+        if subscription.owner or await self._keys.stores_of_owner(""):
             return False
         if not (creator := topic.description.owner):
             return True
-        if guards_subscriptions(topic):
+        if requires_subscription_owners(topic):
             return False
         # Whoever removes the guard becomes the owner of the topic's queue, and gains nothing by it.
-        stores = await self._keys.logins_of(f"User:{creator}")
+        stores = await self._keys.stores_of_owner(f"User:{creator}")
         return bool(stores) and await stores[-1].may_send(subscription.destinations)
 
-    async def problem_of(self, topic: Resource, subscription: Subscription) -> str:
+    async def delivery_problem(self, topic: AwsResource, subscription: SnsSubscription) -> str:
         """Return why a subscription's messages are blocked or dropped, or "" if they are not."""
         if subscription.is_pending:
             return ""
-        courier = self._courier(topic, subscription)
+        deliverer = self._deliverer_for(topic, subscription)
         try:
             if await self.relies_on_publishers(topic, subscription):
-                return _NO_OWNER
-            store = await courier.login()
-            await store.check_read(topic)
-            await store.check_send(subscription.destinations)
-            held = courier.denial or courier.problem
+                return _NO_OWNER_PROBLEM
+            store = await deliverer.owner_store()
+            await store.check_may_read(topic)
+            await store.check_may_send(subscription.destinations)
+            held = deliverer.save_denial or deliverer.problem
             return held or await destination_problem(store, topic, subscription)
-        except (Held, ClientError) as error:
+        except (DeliveryBlocked, ClientError) as error:
             return str(error)
 
     async def sweep_forever(self) -> None:
@@ -123,99 +127,111 @@ class FanOut:
         It does so under each user's login, because the gateway has no login of its own.
         """
         while True:
-            for store in {each.user: each for each in await self._keys.logins()}.values():
-                if store not in self._sweeping:
-                    self._sweeping.add(store)
+            for store in {each.user: each for each in await self._keys.accepted_stores()}.values():
+                if store not in self._sweeping_stores:
+                    self._sweeping_stores.add(store)
                     self._tasks.start(self._sweep(store))
                     await asyncio.sleep(USER_GAP_S)
-            await asyncio.sleep(SWEEP_S)
-            since_s = time.monotonic() - FORGET_S
-            self._topics = {k: each for k, each in self._topics.items() if each.listed_s > since_s}
+            await asyncio.sleep(SWEEP_INTERVAL_S)
+            since_s = time.monotonic() - TOPIC_IDLE_S
+            self._topics = {
+                k: each for k, each in self._topics.items() if each.listed_at_s > since_s
+            }
 
-    async def save_all(self) -> None:
+    async def save_all_positions(self) -> None:
         """Store all positions, so that the next gateway repeats nothing."""
-        await asyncio.gather(*(self._save(each) for each in self._topics.values()))
+        await asyncio.gather(*(self._save_positions(each) for each in self._topics.values()))
 
-    async def _sweep(self, store: Store) -> None:
+    async def _sweep(self, store: ResourceStore) -> None:
         try:
             for name, end_offset in (await store.reader.end_offsets(SNS)).items():
                 with suppress(ClientError):
                     await self._sweep_topic(store, name, end_offset)
         except AuthenticationFailed:
-            store.forget_user()
+            store.mark_login_refused()
         except ClientError:
             pass  # The next sweep tries again.
         finally:
-            self._sweeping.discard(store)
+            self._sweeping_stores.discard(store)
 
-    async def _sweep_topic(self, store: Store, name: str, end_offset: int) -> None:
+    async def _sweep_topic(self, store: ResourceStore, name: str, end_offset: int) -> None:
         state = end_offset, self._keys.version
         if known := self._topics.get(name):
-            known.listed_s = time.monotonic()
-            if known.listed_s - known.swept_s < (
-                FORGET_S if known.settled == state else SWEEP_S / 2
+            known.listed_at_s = time.monotonic()
+            if known.listed_at_s - known.swept_at_s < (
+                TOPIC_IDLE_S if known.idle_fingerprint == state else SWEEP_INTERVAL_S / 2
             ):
                 return
         if (topic := await store.describe(name)) is None:
             return
-        if labels := masked_endpoints(topic):
+        if labels := masked_endpoint_labels(topic):
             with suppress(PermissionDenied):  # The sweep of another user may be allowed to.
                 await store.alter(topic, labels)
                 labels = {}
-        known, subscriptions = self._topic(topic), subscriptions_of(topic)
+        known = self._topic_state(topic)
+        subscriptions = subscriptions_of(topic)
         confirmed = [each for each in subscriptions.values() if not each.is_pending]
-        for id_, each in [*known.couriers.items()]:
-            if id_ not in subscriptions and each.topic.described_s < topic.described_s:
-                del known.couriers[id_]
-        known.swept_s, known.settled = time.monotonic(), state
+        for id_, each in [*known.deliverers.items()]:
+            if id_ not in subscriptions and each.topic.described_at_s < topic.described_at_s:
+                del known.deliverers[id_]
+        known.swept_at_s = time.monotonic()
+        known.idle_fingerprint = state
         for subscription in confirmed:
-            courier = self._courier(topic, subscription)
-            if subscription.owner or await self._keys.logins_of(""):
-                self._start(courier, end_offset)
+            deliverer = self._deliverer_for(topic, subscription)
+            if subscription.owner or await self._keys.stores_of_owner(""):
+                self._start_delivery(deliverer, end_offset)
                 if subscription.position < end_offset:
-                    known.settled = None
-        if not await self._save(known):
-            known.settled = None
+                    known.idle_fingerprint = None
+        if not await self._save_positions(known):
+            known.idle_fingerprint = None
         if labels:
-            known.swept_s = -FORGET_S
+            known.swept_at_s = -TOPIC_IDLE_S
 
-    async def _save(self, topic: _Topic) -> bool:
+    async def _save_positions(self, topic: _TopicState) -> bool:
         """Store each owner's positions under that owner's login. Return whether all are stored."""
-        by_store: dict[Store, list[Courier]] = {}
-        for each in [*topic.couriers.values()]:
-            with suppress(Held):
-                by_store.setdefault(await each.login(), []).append(each)
-        return all(await asyncio.gather(*map(self._save_as, by_store, by_store.values())))
+        by_store: dict[ResourceStore, list[SubscriptionDeliverer]] = {}
+        for each in [*topic.deliverers.values()]:
+            with suppress(DeliveryBlocked):
+                by_store.setdefault(await each.owner_store(), []).append(each)
+        return all(await asyncio.gather(*map(self._save_positions_as, by_store, by_store.values())))
 
-    async def _save_as(self, store: Store, couriers: list[Courier]) -> bool:
-        labels = {k: v for each in couriers for k, v in (await each.unsaved_labels()).items()}
-        topic, denial = couriers[0].topic, ""
+    async def _save_positions_as(
+        self, store: ResourceStore, deliverers: list[SubscriptionDeliverer]
+    ) -> bool:
+        labels = {k: v for each in deliverers for k, v in (await each.unsaved_labels()).items()}
+        topic = deliverers[0].topic
+        denial = ""
         try:
             if labels:
-                async with asyncio.timeout(SAVE_S):
+                async with asyncio.timeout(SAVE_TIMEOUT_S):
                     await store.alter(topic, labels)
         except PermissionDenied as error:
             denial = str(error)
         except (ClientError, TimeoutError) as error:
             self._log.warn("positions_not_saved", topic.name, topic=topic.name, reason=str(error))
             return False
-        for each in couriers:
-            each.denial = denial
+        for each in deliverers:
+            each.save_denial = denial
         return not denial
 
-    def _topic(self, topic: Resource) -> _Topic:
-        known, created_at_ms = self._topics.get(topic.stored_name), topic.description.created_at_ms
+    def _topic_state(self, topic: AwsResource) -> _TopicState:
+        known = self._topics.get(topic.stored_name)
+        created_at_ms = topic.description.created_at_ms
         if known is None or known.created_at_ms != created_at_ms:
-            known = self._topics[topic.stored_name] = _Topic(created_at_ms)
+            known = self._topics[topic.stored_name] = _TopicState(created_at_ms)
         return known
 
-    def _courier(self, topic: Resource, subscription: Subscription) -> Courier:
-        couriers = self._topic(topic).couriers
-        if subscription.id not in couriers:
-            couriers[subscription.id] = Courier(self._keys, self._log, topic, subscription)
-        couriers[subscription.id].update(topic, subscription)
-        return couriers[subscription.id]
+    def _deliverer_for(
+        self, topic: AwsResource, subscription: SnsSubscription
+    ) -> SubscriptionDeliverer:
+        deliverers = self._topic_state(topic).deliverers
+        if subscription.id not in deliverers:
+            deliverers[subscription.id] = SubscriptionDeliverer(
+                self._keys, self._log, topic, subscription
+            )
+        deliverers[subscription.id].update(topic, subscription)
+        return deliverers[subscription.id]
 
-    def _start(self, courier: Courier, end_offset: int) -> None:
-        if courier.aim_at(end_offset):
-            self._tasks.start(courier.run())
+    def _start_delivery(self, deliverer: SubscriptionDeliverer, end_offset: int) -> None:
+        if deliverer.request_delivery(end_offset):
+            self._tasks.start(deliverer.run())

@@ -13,13 +13,13 @@ from pathlib import Path
 from typing import Final
 
 from streamlog.client import AuthenticationFailed, Client, ClientError
-from streamlog.client.connections.credential_files import LOOK_MS, read_secret
+from streamlog.client.connections.credential_files import REREAD_INTERVAL_MS, read_secret
 from streamlog.gateways.sqs.errors import AwsError
 from streamlog.gateways.sqs.resources import SQS
-from streamlog.gateways.sqs.store import Store
-from streamlog.model.access.entries import API_KEY
+from streamlog.gateways.sqs.store import ResourceStore
+from streamlog.model.access.entries import API_KEY_PREFIX
 
-_KEY: Final = re.compile(f"{API_KEY}([0-9a-f]{{16}})_[0-9a-f]+")
+_KEY: Final = re.compile(f"{API_KEY_PREFIX}([0-9a-f]{{16}})_[0-9a-f]+")
 
 
 def read_keys(path: Path) -> dict[str, str]:
@@ -30,87 +30,93 @@ def read_keys(path: Path) -> dict[str, str]:
             keys[found[1]] = text
         elif text:
             raise ValueError(
-                f"line {number} of {path} is not one API key of the form {API_KEY}ID_SECRET"
+                f"line {number} of {path} is not one API key of the form {API_KEY_PREFIX}ID_SECRET"
             )
     return keys
 
 
-class Keys:
+class GatewayKeys:
     """The API keys of a keys file, each with its cluster access. An invalid file raises ValueError.
 
     Without a file, every caller uses the gateway's own login.
     """
 
     def __init__(self, path: Path | None, connect: Callable[[str | None], Client]) -> None:
-        self._path, self._connect = path, connect
+        self._path = path
+        self._connect = connect
         self._secrets = read_keys(path) if path else {}
-        self._stores: dict[str | None, Store] = {}
-        self._identifying = asyncio.Lock()
+        self._stores: dict[str | None, ResourceStore] = {}
+        self._identify_lock = asyncio.Lock()
         self.version = 0
-        """A counter that rises whenever the result of `logins` may have gained a key."""
+        """A counter that rises whenever the result of `accepted_stores` may have gained a key."""
 
     @property
-    def are_checked(self) -> bool:
+    def verifies_signatures(self) -> bool:
         """Whether the gateway has a keys file, and therefore verifies signatures."""
         return self._path is not None
 
-    def secret(self, key_id: str) -> str:
+    def secret_of(self, key_id: str) -> str:
         """Return the API key with this id. Raises AwsError if the file has no such key."""
         if key_id not in self._secrets:
             why = "The gateway's keys file has no such key. The access key id is the ID of slk_ID_SECRET."
             raise AwsError("InvalidClientTokenId", why)
         return self._secrets[key_id]
 
-    def store(self, key_id: str) -> Store:
+    def store_for(self, key_id: str) -> ResourceStore:
         """Return the store of a key. Use it for a caller only once its signature is verified.
 
         Raises AwsError if the file has no such key.
         """
-        secret = self.secret(key_id) if self.are_checked else None
+        secret = self.secret_of(key_id) if self.verifies_signatures else None
         if secret not in self._stores:
-            self._stores[secret] = Store(partial(self._connect, secret), secret)
+            self._stores[secret] = ResourceStore(partial(self._connect, secret), secret)
             self.version += 1
         return self._stores[secret]
 
-    async def logins(self) -> list[Store]:
+    async def accepted_stores(self) -> list[ResourceStore]:
         """Return the stores of all keys that the cluster accepts, in the order of the file."""
-        stores = [self.store(each) for each in (self._secrets if self.are_checked else [""])]
+        stores = [
+            self.store_for(each) for each in (self._secrets if self.verifies_signatures else [""])
+        ]
         for store in stores:
             if store.user is None and time.monotonic() >= store.refused_until_s:
-                async with self._identifying:
+                async with self._identify_lock:
                     with suppress(ClientError):
                         if time.monotonic() >= store.refused_until_s:
-                            await store.identify()
+                            await store.identify_user()
                             self.version += 1
         return [each for each in stores if each.user is not None]
 
-    async def logins_of(self, owner: str) -> list[Store]:
+    async def stores_of_owner(self, owner: str) -> list[ResourceStore]:
         """Return the stores whose login is the given principal.
 
         A gateway without keys has one login for all callers, which also acts where there is no owner.
         """
-        logins = await self.logins()
-        return [each for each in logins if each.user == owner or not (owner or self.are_checked)]
+        logins = await self.accepted_stores()
+        return [
+            each for each in logins if each.user == owner or not (owner or self.verifies_signatures)
+        ]
 
-    async def try_cluster(self) -> None:
+    async def check_cluster_access(self) -> None:
         """Raise ClientError or ValueError if there is a problem that would affect every caller."""
-        if not self.are_checked:
-            await self.store("").names(SQS)
+        if not self.verifies_signatures:
+            await self.store_for("").list_names(SQS)
         elif not self._secrets:
             raise ValueError(f"{self._path} has no key; make one with 'streamlog key create'")
         else:
             with suppress(AuthenticationFailed):  # Other keys may be good.
-                await self.store(next(iter(self._secrets))).names(SQS)
+                await self.store_for(next(iter(self._secrets))).list_names(SQS)
 
-    async def follow(self) -> None:
+    async def reload_forever(self) -> None:
         """Reload the file periodically until cancelled. While it is invalid, keep the previous
         keys.
         """
         last_error = ""
         while self._path:
-            await asyncio.sleep(LOOK_MS / 1_000)
+            await asyncio.sleep(REREAD_INTERVAL_MS / 1_000)
             try:
-                self._secrets, last_error = await asyncio.to_thread(read_keys, self._path), ""
+                self._secrets = await asyncio.to_thread(read_keys, self._path)
+                last_error = ""
             except ValueError as error:
                 if last_error != str(error):
                     print(f"warning: {error}; the keys stay as they were", file=sys.stderr)

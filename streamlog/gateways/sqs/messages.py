@@ -19,16 +19,16 @@ from typing import Final, NamedTuple
 from uuid import UUID
 
 from streamlog.client import ConsumerRecord
-from streamlog.gateways.sqs.errors import AwsError, invalid
-from streamlog.gateways.sqs.parameters import Parameters, parse_json, whole_number
-from streamlog.gateways.sqs.protocols import NOT_XML
-from streamlog.model.dead_letter import PREFIX, QUEUE_HEADER, origin_of
+from streamlog.gateways.sqs.errors import AwsError, invalid_parameter
+from streamlog.gateways.sqs.parameters import AwsParameters, parse_json, whole_number
+from streamlog.gateways.sqs.protocols import NON_XML_CHARACTER
+from streamlog.model.dead_letter import DLQ_HEADER_PREFIX, QUEUE_HEADER, parse_dead_letter_origin
 
-ENCODING: Final = "streamlog.encoding"
+ENCODING_ATTRIBUTE: Final = "streamlog.encoding"
 """The attribute that is set to "base64" when a value had to be encoded for SQS to carry it."""
-_SYSTEM: Final = "aws."
+_SYSTEM_HEADER_PREFIX: Final = "aws."
 _NAME: Final = re.compile(r"[A-Za-z0-9_-]+(\.[A-Za-z0-9_-]+)*")
-_RESERVED: Final = (_SYSTEM, "amazon.", PREFIX)
+_RESERVED_PREFIXES: Final = (_SYSTEM_HEADER_PREFIX, "amazon.", DLQ_HEADER_PREFIX)
 _TYPE: Final = re.compile(r"(String|Number|Binary)(\.[ -~]{1,249})?")
 _NUMBER: Final = re.compile(
     r"[+-]?([0-9]{1,200}(\.[0-9]{0,200})?|\.[0-9]{1,200})([eE][+-]?[0-9]{1,3})?"
@@ -38,7 +38,7 @@ _NUMBER_RANGE: Final = Decimal("1e-128"), Decimal("1e126")
 _TOKEN: Final = re.compile("[!-~]{1,128}")
 
 
-class Attribute(NamedTuple):
+class MessageAttribute(NamedTuple):
     """The data type and value of one message attribute."""
 
     type: str
@@ -56,12 +56,12 @@ class Attribute(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Message:
+class AwsMessage:
     """A message of SQS or SNS. Unknown fields are empty."""
 
     body: bytes
-    attributes: Mapping[str, Attribute] = field(default_factory=dict)
-    group: bytes = b""
+    attributes: Mapping[str, MessageAttribute] = field(default_factory=dict)
+    group_id: bytes = b""
     system: Mapping[str, str] = field(default_factory=dict)
     """The system attributes, such as MessageId, SentTimestamp and SenderId."""
 
@@ -77,45 +77,49 @@ class Message:
         system = {**self.system, "types": json.dumps(types) if types else ""}
         return [
             *((name, each.value) for name, each in self.attributes.items()),
-            *((_SYSTEM + name, text.encode()) for name, text in system.items() if text),
+            *(
+                (_SYSTEM_HEADER_PREFIX + name, text.encode())
+                for name, text in system.items()
+                if text
+            ),
         ]
 
 
-class Stored(NamedTuple):
+class StoredAwsMessage(NamedTuple):
     """A message that was read from a queue, with its id and history."""
 
-    message: Message
+    message: AwsMessage
     id: str
     sent_ms: int
-    source: str
+    source_queue: str
     """The queue that the message came from, if it is a dead letter."""
     earlier_receives: int
 
 
-def stored(record: ConsumerRecord, *, is_fifo: bool) -> Stored:
+def message_from_record(record: ConsumerRecord, *, is_fifo: bool) -> StoredAwsMessage:
     """Decode a record as a message, even if a native client wrote it."""
     headers = {name: value for name, value in record.headers if value is not None}
     system = {
-        name.removeprefix(_SYSTEM): value.decode(errors="replace")
+        name.removeprefix(_SYSTEM_HEADER_PREFIX): value.decode(errors="replace")
         for name, value in headers.items()
-        if name.startswith(_SYSTEM)
+        if name.startswith(_SYSTEM_HEADER_PREFIX)
     }
     types = parse_json(system.pop("types", "{}"))
     attributes = {
-        name: _attribute(types.get(name) if isinstance(types, dict) else None, value)
+        name: _attribute_from_header(types.get(name) if isinstance(types, dict) else None, value)
         for name, value in headers.items()
-        if value and _is_name(name)
+        if value and _is_attribute_name(name)
     }
     source = headers.get(QUEUE_HEADER, b"").decode(errors="replace")
-    origin = origin_of(record.headers, source)
+    origin = parse_dead_letter_origin(record.headers, source)
     first = origin or record
     mark = system.get("MessageDeduplicationId") or str(first.timestamp_ms)
     id_ = system.get("MessageId") or derived_id(first.topic, first.partition, first.offset, mark)
     sent_ms = whole_number(system.get("SentTimestamp"), 0, 1 << 47) or first.timestamp_ms
-    message = Message(record.value or b"", attributes, record.key or b"", system)
+    message = AwsMessage(record.value or b"", attributes, record.key or b"", system)
     if origin is None:
-        return Stored(message, id_, sent_ms, "", 0)
-    return Stored(
+        return StoredAwsMessage(message, id_, sent_ms, "", 0)
+    return StoredAwsMessage(
         message, id_, record.timestamp_ms if is_fifo else sent_ms, source, origin.attempts
     )
 
@@ -133,55 +137,61 @@ def sequence_number(offset: int) -> str:
 def as_text(value: bytes) -> str | None:
     """Return the value as text, or None if it is not UTF-8 or has characters that SQS forbids."""
     with suppress(UnicodeDecodeError):
-        return None if NOT_XML.search(text := value.decode()) else text
+        return None if NON_XML_CHARACTER.search(text := value.decode()) else text
     return None
 
 
-def _attribute(type_: object, value: bytes) -> Attribute:
-    found = Attribute(
+def _attribute_from_header(type_: object, value: bytes) -> MessageAttribute:
+    found = MessageAttribute(
         type_ if isinstance(type_, str) and _TYPE.fullmatch(type_) else "String", value
     )
-    return found if found.is_binary or as_text(value) else Attribute("Binary", value)
+    return found if found.is_binary or as_text(value) else MessageAttribute("Binary", value)
 
 
-def _is_name(name: str) -> bool:
+def _is_attribute_name(name: str) -> bool:
     return (
-        len(name) <= 256 and bool(_NAME.fullmatch(name)) and not name.lower().startswith(_RESERVED)
+        len(name) <= 256
+        and bool(_NAME.fullmatch(name))
+        and not name.lower().startswith(_RESERVED_PREFIXES)
     )
 
 
-def attributes_of(parameters: Parameters, most: int, bad_number: str) -> dict[str, Attribute]:
+def parse_message_attributes(
+    parameters: AwsParameters, most: int, bad_number: str
+) -> dict[str, MessageAttribute]:
     """Return the MessageAttributes of a request.
 
     Raises AwsError. The two services name the error for a bad Number differently: it is `bad_number`.
     """
-    given = parameters.structure_map("MessageAttributes")
-    if len(given) > most:
-        why = f"Number of message attributes [{len(given)}] exceeds the allowed maximum [{most}]."
+    raw_attributes = parameters.structure_map("MessageAttributes")
+    if len(raw_attributes) > most:
+        why = f"Number of message attributes [{len(raw_attributes)}] exceeds the allowed maximum [{most}]."
         raise AwsError("InvalidParameterValue", why)
-    return {name: _given_attribute(name, each, bad_number) for name, each in given.items()}
+    return {name: _parse_attribute(name, each, bad_number) for name, each in raw_attributes.items()}
 
 
-def _given_attribute(name: str, given: Parameters, bad_number: str) -> Attribute:
-    if not _is_name(name):
+def _parse_attribute(name: str, parameters: AwsParameters, bad_number: str) -> MessageAttribute:
+    if not _is_attribute_name(name):
         why = (
             "Attribute name can contain A-Z, a-z, 0-9, underscore (_), hyphen (-), and period (.)"
             " characters."
             if re.search("[^A-Za-z0-9_.-]", name)
             else "It may have at most 256 characters, periods only between words, and none of the prefixes"
-            f" {', '.join(_RESERVED)}"
+            f" {', '.join(_RESERVED_PREFIXES)}"
         )
         why = f"The message attribute name '{name:.300}' is invalid. {why}"
         raise AwsError("InvalidParameterValue", why)
-    if given.texts("StringListValues") or given.texts("BinaryListValues"):
+    if parameters.text_list("StringListValues") or parameters.text_list("BinaryListValues"):
         why = f"The message attribute '{name}' has a list of values, which is not supported."
         raise AwsError("UnsupportedOperation", why)
-    attribute = Attribute(given.text("DataType"), given.text("StringValue").encode())
+    attribute = MessageAttribute(
+        parameters.text("DataType"), parameters.text("StringValue").encode()
+    )
     if attribute.is_binary:
-        attribute = Attribute(attribute.type, b"")
+        attribute = MessageAttribute(attribute.type, b"")
         with suppress(ValueError):
-            attribute = Attribute(
-                attribute.type, b64decode(given.text("BinaryValue"), validate=True)
+            attribute = MessageAttribute(
+                attribute.type, b64decode(parameters.text("BinaryValue"), validate=True)
             )
     if not _TYPE.fullmatch(attribute.type):
         why = (
@@ -211,10 +221,10 @@ def _is_number(text: str) -> bool:
     return not number or (len(digits) <= NUMBER_DIGITS_MAX and least <= number <= most)
 
 
-def token_of(parameters: Parameters, name: str) -> str:
+def validated_token(parameters: AwsParameters, name: str) -> str:
     """Return a validated MessageGroupId or MessageDeduplicationId, or "". Raises AwsError."""
     if (token := parameters.text(name)) and not _TOKEN.fullmatch(token):
-        raise invalid(
+        raise invalid_parameter(
             name, token, "It may have 1 to 128 ASCII letters, digits and punctuation marks"
         )
     return token
@@ -225,7 +235,7 @@ def md5_of(body: bytes) -> str:
     return md5(body, usedforsecurity=False).hexdigest()
 
 
-def md5_of_attributes(attributes: Mapping[str, Attribute]) -> str | None:
+def md5_of_attributes(attributes: Mapping[str, MessageAttribute]) -> str | None:
     """Return the MD5 digest of attributes in AWS's encoding, or None if there are none."""
 
     def sized(data: bytes) -> bytes:

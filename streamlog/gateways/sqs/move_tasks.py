@@ -22,68 +22,74 @@ from itertools import groupby
 from typing import Any, Final
 
 from streamlog.client import ClientError
-from streamlog.gateways.sqs.call import Action, Call, raise_failure
-from streamlog.gateways.sqs.errors import AwsError, as_aws_error, invalid, no_queue
-from streamlog.gateways.sqs.messages import Message, derived_id
-from streamlog.gateways.sqs.protocols import Result
-from streamlog.gateways.sqs.queues import source_names, waiting
-from streamlog.gateways.sqs.receiving import Received, receive
-from streamlog.gateways.sqs.resources import SQS, Resource, name_in_arn, now_ms
+from streamlog.gateways.sqs.call import Action, AwsCall, raise_first_failure
+from streamlog.gateways.sqs.errors import AwsError, as_aws_error, invalid_parameter, no_queue_error
+from streamlog.gateways.sqs.messages import AwsMessage, derived_id
+from streamlog.gateways.sqs.protocols import ActionResult
+from streamlog.gateways.sqs.queues import dead_letter_sources, visible_message_count
+from streamlog.gateways.sqs.receiving import ReceivedSqsMessage, receive
+from streamlog.gateways.sqs.resources import SQS, AwsResource, name_in_arn, now_ms
 
-KEPT: Final = 10
+TASKS_KEPT_MAX: Final = 10
 PER_SECOND_MAX: Final = 500
-REPORT_S: Final = 2.0
-SILENCE_MS: Final = 60_000
+REPORT_INTERVAL_S: Final = 2.0
+REPORT_TIMEOUT_MS: Final = 60_000
 """A task that has not reported for this long is assumed to have lost its gateway."""
-WAIT_S: Final = 0.5
+IN_FLIGHT_PAUSE_S: Final = 0.5
 """The pause while all remaining messages are in flight or wait behind one that is."""
 DURATION_MS_MAX: Final = 36 * 3_600_000
-_TASK: Final = "task."
-_CANCEL: Final = "cancel."
-_MOVED: Final = "ApproximateNumberOfMessagesMoved"
-_TO_MOVE: Final = "ApproximateNumberOfMessagesToMove"
-_STOPPED: Final = "The gateway that ran the task has stopped; start another task."
-_SILENT: Final = (
+_TASK_LABEL_PREFIX: Final = "task."
+_CANCEL_LABEL_PREFIX: Final = "cancel."
+_MOVED_FIELD: Final = "ApproximateNumberOfMessagesMoved"
+_TO_MOVE_FIELD: Final = "ApproximateNumberOfMessagesToMove"
+_GATEWAY_STOPPED_REASON: Final = "The gateway that ran the task has stopped; start another task."
+_NO_REPORT_REASON: Final = (
     "The gateway that ran the task has stopped, or the user who started it may no longer change the"
     " queue. Start another task."
 )
 
 
-def _tasks(call: Call, source: Resource) -> dict[str, dict[str, Any]]:
+def _tasks_of_queue(call: AwsCall, source: AwsResource) -> dict[str, dict[str, Any]]:
     """Return the tasks of a queue by id, newest first."""
-    reports = sorted(source.labels(_TASK).items(), reverse=True)
-    unsaved = call.moves.unsaved
+    reports = sorted(source.labels_with_prefix(_TASK_LABEL_PREFIX).items(), reverse=True)
+    unsaved = call.move_tasks.unsaved_reports
     tasks = {id_: json.loads(unsaved.get((source.name, id_), text)) for id_, text in reports}
     for id_, task in tasks.items():
-        is_silent = now_ms() - task.pop("reported_ms") > SILENCE_MS
+        is_silent = now_ms() - task.pop("reported_ms") > REPORT_TIMEOUT_MS
         if task["Status"] != "RUNNING":
             continue
         if is_silent:
-            task.update(Status="FAILED", FailureReason=_SILENT)
-        elif id_ in source.labels(_CANCEL):
+            task.update(Status="FAILED", FailureReason=_NO_REPORT_REASON)
+        elif id_ in source.labels_with_prefix(_CANCEL_LABEL_PREFIX):
             task["Status"] = "CANCELLING"
         else:
             task["TaskHandle"] = f"{source.name}:{id_}"
     return tasks
 
 
-class _Move:
+class _MoveTask:
     """One running move task."""
 
     def __init__(
-        self, call: Call, source: Resource, origins: list[str], task: dict[str, Any], end: int
+        self, call: AwsCall, source: AwsResource, origins: list[str], task: dict[str, Any], end: int
     ) -> None:
-        self._store, self._source, self._origins, self._task = call.store, source, origins, task
-        self._moves, self._end_offset = call.moves, end
+        self._store = call.store
+        self._source = source
+        self._origin_queues = origins
+        self._task = task
+        self._move_tasks = call.move_tasks
+        self._end_offset = end
         self.id = str(task["StartedTimestamp"])
 
-    async def report(self, **changes: str) -> None:
+    async def save_report(self, **changes: str) -> None:
         self._task.update(changes, reported_ms=now_ms())
-        await self._store.alter(self._source, {_TASK + self.id: json.dumps(self._task)})
+        await self._store.alter(
+            self._source, {_TASK_LABEL_PREFIX + self.id: json.dumps(self._task)}
+        )
 
     async def run(self, share: ExitStack) -> None:
         """Move the messages, give back the user's `share` of the running tasks, and report."""
-        end = {"Status": "FAILED", "FailureReason": _STOPPED}
+        end = {"Status": "FAILED", "FailureReason": _GATEWAY_STOPPED_REASON}
         try:
             with share:
                 end = {"Status": await self._move_all()}
@@ -92,26 +98,32 @@ class _Move:
             end["FailureReason"] = f"{aws_error.code(SQS)}: {aws_error.message:.300}"
         finally:
             try:
-                async with asyncio.timeout(5 * REPORT_S):
-                    await self.report(**end)
+                async with asyncio.timeout(5 * REPORT_INTERVAL_S):
+                    await self.save_report(**end)
             except (ClientError, TimeoutError):
-                self._moves.keep(self._source.name, self.id, json.dumps(self._task))
+                self._move_tasks.keep_unsaved_report(
+                    self._source.name, self.id, json.dumps(self._task)
+                )
 
     async def _move_all(self) -> str:
         """Return the final status."""
-        task, reported_s = self._task, time.monotonic()
+        task = self._task
+        reported_s = time.monotonic()
         per_second = task["MaxNumberOfMessagesPerSecond"] or PER_SECOND_MAX
         was_idle = False
         while now_ms() - task["StartedTimestamp"] < DURATION_MS_MAX:
             began_s = time.monotonic()
-            if began_s - reported_s >= REPORT_S:
-                source, reported_s = await self._store.find(SQS, self._source.name), began_s
-                if source is None or self.id in source.labels(_CANCEL):
+            if began_s - reported_s >= REPORT_INTERVAL_S:
+                source = await self._store.find(SQS, self._source.name)
+                reported_s = began_s
+                if source is None or self.id in source.labels_with_prefix(_CANCEL_LABEL_PREFIX):
                     return "CANCELLED"
                 self._source = source
-                await self.report()
-            found = await receive(self._store, self._source, per_second // 10 or 1, 0, SILENCE_MS)
-            if moved := await self._move_old(found):
+                await self.save_report()
+            found = await receive(
+                self._store, self._source, per_second // 10 or 1, 0, REPORT_TIMEOUT_MS
+            )
+            if moved := await self._move_old_messages(found):
                 was_idle = False
                 await asyncio.sleep(began_s + moved / per_second - time.monotonic())
                 continue
@@ -120,7 +132,7 @@ class _Move:
             if is_idle and was_idle:
                 return "COMPLETED"
             was_idle = is_idle
-            await asyncio.sleep(0 if is_idle else WAIT_S)
+            await asyncio.sleep(0 if is_idle else IN_FLIGHT_PAUSE_S)
         why = "Messages were still in flight after 36 hours. Start another task."
         raise AwsError("MessagesInFlight", why)
 
@@ -130,16 +142,16 @@ class _Move:
         The queue delivers its oldest messages first, so those that wait behind a newer one are newer.
         """
         if (source := await self._store.find(SQS, self._source.name)) is None:
-            raise no_queue()
+            raise no_queue_error()
         hidden = source.description.leased + source.description.delayed
-        return not hidden and (has_newer or not waiting(source))
+        return not hidden and (has_newer or not visible_message_count(source))
 
-    async def _move_old(self, found: list[Received]) -> int:
+    async def _move_old_messages(self, found: list[ReceivedSqsMessage]) -> int:
         """Move the messages from before the task's start, release all others, and count the former."""
         old = [(each, decoded) for each, decoded in found if each.record.offset < self._end_offset]
         left = [each for each, _ in found if each.record.offset >= self._end_offset]
         try:
-            await self._move(old)
+            await self._move_messages(old)
         except (AwsError, ClientError):
             left = [each for each, _ in found]
             raise
@@ -147,112 +159,125 @@ class _Move:
             await self._store.receipts.release(self._source.stored_name, [d.receipt for d in left])
         return len(old)
 
-    async def _move(self, found: list[Received]) -> None:
-        for name, together in groupby(found, self._destination):
+    async def _move_messages(self, found: list[ReceivedSqsMessage]) -> None:
+        for name, together in groupby(found, self._destination_of):
             part = list(together)
             if (queue := await self._store.find(SQS, name, cached=True)) is None:
                 error = "QueueDoesNotExist" if name else "CouldNotDetermineMessageSource"
                 _, first = part[0]
                 raise AwsError(error, f"Message {first.id} has no queue to go to.")
-            copies = [(_copy(queue, each), None) for each in part]
+            copies = [(_moved_copy(queue, each), None) for each in part]
             # A FIFO message must not be stored if the one before it has failed.
             for step in ([each] for each in copies) if queue.is_fifo else [copies]:
-                raise_failure(await self._store.writer.send(queue, step))
+                raise_first_failure(await self._store.writer.send(queue, step))
             await self._store.receipts.ack(self._source.stored_name, [d.receipt for d, _ in part])
-            self._task[_MOVED] += len(part)
+            self._task[_MOVED_FIELD] += len(part)
 
-    def _destination(self, received: Received) -> str:
+    def _destination_of(self, received: ReceivedSqsMessage) -> str:
         """Return the name of the queue that a message goes to, or "" if there is none.
 
         The origin must be a real source queue, because any writer to the topic could forge that
         header.
         """
         _, decoded = received
-        origin = decoded.source.removeprefix(f"{SQS}.")
-        given = name_in_arn(SQS, self._task["DestinationArn"])
-        return given or (origin if origin in self._origins else "")
+        origin = decoded.source_queue.removeprefix(f"{SQS}.")
+        requested_queue = name_in_arn(SQS, self._task["DestinationArn"])
+        return requested_queue or (origin if origin in self._origin_queues else "")
 
 
-def _copy(to: Resource, received: Received) -> Message:
+def _moved_copy(to: AwsResource, received: ReceivedSqsMessage) -> AwsMessage:
     """Return the new message that replaces a moved one.
 
     For a FIFO queue, its deduplication id differs from the original's, but is the same on every
     retry.
     """
     delivery, decoded = received
-    record, message = delivery.record, decoded.message
+    record = delivery.record
+    message = decoded.message
     system = {key: message.system.get(key, "") for key in ("SenderId", "AWSTraceHeader")}
     if to.is_fifo:
         system["MessageDeduplicationId"] = derived_id(decoded.id, record.topic, record.offset)
     return replace(message, system=system)
 
 
-async def _queue_of(call: Call, parameter: str) -> Resource:
-    if not (name := name_in_arn(SQS, arn := call.parameters.required(parameter))):
-        raise invalid(parameter, arn, f"It must look like {call.arn(SQS, 'NAME')}")
+async def _queue_from_arn(call: AwsCall, parameter: str) -> AwsResource:
+    if not (name := name_in_arn(SQS, arn := call.parameters.required_text(parameter))):
+        raise invalid_parameter(parameter, arn, f"It must look like {call.arn(SQS, 'NAME')}")
     if (queue := await call.store.find(SQS, name)) is None:
         why = f"The resource that you specified for the {parameter} parameter doesn't exist."
         raise AwsError("ResourceNotFoundException", why)
     return queue
 
 
-async def _start(call: Call) -> Result:
-    source, given = await _queue_of(call, "SourceArn"), call.parameters
-    if not (origins := await source_names(call, source)):
-        raise invalid("SourceArn", source.name, "It must be the dead-letter queue of a queue")
-    if destination := given.text("DestinationArn"):
-        to = await _queue_of(call, "DestinationArn")
+async def _start_move_task(call: AwsCall) -> ActionResult:
+    source = await _queue_from_arn(call, "SourceArn")
+    parameters = call.parameters
+    if not (origins := await dead_letter_sources(call, source)):
+        raise invalid_parameter(
+            "SourceArn", source.name, "It must be the dead-letter queue of a queue"
+        )
+    if destination := parameters.text("DestinationArn"):
+        to = await _queue_from_arn(call, "DestinationArn")
         if to.is_fifo != source.is_fifo or to.name == source.name:
-            raise invalid(
+            raise invalid_parameter(
                 "DestinationArn", destination, "It must be another queue of the same type"
             )
-    await call.store.check_read(source)
+    await call.store.check_may_read(source)
     if destination:
-        await call.store.check_send([name_in_arn(SQS, destination)])
-    tasks = _tasks(call, source)
+        await call.store.check_may_send([name_in_arn(SQS, destination)])
+    tasks = _tasks_of_queue(call, source)
     if any(each["Status"] in ("RUNNING", "CANCELLING") for each in tasks.values()):
-        raise invalid("SourceArn", source.name, "There is already a task running")
+        raise invalid_parameter("SourceArn", source.name, "There is already a task running")
     task = {
         "Status": "RUNNING",
-        "SourceArn": given.text("SourceArn"),
+        "SourceArn": parameters.text("SourceArn"),
         "DestinationArn": destination or None,
-        "MaxNumberOfMessagesPerSecond": given.number(
+        "MaxNumberOfMessagesPerSecond": parameters.number(
             "MaxNumberOfMessagesPerSecond", 1, PER_SECOND_MAX
         ),
         "StartedTimestamp": now_ms(),
-        _MOVED: 0,
-        _TO_MOVE: waiting(source) + source.description.leased + source.description.delayed,
+        _MOVED_FIELD: 0,
+        _TO_MOVE_FIELD: visible_message_count(source)
+        + source.description.leased
+        + source.description.delayed,
     }
-    if old := [prefix + id_ for id_ in [*tasks][KEPT - 1 :] for prefix in (_TASK, _CANCEL)]:
+    if old := [
+        prefix + id_
+        for id_ in [*tasks][TASKS_KEPT_MAX - 1 :]
+        for prefix in (_TASK_LABEL_PREFIX, _CANCEL_LABEL_PREFIX)
+    ]:
         await call.store.alter(source, dict.fromkeys(old))
-    move = _Move(call, source, origins, task, await call.store.reader.offset(source))
-    running, user = call.moves.running, await call.store.identify()
-    if not running.fits(user):
-        why = f"The gateway runs {running.used} move tasks{running.explain(user)}. Wait for one to end."
+    move = _MoveTask(call, source, origins, task, await call.store.reader.find_offset(source))
+    running = call.move_tasks.running_shares
+    user = await call.store.identify_user()
+    if not running.may_take(user):
+        why = f"The gateway runs {running.used} move tasks{running.explain_refusal(user)}. Wait for one to end."
         raise AwsError("RequestThrottled", why)
     with ExitStack() as share:
         share.enter_context(running.holding(user))
-        await move.report()
+        await move.save_report()
         call.tasks.start(move.run(share.pop_all()))
     return {"TaskHandle": f"{source.name}:{move.id}"}
 
 
-async def _list(call: Call) -> Result:
-    tasks = _tasks(call, await _queue_of(call, "SourceArn"))
-    return {"Results": [*tasks.values()][: call.parameters.number("MaxResults", 1, KEPT) or 1]}
+async def _list_move_tasks(call: AwsCall) -> ActionResult:
+    tasks = _tasks_of_queue(call, await _queue_from_arn(call, "SourceArn"))
+    return {
+        "Results": [*tasks.values()][: call.parameters.number("MaxResults", 1, TASKS_KEPT_MAX) or 1]
+    }
 
 
-async def _cancel(call: Call) -> Result:
-    name, _, id_ = call.parameters.required("TaskHandle").partition(":")
+async def _cancel_move_task(call: AwsCall) -> ActionResult:
+    name, _, id_ = call.parameters.required_text("TaskHandle").partition(":")
     source = await call.store.find(SQS, name)
-    if source is None or "TaskHandle" not in (task := _tasks(call, source).get(id_, {})):
+    if source is None or "TaskHandle" not in (task := _tasks_of_queue(call, source).get(id_, {})):
         raise AwsError("ResourceNotFoundException", "No task with this handle is running.")
-    await call.store.alter(source, {_CANCEL + id_: ""})
-    return {_MOVED: task[_MOVED]}
+    await call.store.alter(source, {_CANCEL_LABEL_PREFIX + id_: ""})
+    return {_MOVED_FIELD: task[_MOVED_FIELD]}
 
 
 ACTIONS: Final[Mapping[str, Action]] = {
-    "CancelMessageMoveTask": _cancel,
-    "ListMessageMoveTasks": _list,
-    "StartMessageMoveTask": _start,
+    "CancelMessageMoveTask": _cancel_move_task,
+    "ListMessageMoveTasks": _list_move_tasks,
+    "StartMessageMoveTask": _start_move_task,
 }

@@ -4,22 +4,22 @@ from __future__ import annotations
 
 from typing import Final
 
-from streamlog.model.shares import Shares
+from streamlog.model.shares import SharedLimit
 
 RUNNING_MAX: Final = 100
 UNSAVED_MAX: Final = 1_000
 
 
-class Moves:
+class LocalMoveTasks:
     """The move tasks of one gateway."""
 
     def __init__(self) -> None:
-        self.running = Shares(RUNNING_MAX)
-        self.unsaved: dict[tuple[str, str], str] = {}
+        self.running_shares = SharedLimit(RUNNING_MAX)
+        self.unsaved_reports: dict[tuple[str, str], str] = {}
         """The final reports that could not be stored in the cluster, by queue and task id."""
 
-    def keep(self, queue: str, task_id: str, report: str) -> None:
+    def keep_unsaved_report(self, queue: str, task_id: str, report: str) -> None:
         """Remember a final report, and forget the oldest one if there are too many."""
-        self.unsaved[queue, task_id] = report
-        if len(self.unsaved) > UNSAVED_MAX:
-            del self.unsaved[next(iter(self.unsaved))]
+        self.unsaved_reports[queue, task_id] = report
+        if len(self.unsaved_reports) > UNSAVED_MAX:
+            del self.unsaved_reports[next(iter(self.unsaved_reports))]

@@ -10,13 +10,13 @@ import re
 from collections.abc import Mapping
 from typing import Any, NoReturn, TypeVar
 
-from streamlog.client.arguments import is_text
-from streamlog.gateways.sqs.errors import invalid, missing
+from streamlog.client.arguments import is_utf8_encodable
+from streamlog.gateways.sqs.errors import invalid_parameter, missing_parameter
 
 T = TypeVar("T")
 
 
-class Parameters:
+class AwsParameters:
     """The parameters of a request, under their names in the JSON protocol.
 
     An empty parameter counts as absent, unless a number is expected.
@@ -31,12 +31,12 @@ class Parameters:
 
     def text(self, name: str) -> str:
         """Return a string parameter, or "" if it is absent."""
-        return _text(name, self._get(name, str))
+        return _require_text(name, self._get(name, str))
 
-    def required(self, name: str) -> str:
+    def required_text(self, name: str) -> str:
         """Return a string parameter that must be present."""
         if not (text := self.text(name)):
-            raise missing(name)
+            raise missing_parameter(name)
         return text
 
     def number(self, name: str, least: int, most: int) -> int | None:
@@ -44,29 +44,35 @@ class Parameters:
         if (value := self._values.get(name)) is None:
             return None
         if (number := whole_number(value, least, most)) is None:
-            raise invalid(name, value, f"{name} must be >= {least} and <= {most}")
+            raise invalid_parameter(name, value, f"{name} must be >= {least} and <= {most}")
         return number
 
-    def texts(self, name: str) -> list[str]:
+    def text_list(self, name: str) -> list[str]:
         """Return a parameter that is a list of strings."""
-        return [_text(name, each) for each in self._get(name, list)]
+        return [_require_text(name, each) for each in self._get(name, list)]
 
     def text_map(self, name: str) -> dict[str, str]:
         """Return a parameter that maps names to strings."""
-        return {_text(name, key): _text(key, each) for key, each in self._get(name, dict).items()}
+        return {
+            _require_text(name, key): _require_text(key, each)
+            for key, each in self._get(name, dict).items()
+        }
 
-    def structures(self, name: str) -> list[Parameters]:
+    def structures(self, name: str) -> list[AwsParameters]:
         """Return a parameter that is a list of structures."""
-        return [Parameters(_typed(name, each, dict)) for each in self._get(name, list)]
+        return [AwsParameters(_require_type(name, each, dict)) for each in self._get(name, list)]
 
-    def structure_map(self, name: str) -> dict[str, Parameters]:
+    def structure_map(self, name: str) -> dict[str, AwsParameters]:
         """Return a parameter that maps names to structures."""
-        given = self._get(name, dict).items()
-        return {_text(name, key): Parameters(_typed(key, each, dict)) for key, each in given}
+        items = self._get(name, dict).items()
+        return {
+            _require_text(name, key): AwsParameters(_require_type(key, each, dict))
+            for key, each in items
+        }
 
     def _get(self, name: str, kind: type[T]) -> T:
         value = self._values.get(name)
-        return kind() if value in (None, "") else _typed(name, value, kind)
+        return kind() if value in (None, "") else _require_type(name, value, kind)
 
 
 def whole_number(value: object, least: int, most: int) -> int | None:
@@ -78,23 +84,23 @@ def whole_number(value: object, least: int, most: int) -> int | None:
 def parse_json(text: str | bytes) -> Any:
     """Parse JSON, or return None if the text is invalid."""
     try:
-        return json.loads(text, parse_constant=_refuse)
+        return json.loads(text, parse_constant=_refuse_constant)
     except (ValueError, RecursionError):
         return None
 
 
-def _refuse(constant: str) -> NoReturn:
+def _refuse_constant(constant: str) -> NoReturn:
     raise ValueError(constant)
 
 
-def _typed(name: str, value: object, kind: type[T]) -> T:
+def _require_type(name: str, value: object, kind: type[T]) -> T:
     if not isinstance(value, kind):
         wanted = {"str": "a string", "list": "a list", "dict": "a map"}[kind.__name__]
-        raise invalid(name, value, f"It must be {wanted}")
+        raise invalid_parameter(name, value, f"It must be {wanted}")
     return value
 
 
-def _text(name: str, value: object) -> str:
-    if not is_text(text := _typed(name, value, str)):
-        raise invalid(name, ascii(text), "It must be Unicode without unpaired surrogates")
+def _require_text(name: str, value: object) -> str:
+    if not is_utf8_encodable(text := _require_type(name, value, str)):
+        raise invalid_parameter(name, ascii(text), "It must be Unicode without unpaired surrogates")
     return text

@@ -17,13 +17,13 @@ from xml.sax.saxutils import escape
 from streamlog.gateways.sqs.errors import AwsError
 from streamlog.gateways.sqs.parameters import parse_json
 
-Result = Mapping[str, Any]
+ActionResult = Mapping[str, Any]
 """The result of an action. A member whose value is None is omitted from the response."""
 
 FIELDS_MAX: Final = 10_000
 DEPTH_MAX: Final = 10
-NOT_XML: Final = re.compile("[^\t\n\r -\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
-VERSIONS: Final = {"2012-11-05": "sqs", "2010-03-31": "sns", "2011-06-15": "sts"}
+NON_XML_CHARACTER: Final = re.compile("[^\t\n\r -\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
+SERVICE_BY_API_VERSION: Final = {"2012-11-05": "sqs", "2010-03-31": "sns", "2011-06-15": "sts"}
 _NAMESPACES: Final = {
     "sqs": "http://queue.amazonaws.com/doc/2012-11-05/",
     "sns": "http://sns.amazonaws.com/doc/2010-03-31/",
@@ -53,7 +53,7 @@ _SQS_ELEMENTS: Final = {
 """The element names of those lists whose elements are not named by the list's singular."""
 
 
-class Answer(NamedTuple):
+class EncodedAwsResponse(NamedTuple):
     """An HTTP response."""
 
     body: bytes
@@ -79,28 +79,32 @@ def decode_form(form: bytes) -> dict[str, Any]:
             for part in path:
                 branch = branch.setdefault(part, {})
             branch[last] = value
-        return _structure(tree)
+        return _decode_structure(tree)
     except (ValueError, TypeError, LookupError, AttributeError):
         why = f"Give up to {FIELDS_MAX} fields in UTF-8, with lists and maps numbered from 1."
         raise AwsError("MalformedQueryString", why) from None
 
 
-def _structure(tree: dict[str, Any]) -> dict[str, Any]:
+def _decode_structure(tree: dict[str, Any]) -> dict[str, Any]:
     found: dict[str, Any] = {}
     for name, branch in tree.items():
         if name in _SQS_MAPS:
             is_one = branch and not all(map(str.isdigit, branch))  # Its number may be left out.
-            found[f"{name}s"] = _pairs([branch] if is_one else _numbered(branch))
+            found[f"{name}s"] = _pairs_to_dict(
+                [branch] if is_one else _decode_numbered_list(branch)
+            )
         elif isinstance(branch, str):
             found[name] = branch
             if name in _SQS_LISTS:  # The number of a single element may be left out.
                 found.setdefault(_plural(name), [branch])
         elif "entry" in branch:
-            found[name] = _pairs(_numbered(branch["entry"]))
+            found[name] = _pairs_to_dict(_decode_numbered_list(branch["entry"]))
         elif "member" in branch:
-            found[name] = _numbered(branch["member"])
+            found[name] = _decode_numbered_list(branch["member"])
         else:
-            found["Entries" if name.endswith("RequestEntry") else _plural(name)] = _numbered(branch)
+            found["Entries" if name.endswith("RequestEntry") else _plural(name)] = (
+                _decode_numbered_list(branch)
+            )
     return found
 
 
@@ -108,10 +112,11 @@ def _plural(name: str) -> str:
     return "Actions" if name == "ActionName" else f"{name}s"
 
 
-def _numbered(branch: Any) -> list[Any]:
+def _decode_numbered_list(branch: Any) -> list[Any]:
     elements = (branch[number] for number in sorted(branch, key=int))
     return [
-        each if isinstance(each, str) or _is_pair(each) else _structure(each) for each in elements
+        each if isinstance(each, str) or _is_pair(each) else _decode_structure(each)
+        for each in elements
     ]
 
 
@@ -119,66 +124,77 @@ def _is_pair(element: dict[str, Any]) -> bool:
     return "Value" in element or "value" in element
 
 
-def _pairs(pairs: list[Any]) -> dict[str, Any]:
+def _pairs_to_dict(pairs: list[Any]) -> dict[str, Any]:
     lowered = ({name.lower(): value for name, value in pair.items()} for pair in pairs)
     return {pair["key" if "key" in pair else "name"]: pair.get("value", "") for pair in lowered}
 
 
-def json_answer(result: Result | AwsError, request_id: str) -> Answer:
+def encode_json_response(result: ActionResult | AwsError, request_id: str) -> EncodedAwsResponse:
     """Encode a result or an error in the JSON protocol, which only SQS uses."""
     headers = {"content-type": "application/x-amz-json-1.0", "x-amzn-requestid": request_id}
     status = 200
     if isinstance(error := result, AwsError):
-        status, headers["x-amzn-query-error"] = error.status, f"{error.code('sqs')};{error.fault}"
+        status = error.status
+        headers["x-amzn-query-error"] = f"{error.code('sqs')};{error.fault}"
         result = {"__type": f"com.amazonaws.sqs#{error.name}", "message": error.message}
-    return Answer(json.dumps(_present(result)).encode(), status, headers)
+    return EncodedAwsResponse(json.dumps(_without_nulls(result)).encode(), status, headers)
 
 
-def _present(value: Any) -> Any:
+def _without_nulls(value: Any) -> Any:
     if isinstance(value, Mapping):
-        return {name: _present(each) for name, each in value.items() if each is not None}
-    return list(map(_present, value)) if isinstance(value, list) else value
+        return {name: _without_nulls(each) for name, each in value.items() if each is not None}
+    return list(map(_without_nulls, value)) if isinstance(value, list) else value
 
 
-def xml_answer(result: Result | AwsError, request_id: str, service: str, action: str) -> Answer:
+def encode_xml_response(
+    result: ActionResult | AwsError, request_id: str, service: str, action: str
+) -> EncodedAwsResponse:
     """Encode a result or an error in the query protocol, for any service."""
-    content: Result
+    content: ActionResult
     if isinstance(result, AwsError):
         error = {"Type": result.fault, "Code": result.code(service), "Message": result.message}
-        root, status = "ErrorResponse", result.status
+        root = "ErrorResponse"
+        status = result.status
         content = {"Error": error, "RequestId": request_id}
     else:
-        root, status = f"{action}Response", 200
+        root = f"{action}Response"
+        status = 200
         content = {f"{action}Result": result, "ResponseMetadata": {"RequestId": request_id}}
-    inner = _xml(_present(content), service, action)
+    inner = _encode_xml(_without_nulls(content), service, action)
     body = f'<?xml version="1.0"?><{root} xmlns="{_NAMESPACES[service]}">{inner}</{root}>'
-    return Answer(
+    return EncodedAwsResponse(
         body.encode(), status, {"content-type": "text/xml", "x-amzn-requestid": request_id}
     )
 
 
-def _xml(value: Any, service: str, action: str) -> str:
+def _encode_xml(value: Any, service: str, action: str) -> str:
     if isinstance(value, dict):
         members = (
             member
             for name, each in value.items()
             for member in (
-                _sqs_members(name, each, action) if service == "sqs" else _members(name, each)
+                _sqs_xml_members(name, each, action)
+                if service == "sqs"
+                else _standard_xml_members(name, each)
             )
         )
-        return "".join(f"<{name}>{_xml(each, service, action)}</{name}>" for name, each in members)
+        return "".join(
+            f"<{name}>{_encode_xml(each, service, action)}</{name}>" for name, each in members
+        )
     text = str(value).lower() if isinstance(value, bool) else str(value)
-    return escape(NOT_XML.sub("\ufffd", text), {"\r": "&#xD;"})  # A parser would make it \n.
+    return escape(
+        NON_XML_CHARACTER.sub("\ufffd", text), {"\r": "&#xD;"}
+    )  # A parser would make it \n.
 
 
-def _sqs_members(name: str, value: Any, action: str) -> Iterator[tuple[str, Any]]:
+def _sqs_xml_members(name: str, value: Any, action: str) -> Iterator[tuple[str, Any]]:
     singular = _SQS_ELEMENTS.get(name, name.removesuffix("s")).format(action)
     if singular in _SQS_MAPS:
         value = [{_SQS_MAPS[singular]: key, "Value": each} for key, each in value.items()]
     yield from ((singular, each) for each in value) if isinstance(value, list) else [(name, value)]
 
 
-def _members(name: str, value: Any) -> Iterator[tuple[str, Any]]:
+def _standard_xml_members(name: str, value: Any) -> Iterator[tuple[str, Any]]:
     if name in ("member", "entry"):
         yield from ((name, each) for each in value)
     elif name == "Attributes":

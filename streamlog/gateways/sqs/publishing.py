@@ -18,39 +18,39 @@ from typing import Any, Final
 
 from streamlog.client import ClientError
 from streamlog.gateways.sqs import filter_policy
-from streamlog.gateways.sqs.call import Action, Call, Failure, check_batch_size, only
-from streamlog.gateways.sqs.errors import AwsError, invalid
-from streamlog.gateways.sqs.messages import Message, attributes_of, token_of
+from streamlog.gateways.sqs.call import Action, AwsCall, Failure, check_batch_size, single_outcome
+from streamlog.gateways.sqs.errors import AwsError, invalid_parameter
+from streamlog.gateways.sqs.messages import AwsMessage, parse_message_attributes, validated_token
 from streamlog.gateways.sqs.notifications import (
-    RECIPIENTS,
+    RECIPIENTS_ATTRIBUTE,
     TOPIC_ARN,
-    Notification,
-    deliver,
-    in_steps,
+    SnsNotification,
+    deliver_step,
+    split_into_steps,
 )
-from streamlog.gateways.sqs.parameters import Parameters, parse_json
-from streamlog.gateways.sqs.protocols import Result
+from streamlog.gateways.sqs.parameters import AwsParameters, parse_json
+from streamlog.gateways.sqs.protocols import ActionResult
 from streamlog.gateways.sqs.reader import CALLS_AT_ONCE
-from streamlog.gateways.sqs.resources import SNS, SQS, Resource, now_ms, topic_message_bytes
-from streamlog.gateways.sqs.store import Store
-from streamlog.gateways.sqs.subscription_labels import Subscription, subscriptions_of
-from streamlog.gateways.sqs.writer import Sent
+from streamlog.gateways.sqs.resources import SNS, SQS, AwsResource, now_ms, topic_message_bytes
+from streamlog.gateways.sqs.store import ResourceStore
+from streamlog.gateways.sqs.subscription_labels import SnsSubscription, subscriptions_of
+from streamlog.gateways.sqs.writer import SentAwsMessage
 
 ATTRIBUTES_MAX: Final = 200
 """The most attributes of a message. It leaves room for system attributes in a record's 255 headers."""
-THREAD_BYTES: Final = 16 << 10
+INLINE_FILTER_BYTES_MAX: Final = 16 << 10
 """The request size above which filters run in a thread, as they test every element of each array."""
-_ID: Final = "MessageDeduplicationId"
+_DEDUPLICATION_ID: Final = "MessageDeduplicationId"
 
 
 @dataclass
-class _Filtered:
+class _FilterInput:
     """A message as filter policies see it. Each view is computed at most once."""
 
-    message: Message
-    store: Store
+    message: AwsMessage
+    store: ResourceStore
 
-    def passes(self, subscription: Subscription) -> bool:
+    def passes(self, subscription: SnsSubscription) -> bool:
         """Return whether the message passes the subscription's filter policy.
 
         No message passes a policy that a native client has made invalid.
@@ -58,7 +58,7 @@ class _Filtered:
         if not (text := subscription.fields.get("FilterPolicy")):
             return True
         try:
-            test = self.store.compiled_filter(text, on_body=subscription.filters_body)
+            test = self.store.compile_filter_cached(text, on_body=subscription.filters_body)
         except AwsError:
             return False
         return test(self._body if subscription.filters_body else self._attributes)
@@ -69,42 +69,47 @@ class _Filtered:
 
     @cached_property
     def _attributes(self) -> Any:
-        return filter_policy.values_of(self.message.attributes)
+        return filter_policy.attribute_values(self.message.attributes)
 
 
-def _check_type(topic: Resource, given: Parameters) -> None:
+def _check_fifo_parameters(topic: AwsResource, parameters: AwsParameters) -> None:
     """Validate the parameters that depend on the topic's type. An error fails the whole batch."""
-    if not topic.is_fifo and given.text(_ID):
-        why = f"The request includes {_ID} parameter that is not valid for this topic type"
-    elif topic.is_fifo and not given.text("MessageGroupId"):
+    if not topic.is_fifo and parameters.text(_DEDUPLICATION_ID):
+        why = f"The request includes {_DEDUPLICATION_ID} parameter that is not valid for this topic type"
+    elif topic.is_fifo and not parameters.text("MessageGroupId"):
         why = "The MessageGroupId parameter is required for FIFO topics"
     elif (
         topic.is_fifo
-        and not given.text(_ID)
+        and not parameters.text(_DEDUPLICATION_ID)
         and topic.attribute("ContentBasedDeduplication") != "true"
     ):
-        why = f"The topic should either have ContentBasedDeduplication enabled or {_ID} provided explicitly"
+        why = f"The topic should either have ContentBasedDeduplication enabled or {_DEDUPLICATION_ID} provided explicitly"
     else:
         return
     raise AwsError("InvalidParameter", f"Invalid parameter: {why}")
 
 
-def _message(call: Call, topic: Resource, given: Parameters) -> Message:
-    body, subject = given.required("Message").encode(), given.text("Subject")
+def _parse_message(call: AwsCall, topic: AwsResource, parameters: AwsParameters) -> AwsMessage:
+    body = parameters.required_text("Message").encode()
+    subject = parameters.text("Subject")
     if len(subject) >= 100:
         raise AwsError("InvalidParameter", "Subject must be less than 100 characters")
     if not subject.isprintable():
-        raise invalid("Subject", subject, "It must have no line breaks or control characters")
+        raise invalid_parameter(
+            "Subject", subject, "It must have no line breaks or control characters"
+        )
     system = {"SenderId": call.key_id, "Subject": subject, TOPIC_ARN: call.arn(SNS, topic.name)}
     if topic.is_fifo:
-        system[_ID] = token_of(given, _ID) or sha256(body).hexdigest()
-    group = token_of(given, "MessageGroupId").encode()
-    attributes = attributes_of(given, ATTRIBUTES_MAX, "ParameterValueInvalid")
-    message = Message(body, attributes, group, system)
+        system[_DEDUPLICATION_ID] = (
+            validated_token(parameters, _DEDUPLICATION_ID) or sha256(body).hexdigest()
+        )
+    group = validated_token(parameters, "MessageGroupId").encode()
+    attributes = parse_message_attributes(parameters, ATTRIBUTES_MAX, "ParameterValueInvalid")
+    message = AwsMessage(body, attributes, group, system)
     if message.size_bytes > (most := topic_message_bytes(topic)):
         why = f"Message too long: {message.size_bytes} bytes, but the limit is {most}"
         raise AwsError("InvalidParameter", f"Invalid parameter: {why}")
-    if not (structure := given.text("MessageStructure")):
+    if not (structure := parameters.text("MessageStructure")):
         return message
     if structure != "json":
         raise AwsError("InvalidParameter", "MessageStructure must be 'json' if provided")
@@ -113,18 +118,20 @@ def _message(call: Call, topic: Resource, given: Parameters) -> Message:
     if isinstance(texts, dict) and not texts.keys() & {SQS, "default"}:
         raise AwsError("InvalidParameter", "Message does not contain sqs or default keys.")
     if not isinstance(texts, dict) or not isinstance(texts.get("default"), str):
-        raise invalid("Message", body.decode(), 'It must be a JSON object with a string "default"')
+        raise invalid_parameter(
+            "Message", body.decode(), 'It must be a JSON object with a string "default"'
+        )
     chosen = SQS if isinstance(texts.get(SQS), str) else "default"
     if len(json.loads(body, object_pairs_hook=list)) > len(texts):
-        raise invalid("Message", body.decode(), "It must not have a key twice")
-    return replace(message, body=Parameters(texts).text(chosen).encode())
+        raise invalid_parameter("Message", body.decode(), "It must not have a key twice")
+    return replace(message, body=AwsParameters(texts).text(chosen).encode())
 
 
 async def _publish_all(
-    call: Call, topic: Resource, messages: list[Message]
-) -> list[Result | Failure]:
+    call: AwsCall, topic: AwsResource, messages: list[AwsMessage]
+) -> list[ActionResult | Failure]:
     confirmed = [each for each in subscriptions_of(topic).values() if not each.is_pending]
-    chosen = await _recipients(call.store, messages, confirmed)
+    chosen = await _choose_recipients(call.store, messages, confirmed)
     direct = {
         each.id: each
         for each in confirmed
@@ -133,77 +140,82 @@ async def _publish_all(
     }
     from_log = [[each for each in recipients if each.id not in direct] for recipients in chosen]
     addressed = [
-        replace(message, system={**message.system, RECIPIENTS: " ".join(s.tag for s in to)})
+        replace(
+            message, system={**message.system, RECIPIENTS_ATTRIBUTE: " ".join(s.tag for s in to)}
+        )
         for message, to in zip(messages, from_log, strict=True)
     ]
     outcomes = await call.store.writer.send(topic, [(each, 0) for each in addressed])
-    if offsets := [each.offset for each in outcomes if isinstance(each, Sent)]:
+    if offsets := [each.offset for each in outcomes if isinstance(each, SentAwsMessage)]:
         every = {each.id: each for recipients in from_log for each in recipients}
-        await call.fan_out.published(topic, every.values(), max(offsets) + 1)
+        await call.fan_out.deliver_published(topic, every.values(), max(offsets) + 1)
     if direct:
         to = [[each for each in recipients if each.id in direct] for recipients in chosen]
         await _deliver_directly(call, topic, list(zip(messages, outcomes, to, strict=True)))
     return [
         {"MessageId": each.id, "SequenceNumber": each.sequence_number}
-        if isinstance(each, Sent)
+        if isinstance(each, SentAwsMessage)
         else each
         for each in outcomes
     ]
 
 
-async def _recipients(
-    store: Store, messages: list[Message], subscriptions: list[Subscription]
-) -> list[list[Subscription]]:
+async def _choose_recipients(
+    store: ResourceStore, messages: list[AwsMessage], subscriptions: list[SnsSubscription]
+) -> list[list[SnsSubscription]]:
     """Return, for each message, the subscriptions whose filter policies it passes."""
 
-    def choose() -> list[list[Subscription]]:
-        return [list(filter(_Filtered(each, store).passes, subscriptions)) for each in messages]
+    def choose() -> list[list[SnsSubscription]]:
+        return [list(filter(_FilterInput(each, store).passes, subscriptions)) for each in messages]
 
-    is_large = sum(each.size_bytes for each in messages) > THREAD_BYTES
-    return await store.in_thread(choose) if is_large else choose()
+    is_large = sum(each.size_bytes for each in messages) > INLINE_FILTER_BYTES_MAX
+    return await store.run_in_thread(choose) if is_large else choose()
 
 
 async def _deliver_directly(
-    call: Call,
-    topic: Resource,
-    published: list[tuple[Message, Sent | ClientError, list[Subscription]]],
+    call: AwsCall,
+    topic: AwsResource,
+    published: list[tuple[AwsMessage, SentAwsMessage | ClientError, list[SnsSubscription]]],
 ) -> None:
     """Store copies with the publisher's permissions.
 
     Nobody else would store them later, so every failure is raised for the publisher to repeat.
     """
 
-    async def deliver_all(subscription: Subscription) -> None:
+    async def deliver_all(subscription: SnsSubscription) -> None:
         wanted = [each for each, to in notifications if subscription in to]
-        for step in in_steps(wanted):
-            await deliver(call.store, subscription, step)
+        for step in split_into_steps(wanted):
+            await deliver_step(call.store, subscription, step)
 
     notifications = [
-        (Notification(message, sent.id, sent.offset, now_ms(), topic.is_fifo), to)
+        (SnsNotification(message, sent.id, sent.offset, now_ms(), topic.is_fifo), to)
         for message, sent, to in published
-        if isinstance(sent, Sent)
+        if isinstance(sent, SentAwsMessage)
     ]
     every = [*{each.id: each for _, to in notifications for each in to}.values()]
     for first in range(0, len(every), CALLS_AT_ONCE):
         await asyncio.gather(*map(deliver_all, every[first : first + CALLS_AT_ONCE]))
 
 
-async def _publish(call: Call) -> Result:
-    given = call.parameters
-    if number := given.text("PhoneNumber"):
-        raise invalid("PhoneNumber", number, "This gateway sends no SMS")
-    topic = await call.topic("TargetArn" if given.text("TargetArn") else "TopicArn")
-    _check_type(topic, given)
-    return only(await _publish_all(call, topic, [_message(call, topic, given)]))
+async def _publish(call: AwsCall) -> ActionResult:
+    parameters = call.parameters
+    if number := parameters.text("PhoneNumber"):
+        raise invalid_parameter("PhoneNumber", number, "This gateway sends no SMS")
+    topic = await call.requested_topic("TargetArn" if parameters.text("TargetArn") else "TopicArn")
+    _check_fifo_parameters(topic, parameters)
+    return single_outcome(
+        await _publish_all(call, topic, [_parse_message(call, topic, parameters)])
+    )
 
 
-async def _publish_batch(call: Call) -> Result:
-    topic, entries = await call.topic(), call.entries("PublishBatchRequestEntries")
+async def _publish_batch(call: AwsCall) -> ActionResult:
+    topic = await call.requested_topic()
+    entries = call.batch_entries("PublishBatchRequestEntries")
     for each in entries.values():
-        _check_type(topic, each)
+        _check_fifo_parameters(topic, each)
     check_batch_size(entries, "Message", topic_message_bytes(topic))
-    return await call.batch(
-        entries, partial(_message, call, topic), partial(_publish_all, call, topic)
+    return await call.run_batch(
+        entries, partial(_parse_message, call, topic), partial(_publish_all, call, topic)
     )
 
 

@@ -8,31 +8,32 @@ from functools import partial
 from typing import Final
 
 from streamlog.client import Admin, Client, ClientError, ConsumerRecord
-from streamlog.gateways.sqs.errors import outcome_of
-from streamlog.gateways.sqs.resources import Resource
+from streamlog.gateways.sqs.errors import result_or_error
+from streamlog.gateways.sqs.resources import AwsResource
 
 CALLS_AT_ONCE: Final = 50
-READ_S: Final = 20
+READ_TIMEOUT_S: Final = 20
 READ_RECORDS: Final = 200
 READ_BYTES: Final = 1 << 20
 """The size after which one read of a topic ends, unless READ_RECORDS has ended it before."""
-LOOK_UP_S: Final = 5.0
+OFFSET_LOOKUP_TIMEOUT_S: Final = 5.0
 """The time limit for the end offsets of all topics, beyond which each is asked for separately."""
 
-_Read = tuple[list[ConsumerRecord], int]
+_ReadResult = tuple[list[ConsumerRecord], int]
 
 
-class Reader:
+class ResourceReader:
     """Reads the records and offsets of the topics behind SQS queues and SNS topics.
 
     Every read is a new call, so the cluster checks the login's permissions each time.
     """
 
     def __init__(self, client: Client, admin: Admin) -> None:
-        self._client, self._admin = client, admin
-        self._reads: dict[tuple[str, int, int], asyncio.Task[_Read | ClientError]] = {}
+        self._client = client
+        self._admin = admin
+        self._shared_reads: dict[tuple[str, int, int], asyncio.Task[_ReadResult | ClientError]] = {}
 
-    async def offset(self, resource: Resource, time_ms: int | None = None) -> int:
+    async def find_offset(self, resource: AwsResource, time_ms: int | None = None) -> int:
         """Return the first offset of its topic that was stored at or after a time, or else the end."""
         pair = resource.stored_name, 0
         found = await self._admin.list_offsets([pair], "latest" if time_ms is None else time_ms)
@@ -44,38 +45,39 @@ class Reader:
         topics = {t.name for t in await self._admin.list_topics() if t.name.startswith(prefix)}
         queues = await self._admin.list_queues(prefix) if topics else ()
         names = [each.name for each in queues if each.name in topics]
-        if ends := await self._ends(names):
+        if ends := await self._try_end_offsets(names):
             return ends
         for first in range(0, len(names), CALLS_AT_ONCE):  # One topic must not hold up the others.
-            calls = (self._ends([name]) for name in names[first : first + CALLS_AT_ONCE])
+            calls = (self._try_end_offsets([name]) for name in names[first : first + CALLS_AT_ONCE])
             ends.update(pair for each in await asyncio.gather(*calls) for pair in each.items())
         return ends
 
-    async def _ends(self, topics: list[str]) -> dict[str, int]:
+    async def _try_end_offsets(self, topics: list[str]) -> dict[str, int]:
         with suppress(ClientError, TimeoutError):
-            async with asyncio.timeout(LOOK_UP_S):
+            async with asyncio.timeout(OFFSET_LOOKUP_TIMEOUT_S):
                 pairs = [(name, 0) for name in topics]
                 found = await self._admin.list_offsets(pairs, "latest") if pairs else {}
                 return {pair.topic: each.offset for pair, each in found.items()}
         return {}
 
-    async def read(self, resource: Resource, start: int, end: int) -> _Read:
+    async def read(self, resource: AwsResource, start: int, end: int) -> _ReadResult:
         """Return the first records between two offsets, and the offset at which to continue.
 
         Subscriptions that ask for the same offsets at the same time share one read.
         """
-        if (key := (resource.stored_name, start, end)) not in self._reads:
-            self._reads[key] = asyncio.create_task(outcome_of(self._read(*key)))
-            self._reads[key].add_done_callback(partial(self._reads.pop, key))
-        if isinstance(outcome := await self._reads[key], ClientError):
+        if (key := (resource.stored_name, start, end)) not in self._shared_reads:
+            self._shared_reads[key] = asyncio.create_task(result_or_error(self._read_range(*key)))
+            self._shared_reads[key].add_done_callback(partial(self._shared_reads.pop, key))
+        if isinstance(outcome := await self._shared_reads[key], ClientError):
             raise outcome
         return outcome
 
-    async def _read(self, topic: str, start: int, end: int) -> _Read:
-        records, room = list[ConsumerRecord](), READ_BYTES
+    async def _read_range(self, topic: str, start: int, end: int) -> _ReadResult:
+        records = list[ConsumerRecord]()
+        room = READ_BYTES
         reading = self._client.read(topic, partitions=[0], start=start, end=end)
         with suppress(TimeoutError):  # A reading would wait forever for a partition that is down.
-            async with asyncio.timeout(READ_S), aclosing(reading.batches()) as batches:
+            async with asyncio.timeout(READ_TIMEOUT_S), aclosing(reading.batches()) as batches:
                 async for batch in batches:
                     for record in batch.records:
                         records.append(record)
@@ -85,4 +87,6 @@ class Reader:
                         if room <= 0 or len(records) >= READ_RECORDS:
                             return records, record.offset + 1
             return records, end
-        raise ClientError(f"topic {topic} could not be read within {READ_S} s", retriable=True)
+        raise ClientError(
+            f"topic {topic} could not be read within {READ_TIMEOUT_S} s", retriable=True
+        )

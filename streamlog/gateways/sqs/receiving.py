@@ -15,28 +15,28 @@ from functools import partial
 from typing import Final
 from zlib import crc32
 
-from streamlog.client.queues.receipts import Delivery
+from streamlog.client.queues.receipts import LeasedRecord
 from streamlog.gateways.sqs.attributes import VISIBILITY_S_MAX, WAIT_S_MAX
-from streamlog.gateways.sqs.call import BATCH_MAX, Action, Call, Failure, only
-from streamlog.gateways.sqs.errors import AwsError, invalid, missing
+from streamlog.gateways.sqs.call import BATCH_ENTRIES_MAX, Action, AwsCall, Failure, single_outcome
+from streamlog.gateways.sqs.errors import AwsError, invalid_parameter, missing_parameter
 from streamlog.gateways.sqs.messages import (
-    ENCODING,
-    Attribute,
-    Stored,
+    ENCODING_ATTRIBUTE,
+    MessageAttribute,
+    StoredAwsMessage,
     as_text,
     md5_of,
     md5_of_attributes,
+    message_from_record,
     sequence_number,
-    stored,
-    token_of,
+    validated_token,
 )
-from streamlog.gateways.sqs.parameters import Parameters
-from streamlog.gateways.sqs.protocols import Result
-from streamlog.gateways.sqs.queues import config_of, number
-from streamlog.gateways.sqs.resources import ACCOUNT, SQS, Resource, now_ms, stored_name
-from streamlog.gateways.sqs.store import CACHE_S, Store
+from streamlog.gateways.sqs.parameters import AwsParameters
+from streamlog.gateways.sqs.protocols import ActionResult
+from streamlog.gateways.sqs.queues import config_of, numeric_attribute
+from streamlog.gateways.sqs.resources import ACCOUNT, SQS, AwsResource, now_ms, stored_name
+from streamlog.gateways.sqs.store import CACHE_S, ResourceStore
 
-EXPIRED_S: Final = 1.0
+EXPIRED_OVERTIME_S: Final = 1.0
 """How long a receive continues past its wait time while it finds only expired messages."""
 SWEEP_MESSAGES: Final = 500
 """How many messages are leased after an expired one, to drop the expired and release the rest."""
@@ -45,13 +45,13 @@ SWEEP_LEASE_MS: Final = 10_000
 INSPECTION_LEASE_MS: Final = 10_000
 """The lease on the messages of a delayed FIFO queue while the gateway checks whether they are due."""
 
-Received = tuple[Delivery, Stored]
+ReceivedSqsMessage = tuple[LeasedRecord, StoredAwsMessage]
 """A leased record with its receipt, and the message that was decoded from that record."""
 
 
 async def receive(
-    store: Store, queue: Resource, count: int, wait_s: float, lease_ms: int
-) -> list[Received]:
+    store: ResourceStore, queue: AwsResource, count: int, wait_s: float, lease_ms: int
+) -> list[ReceivedSqsMessage]:
     """Lease up to `count` messages that are due, and wait up to `wait_s` for the first one.
 
     A FIFO queue stores its messages at once, and its delay is applied here. Order and deduplication
@@ -60,29 +60,31 @@ async def receive(
     end_s = time.monotonic() + wait_s
     while queue.is_fifo and queue.delay_s:
         left_s = max(0, end_s - time.monotonic())
-        found = await _unexpired(store, queue, count, left_s, INSPECTION_LEASE_MS)
+        found = await _receive_unexpired(store, queue, count, left_s, INSPECTION_LEASE_MS)
         # If the caller leaves now, the early messages must still go back without a counted delivery.
-        due = await asyncio.shield(_keep_due(store, queue, found, lease_ms))
+        due = await asyncio.shield(_keep_due_messages(store, queue, found, lease_ms))
         if due or not found or (left_s := end_s - time.monotonic()) <= 0:
             return due
         await asyncio.sleep(min(left_s, CACHE_S, (_due_ms(queue, found[0][1]) - now_ms()) / 1_000))
         queue = await store.find(SQS, queue.name, cached=True) or queue
-    return await _unexpired(store, queue, count, max(0, end_s - time.monotonic()), lease_ms)
+    return await _receive_unexpired(store, queue, count, max(0, end_s - time.monotonic()), lease_ms)
 
 
-def _due_ms(queue: Resource, message: Stored) -> int:
+def _due_ms(queue: AwsResource, message: StoredAwsMessage) -> int:
     """Return when a message of a FIFO queue may be received. A dead letter is not delayed."""
-    return 0 if message.source else message.sent_ms + queue.delay_s * 1_000
+    return 0 if message.source_queue else message.sent_ms + queue.delay_s * 1_000
 
 
-async def _keep_due(
-    store: Store, queue: Resource, found: list[Received], lease_ms: int
-) -> list[Received]:
+async def _keep_due_messages(
+    store: ResourceStore, queue: AwsResource, found: list[ReceivedSqsMessage], lease_ms: int
+) -> list[ReceivedSqsMessage]:
     """Give the due messages their real lease, and release the others with the rest of their groups."""
-    due, early, waiting_groups = list[Received](), list[bytes](), set[bytes]()
+    due = list[ReceivedSqsMessage]()
+    early = list[bytes]()
+    waiting_groups = set[bytes]()
     for delivery, each in found:
-        if (due_ms := _due_ms(queue, each)) > now_ms() or each.message.group in waiting_groups:
-            waiting_groups.add(each.message.group)
+        if (due_ms := _due_ms(queue, each)) > now_ms() or each.message.group_id in waiting_groups:
+            waiting_groups.add(each.message.group_id)
             early.append(delivery.receipt)
         else:
             first_ms = max(due_ms, delivery.first_delivered_at_ms)
@@ -92,43 +94,52 @@ async def _keep_due(
     return due
 
 
-async def _unexpired(
-    store: Store, queue: Resource, count: int, wait_s: float, lease_ms: int
-) -> list[Received]:
+async def _receive_unexpired(
+    store: ResourceStore, queue: AwsResource, count: int, wait_s: float, lease_ms: int
+) -> list[ReceivedSqsMessage]:
     """Receive messages, and drop those that are older than the queue's retention period."""
 
-    async def take(count: int, wait_ms: int, lease_ms: int) -> tuple[list[Received], bool]:
+    async def take(
+        count: int, wait_ms: int, lease_ms: int
+    ) -> tuple[list[ReceivedSqsMessage], bool]:
         """Return the unexpired messages of one receive, and whether it got only expired ones."""
         deliveries = await store.receive(name, count, wait_ms, lease_ms)
-        oldest_ms = now_ms() - number(queue, "MessageRetentionPeriod") * 1_000
-        found = [(each, stored(each.record, is_fifo=queue.is_fifo)) for each in deliveries]
+        oldest_ms = now_ms() - numeric_attribute(queue, "MessageRetentionPeriod") * 1_000
+        found = [
+            (each, message_from_record(each.record, is_fifo=queue.is_fifo)) for each in deliveries
+        ]
         await store.receipts.ack(name, [d.receipt for d, each in found if each.sent_ms < oldest_ms])
         found = [each for each in found if each[1].sent_ms >= oldest_ms]
         return found, bool(deliveries) and not found
 
-    end_s, name = time.monotonic() + wait_s, queue.stored_name
+    end_s = time.monotonic() + wait_s
+    name = queue.stored_name
     while True:
         wait_ms = max(0, round((end_s - time.monotonic()) * 1_000))
         found, all_expired = await take(count, wait_ms, lease_ms)
-        if not all_expired or time.monotonic() > end_s + EXPIRED_S:
+        if not all_expired or time.monotonic() > end_s + EXPIRED_OVERTIME_S:
             return found
         found, _ = await take(SWEEP_MESSAGES, 0, SWEEP_LEASE_MS)
         await store.receipts.release(name, [each.receipt for each, _ in found])
 
 
-async def _receive_message(call: Call) -> Result:
-    queue, given = await call.queue(cached=True), call.parameters
-    count = given.number("MaxNumberOfMessages", 1, BATCH_MAX) or 1
-    if (wait_s := given.number("WaitTimeSeconds", 0, WAIT_S_MAX)) is None:
-        wait_s = number(queue, "ReceiveMessageWaitTimeSeconds")
-    if (lease_s := given.number("VisibilityTimeout", 0, VISIBILITY_S_MAX)) is None:
+async def _receive_message(call: AwsCall) -> ActionResult:
+    queue = await call.requested_queue(cached=True)
+    parameters = call.parameters
+    count = parameters.number("MaxNumberOfMessages", 1, BATCH_ENTRIES_MAX) or 1
+    if (wait_s := parameters.number("WaitTimeSeconds", 0, WAIT_S_MAX)) is None:
+        wait_s = numeric_attribute(queue, "ReceiveMessageWaitTimeSeconds")
+    if (lease_s := parameters.number("VisibilityTimeout", 0, VISIBILITY_S_MAX)) is None:
         lease_s = config_of(queue).lease_ms // 1_000
-    token_of(given, "ReceiveRequestAttemptId")  # It is checked, but has no effect.
-    system = {*given.texts("AttributeNames"), *given.texts("MessageSystemAttributeNames")}
-    wanted = {*given.texts("MessageAttributeNames")}
+    validated_token(parameters, "ReceiveRequestAttemptId")  # It is checked, but has no effect.
+    system = {
+        *parameters.text_list("AttributeNames"),
+        *parameters.text_list("MessageSystemAttributeNames"),
+    }
+    wanted = {*parameters.text_list("MessageAttributeNames")}
     # Cancel the poll if its caller disconnects. It would otherwise lease a message that nobody gets.
     polling = asyncio.create_task(receive(call.store, queue, count, wait_s, lease_s * 1_000))
-    waits = [polling, *(asyncio.ensure_future(each()) for each in call.interruptions)]
+    waits = [polling, *(asyncio.ensure_future(each()) for each in call.interruption_waiters)]
     try:
         await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
         found = polling.result() if polling.done() else []
@@ -141,8 +152,12 @@ async def _receive_message(call: Call) -> Result:
 
 
 def _message_result(
-    call: Call, queue: Resource, received: Received, system: set[str], wanted: set[str]
-) -> Result:
+    call: AwsCall,
+    queue: AwsResource,
+    received: ReceivedSqsMessage,
+    system: set[str],
+    wanted: set[str],
+) -> ActionResult:
     """Return a received message as ReceiveMessage reports it, with the requested attributes."""
     delivery, (message, id_, sent_ms, source, earlier_receives) = received
     prefixes = tuple(each[:-2] for each in wanted if each.endswith(".*"))
@@ -152,16 +167,14 @@ def _message_result(
         if {"All", "*", name} & wanted or name.startswith(prefixes)
     }
     if (body := as_text(message.body)) is None:
-        body, attributes[ENCODING] = (
-            b64encode(message.body).decode(),
-            Attribute("String", b"base64"),
-        )
+        body = b64encode(message.body).decode()
+        attributes[ENCODING_ATTRIBUTE] = MessageAttribute("String", b"base64")
     known = {
         "SenderId": message.system.get("SenderId", ACCOUNT),
         "SentTimestamp": str(sent_ms),
         "ApproximateReceiveCount": str(earlier_receives + delivery.deliveries),
         "ApproximateFirstReceiveTimestamp": str(delivery.first_delivered_at_ms),
-        "MessageGroupId": message.group.decode(errors="replace"),
+        "MessageGroupId": message.group_id.decode(errors="replace"),
         "MessageDeduplicationId": message.system.get("MessageDeduplicationId"),
         "SequenceNumber": queue.is_fifo and sequence_number(delivery.record.offset),
         "AWSTraceHeader": message.system.get("AWSTraceHeader"),
@@ -169,93 +182,112 @@ def _message_result(
     }
     return {
         "MessageId": id_,
-        "ReceiptHandle": _handle(queue.stored_name, now_ms().to_bytes(8) + delivery.receipt),
+        "ReceiptHandle": _encode_receipt_handle(
+            queue.stored_name, now_ms().to_bytes(8) + delivery.receipt
+        ),
         "Body": body,
         "MD5OfBody": md5_of(body.encode()),
         "Attributes": {k: v for k, v in known.items() if v and {"All", k} & system} or None,
         "MD5OfMessageAttributes": md5_of_attributes(attributes),
-        "MessageAttributes": {name: _value(each) for name, each in attributes.items()} or None,
+        "MessageAttributes": {name: _attribute_result(each) for name, each in attributes.items()}
+        or None,
     }
 
 
-def _value(attribute: Attribute) -> Result:
+def _attribute_result(attribute: MessageAttribute) -> ActionResult:
     name = "BinaryValue" if attribute.is_binary else "StringValue"
     return {name: attribute.text, "DataType": attribute.type}
 
 
-def _handle(queue: str, content: bytes) -> str:
+def _encode_receipt_handle(queue: str, content: bytes) -> str:
     checksum = crc32(queue.encode() + content)
     return "A" + urlsafe_b64encode(checksum.to_bytes(4) + content).decode()  # Never a "-" first.
 
 
-def _receipt(queue: str, given: Parameters) -> tuple[bytes, int]:
+def _decode_receipt_handle(queue: str, parameters: AwsParameters) -> tuple[bytes, int]:
     """Decode the ReceiptHandle, and return the queue's receipt and the time of the receive."""
-    handle = given.required("ReceiptHandle")
+    handle = parameters.required_text("ReceiptHandle")
     with suppress(ValueError):
-        if _handle(queue, content := urlsafe_b64decode(handle[1:])[4:]) == handle:
+        if _encode_receipt_handle(queue, content := urlsafe_b64decode(handle[1:])[4:]) == handle:
             return content[8:], int.from_bytes(content[:8])
     why = f'The input receipt handle "{handle:.300}" is not a valid receipt handle.'
-    is_entry = given.text("Id")
+    is_entry = parameters.text("Id")
     raise AwsError(
         "ReceiptHandleIsInvalid", why if is_entry else "The input receipt handle is invalid."
     )
 
 
-async def _queue_of_handles(call: Call) -> str:
+async def _queue_of_handles(call: AwsCall) -> str:
     """Return the stored name of the request's queue.
 
     A valid handle proves the name. The cluster is then not asked, because a quota could delay that.
     """
     queue = stored_name(SQS, call.queue_name())
-    for given in call.parameters.structures("Entries")[:BATCH_MAX] or [call.parameters]:
+    for parameters in call.parameters.structures("Entries")[:BATCH_ENTRIES_MAX] or [
+        call.parameters
+    ]:
         with suppress(AwsError):
-            _receipt(queue, given)
+            _decode_receipt_handle(queue, parameters)
             return queue
-    return (await call.queue(cached=True)).stored_name
+    return (await call.requested_queue(cached=True)).stored_name
 
 
-async def _delete(call: Call, queue: str, receipts: Sequence[tuple[bytes, int]]) -> list[Result]:
+async def _delete_messages(
+    call: AwsCall, queue: str, receipts: Sequence[tuple[bytes, int]]
+) -> list[ActionResult]:
     """Delete messages. As at AWS, an outdated handle is accepted, but deletes nothing."""
     return [{} for _ in await call.store.receipts.ack(queue, [r for r, _ in receipts])]
 
 
-async def _delete_message(call: Call) -> Result:
+async def _delete_message(call: AwsCall) -> ActionResult:
     queue = await _queue_of_handles(call)
-    return only(await _delete(call, queue, [_receipt(queue, call.parameters)]))
+    return single_outcome(
+        await _delete_messages(call, queue, [_decode_receipt_handle(queue, call.parameters)])
+    )
 
 
-async def _delete_message_batch(call: Call) -> Result:
+async def _delete_message_batch(call: AwsCall) -> ActionResult:
     queue = await _queue_of_handles(call)
-    return await call.batch(call.entries(), partial(_receipt, queue), partial(_delete, call, queue))
+    return await call.run_batch(
+        call.batch_entries(),
+        partial(_decode_receipt_handle, queue),
+        partial(_delete_messages, call, queue),
+    )
 
 
-def _lease(queue: str, given: Parameters) -> tuple[bytes, int]:
-    receipt, received_ms = _receipt(queue, given)
-    if (lease_s := given.number("VisibilityTimeout", 0, VISIBILITY_S_MAX)) is None:
-        raise missing("VisibilityTimeout")
+def _parse_visibility_change(queue: str, parameters: AwsParameters) -> tuple[bytes, int]:
+    receipt, received_ms = _decode_receipt_handle(queue, parameters)
+    if (lease_s := parameters.number("VisibilityTimeout", 0, VISIBILITY_S_MAX)) is None:
+        raise missing_parameter("VisibilityTimeout")
     if (now_ms() - received_ms) // 1_000 + lease_s > VISIBILITY_S_MAX:
         why = f"Total VisibilityTimeout for the message is beyond the limit [{VISIBILITY_S_MAX} seconds]"
-        raise invalid("VisibilityTimeout", lease_s, why)
+        raise invalid_parameter("VisibilityTimeout", lease_s, why)
     return receipt, lease_s * 1_000
 
 
-async def _extend(
-    call: Call, queue: str, leases: Sequence[tuple[bytes, int]]
-) -> list[Result | Failure]:
+async def _extend_leases(
+    call: AwsCall, queue: str, leases: Sequence[tuple[bytes, int]]
+) -> list[ActionResult | Failure]:
     why = "Message does not exist or is not available for visibility timeout change."
     names = {"lease_ended": "MessageNotInflight", "gone": "InvalidParameterValue"}
     outcomes = await call.store.receipts.extend(queue, leases)
     return [{} if each == "ok" else AwsError(names[each], why) for each in outcomes]
 
 
-async def _change_visibility(call: Call) -> Result:
+async def _change_visibility(call: AwsCall) -> ActionResult:
     queue = await _queue_of_handles(call)
-    return only(await _extend(call, queue, [_lease(queue, call.parameters)]))
+    return single_outcome(
+        await _extend_leases(call, queue, [_parse_visibility_change(queue, call.parameters)])
+    )
 
 
-async def _change_visibility_batch(call: Call) -> Result:
+async def _change_visibility_batch(call: AwsCall) -> ActionResult:
     queue = await _queue_of_handles(call)
-    return await call.batch(call.entries(), partial(_lease, queue), partial(_extend, call, queue))
+    return await call.run_batch(
+        call.batch_entries(),
+        partial(_parse_visibility_change, queue),
+        partial(_extend_leases, call, queue),
+    )
 
 
 ACTIONS: Final[Mapping[str, Action]] = {

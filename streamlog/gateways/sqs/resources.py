@@ -22,23 +22,23 @@ SNS: Final = "sns"
 STORED_NAME_MAX: Final = 200
 TOPIC_MESSAGE_BYTES: Final = 256 << 10
 """The default MaximumMessageSize of a topic."""
-NAME: Final = "name"
-ATTRIBUTE: Final = "attribute."
-TAG: Final = "tag."
+NAME_LABEL: Final = "name"
+ATTRIBUTE_LABEL_PREFIX: Final = "attribute."
+TAG_LABEL_PREFIX: Final = "tag."
 TAGS_MAX: Final = 50
-_GUARD: Final = (HeaderCondition("subscriptions-have-owners"),)
+_OWNED_SUBSCRIPTIONS_MARKER: Final = (HeaderCondition("subscriptions-have-owners"),)
 _NAME_MAX: Final = {SQS: 80, SNS: 256}
 
-Labels = Mapping[str, str | None]
+LabelChanges = Mapping[str, str | None]
 """A change of labels, in which None removes a label."""
 
 
 @dataclass(frozen=True, slots=True)
-class Resource:
+class AwsResource:
     """An SQS queue or an SNS topic, as the cluster described it at one moment."""
 
     description: QueueDescription
-    described_s: float = 0.0
+    described_at_s: float = 0.0
     """The time at which the description was requested, by the monotonic clock."""
 
     @property
@@ -49,7 +49,7 @@ class Resource:
     @property
     def name(self) -> str:
         """The name that AWS clients use."""
-        return self.description.labels.get(NAME) or self.stored_name.partition(".")[2]
+        return self.description.labels.get(NAME_LABEL) or self.stored_name.partition(".")[2]
 
     @property
     def is_fifo(self) -> bool:
@@ -61,32 +61,38 @@ class Resource:
         """The queue's DelaySeconds."""
         return whole_number(self.attribute("DelaySeconds"), 0, 86_400) or 0
 
-    def labels(self, prefix: str) -> dict[str, str]:
+    def labels_with_prefix(self, prefix: str) -> dict[str, str]:
         """Return the labels that begin with a prefix, with the prefix removed."""
         labels = self.description.labels.items()
         return {key[len(prefix) :]: value for key, value in labels if key.startswith(prefix)}
 
     def attribute(self, name: str) -> str:
         """Return the value of an attribute, or "" if it is not set."""
-        return self.description.labels.get(ATTRIBUTE + name, "")
+        return self.description.labels.get(ATTRIBUTE_LABEL_PREFIX + name, "")
 
 
-def topic_message_bytes(topic: Resource) -> int:
+def topic_message_bytes(topic: AwsResource) -> int:
     """Return the most bytes that a message, or a batch of messages, may have in an SNS topic."""
     return whole_number(topic.attribute("MaximumMessageSize"), 1, 1 << 20) or TOPIC_MESSAGE_BYTES
 
 
 def topic_binding(name: str) -> Binding:
     """Return the binding for the queue that holds a new SNS topic's labels. It matches no record."""
-    return Binding(stored_name(SNS, name), all_of=_GUARD, none_of=_GUARD)
+    return Binding(
+        stored_name(SNS, name),
+        all_of=_OWNED_SUBSCRIPTIONS_MARKER,
+        none_of=_OWNED_SUBSCRIPTIONS_MARKER,
+    )
 
 
-def guards_subscriptions(topic: Resource) -> bool:
+def requires_subscription_owners(topic: AwsResource) -> bool:
     """Return whether the topic was created by a release that gives each subscription an owner."""
-    return any(tuple(each.all_of) == _GUARD for each in topic.description.bindings)
+    return any(
+        tuple(each.all_of) == _OWNED_SUBSCRIPTIONS_MARKER for each in topic.description.bindings
+    )
 
 
-def is_name(service: str, name: str) -> bool:
+def is_valid_name(service: str, name: str) -> bool:
     """Return whether AWS allows this name for a queue or topic of the service."""
     return len(name) <= _NAME_MAX[service] and bool(re.fullmatch(r"[A-Za-z0-9_-]+(\.fifo)?", name))
 
@@ -101,7 +107,7 @@ def stored_name(service: str, name: str) -> str:
 def name_in_arn(service: str, arn: object) -> str:
     """Return the name in an ARN of the service, or "". The region and account are ignored."""
     found = re.fullmatch(f"arn:[a-z-]+:{service}:[^:]*:[^:]*:(.+)", str(arn))
-    return found[1] if found and is_name(service, found[1]) else ""
+    return found[1] if found and is_valid_name(service, found[1]) else ""
 
 
 def now_ms() -> int:
@@ -109,6 +115,6 @@ def now_ms() -> int:
     return time.time_ns() // 1_000_000
 
 
-def prefixed(prefix: str, values: Labels) -> dict[str, str | None]:
+def with_key_prefix(prefix: str, values: LabelChanges) -> dict[str, str | None]:
     """Return the values as labels whose keys begin with the prefix."""
     return {prefix + key: value for key, value in values.items()}

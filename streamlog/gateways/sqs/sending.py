@@ -8,40 +8,44 @@ from hashlib import sha256
 from typing import Final
 
 from streamlog.gateways.sqs.attributes import DELAY_S_MAX, MESSAGE_BYTES_MAX
-from streamlog.gateways.sqs.call import Action, Call, Failure, check_batch_size, only
-from streamlog.gateways.sqs.errors import AwsError, invalid, missing
+from streamlog.gateways.sqs.call import Action, AwsCall, Failure, check_batch_size, single_outcome
+from streamlog.gateways.sqs.errors import AwsError, invalid_parameter, missing_parameter
 from streamlog.gateways.sqs.messages import (
-    Attribute,
-    Message,
-    attributes_of,
+    AwsMessage,
+    MessageAttribute,
     md5_of,
     md5_of_attributes,
-    token_of,
+    parse_message_attributes,
+    validated_token,
 )
-from streamlog.gateways.sqs.parameters import Parameters
-from streamlog.gateways.sqs.protocols import NOT_XML, Result
-from streamlog.gateways.sqs.queues import number
-from streamlog.gateways.sqs.resources import Resource
-from streamlog.gateways.sqs.writer import Sent
+from streamlog.gateways.sqs.parameters import AwsParameters
+from streamlog.gateways.sqs.protocols import NON_XML_CHARACTER, ActionResult
+from streamlog.gateways.sqs.queues import numeric_attribute
+from streamlog.gateways.sqs.resources import AwsResource
+from streamlog.gateways.sqs.writer import SentAwsMessage
 
 ATTRIBUTES_MAX: Final = 10
-TRACE: Final = "AWSTraceHeader"
+TRACE_ATTRIBUTE: Final = "AWSTraceHeader"
 TRACE_BYTES_MAX: Final = 4_096
-_OTHER_TYPE: Final = "The request include parameter that is not valid for this queue type"
+_WRONG_QUEUE_TYPE_TEXT: Final = (
+    "The request include parameter that is not valid for this queue type"
+)
 
-Delayed = tuple[Message, int | None]
+MessageWithDelay = tuple[AwsMessage, int | None]
 
 
-def _check_type(queue: Resource, given: Parameters) -> None:
+def _check_fifo_parameters(queue: AwsResource, parameters: AwsParameters) -> None:
     """Validate the parameters that depend on the queue's type. An error fails the whole batch."""
-    deduplication_id = given.text("MessageDeduplicationId")
+    deduplication_id = parameters.text("MessageDeduplicationId")
     if not queue.is_fifo:
         if deduplication_id:
-            raise invalid("MessageDeduplicationId", deduplication_id, _OTHER_TYPE)
-    elif not given.text("MessageGroupId"):
-        raise missing("MessageGroupId")
-    elif delay_s := given.number("DelaySeconds", 0, DELAY_S_MAX):
-        raise invalid("DelaySeconds", delay_s, _OTHER_TYPE)
+            raise invalid_parameter(
+                "MessageDeduplicationId", deduplication_id, _WRONG_QUEUE_TYPE_TEXT
+            )
+    elif not parameters.text("MessageGroupId"):
+        raise missing_parameter("MessageGroupId")
+    elif delay_s := parameters.number("DelaySeconds", 0, DELAY_S_MAX):
+        raise invalid_parameter("DelaySeconds", delay_s, _WRONG_QUEUE_TYPE_TEXT)
     elif not deduplication_id and queue.attribute("ContentBasedDeduplication") != "true":
         raise AwsError(
             "InvalidParameterValue",
@@ -50,40 +54,46 @@ def _check_type(queue: Resource, given: Parameters) -> None:
         )
 
 
-def _message(call: Call, queue: Resource, given: Parameters) -> Delayed:
-    if found := NOT_XML.search(text := given.required("MessageBody")):
+def _parse_message(
+    call: AwsCall, queue: AwsResource, parameters: AwsParameters
+) -> MessageWithDelay:
+    if found := NON_XML_CHARACTER.search(text := parameters.required_text("MessageBody")):
         why = f"Invalid binary character '#x{ord(found[0]):X}' was found in the message body."
         raise AwsError("InvalidMessageContents", why)
-    body, system = text.encode(), {"SenderId": call.key_id}
-    for name, each in given.structure_map("MessageSystemAttributes").items():
-        system[TRACE] = each.required("StringValue")
-        if (name, each.text("DataType")) != (TRACE, "String") or len(
-            system[TRACE].encode()
+    body = text.encode()
+    system = {"SenderId": call.key_id}
+    for name, each in parameters.structure_map("MessageSystemAttributes").items():
+        system[TRACE_ATTRIBUTE] = each.required_text("StringValue")
+        if (name, each.text("DataType")) != (TRACE_ATTRIBUTE, "String") or len(
+            system[TRACE_ATTRIBUTE].encode()
         ) > TRACE_BYTES_MAX:
-            why = f"Only {TRACE} is allowed, of the type String and with up to {TRACE_BYTES_MAX} bytes"
-            raise invalid("MessageSystemAttributes", name, why)
+            why = f"Only {TRACE_ATTRIBUTE} is allowed, of the type String and with up to {TRACE_BYTES_MAX} bytes"
+            raise invalid_parameter("MessageSystemAttributes", name, why)
     if queue.is_fifo:
         name = "MessageDeduplicationId"
-        system[name] = token_of(given, name) or sha256(body).hexdigest()
-    group = token_of(given, "MessageGroupId").encode()
-    attributes = attributes_of(given, ATTRIBUTES_MAX, "InvalidParameterValue")
-    message = Message(body, attributes, group, system)
-    if message.size_bytes > (most := number(queue, "MaximumMessageSize")):
+        system[name] = validated_token(parameters, name) or sha256(body).hexdigest()
+    group = validated_token(parameters, "MessageGroupId").encode()
+    attributes = parse_message_attributes(parameters, ATTRIBUTES_MAX, "InvalidParameterValue")
+    message = AwsMessage(body, attributes, group, system)
+    if message.size_bytes > (most := numeric_attribute(queue, "MaximumMessageSize")):
         why = f"One or more parameters are invalid. Reason: Message must be shorter than {most} bytes."
         raise AwsError("InvalidParameterValue", why)
-    return message, None if queue.is_fifo else given.number("DelaySeconds", 0, DELAY_S_MAX)
+    return message, None if queue.is_fifo else parameters.number("DelaySeconds", 0, DELAY_S_MAX)
 
 
-async def _send(call: Call, queue: Resource, messages: list[Delayed]) -> list[Result | Failure]:
+async def _send_messages(
+    call: AwsCall, queue: AwsResource, messages: list[MessageWithDelay]
+) -> list[ActionResult | Failure]:
     outcomes = zip(messages, await call.store.writer.send(queue, messages), strict=True)
     return [
-        _send_result(each[0], sent) if isinstance(sent, Sent) else sent for each, sent in outcomes
+        _send_result(each[0], sent) if isinstance(sent, SentAwsMessage) else sent
+        for each, sent in outcomes
     ]
 
 
-def _send_result(message: Message, sent: Sent) -> Result:
-    trace = message.system.get(TRACE)
-    system = {TRACE: Attribute("String", trace.encode())} if trace else {}
+def _send_result(message: AwsMessage, sent: SentAwsMessage) -> ActionResult:
+    trace = message.system.get(TRACE_ATTRIBUTE)
+    system = {TRACE_ATTRIBUTE: MessageAttribute("String", trace.encode())} if trace else {}
     return {
         "MessageId": sent.id,
         "SequenceNumber": sent.sequence_number,
@@ -93,18 +103,23 @@ def _send_result(message: Message, sent: Sent) -> Result:
     }
 
 
-async def _send_message(call: Call) -> Result:
-    queue = await call.queue(cached=True)
-    _check_type(queue, call.parameters)
-    return only(await _send(call, queue, [_message(call, queue, call.parameters)]))
+async def _send_message(call: AwsCall) -> ActionResult:
+    queue = await call.requested_queue(cached=True)
+    _check_fifo_parameters(queue, call.parameters)
+    return single_outcome(
+        await _send_messages(call, queue, [_parse_message(call, queue, call.parameters)])
+    )
 
 
-async def _send_message_batch(call: Call) -> Result:
-    queue, entries = await call.queue(cached=True), call.entries()
+async def _send_message_batch(call: AwsCall) -> ActionResult:
+    queue = await call.requested_queue(cached=True)
+    entries = call.batch_entries()
     for each in entries.values():
-        _check_type(queue, each)
+        _check_fifo_parameters(queue, each)
     check_batch_size(entries, "MessageBody", MESSAGE_BYTES_MAX)
-    return await call.batch(entries, partial(_message, call, queue), partial(_send, call, queue))
+    return await call.run_batch(
+        entries, partial(_parse_message, call, queue), partial(_send_messages, call, queue)
+    )
 
 
 ACTIONS: Final[Mapping[str, Action]] = {

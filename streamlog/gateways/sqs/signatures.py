@@ -12,7 +12,7 @@ from urllib.parse import quote, unquote_to_bytes
 
 from streamlog.gateways.sqs.errors import AwsError
 
-SKEW_S: Final = 15 * 60
+CLOCK_SKEW_S_MAX: Final = 15 * 60
 _ALGORITHM: Final = "AWS4-HMAC-SHA256"
 _AUTHORIZATION: Final = re.compile(
     rf"{_ALGORITHM} Credential=(\S+)/([0-9]{{8}})/([a-z0-9-]{{1,64}})/([a-z]+)/aws4_request,"
@@ -20,7 +20,7 @@ _AUTHORIZATION: Final = re.compile(
 )
 
 
-class Signature(NamedTuple):
+class AwsSignature(NamedTuple):
     """The fields of an Authorization header. They are only claims until `verify` has passed."""
 
     key_id: str
@@ -31,7 +31,7 @@ class Signature(NamedTuple):
     digest: str
 
 
-class Signed(NamedTuple):
+class SignedRequest(NamedTuple):
     """The parts of a request that a signature covers, as received. Header names are in lower case."""
 
     method: str
@@ -41,13 +41,13 @@ class Signed(NamedTuple):
     body: bytes
 
 
-def parse(authorization: str) -> Signature | None:
+def parse_authorization(authorization: str) -> AwsSignature | None:
     """Parse an Authorization header, or return None if it is not a Version 4 signature."""
     found = _AUTHORIZATION.fullmatch(authorization)
-    return Signature(*found.groups()) if found else None
+    return AwsSignature(*found.groups()) if found else None
 
 
-def verify(signature: Signature, request: Signed, secret: str, now_s: float) -> None:
+def verify(signature: AwsSignature, request: SignedRequest, secret: str, now_s: float) -> None:
     """Raise AwsError unless the signature is correct, is recent, and covers the required headers."""
     values: dict[str, list[bytes]] = {}
     for name, value in request.headers:
@@ -87,7 +87,7 @@ def _check_time(time: str, date: str, now_s: float) -> None:
         signed_s = datetime.strptime(time, "%Y%m%dT%H%M%SZ").replace(tzinfo=UTC).timestamp()
     except ValueError:
         raise AwsError("IncompleteSignature", "X-Amz-Date must be YYYYMMDDTHHMMSSZ.") from None
-    if abs(now_s - signed_s) > SKEW_S or not time.startswith(date):
+    if abs(now_s - signed_s) > CLOCK_SKEW_S_MAX or not time.startswith(date):
         now = datetime.fromtimestamp(now_s, UTC).strftime("%Y%m%dT%H%M%SZ")
         why = (
             f"The request was signed at {time} for {date}, but it is now {now}."

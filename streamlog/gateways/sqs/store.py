@@ -22,21 +22,21 @@ from streamlog.client.errors import (
     TopicExists,
     TopicUnknown,
 )
-from streamlog.client.queues.receipts import Delivery, Receipts
+from streamlog.client.queues.receipts import LeasedRecord, ReceiptClient
 from streamlog.gateways.sqs import deduplication, filter_policy
 from streamlog.gateways.sqs.parameters import whole_number
-from streamlog.gateways.sqs.reader import CALLS_AT_ONCE, Reader
+from streamlog.gateways.sqs.reader import CALLS_AT_ONCE, ResourceReader
 from streamlog.gateways.sqs.resources import (
     SQS,
     STORED_NAME_MAX,
-    Labels,
-    Resource,
-    is_name,
+    AwsResource,
+    LabelChanges,
+    is_valid_name,
     now_ms,
     stored_name,
 )
 from streamlog.gateways.sqs.subscription_labels import PROOF_CHARACTERS
-from streamlog.gateways.sqs.writer import Writer
+from streamlog.gateways.sqs.writer import ResourceWriter
 from streamlog.model.settings.topic import TopicConfig
 
 CACHE_S: Final = 1.0
@@ -46,10 +46,10 @@ POLLS_MAX: Final = 900
 """The most long polls per client. A connection carries 1,000 calls, and further ones wait."""
 REFUSED_KEY_S: Final = 60.0
 """How long the gateway's background work avoids a key that the cluster has refused."""
-_CHANGING: Final = "changing_ms"
+_NO_CACHE_LABEL: Final = "changing_ms"
 """The label that tells all gateways not to cache a description, because it is about to change."""
-_CHANGING_MS: Final = 60_000
-_TOPIC: Final[Mapping[str, str | int]] = {
+_NO_CACHE_MS: Final = 60_000
+_TOPIC_SETTINGS: Final[Mapping[str, str | int]] = {
     "max.batch.bytes": 2 << 20,
     "message.timestamp.type": "append",  # Retention does not count from a producer's clock.
     "deduplication.window.ms": deduplication.WINDOW_MS,
@@ -57,7 +57,7 @@ _TOPIC: Final[Mapping[str, str | int]] = {
 T = TypeVar("T")
 
 
-class Store:
+class ResourceStore:
     """Accesses the cluster with one API key. It has its own clients, which `connect` creates."""
 
     def __init__(self, connect: Callable[[], Client], secret: str | None) -> None:
@@ -65,42 +65,44 @@ class Store:
         self.user: str | None = None
         """The principal. It is empty without a login, and None while it is not known."""
         self.refused_until_s = 0.0
-        self.deliveries = asyncio.Semaphore(CALLS_AT_ONCE)
+        self.delivery_slots = asyncio.Semaphore(CALLS_AT_ONCE)
         """Bounds the subscriptions that are served at the same time, and so their memory."""
-        self.compiled_filter = lru_cache(FILTERS_MAX)(filter_policy.compiled)
+        self.compile_filter_cached = lru_cache(FILTERS_MAX)(filter_policy.compile_policy)
         """Compiles filter policies with a cache per key, so that no user can evict another's entries."""
-        self._thread = asyncio.Lock()
-        self._may_send: dict[str, tuple[float, bool]] = {}
+        self._thread_lock = asyncio.Lock()
+        self._may_send_cache: dict[str, tuple[float, bool]] = {}
         self._connect, self._client = connect, (client := connect())
-        self._admin, self.receipts = client.admin(), Receipts(client)
-        self._polls: dict[Client, int] = {}
+        self._admin = client.admin()
+        self.receipts = ReceiptClient(client)
+        self._poll_counts: dict[Client, int] = {}
         """The number of long polls in progress on each client."""
-        self.writer, self.reader = Writer(client), Reader(client, self._admin)
-        self._cached: dict[str, Resource] = {}
+        self.writer = ResourceWriter(client)
+        self.reader = ResourceReader(client, self._admin)
+        self._resource_cache: dict[str, AwsResource] = {}
 
     async def close(self) -> None:
         """Close the clients without waiting, because no caller is waiting for unsent messages."""
-        for each in (self._client, *self._polls):
+        for each in (self._client, *self._poll_counts):
             with suppress(ClientError):
                 await each.close(0)
 
-    async def in_thread(self, work: Callable[[], T]) -> T:
+    async def run_in_thread(self, work: Callable[[], T]) -> T:
         """Run a long computation off the event loop. A key uses one of the shared threads at a time."""
-        async with self._thread:
+        async with self._thread_lock:
             return await asyncio.to_thread(work)
 
-    async def identify(self) -> str:
+    async def identify_user(self) -> str:
         """Return the principal of this store's login, or an empty text if it has none."""
         if self.user is None:
             try:
                 principal = (await self._admin.who_am_i()).principal
             except AuthenticationFailed:
-                self.forget_user()
+                self.mark_login_refused()
                 raise
             self.user = "" if principal == "Anonymous" else principal
         return self.user
 
-    def forget_user(self) -> None:
+    def mark_login_refused(self) -> None:
         """Record that the cluster has refused the login, and pause its use in background work."""
         self.user, self.refused_until_s = None, time.monotonic() + REFUSED_KEY_S
 
@@ -111,11 +113,11 @@ class Store:
         digest = hmac.digest(self._secret.encode(), claim.encode(), "sha256")
         return urlsafe_b64encode(digest)[:PROOF_CHARACTERS].decode()
 
-    async def check_read(self, resource: Resource) -> None:
+    async def check_may_read(self, resource: AwsResource) -> None:
         """Raise PermissionDenied unless the login may read the resource's topic."""
-        await self.delayed(resource)
+        await self.count_delayed(resource)
 
-    async def check_send(self, queues: Iterable[str]) -> None:
+    async def check_may_send(self, queues: Iterable[str]) -> None:
         """Raise PermissionDenied unless the login may send to these queues, which need not exist."""
         for name in queues:
             await self.find(SQS, name)
@@ -124,73 +126,82 @@ class Store:
 
     async def may_send(self, queues: Sequence[str]) -> bool:
         """Return whether the login may send to those queues that exist. The answer is cached."""
-        until_s, is_allowed = self._may_send.get(key := " ".join(queues), (0.0, False))
+        until_s, is_allowed = self._may_send_cache.get(key := " ".join(queues), (0.0, False))
         if time.monotonic() >= until_s:
             is_allowed = False
             with suppress(PermissionDenied, AuthenticationFailed):
-                await self.check_send([each for each in queues if await self.find(SQS, each)])
+                await self.check_may_send([each for each in queues if await self.find(SQS, each)])
                 is_allowed = True
-            if len(self._may_send) >= CACHED_MAX:
-                self._may_send.clear()
-            self._may_send[key] = time.monotonic() + CACHE_S, is_allowed
+            if len(self._may_send_cache) >= CACHED_MAX:
+                self._may_send_cache.clear()
+            self._may_send_cache[key] = time.monotonic() + CACHE_S, is_allowed
         return is_allowed
 
-    async def find(self, service: str, name: str, *, cached: bool = False) -> Resource | None:
+    async def find(self, service: str, name: str, *, cached: bool = False) -> AwsResource | None:
         """Return the queue or topic with this AWS name, or None if there is none.
 
         With `cached`, the result may be up to CACHE_S old, but it reflects this store's own
         changes.
         """
-        if not is_name(service, name):
+        if not is_valid_name(service, name):
             return None
         key = stored_name(service, name)
-        known = self._cached.get(key) if cached else None
-        if known and time.monotonic() < known.described_s + CACHE_S:
+        known = self._resource_cache.get(key) if cached else None
+        if known and time.monotonic() < known.described_at_s + CACHE_S:
             return known
         return await self.describe(key)
 
-    async def describe(self, key: str) -> Resource | None:
+    async def describe(self, key: str) -> AwsResource | None:
         """Return the resource with this name in the cluster, or None if there is none."""
-        cache, asked_s = self._cached, time.monotonic()
+        cache = self._resource_cache
+        requested_at_s = time.monotonic()
         try:
-            resource = Resource(await self._admin.describe_queue(key), asked_s)
+            resource = AwsResource(await self._admin.describe_queue(key), requested_at_s)
         except QueueUnknown:
             cache.pop(key, None)
             return None
         if len(cache) >= CACHED_MAX:
             cache.clear()
-        changing_ms = whole_number(resource.description.labels.get(_CHANGING), 0, 1 << 47) or 0
-        if abs(now_ms() - changing_ms) > _CHANGING_MS:
+        changing_ms = (
+            whole_number(resource.description.labels.get(_NO_CACHE_LABEL), 0, 1 << 47) or 0
+        )
+        if abs(now_ms() - changing_ms) > _NO_CACHE_MS:
             cache[key] = resource
         return resource
 
-    def _changed(self) -> None:
+    def _clear_cache(self) -> None:
         """Clear the cache by replacing it, so that a lookup in progress cannot add a stale entry."""
-        self._cached = {}
+        self._resource_cache = {}
 
-    async def names(self, service: str, prefix: str = "") -> list[str]:
+    async def list_names(self, service: str, prefix: str = "") -> list[str]:
         """Return the sorted names of the service's queues or topics that begin with the prefix."""
         names = []
         for each in await self._admin.list_queues(f"{service}."):
             is_cut = len(each.name) == STORED_NAME_MAX
-            resource = await self.describe(each.name) if is_cut else Resource(each)
-            if resource and is_name(service, resource.name) and resource.name.startswith(prefix):
+            resource = await self.describe(each.name) if is_cut else AwsResource(each)
+            if (
+                resource
+                and is_valid_name(service, resource.name)
+                and resource.name.startswith(prefix)
+            ):
                 names.append(resource.name)
         return sorted(names)
 
-    async def all(self, service: str) -> list[Resource]:
+    async def list_resources(self, service: str) -> list[AwsResource]:
         """Return all queues or topics of the service, sorted by name."""
-        names, found = await self.names(service), list[Resource]()
+        names = await self.list_names(service)
+        found = list[AwsResource]()
         for first in range(0, len(names), CALLS_AT_ONCE):
             calls = (self.find(service, name) for name in names[first : first + CALLS_AT_ONCE])
             found += filter(None, await asyncio.gather(*calls))
         return found
 
     async def create(
-        self, binding: Binding, retention_s: int, settings: Mapping[str, str], labels: Labels
+        self, binding: Binding, retention_s: int, settings: Mapping[str, str], labels: LabelChanges
     ) -> bool:
         """Create a topic and its queue. Return False if another call created the queue first."""
-        name, config = binding.topic, {**_TOPIC, **_retention(retention_s)}
+        name = binding.topic
+        config = {**_TOPIC_SETTINGS, **_retention_settings(retention_s)}
         try:
             # One partition, within which ids are unique and offsets rise.
             await self._admin.create_topic(name, partitions=1, config=config)
@@ -199,47 +210,54 @@ class Store:
             was_there = True
         try:
             created = await self._admin.create_queue(
-                name, bindings=[binding], settings=settings, labels=_kept(labels)
+                name, bindings=[binding], settings=settings, labels=_labels_to_set(labels)
             )
         except QueueExists:
             return False
         if was_there:
             await self._admin.alter_topic(name, config=config)
-        self._changed()
+        self._clear_cache()
         return created
 
     async def alter(
-        self, resource: Resource, labels: Labels, settings: Mapping[str, str] | None = None
+        self, resource: AwsResource, labels: LabelChanges, settings: Mapping[str, str] | None = None
     ) -> None:
         """Change labels and settings atomically, and leave all other labels unchanged."""
         removed = [key for key, value in labels.items() if value is None]
         try:
             await self._admin.alter_queue(
-                resource.stored_name, settings=settings, labels=_kept(labels), remove_labels=removed
+                resource.stored_name,
+                settings=settings,
+                labels=_labels_to_set(labels),
+                remove_labels=removed,
             )
         finally:
-            self._changed()
+            self._clear_cache()
 
-    async def stop_caching(self, resource: Resource) -> Labels:
+    async def stop_caching(self, resource: AwsResource) -> LabelChanges:
         """Make all gateways stop caching the resource, so that its next change applies at once.
 
         Return the labels that this change must include, which allow caching again.
         """
-        await self.alter(resource, {_CHANGING: str(now_ms())})
+        await self.alter(resource, {_NO_CACHE_LABEL: str(now_ms())})
         await asyncio.sleep(CACHE_S)
-        return {_CHANGING: None}
+        return {_NO_CACHE_LABEL: None}
 
-    async def scope_labels(self, resource: Resource, attributes: dict[str, str]) -> Labels:
+    async def deduplication_scope_labels(
+        self, resource: AwsResource, attributes: dict[str, str]
+    ) -> LabelChanges:
         """Return the labels that keep deduplication working when these attributes are set."""
         if not deduplication.changes_scope(resource, attributes, now_ms()):
             return {}
         labels = await self.stop_caching(resource)
         return {
             **labels,
-            **deduplication.end_epoch(resource, await self.reader.offset(resource), now_ms()),
+            **deduplication.end_epoch_labels(
+                resource, await self.reader.find_offset(resource), now_ms()
+            ),
         }
 
-    async def kept_s(self, resource: Resource) -> int | None:
+    async def topic_retention_s(self, resource: AwsResource) -> int | None:
         """Return how long the resource's topic keeps messages, or None if it is unlimited or hidden."""
         try:
             config = (await self._admin.describe_topic(resource.stored_name)).config
@@ -249,11 +267,11 @@ class Store:
         kept_ms = stored.effective_retention_ms
         return kept_ms // 1_000 if kept_ms > 0 else None
 
-    async def retain(self, resource: Resource, retention_s: int) -> None:
+    async def set_retention(self, resource: AwsResource, retention_s: int) -> None:
         """Set the retention time of the resource's topic."""
-        await self._admin.alter_topic(resource.stored_name, config=_retention(retention_s))
+        await self._admin.alter_topic(resource.stored_name, config=_retention_settings(retention_s))
 
-    async def delete(self, resource: Resource) -> None:
+    async def delete(self, resource: AwsResource) -> None:
         """Delete the topic and then the queue, so that a call that fails halfway can be repeated."""
         try:
             with suppress(TopicUnknown):
@@ -261,12 +279,12 @@ class Store:
             with suppress(QueueUnknown):
                 await self._admin.delete_queue(resource.stored_name)
         finally:
-            self._changed()
+            self._clear_cache()
 
-    async def purge(self, queue: Resource) -> None:
+    async def purge(self, queue: AwsResource) -> None:
         """Drop the queue's messages, and cancel as many delayed messages as it has now."""
         name = queue.stored_name
-        delayed = await self.delayed(queue)
+        delayed = await self.count_delayed(queue)
         await self._admin.purge_queue(name)  # Without this permission, nothing is cancelled.
         for _ in range(0, delayed, CALLS_AT_ONCE):
             page = await self._client.list_scheduled(name, limit=CALLS_AT_ONCE)
@@ -276,25 +294,27 @@ class Store:
         if delayed:  # Some may have come due meanwhile.
             await self._admin.purge_queue(name)
 
-    async def delayed(self, queue: Resource) -> int:
+    async def count_delayed(self, queue: AwsResource) -> int:
         """Return the number of messages that are scheduled for the queue."""
         return (await self._client.list_scheduled(queue.stored_name, limit=0)).total
 
-    async def receive(self, queue: str, count: int, wait_ms: int, lease_ms: int) -> list[Delivery]:
+    async def receive(
+        self, queue: str, count: int, wait_ms: int, lease_ms: int
+    ) -> list[LeasedRecord]:
         """Lease messages from a queue.
 
         Long polls use separate connections, so they never block the send that they are waiting for.
         """
-        polls = self._polls
+        polls = self._poll_counts
         client = next((each for each in polls if polls[each] < POLLS_MAX), None) or self._connect()
         polls[client] = polls.get(client, 0) + 1
         try:
-            return await Receipts(client).receive(queue, count, wait_ms, lease_ms)
+            return await ReceiptClient(client).receive(queue, count, wait_ms, lease_ms)
         finally:
             polls[client] -= 1
 
 
-def _retention(retention_s: int) -> dict[str, int]:
+def _retention_settings(retention_s: int) -> dict[str, int]:
     """Return the topic settings for a retention time.
 
     Segments span a quarter of that time, because space is freed one segment at a time.
@@ -302,5 +322,5 @@ def _retention(retention_s: int) -> dict[str, int]:
     return {"retention.ms": retention_s * 1_000, "segment.ms": retention_s * 250}
 
 
-def _kept(labels: Labels) -> dict[str, str]:
+def _labels_to_set(labels: LabelChanges) -> dict[str, str]:
     return {key: value for key, value in labels.items() if value is not None}

@@ -10,7 +10,7 @@ Each field has its own label, so concurrent changes do not undo each other. TAG 
 Subscriptions of earlier releases have only their fields, and so have no owner.
 
 Anyone who may change the topic can write these labels with a native client. A *proof* shows that the
-owner really asked for the deliveries: it is an HMAC of `Subscription.claim` under one of its API keys.
+owner really asked for the deliveries: it is an HMAC of `SnsSubscription.ownership_claim` under one of its API keys.
 """
 
 from __future__ import annotations
@@ -21,22 +21,28 @@ from dataclasses import dataclass
 from typing import Final
 
 from streamlog.gateways.sqs.parameters import parse_json, whole_number
-from streamlog.gateways.sqs.resources import SQS, Labels, Resource, name_in_arn, prefixed
+from streamlog.gateways.sqs.resources import (
+    SQS,
+    AwsResource,
+    LabelChanges,
+    name_in_arn,
+    with_key_prefix,
+)
 from streamlog.model.redaction import REDACTED, redact_urls
 
 PROOF_CHARACTERS: Final = 11
 PROOFS_MAX: Final = 4
 """The number of further proofs, which keep a subscription working when its owner's keys change."""
-_FIELD: Final = "subscription."
-_OWNER: Final = "owner."
-_DELIVERED: Final = "delivered."
+_FIELD_LABEL_PREFIX: Final = "subscription."
+_OWNER_LABEL_PREFIX: Final = "owner."
+_DELIVERED_LABEL_PREFIX: Final = "delivered."
 _MASK: Final = "****"
 _USER_WITH_PASSWORD: Final = re.compile(r"(?i)https?://[^\s:/?#@]*:")
 _OFFSET_MAX: Final = 10**18 - 1
 
 
 @dataclass(frozen=True, slots=True)
-class Subscription:
+class SnsSubscription:
     """One subscription of an SNS topic."""
 
     id: str
@@ -72,26 +78,30 @@ class Subscription:
         names = (name_in_arn(SQS, arn) for arn in (self.fields["Endpoint"], fallback))
         return [] if self.is_pending else list(filter(None, names))
 
-    def claim(self, topic: Resource) -> str:
+    def ownership_claim(self, topic: AwsResource) -> str:
         """Return the text that a proof signs, which names the topic, destinations and owner."""
         parts = topic.stored_name, str(topic.description.created_at_ms), self.id, *self.destinations
         return " ".join(("streamlog-sns-subscription", *parts, "for", self.owner))
 
-    def field_labels(self, names: Iterable[str]) -> Labels:
+    def field_labels(self, names: Iterable[str]) -> LabelChanges:
         """Return the labels that store these fields, or remove those that are not set."""
-        return prefixed(f"{_FIELD}{self.id}.", {key: self.fields.get(key) or None for key in names})
+        return with_key_prefix(
+            f"{_FIELD_LABEL_PREFIX}{self.id}.", {key: self.fields.get(key) or None for key in names}
+        )
 
-    def owner_label(self) -> Labels:
+    def owner_label(self) -> LabelChanges:
         """Return the label that stores the owner."""
-        return {_OWNER + self.tag: f"{self.position} {self.proof} {self.owner}"}
+        return {_OWNER_LABEL_PREFIX + self.tag: f"{self.position} {self.proof} {self.owner}"}
 
-    def progress_label(self, topic: Resource) -> Labels:
+    def progress_label(self, topic: AwsResource) -> LabelChanges:
         """Return the label that stores the position. Its length is fixed, so that it always fits."""
         width = PROOFS_MAX * (PROOF_CHARACTERS + 1) if self.proof else 0
         proofs = "".join(f" {each}" for each in self.further_proofs).ljust(width)
-        return {_DELIVERED + self.tag: f"{self.position:012d}{_stamp(topic)}{proofs}"}
+        return {
+            _DELIVERED_LABEL_PREFIX + self.tag: f"{self.position:012d}{_topic_stamp(topic)}{proofs}"
+        }
 
-    def labels(self, topic: Resource) -> Labels:
+    def all_labels(self, topic: AwsResource) -> LabelChanges:
         """Return all labels that store the subscription."""
         return {
             **self.field_labels(self.fields),
@@ -100,52 +110,64 @@ class Subscription:
         }
 
 
-def subscriptions_of(topic: Resource) -> dict[str, Subscription]:
+def subscriptions_of(topic: AwsResource) -> dict[str, SnsSubscription]:
     """Return the topic's subscriptions by id. Labels that make no sense are ignored."""
     fields: dict[str, dict[str, str]] = {}
-    for key, value in topic.labels(_FIELD).items():
+    for key, value in topic.labels_with_prefix(_FIELD_LABEL_PREFIX).items():
         id_, _, field = key.partition(".")
-        fields.setdefault(id_, {})[field] = masked(value) if field == "Endpoint" else value
+        fields.setdefault(id_, {})[field] = mask_endpoint(value) if field == "Endpoint" else value
     whole = (pair for pair in fields.items() if {"Protocol", "Endpoint"} <= pair[1].keys())
-    return {id_: _with_owner(topic, Subscription(id_, each)) for id_, each in whole}
+    return {id_: _with_owner(topic, SnsSubscription(id_, each)) for id_, each in whole}
 
 
-def _with_owner(topic: Resource, bare: Subscription) -> Subscription:
+def _with_owner(topic: AwsResource, bare: SnsSubscription) -> SnsSubscription:
     labels = topic.description.labels
-    since, _, rest = labels.get(_OWNER + bare.tag, "").partition(" ")
+    since, _, rest = labels.get(_OWNER_LABEL_PREFIX + bare.tag, "").partition(" ")
     proof, _, owner = rest.partition(" ")
-    delivered, _, proofs = labels.get(_DELIVERED + bare.tag, "").partition(" ")
-    offsets = since, delivered.removesuffix(_stamp(topic))
+    delivered, _, proofs = labels.get(_DELIVERED_LABEL_PREFIX + bare.tag, "").partition(" ")
+    offsets = since, delivered.removesuffix(_topic_stamp(topic))
     position = max(whole_number(each, 0, _OFFSET_MAX) or 0 for each in offsets)
     further = tuple(proofs.split()[:PROOFS_MAX])
-    return Subscription(bare.id, bare.fields, owner, proof, further, position)
+    return SnsSubscription(bare.id, bare.fields, owner, proof, further, position)
 
 
-def masked(endpoint: str) -> str:
+def mask_endpoint(endpoint: str) -> str:
     """Replace the secrets in a URL by asterisks. As at AWS, a user name before a password stays."""
-    text, user = redact_urls(endpoint), _USER_WITH_PASSWORD.match(endpoint)
+    text = redact_urls(endpoint)
+    user = _USER_WITH_PASSWORD.match(endpoint)
     if user and (login := f"://{REDACTED}@") in text:
         text = f"{user[0]}{_MASK}@{text.partition(login)[2]}"
     return text.replace(REDACTED, _MASK)
 
 
-def masked_endpoints(topic: Resource) -> Labels:
+def masked_endpoint_labels(topic: AwsResource) -> LabelChanges:
     """Return the change that removes the passwords which earlier releases stored in endpoints."""
-    stored = (pair for pair in topic.labels(_FIELD).items() if pair[0].endswith(".Endpoint"))
-    return {_FIELD + key: text for key, url in stored if (text := masked(url)) != url}
+    stored = (
+        pair
+        for pair in topic.labels_with_prefix(_FIELD_LABEL_PREFIX).items()
+        if pair[0].endswith(".Endpoint")
+    )
+    return {
+        _FIELD_LABEL_PREFIX + key: text
+        for key, url in stored
+        if (text := mask_endpoint(url)) != url
+    }
 
 
-def _stamp(topic: Resource) -> str:
+def _topic_stamp(topic: AwsResource) -> str:
     """Return a suffix that ties a stored position to this topic, and not to a later one of its name."""
     return f"@{topic.description.created_at_ms % (1 << 24):06x}"
 
 
-def leftovers(topic: Resource) -> Labels:
+def stale_position_labels(topic: AwsResource) -> LabelChanges:
     """Return the change that removes positions which were stored after their subscriptions ended."""
     in_use = {each.tag for each in subscriptions_of(topic).values()}
-    return {_DELIVERED + tag: None for tag in topic.labels(_DELIVERED).keys() - in_use}
+    return {
+        _DELIVERED_LABEL_PREFIX + tag: None
+        for tag in topic.labels_with_prefix(_DELIVERED_LABEL_PREFIX).keys() - in_use
+    }
 
 
-def size_bytes(labels: Labels) -> int:
+def labels_size_bytes(labels: LabelChanges) -> int:
     """Return about how much of a queue's definition these labels take."""
     return sum(len((key + value).encode()) + 8 for key, value in labels.items() if value)

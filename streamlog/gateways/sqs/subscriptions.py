@@ -12,31 +12,31 @@ from dataclasses import replace
 from typing import Final
 
 from streamlog.gateways.sqs import attributes, filter_policy
-from streamlog.gateways.sqs.call import Action, Call
-from streamlog.gateways.sqs.errors import AwsError, invalid
+from streamlog.gateways.sqs.call import Action, AwsCall
+from streamlog.gateways.sqs.errors import AwsError, invalid_parameter
 from streamlog.gateways.sqs.messages import derived_id
-from streamlog.gateways.sqs.protocols import Result
+from streamlog.gateways.sqs.protocols import ActionResult
 from streamlog.gateways.sqs.resources import (
     ACCOUNT,
     SNS,
     SQS,
     TOPIC_MESSAGE_BYTES,
-    Labels,
-    Resource,
+    AwsResource,
+    LabelChanges,
     name_in_arn,
     topic_message_bytes,
 )
 from streamlog.gateways.sqs.subscription_labels import (
-    Subscription,
-    leftovers,
-    masked,
-    size_bytes,
+    SnsSubscription,
+    labels_size_bytes,
+    mask_endpoint,
+    stale_position_labels,
     subscriptions_of,
 )
 from streamlog.model import shares
 
-PAGE: Final = 100
-PENDING: Final = ("http", "https", "email", "email-json")
+PAGE_SIZE: Final = 100
+PENDING_PROTOCOLS: Final = ("http", "https", "email", "email-json")
 """Protocols whose subscriptions wait for a confirmation, for which the gateway never asks."""
 LARGE_TOPIC_SUBSCRIPTIONS_MAX: Final = 100
 LABEL_BYTES: Final = 48 << 10
@@ -44,10 +44,10 @@ LABEL_BYTES: Final = 48 << 10
 
 Together with the reserve for other users, this fits into a queue's definition.
 """
-_FIELDS: Final = ("Protocol", "Endpoint", *attributes.SUBSCRIPTION)
+_FIELDS: Final = ("Protocol", "Endpoint", *attributes.SUBSCRIPTION_RULES)
 
 
-def _summary(call: Call, topic: Resource, subscription: Subscription) -> dict[str, str]:
+def _summary(call: AwsCall, topic: AwsResource, subscription: SnsSubscription) -> dict[str, str]:
     arn = call.arn(SNS, topic.name)
     destination = {key: subscription.fields[key] for key in ("Protocol", "Endpoint")}
     return {
@@ -58,16 +58,18 @@ def _summary(call: Call, topic: Resource, subscription: Subscription) -> dict[st
     }
 
 
-def _attributes(subscription: Subscription) -> dict[str, str]:
+def _attributes_with_defaults(subscription: SnsSubscription) -> dict[str, str]:
     defaults = {"RawMessageDelivery": "false", "FilterPolicyScope": "MessageAttributes"}
     return {**defaults, **subscription.fields}
 
 
-def _check_endpoint(topic: Resource, protocol: str, endpoint: str) -> None:
-    if protocol in PENDING:
+def _check_endpoint(topic: AwsResource, protocol: str, endpoint: str) -> None:
+    if protocol in PENDING_PROTOCOLS:
         return
     if protocol != SQS:
-        raise invalid("Protocol", protocol, "This gateway delivers by the protocol sqs only")
+        raise invalid_parameter(
+            "Protocol", protocol, "This gateway delivers by the protocol sqs only"
+        )
     if not (name := name_in_arn(SQS, endpoint)):
         raise AwsError("InvalidParameter", "Invalid parameter: SQS endpoint ARN")
     if name.endswith(".fifo") and not topic.is_fifo:
@@ -79,7 +81,7 @@ def _check_endpoint(topic: Resource, protocol: str, endpoint: str) -> None:
         )
 
 
-def check_large_messages(message_bytes: int, subscriptions: Collection[Subscription]) -> None:
+def check_large_messages(message_bytes: int, subscriptions: Collection[SnsSubscription]) -> None:
     """Raise AwsError unless a topic with these subscriptions may have this MaximumMessageSize."""
     is_unfit = any(each.is_pending for each in subscriptions)
     if message_bytes > TOPIC_MESSAGE_BYTES and (
@@ -92,39 +94,45 @@ def check_large_messages(message_bytes: int, subscriptions: Collection[Subscript
         )
 
 
-def _check_filter(subscription: Subscription) -> None:
+def _check_filter(subscription: SnsSubscription) -> None:
     if text := subscription.fields.get("FilterPolicy"):
-        filter_policy.compiled(text, on_body=subscription.filters_body)
+        filter_policy.compile_policy(text, on_body=subscription.filters_body)
 
 
-def _check_room(topic: Resource, changed: Subscription, error: str) -> None:
+def _check_label_space(topic: AwsResource, changed: SnsSubscription, error: str) -> None:
     """Raise the error unless the subscription fits its owner's share of the topic's labels."""
     present = subscriptions_of(topic)
-    before = size_bytes(present[changed.id].labels(topic)) if changed.id in present else 0
-    used = size_bytes(topic.description.labels)
-    held = sum(
-        size_bytes(each.labels(topic)) for each in present.values() if each.owner == changed.owner
+    before = (
+        labels_size_bytes(present[changed.id].all_labels(topic)) if changed.id in present else 0
     )
-    room = shares.room(LABEL_BYTES, used, held)
+    used = labels_size_bytes(topic.description.labels)
+    held = sum(
+        labels_size_bytes(each.all_labels(topic))
+        for each in present.values()
+        if each.owner == changed.owner
+    )
+    room = shares.available_to_user(LABEL_BYTES, used, held)
     if not changed.proof:  # Without keys, all callers are one user and need no reserve.
-        room = max(0, shares.ceiling(LABEL_BYTES) - used)
-    if (needed := size_bytes(changed.labels(topic)) - before) > room:
+        room = max(0, shares.limit_with_reserve(LABEL_BYTES) - used)
+    if (needed := labels_size_bytes(changed.all_labels(topic)) - before) > room:
         raise AwsError(
             error,
             f"The subscription needs {needed:,} more bytes of the topic's labels, and {room:,} are"
-            f" free{shares.explain(changed.owner, held)}. Remove subscriptions or shorten policies.",
+            f" free{shares.explain_refusal(changed.owner, held)}. Remove subscriptions or shorten policies.",
         )
 
 
-async def _owned_by_caller(call: Call, topic: Resource, subscription: Subscription) -> Subscription:
+async def _owned_by_caller(
+    call: AwsCall, topic: AwsResource, subscription: SnsSubscription
+) -> SnsSubscription:
     """Check the caller's permissions for the deliveries, and return the subscription as the caller's."""
-    await call.store.check_read(topic)
-    await call.store.check_send(subscription.destinations)
-    owned = replace(subscription, owner=await call.store.identify())
-    return replace(owned, proof=call.store.sign(owned.claim(topic)))
+    await call.store.check_may_read(topic)
+    await call.store.check_may_send(subscription.destinations)
+    owned = replace(subscription, owner=await call.store.identify_user())
+    return replace(owned, proof=call.store.sign(owned.ownership_claim(topic)))
 
 
-def _ownership_labels(topic: Resource, subscription: Subscription) -> Labels:
+def _ownership_labels(topic: AwsResource, subscription: SnsSubscription) -> LabelChanges:
     """Return the labels for the owner, the position and the RedrivePolicy.
 
     The proof covers the RedrivePolicy, so the two are always written together.
@@ -133,106 +141,124 @@ def _ownership_labels(topic: Resource, subscription: Subscription) -> Labels:
     return {**redrive, **subscription.owner_label(), **subscription.progress_label(topic)}
 
 
-async def _subscribe(call: Call) -> Result:
-    topic, parameters = await call.topic(), call.parameters
-    protocol, endpoint = parameters.required("Protocol"), parameters.required("Endpoint")
-    endpoint = masked(endpoint)  # The gateway never calls a URL, so it has no use for a password.
+async def _subscribe(call: AwsCall) -> ActionResult:
+    topic = await call.requested_topic()
+    parameters = call.parameters
+    protocol = parameters.required_text("Protocol")
+    endpoint = parameters.required_text("Endpoint")
+    endpoint = mask_endpoint(
+        endpoint
+    )  # The gateway never calls a URL, so it has no use for a password.
     _check_endpoint(topic, protocol, endpoint)
-    given = attributes.checked(attributes.SUBSCRIPTION, parameters.text_map("Attributes"), SNS)
+    requested = attributes.validate_attributes(
+        attributes.SUBSCRIPTION_RULES, parameters.text_map("Attributes"), SNS
+    )
     id_ = derived_id(topic.name, protocol, name_in_arn(SQS, endpoint) or endpoint)
     address = {"Protocol": protocol, "Endpoint": endpoint}
-    new = Subscription(id_, {**address, **given})
+    new = SnsSubscription(id_, {**address, **requested})
     _check_filter(new)
     every = subscriptions_of(topic)
     # Earlier releases derived the id from the password too.
     same = (each for each in every.values() if {*each.fields.items()} >= {*address.items()})
     present = every.get(id_) or next(same, None)
-    if present and any(_attributes(present).get(key, "") != value for key, value in given.items()):
-        raise invalid("Attributes", given, "Subscription already exists with different attributes")
+    if present and any(
+        _attributes_with_defaults(present).get(key, "") != value for key, value in requested.items()
+    ):
+        raise invalid_parameter(
+            "Attributes", requested, "Subscription already exists with different attributes"
+        )
     owned = await _owned_by_caller(call, topic, present or new)
     if owned != present:
-        _check_room(topic, owned, "SubscriptionLimitExceeded")
+        _check_label_space(topic, owned, "SubscriptionLimitExceeded")
         if present is None:
             check_large_messages(topic_message_bytes(topic), [*every.values(), owned])
-            owned = replace(owned, position=await call.store.reader.offset(topic))
+            owned = replace(owned, position=await call.store.reader.find_offset(topic))
         fields = {} if present else owned.field_labels(_FIELDS)
         await call.store.alter(
-            topic, {**leftovers(topic), **fields, **_ownership_labels(topic, owned)}
+            topic, {**stale_position_labels(topic), **fields, **_ownership_labels(topic, owned)}
         )
-        call.fan_out.changed(topic)
+        call.fan_out.mark_changed(topic)
     return {"SubscriptionArn": _summary(call, topic, owned)["SubscriptionArn"]}
 
 
-async def _find(call: Call) -> tuple[Resource, Subscription] | None:
-    topic_arn, _, id_ = (arn := call.parameters.required("SubscriptionArn")).rpartition(":")
+async def _find_subscription(call: AwsCall) -> tuple[AwsResource, SnsSubscription] | None:
+    topic_arn, _, id_ = (arn := call.parameters.required_text("SubscriptionArn")).rpartition(":")
     if topic_arn.count(":") != 5:
-        raise invalid("SubscriptionArn", arn, f"It must look like {call.arn(SNS, 'NAME')}:ID")
+        raise invalid_parameter(
+            "SubscriptionArn", arn, f"It must look like {call.arn(SNS, 'NAME')}:ID"
+        )
     topic = await call.store.find(SNS, name_in_arn(SNS, topic_arn))
     subscription = subscriptions_of(topic).get(id_) if topic else None
     return (topic, subscription) if topic and subscription else None
 
 
-async def _named(call: Call) -> tuple[Resource, Subscription]:
-    if (found := await _find(call)) is None:
+async def _require_subscription(call: AwsCall) -> tuple[AwsResource, SnsSubscription]:
+    if (found := await _find_subscription(call)) is None:
         raise AwsError("NotFound", "Subscription does not exist")
     return found
 
 
-async def _unsubscribe(call: Call) -> Result:
-    if found := await _find(call):
+async def _unsubscribe(call: AwsCall) -> ActionResult:
+    if found := await _find_subscription(call):
         topic, subscription = found
-        await call.store.alter(topic, dict.fromkeys(subscription.labels(topic)))
+        await call.store.alter(topic, dict.fromkeys(subscription.all_labels(topic)))
     return {}
 
 
-async def _get_attributes(call: Call) -> Result:
-    topic, subscription = await _named(call)
-    attributes = {**_summary(call, topic, subscription), **_attributes(subscription)}
+async def _get_attributes(call: AwsCall) -> ActionResult:
+    topic, subscription = await _require_subscription(call)
+    attributes = {**_summary(call, topic, subscription), **_attributes_with_defaults(subscription)}
     attributes["PendingConfirmation"] = str(subscription.is_pending).lower()
     attributes["ConfirmationWasAuthenticated"] = str(not subscription.is_pending).lower()
     if "FilterPolicy" not in attributes:
         del attributes["FilterPolicyScope"]
     if subscription.owner:
         attributes["SubscriptionPrincipal"] = subscription.owner
-    if problem := await call.fan_out.problem_of(topic, subscription):
+    if problem := await call.fan_out.delivery_problem(topic, subscription):
         attributes["DeliveryProblem"] = problem
     return {"Attributes": attributes}
 
 
-async def _set_attributes(call: Call) -> Result:
-    topic, present = await _named(call)
-    given = {call.parameters.required("AttributeName"): call.parameters.text("AttributeValue")}
-    fields = {**present.fields, **attributes.checked(attributes.SUBSCRIPTION, given, SNS)}
+async def _set_attributes(call: AwsCall) -> ActionResult:
+    topic, present = await _require_subscription(call)
+    requested = {
+        call.parameters.required_text("AttributeName"): call.parameters.text("AttributeValue")
+    }
+    fields = {
+        **present.fields,
+        **attributes.validate_attributes(attributes.SUBSCRIPTION_RULES, requested, SNS),
+    }
     _check_filter(changed := replace(present, fields=fields))
     owned = await _owned_by_caller(call, topic, changed)  # Any change needs all the permissions.
-    if "RedrivePolicy" in given:
-        changed, labels = owned, _ownership_labels(topic, owned)
+    if "RedrivePolicy" in requested:
+        changed = owned
+        labels = _ownership_labels(topic, owned)
     else:
         both = {"FilterPolicy", "FilterPolicyScope"}  # They are written as they were checked.
-        labels = changed.field_labels(both if both & given.keys() else given)
-    _check_room(topic, changed, "FilterPolicyLimitExceeded")
+        labels = changed.field_labels(both if both & requested.keys() else requested)
+    _check_label_space(topic, changed, "FilterPolicyLimitExceeded")
     await call.store.alter(topic, labels)
-    call.fan_out.changed(topic)
+    call.fan_out.mark_changed(topic)
     return {}
 
 
-def _page(call: Call, topics: Iterable[Resource]) -> Result:
+def _subscription_page(call: AwsCall, topics: Iterable[AwsResource]) -> ActionResult:
     every = (_summary(call, t, each) for t in topics for each in subscriptions_of(t).values())
-    page, token = call.page({each["SubscriptionArn"]: each for each in every}, PAGE)
+    page, token = call.paginate({each["SubscriptionArn"]: each for each in every}, PAGE_SIZE)
     return {"Subscriptions": page, "NextToken": token}
 
 
-async def _list(call: Call) -> Result:
-    return _page(call, await call.store.all(SNS))
+async def _list_subscriptions(call: AwsCall) -> ActionResult:
+    return _subscription_page(call, await call.store.list_resources(SNS))
 
 
-async def _list_by_topic(call: Call) -> Result:
-    return _page(call, [await call.topic()])
+async def _list_by_topic(call: AwsCall) -> ActionResult:
+    return _subscription_page(call, [await call.requested_topic()])
 
 
 ACTIONS: Final[Mapping[str, Action]] = {
     "GetSubscriptionAttributes": _get_attributes,
-    "ListSubscriptions": _list,
+    "ListSubscriptions": _list_subscriptions,
     "ListSubscriptionsByTopic": _list_by_topic,
     "SetSubscriptionAttributes": _set_attributes,
     "Subscribe": _subscribe,

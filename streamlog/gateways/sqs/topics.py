@@ -7,49 +7,49 @@ from collections.abc import Mapping
 from typing import Final
 
 from streamlog.gateways.sqs import attributes
-from streamlog.gateways.sqs.call import Action, Call, tag_labels
-from streamlog.gateways.sqs.errors import AwsError, invalid, missing
+from streamlog.gateways.sqs.call import Action, AwsCall, tag_labels
+from streamlog.gateways.sqs.errors import AwsError, invalid_parameter, missing_parameter
 from streamlog.gateways.sqs.permissions import default_topic_policy
-from streamlog.gateways.sqs.protocols import Result
+from streamlog.gateways.sqs.protocols import ActionResult
 from streamlog.gateways.sqs.resources import (
     ACCOUNT,
-    ATTRIBUTE,
-    NAME,
+    ATTRIBUTE_LABEL_PREFIX,
+    NAME_LABEL,
     SNS,
-    TAG,
+    TAG_LABEL_PREFIX,
     TAGS_MAX,
-    Labels,
-    Resource,
-    is_name,
+    AwsResource,
+    LabelChanges,
+    is_valid_name,
     name_in_arn,
     topic_binding,
 )
 from streamlog.gateways.sqs.subscription_labels import subscriptions_of
-from streamlog.gateways.sqs.subscriptions import PAGE, check_large_messages
+from streamlog.gateways.sqs.subscriptions import PAGE_SIZE, check_large_messages
 
 RETENTION_S: Final = 86_400
-_NAMES: Final = (
+_NAME_RULE_TEXT: Final = (
     "must be made up of only uppercase and lowercase ASCII letters, numbers, underscores, and"
     " hyphens, and must be between 1 and 256 characters long."
 )
 
 
-def _attributes(topic: Resource) -> dict[str, str]:
+def _current_attributes(topic: AwsResource) -> dict[str, str]:
     """Return the current values of the attributes that can be set."""
     fifo = {"FifoTopic": "true", "ContentBasedDeduplication": "false"} if topic.is_fifo else {}
-    return {"DisplayName": "", **fifo, **topic.labels(ATTRIBUTE)}
+    return {"DisplayName": "", **fifo, **topic.labels_with_prefix(ATTRIBUTE_LABEL_PREFIX)}
 
 
-def _checked(name: str, given: Mapping[str, str]) -> dict[str, str]:
-    rules = attributes.FIFO_TOPIC if name.endswith(".fifo") else attributes.TOPIC
-    return attributes.checked(rules, given, SNS)
+def _validate_attributes(name: str, requested: Mapping[str, str]) -> dict[str, str]:
+    rules = attributes.FIFO_TOPIC_RULES if name.endswith(".fifo") else attributes.TOPIC_RULES
+    return attributes.validate_attributes(rules, requested, SNS)
 
 
-def _labels(given: Mapping[str, str]) -> Labels:
-    return {ATTRIBUTE + key: value or None for key, value in given.items()}
+def _attribute_labels(requested: Mapping[str, str]) -> LabelChanges:
+    return {ATTRIBUTE_LABEL_PREFIX + key: value or None for key, value in requested.items()}
 
 
-def _tags(call: Call, present: Mapping[str, str]) -> Labels:
+def _validated_tag_labels(call: AwsCall, present: Mapping[str, str]) -> LabelChanges:
     added = {each.text("Key"): each.text("Value") for each in call.parameters.structures("Tags")}
     if len({*present, *added}) > TAGS_MAX:
         why = "Could not complete request: tag quota of per resource exceeded"
@@ -57,44 +57,48 @@ def _tags(call: Call, present: Mapping[str, str]) -> Labels:
     return tag_labels(added)
 
 
-async def _create_topic(call: Call) -> Result:
+async def _create_topic(call: AwsCall) -> ActionResult:
     name = call.parameters.text("Name")
-    given = _checked(name, call.parameters.text_map("Attributes"))
-    is_fifo = given.pop("FifoTopic", "") == "true"
-    if not is_name(SNS, name) or is_fifo != name.endswith(".fifo"):
+    requested = _validate_attributes(name, call.parameters.text_map("Attributes"))
+    is_fifo = requested.pop("FifoTopic", "") == "true"
+    if not is_valid_name(SNS, name) or is_fifo != name.endswith(".fifo"):
         which = "Fifo Topic names must end with .fifo and" if is_fifo else "Topic names"
-        raise AwsError("InvalidParameter", f"{which} {_NAMES}")
-    labels = {NAME: name, **_labels(given), **_tags(call, {})}
+        raise AwsError("InvalidParameter", f"{which} {_NAME_RULE_TEXT}")
+    labels = {NAME_LABEL: name, **_attribute_labels(requested), **_validated_tag_labels(call, {})}
     if (topic := await call.store.find(SNS, name)) is None:
         binding = topic_binding(name)
         if not await call.store.create(binding, RETENTION_S, {"dead.letter.topic": ""}, labels):
             topic = await call.store.find(SNS, name)
-    if topic and any(_attributes(topic).get(key, "") != value for key, value in given.items()):
-        raise invalid("Attributes", given, "Topic already exists with different attributes")
+    if topic and any(
+        _current_attributes(topic).get(key, "") != value for key, value in requested.items()
+    ):
+        raise invalid_parameter(
+            "Attributes", requested, "Topic already exists with different attributes"
+        )
     return {"TopicArn": call.arn(SNS, name)}
 
 
-async def _delete_topic(call: Call) -> Result:
+async def _delete_topic(call: AwsCall) -> ActionResult:
     try:
-        await call.store.delete(await call.topic())
+        await call.store.delete(await call.requested_topic())
     except AwsError as error:
         if error.name != "NotFound":
             raise
     return {}
 
 
-async def _list_topics(call: Call) -> Result:
-    names = await call.store.names(SNS)
-    topics, token = call.page({name: {"TopicArn": call.arn(SNS, name)} for name in names}, PAGE)
+async def _list_topics(call: AwsCall) -> ActionResult:
+    names = await call.store.list_names(SNS)
+    topics, token = call.paginate(
+        {name: {"TopicArn": call.arn(SNS, name)} for name in names}, PAGE_SIZE
+    )
     return {"Topics": topics, "NextToken": token}
 
 
-async def _get_topic_attributes(call: Call) -> Result:
-    topic = await call.topic()
-    arn, pending = (
-        call.arn(SNS, topic.name),
-        [s.is_pending for s in subscriptions_of(topic).values()],
-    )
+async def _get_topic_attributes(call: AwsCall) -> ActionResult:
+    topic = await call.requested_topic()
+    arn = call.arn(SNS, topic.name)
+    pending = [s.is_pending for s in subscriptions_of(topic).values()]
     known = {
         "TopicArn": arn,
         "Owner": ACCOUNT,
@@ -103,42 +107,53 @@ async def _get_topic_attributes(call: Call) -> Result:
         "SubscriptionsPending": pending.count(True),
         "SubscriptionsDeleted": 0,
     }
-    return {"Attributes": {**known, **_attributes(topic)}}
+    return {"Attributes": {**known, **_current_attributes(topic)}}
 
 
-async def _set_topic_attributes(call: Call) -> Result:
-    topic, name = await call.topic(), call.parameters.required("AttributeName")
+async def _set_topic_attributes(call: AwsCall) -> ActionResult:
+    topic = await call.requested_topic()
+    name = call.parameters.required_text("AttributeName")
     if name == "FifoTopic":
-        raise invalid("AttributeName", name, "The type of a topic can not be changed")
-    given = _checked(topic.name, {name: call.parameters.text("AttributeValue")})
-    check_large_messages(int(given.get("MaximumMessageSize", 0)), subscriptions_of(topic).values())
-    await call.store.alter(topic, {**_labels(given), **await call.store.scope_labels(topic, given)})
+        raise invalid_parameter("AttributeName", name, "The type of a topic can not be changed")
+    requested = _validate_attributes(topic.name, {name: call.parameters.text("AttributeValue")})
+    check_large_messages(
+        int(requested.get("MaximumMessageSize", 0)), subscriptions_of(topic).values()
+    )
+    await call.store.alter(
+        topic,
+        {
+            **_attribute_labels(requested),
+            **await call.store.deduplication_scope_labels(topic, requested),
+        },
+    )
     return {}
 
 
-async def _tagged(call: Call) -> Resource:
-    name = name_in_arn(SNS, call.parameters.required("ResourceArn"))
+async def _topic_of_resource_arn(call: AwsCall) -> AwsResource:
+    name = name_in_arn(SNS, call.parameters.required_text("ResourceArn"))
     if (topic := await call.store.find(SNS, name)) is None:
         raise AwsError("ResourceNotFound", "Resource does not exist")
     return topic
 
 
-async def _tag_resource(call: Call) -> Result:
-    topic = await _tagged(call)
+async def _tag_resource(call: AwsCall) -> ActionResult:
+    topic = await _topic_of_resource_arn(call)
     if not call.parameters.has("Tags"):
-        raise missing("Tags")
-    await call.store.alter(topic, _tags(call, topic.labels(TAG)))
+        raise missing_parameter("Tags")
+    await call.store.alter(
+        topic, _validated_tag_labels(call, topic.labels_with_prefix(TAG_LABEL_PREFIX))
+    )
     return {}
 
 
-async def _untag_resource(call: Call) -> Result:
-    labels = tag_labels(dict.fromkeys(call.parameters.texts("TagKeys")))
-    await call.store.alter(await _tagged(call), labels)
+async def _untag_resource(call: AwsCall) -> ActionResult:
+    labels = tag_labels(dict.fromkeys(call.parameters.text_list("TagKeys")))
+    await call.store.alter(await _topic_of_resource_arn(call), labels)
     return {}
 
 
-async def _list_tags_for_resource(call: Call) -> Result:
-    tags = (await _tagged(call)).labels(TAG)
+async def _list_tags_for_resource(call: AwsCall) -> ActionResult:
+    tags = (await _topic_of_resource_arn(call)).labels_with_prefix(TAG_LABEL_PREFIX)
     return {"Tags": [{"Key": key, "Value": value} for key, value in tags.items()]}
 
 

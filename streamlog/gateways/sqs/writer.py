@@ -10,16 +10,16 @@ from uuid import uuid4
 
 from streamlog.client import Client, ClientError
 from streamlog.gateways.sqs import deduplication
-from streamlog.gateways.sqs.errors import outcome_of
-from streamlog.gateways.sqs.messages import Message, derived_id, sequence_number
-from streamlog.gateways.sqs.resources import Resource, now_ms
+from streamlog.gateways.sqs.errors import result_or_error
+from streamlog.gateways.sqs.messages import AwsMessage, derived_id, sequence_number
+from streamlog.gateways.sqs.resources import AwsResource, now_ms
 from streamlog.model.errors import Reason
 
-SEND_MS: Final = 20_000
+DELIVERY_TIMEOUT_MS: Final = 20_000
 _DAY_MS: Final = 86_400_000
 
 
-class Sent(NamedTuple):
+class SentAwsMessage(NamedTuple):
     """The id and position of a stored message."""
 
     id: str
@@ -27,7 +27,7 @@ class Sent(NamedTuple):
     offset: int = 0
 
 
-class Writer:
+class ResourceWriter:
     """Stores messages in SQS queues and SNS topics.
 
     Its methods return errors instead of raising them, because each message has its own outcome.
@@ -35,11 +35,13 @@ class Writer:
 
     def __init__(self, client: Client) -> None:
         self._client = client
-        self._producer = client.producer(linger_ms=0, delivery_timeout_ms=SEND_MS, max_block_ms=0)
+        self._producer = client.producer(
+            linger_ms=0, delivery_timeout_ms=DELIVERY_TIMEOUT_MS, max_block_ms=0
+        )
 
     async def send(
-        self, to: Resource, messages: Sequence[tuple[Message, int | None]]
-    ) -> list[Sent | ClientError]:
+        self, to: AwsResource, messages: Sequence[tuple[AwsMessage, int | None]]
+    ) -> list[SentAwsMessage | ClientError]:
         """Store messages with their delays in seconds, where None means the queue's delay.
 
         A FIFO queue stores them at once and in this order. Its delay applies when they are received.
@@ -47,48 +49,62 @@ class Writer:
         if to.is_fifo:
             return await self._send_fifo(to, [message for message, _ in messages])
         usual_s = to.delay_s
-        sends = (self._send(to, each, usual_s if s is None else s) for each, s in messages)
-        return await asyncio.gather(*map(outcome_of, sends))
+        sends = (self._send_standard(to, each, usual_s if s is None else s) for each, s in messages)
+        return await asyncio.gather(*map(result_or_error, sends))
 
-    async def send_copy(self, to: Resource, message: Message, copy_id: str) -> ClientError | None:
+    async def send_copy(
+        self, destination: AwsResource, message: AwsMessage, copy_id: str
+    ) -> ClientError | None:
         """Store a message unless the queue has got one with this id lately. Return the error, if any."""
-        message = _with(message, MessageId=copy_id)
+        message = _with_system_attributes(message, MessageId=copy_id)
         try:
-            if to.delay_s and not to.is_fifo:
-                await self._schedule(to, message, to.delay_s, copy_id)
+            if destination.delay_s and not destination.is_fifo:
+                await self._schedule(destination, message, destination.delay_s, copy_id)
             else:
-                await self._produce(to, message, copy_id)
+                await self._produce(destination, message, copy_id)
         except ClientError as error:
             return error
         return None
 
-    async def _send(self, to: Resource, message: Message, delay_s: int) -> Sent:
-        message = _with(message, MessageId=(id_ := str(uuid4())))
+    async def _send_standard(
+        self, destination: AwsResource, message: AwsMessage, delay_s: int
+    ) -> SentAwsMessage:
+        message = _with_system_attributes(message, MessageId=(id_ := str(uuid4())))
         if delay_s:
-            await self._schedule(to, message, delay_s, id_)
-            return Sent(id_, None)
-        return Sent(id_, None, await self._produce(to, message, None))
+            await self._schedule(destination, message, delay_s, id_)
+            return SentAwsMessage(id_, None)
+        return SentAwsMessage(id_, None, await self._produce(destination, message, None))
 
-    async def _send_fifo(self, to: Resource, messages: list[Message]) -> list[Sent | ClientError]:
+    async def _send_fifo(
+        self, destination: AwsResource, messages: list[AwsMessage]
+    ) -> list[SentAwsMessage | ClientError]:
         """Store messages in order. MessageIds are derived, so a duplicate gets the original's id."""
 
-        async def send(message: Message, earlier: int | ClientError | None) -> Sent:
+        async def send(message: AwsMessage, earlier: int | ClientError | None) -> SentAwsMessage:
             if isinstance(earlier, ClientError):
                 raise earlier
-            record_id = deduplication.current_epoch(to).record_id(message)
-            offset = await self._produce(to, message, record_id) if earlier is None else earlier
-            id_ = derived_id(to.stored_name, 0, offset, message.system["MessageDeduplicationId"])
-            return Sent(id_, sequence_number(offset), offset)
+            record_id = deduplication.current_epoch(destination).record_id(message)
+            offset = (
+                await self._produce(destination, message, record_id) if earlier is None else earlier
+            )
+            id_ = derived_id(
+                destination.stored_name, 0, offset, message.system["MessageDeduplicationId"]
+            )
+            return SentAwsMessage(id_, sequence_number(offset), offset)
 
         # All look-ups end before the first message is stored, so that the messages keep their order.
-        found = await asyncio.gather(*(outcome_of(self._earlier(to, each)) for each in messages))
-        return await asyncio.gather(*map(outcome_of, map(send, messages, found)))
+        found = await asyncio.gather(
+            *(result_or_error(self._find_earlier_duplicate(destination, each)) for each in messages)
+        )
+        return await asyncio.gather(*map(result_or_error, map(send, messages, found)))
 
-    async def _earlier(self, to: Resource, message: Message) -> int | None:
+    async def _find_earlier_duplicate(
+        self, destination: AwsResource, message: AwsMessage
+    ) -> int | None:
         """Return the offset of the same message if it was stored under another deduplication scope."""
-        for epoch in deduplication.earlier_epochs(to, now_ms()):
+        for epoch in deduplication.earlier_epochs(destination, now_ms()):
             probe = await self._producer.send(
-                to.stored_name,
+                destination.stored_name,
                 None,
                 record_id=epoch.record_id(message),
                 expires_at_ms=now_ms() - _DAY_MS,
@@ -97,23 +113,27 @@ class Writer:
                 return probe.offset
         return None
 
-    async def _produce(self, to: Resource, message: Message, record_id: str | None) -> int:
+    async def _produce(
+        self, destination: AwsResource, message: AwsMessage, record_id: str | None
+    ) -> int:
         place = await self._producer.send(
-            to.stored_name,
+            destination.stored_name,
             message.body,
-            key=message.group or None,
+            key=message.group_id or None,
             headers=message.headers(),
             record_id=record_id,
         )
         return place.offset
 
-    async def _schedule(self, to: Resource, message: Message, delay_s: int, id_: str) -> None:
-        message = _with(message, SentTimestamp=str(now_ms()))
+    async def _schedule(
+        self, destination: AwsResource, message: AwsMessage, delay_s: int, id_: str
+    ) -> None:
+        message = _with_system_attributes(message, SentTimestamp=str(now_ms()))
         try:
             await self._client.schedule(
-                to.stored_name,
+                destination.stored_name,
                 message.body,
-                key=message.group or None,
+                key=message.group_id or None,
                 headers=message.headers(),
                 delay=delay_s,
                 message_id=id_,
@@ -123,5 +143,5 @@ class Writer:
                 raise
 
 
-def _with(message: Message, **system: str) -> Message:
+def _with_system_attributes(message: AwsMessage, **system: str) -> AwsMessage:
     return replace(message, system={**message.system, **system})

@@ -21,40 +21,40 @@ from typing import Any, Final
 from replication.errors import ReplicationError, StateMachineFailed
 from replication.group import GroupHost, ReplicatedGroup
 from replication.log import EntryCodec
-from replication.ports import Clock, Worker
+from replication.ports import Clock, ComputeWorker
 from replication.raft.recovery_epochs import recovery_epoch_of
 from streamlog.cluster.cluster import Cluster
-from streamlog.coordinators.coordinator import Coordinator
-from streamlog.coordinators.coordinators import Coordinators
+from streamlog.coordinators.coordinator import PartitionCoordinator
+from streamlog.coordinators.coordinators import CoordinatorSet
 from streamlog.coordinators.internal_topic import InternalTopic
-from streamlog.messaging.catalog.decisions import Draft
-from streamlog.messaging.catalog.state import CatalogMachine, Stored, decode_entry
+from streamlog.messaging.catalog.decisions import CatalogDraft
+from streamlog.messaging.catalog.state import CatalogMachine, CatalogState, decode_entry
 from streamlog.messaging.v1 import catalog_pb2 as pb
-from streamlog.messaging.waiting import Changes
+from streamlog.messaging.waiting import ChangeSignal
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.model.internal_topics import MESSAGING
-from streamlog.model.messaging.entries import Entry, Member
+from streamlog.model.internal_topics import MESSAGING_TOPIC
+from streamlog.model.messaging.entries import CatalogEntry, CatalogMember
 from streamlog.model.settings.live import LiveSettings
-from streamlog.partitions.leader_calls import LeaderCalls, unavailable
+from streamlog.partitions.leader_calls import PartitionLeaderCalls, leader_unavailable_error
 from streamlog.serving.error_mapping import to_streamlog_error
 
 LEASE_S: Final = 3.0
 POLL_S: Final = 0.75
-CONFIRMED_S: Final = 0.5
+LEADERSHIP_CONFIRMED_S: Final = 0.5
 """For how long the leader grants leases after a majority has confirmed that it leads."""
-LAPSED_S: Final = 1.1 * (LEASE_S + CONFIRMED_S)
+LEASE_LAPSED_S: Final = 1.1 * (LEASE_S + LEADERSHIP_CONFIRMED_S)
 """The time after which a node's lease has certainly ended, even if its clock runs a tenth slower."""
-SILENCE_S: Final = 10.0
+MEMBER_TIMEOUT_S: Final = 10.0
 """How long a node's process may be silent before it is removed with its transient queues."""
 COMMANDS_MAX: Final = 10_000
-BATCH_COMMANDS: Final = 100
-RECENT_BYTES: Final = 1 << 20
+COMMANDS_PER_BATCH: Final = 100
+RECENT_CHANGES_BYTES: Final = 1 << 20
 """The size of the recent changes that the leader keeps. A node that is further behind gets a snapshot."""
 VERSIONS_PER_RECOVERY: Final = 1 << 48
 
 _LOG = logging.getLogger(__name__)
 _Result = pb.Outcome | StreamlogError
-Duty = Callable[["CatalogReplica"], Coroutine[Any, Any, None]]
+LeaderTask = Callable[["CatalogReplica"], Coroutine[Any, Any, None]]
 
 
 def log_failure(error: BaseException) -> None:
@@ -67,7 +67,7 @@ def log_failure(error: BaseException) -> None:
 class _Follower:
     """The leader's knowledge of one node's process that follows the catalog."""
 
-    heard_s: float
+    last_contact_s: float
     version: int = 0
     epoch: int = 0
     node: int = 0
@@ -79,32 +79,35 @@ class _Follower:
 
 
 @dataclass(slots=True)
-class _Submitted:
+class _PendingCommand:
     """A command that waits to be decided and committed."""
 
     action: pb.Action
-    entry: Entry | None
+    entry: CatalogEntry | None
     outcome: _Result | None = None
 
 
-class Leader:
+class CatalogLeader:
     """The catalog's leader during one term."""
 
-    def __init__(self, replica: CatalogReplica, worker: Worker) -> None:
-        self._replica, self._worker = replica, worker
+    def __init__(self, replica: CatalogReplica, worker: ComputeWorker) -> None:
+        self._replica = replica
+        self._worker = worker
         self._now_s = asyncio.get_running_loop().time
-        self._began_s, self._confirmed_s = self._now_s(), -CONFIRMED_S
+        self._began_s = self._now_s()
+        self._confirmed_s = -LEADERSHIP_CONFIRMED_S
         self._followers: dict[int, _Follower] = {}
         self._full_nodes: set[int] = set()
         """The nodes that have last reported a full disk."""
-        self._commands: deque[_Submitted] = deque()
-        self._recent: dict[int, bytes] = {}
+        self._commands: deque[_PendingCommand] = deque()
+        self._recent_changes: dict[int, bytes] = {}
         """The latest serialized changes, each by the catalog version that precedes it."""
         self._recent_bytes = 0
-        self._changes, self._has_ended = Changes(), False
+        self._changes = ChangeSignal()
+        self._has_ended = False
 
-    def duties(self) -> Sequence[Coroutine[Any, Any, None]]:
-        others = [each(self._replica) for each in self._replica.duties]
+    def background_tasks(self) -> Sequence[Coroutine[Any, Any, None]]:
+        others = [each(self._replica) for each in self._replica.leader_tasks]
         if self._replica.hub:  # A partition of __sessions has no catalog.
             return others
         return [self._decide_commands(), self._remove_silent_members(), *others]
@@ -113,135 +116,149 @@ class Leader:
         self._has_ended = True
         self._changes.notify()
 
-    def committed(self, change: pb.Change) -> None:
+    def on_committed(self, change: pb.Change) -> None:
         """Remember a committed change, and wake the nodes that are polling for it."""
-        self._recent[change.previous] = change.SerializeToString()
-        self._recent_bytes += len(self._recent[change.previous])
-        while self._recent_bytes > RECENT_BYTES:
-            self._recent_bytes -= len(self._recent.pop(next(iter(self._recent))))
+        self._recent_changes[change.previous] = change.SerializeToString()
+        self._recent_bytes += len(self._recent_changes[change.previous])
+        while self._recent_bytes > RECENT_CHANGES_BYTES:
+            self._recent_bytes -= len(self._recent_changes.pop(next(iter(self._recent_changes))))
         self._changes.notify()
 
-    async def follow(self, request: pb.FollowRequest) -> pb.FollowResponse:
+    async def serve_follow(self, request: pb.FollowRequest) -> pb.FollowResponse:
         """Answer a node's poll with the changes after its version, which renews its lease."""
-        replica, version, caller = self._replica, request.version, request.caller
-        follower = self._follower(caller)
-        follower.heard_s, follower.silent_rounds, follower.node = self._now_s(), 0, caller.node
+        replica = self._replica
+        version = request.version
+        caller = request.caller
+        follower = self._get_or_add_follower(caller)
+        follower.last_contact_s = self._now_s()
+        follower.silent_rounds = 0
+        follower.node = caller.node
         (self._full_nodes.add if request.is_disk_full else self._full_nodes.discard)(caller.node)
-        if is_known := version == replica.state.version or version in self._recent:
+        if is_known := version == replica.state.version or version in self._recent_changes:
             follower.version = max(follower.version, version)
             self._changes.notify()
-        if not replica.state.has(member := Member(caller.member, caller.node)):
+        if not replica.state.has_entry(member := CatalogMember(caller.member, caller.node)):
             await self._submit(pb.ACTION_DECLARE, member)
-        if (now_s := self._now_s()) >= self._confirmed_s + CONFIRMED_S or not is_known:
+        if (now_s := self._now_s()) >= self._confirmed_s + LEADERSHIP_CONFIRMED_S or not is_known:
             await replica.read(bool)
             self._confirmed_s = max(self._confirmed_s, now_s)
         if request.waits:
-            await self._until(lambda: replica.state.version != version, POLL_S)
-        if not replica.state.has(member):  # The next leader would not wait for it.
-            raise unavailable("the node was removed from the messaging catalog")
-        response = self._news_of_disks()
-        while version in self._recent:
-            response.changes.add().ParseFromString(self._recent[version])
+            await self._wait_while_leading(lambda: replica.state.version != version, POLL_S)
+        if not replica.state.has_entry(member):  # The next leader would not wait for it.
+            raise leader_unavailable_error("the node was removed from the messaging catalog")
+        response = self._response_with_disk_status()
+        while version in self._recent_changes:
+            response.changes.add().ParseFromString(self._recent_changes[version])
             version = response.changes[-1].version
         if version != replica.state.version:
-            entries, response = (
-                Stored(replica.state.version, replica.state.buckets),
-                self._news_of_disks(),
-            )
+            entries = CatalogState(replica.state.version, replica.state.buckets)
+            response = self._response_with_disk_status()
             response.snapshot = await self._worker.run(partial(CatalogMachine().snapshot, entries))
         return response
 
-    def _news_of_disks(self) -> pb.FollowResponse:
+    def _response_with_disk_status(self) -> pb.FollowResponse:
         """Return a response that lists the nodes with full disks and with free space, if any is full."""
         if not (full := self._full_nodes):
             return pb.FollowResponse()
-        since_s = self._now_s() - LAPSED_S
-        heard = {each.node for each in self._followers.values() if each.heard_s > since_s}
+        since_s = self._now_s() - LEASE_LAPSED_S
+        heard = {each.node for each in self._followers.values() if each.last_contact_s > since_s}
         return pb.FollowResponse(full_nodes=sorted(full), nodes_with_room=sorted(heard - full))
 
     async def execute(self, command: pb.Command) -> pb.Outcome:
         """Commit a command, and wait until every node that routes messages has applied it."""
-        if command.caller.epoch < self._follower(command.caller).epoch:
-            raise unavailable("the node has given up on this command")
+        if command.caller.epoch < self._get_or_add_follower(command.caller).epoch:
+            raise leader_unavailable_error("the node has given up on this command")
         entry = decode_entry(command.entry) if command.action else None
         outcome = await self._submit(command.action, entry)
-        if isinstance(entry, Member):  # The node is stopping, and has given up its lease.
+        if isinstance(entry, CatalogMember):  # The node is stopping, and has given up its lease.
             self._followers.pop(entry.member, None)
             self._changes.notify()
         elif entry is not None:
-            await self._until_applied(outcome.version)
+            await self._wait_until_applied(outcome.version)
         return outcome
 
-    async def apply(self, commands: Sequence[tuple[pb.Action, Entry]]) -> list[_Result]:
+    async def execute_all(
+        self, commands: Sequence[tuple[pb.Action, CatalogEntry]]
+    ) -> list[_Result]:
         """Commit commands in order, and wait until every node that routes messages has applied them.
 
         Unlike `execute`, this serves local callers whose commands are valid only in this term.
         """
         results = await self._submit_all(commands)
-        await self._until_applied(self._replica.state.version)
+        await self._wait_until_applied(self._replica.state.version)
         return results
 
-    async def _until_applied(self, version: int) -> None:
+    async def _wait_until_applied(self, version: int) -> None:
         """Wait until each node has applied a version, or its lease has lapsed."""
-        for member, heard_s in [(id_, each.heard_s) for id_, each in self._followers.items()]:
+        for member, heard_s in [
+            (id_, each.last_contact_s) for id_, each in self._followers.items()
+        ]:
             has_applied = partial(self._has_applied, member, version)
-            await self._until(has_applied, heard_s + LAPSED_S - self._now_s())
+            await self._wait_while_leading(has_applied, heard_s + LEASE_LAPSED_S - self._now_s())
 
     def _has_applied(self, member: int, version: int) -> bool:
         return member not in self._followers or self._followers[member].version >= version
 
-    def _follower(self, caller: pb.Caller) -> _Follower:
+    def _get_or_add_follower(self, caller: pb.Caller) -> _Follower:
         follower = self._followers.setdefault(caller.member, _Follower(self._began_s))
         follower.epoch = max(follower.epoch, caller.epoch)
         return follower
 
-    async def _until(self, is_met: Callable[[], object], timeout_s: float | None = None) -> None:
+    async def _wait_while_leading(
+        self, is_met: Callable[[], object], timeout_s: float | None = None
+    ) -> None:
         """Wait for a condition or a timeout. Raises LEADERSHIP_LOST if the term ends first."""
-        await self._changes.until(lambda: self._has_ended or is_met(), timeout_s)
+        await self._changes.wait_until(lambda: self._has_ended or is_met(), timeout_s)
         if self._has_ended:
             raise StreamlogError(Reason.LEADERSHIP_LOST, "the messaging catalog has a new leader")
 
-    async def _submit(self, action: pb.Action, entry: Entry | None) -> pb.Outcome:
+    async def _submit(self, action: pb.Action, entry: CatalogEntry | None) -> pb.Outcome:
         (result,) = await self._submit_all([(action, entry)])
         if isinstance(result, StreamlogError):
             raise result
         return result
 
     async def _submit_all(
-        self, commands: Sequence[tuple[pb.Action, Entry | None]]
+        self, commands: Sequence[tuple[pb.Action, CatalogEntry | None]]
     ) -> list[_Result]:
         if len(self._commands) >= COMMANDS_MAX:
             raise StreamlogError(Reason.OVERLOADED, f"{COMMANDS_MAX:,} declarations are waiting")
-        self._commands += (submitted := [_Submitted(*each) for each in commands])
+        self._commands += (submitted := [_PendingCommand(*each) for each in commands])
         self._changes.notify()
-        await self._until(lambda: submitted[-1].outcome is not None)
+        await self._wait_while_leading(lambda: submitted[-1].outcome is not None)
         return [each.outcome for each in submitted if each.outcome is not None]
 
     async def _decide_commands(self) -> None:
         while True:
-            draft = await self._worker.run(partial(Draft, self._replica.state))
+            draft = await self._worker.run(partial(CatalogDraft, self._replica.state))
             for each in draft.topology.entries.values():
-                if isinstance(each, Member):  # The former leader may have given it a lease.
+                if isinstance(each, CatalogMember):  # The former leader may have given it a lease.
                     self._followers.setdefault(each.member, _Follower(self._began_s))
             while await self._decide_batch(draft):
                 pass
-            await asyncio.sleep(CONFIRMED_S)
+            await asyncio.sleep(LEADERSHIP_CONFIRMED_S)
 
-    async def _decide_batch(self, draft: Draft) -> bool:
+    async def _decide_batch(self, draft: CatalogDraft) -> bool:
         """Commit the waiting commands as one change, and return whether the draft is still valid."""
-        await self._changes.until(lambda: self._commands)
-        batch = [self._commands.popleft() for _ in range(min(len(self._commands), BATCH_COMMANDS))]
+        await self._changes.wait_until(lambda: self._commands)
+        batch = [
+            self._commands.popleft() for _ in range(min(len(self._commands), COMMANDS_PER_BATCH))
+        ]
         results: list[bool | StreamlogError] = []
         for each in batch:
             try:
-                results.append(each.entry is not None and draft.decide(each.action, each.entry))
+                results.append(
+                    each.entry is not None and draft.apply_command(each.action, each.entry)
+                )
             except StreamlogError as refusal:
                 results.append(refusal)
         change = draft.take_change(self._replica.version_min)
         try:
             is_accepted = await self._replica.execute(change)
             failure = (
-                None if is_accepted else unavailable("an earlier declaration was committed late")
+                None
+                if is_accepted
+                else leader_unavailable_error("an earlier declaration was committed late")
             )
         except (StreamlogError, ReplicationError) as error:
             failure = to_streamlog_error(error)
@@ -256,15 +273,15 @@ class Leader:
             await asyncio.sleep(POLL_S)
             for member, follower in list(self._followers.items()):
                 follower.silent_rounds += 1
-                if follower.silent_rounds * POLL_S > SILENCE_S:
-                    heard_s = follower.heard_s
+                if follower.silent_rounds * POLL_S > MEMBER_TIMEOUT_S:
+                    heard_s = follower.last_contact_s
                     with suppress(StreamlogError):
-                        await self._submit(pb.ACTION_DELETE, Member(member))
-                        if follower.heard_s == heard_s:
+                        await self._submit(pb.ACTION_DELETE, CatalogMember(member))
+                        if follower.last_contact_s == heard_s:
                             self._followers.pop(member, None)
 
 
-class CatalogReplica(Coordinator[Stored, pb.Change, pb.Change, Leader]):
+class CatalogReplica(PartitionCoordinator[CatalogState, pb.Change, pb.Change, CatalogLeader]):
     """A replica of `__messaging`, or of a partition of `__sessions`, which stores only a hub's rows."""
 
     def __init__(
@@ -274,33 +291,37 @@ class CatalogReplica(Coordinator[Stored, pb.Change, pb.Change, Leader]):
         codec: EntryCodec,
         clock: Clock,
         settings: LiveSettings,
-        worker: Worker,
-        duties: Sequence[Duty],
+        worker: ComputeWorker,
+        duties: Sequence[LeaderTask],
     ) -> None:
         super().__init__(group, CatalogMachine(), codec, clock, settings, worker)
-        self.hub, self._worker, self.duties = hub, worker, duties
+        self.hub = hub
+        self._worker = worker
+        self.leader_tasks = duties
 
     @property
     def version_min(self) -> int:
         """The lowest version for a new change. It exceeds any that a forced recovery may have lost."""
         return recovery_epoch_of(self.term) * VERSIONS_PER_RECOVERY
 
-    def begin(self) -> Leader:
-        return Leader(self, self._worker)
+    def create_leader_state(self) -> CatalogLeader:
+        return CatalogLeader(self, self._worker)
 
-    def follow(self, leading: Leader, records: Sequence[pb.Change], state: Stored) -> None:
+    def update_leader_state(
+        self, leading: CatalogLeader, records: Sequence[pb.Change], state: CatalogState
+    ) -> None:
         for each in records:
             if each.version:
-                leading.committed(each)
+                leading.on_committed(each)
 
-    def machine_failed(self, failure: StateMachineFailed) -> None:
+    def on_machine_failed(self, failure: StateMachineFailed) -> None:
         log_failure(failure)
 
-    def task_failed(self, error: BaseException) -> None:
+    def on_task_failed(self, error: BaseException) -> None:
         log_failure(error)
 
 
-class CatalogReplicas(Coordinators[CatalogReplica]):
+class CatalogReplicas(CoordinatorSet[CatalogReplica]):
     """Runs a node's replicas of `__messaging` or `__sessions`, and answers calls to the catalog."""
 
     def __init__(
@@ -311,25 +332,30 @@ class CatalogReplicas(Coordinators[CatalogReplica]):
         host: GroupHost,
         codec: EntryCodec,
         clock: Clock,
-        worker: Worker,
-        calls: LeaderCalls,
+        worker: ComputeWorker,
+        calls: PartitionLeaderCalls,
     ) -> None:
         super().__init__(topic, cluster, host)
-        self.duties: list[Duty] = []
+        self.leader_tasks: list[LeaderTask] = []
         """Additional background tasks that run for as long as this node leads a partition."""
-        self._parts, on = (codec, clock, settings, worker, self.duties), self.on
-        if topic.name == MESSAGING:
+        self._replica_arguments = (codec, clock, settings, worker, self.leader_tasks)
+        on = self.coordinator_on
+        if topic.name == MESSAGING_TOPIC:
             calls.register(
-                "FollowCatalog", pb.FollowRequest, lambda at, r: on(at).leading().follow(r)
+                "FollowCatalog",
+                pb.FollowRequest,
+                lambda at, r: on(at).leader_state().serve_follow(r),
             )
-            calls.register("ChangeCatalog", pb.Command, lambda at, r: on(at).leading().execute(r))
+            calls.register(
+                "ChangeCatalog", pb.Command, lambda at, r: on(at).leader_state().execute(r)
+            )
 
     async def start(self) -> None:
         self._start_once_topic_exists()
 
-    def make(self, group: ReplicatedGroup) -> CatalogReplica:
-        hub = 0 if self.topic.name == MESSAGING else group.creation.partition + 1
-        return CatalogReplica(group, hub, *self._parts)
+    def create_coordinator(self, group: ReplicatedGroup) -> CatalogReplica:
+        hub = 0 if self.topic.name == MESSAGING_TOPIC else group.creation.partition + 1
+        return CatalogReplica(group, hub, *self._replica_arguments)
 
-    def failed(self, error: BaseException) -> None:
+    def on_failure(self, error: BaseException) -> None:
         log_failure(error)

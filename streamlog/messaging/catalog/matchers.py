@@ -8,51 +8,51 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any, Final
 
-from streamlog.model.messaging.arguments import header_conditions
-from streamlog.model.messaging.entries import Binding
-from streamlog.model.messaging.values import Table, plain
+from streamlog.model.messaging.arguments import parse_header_binding
+from streamlog.model.messaging.entries import CatalogBinding
+from streamlog.model.messaging.values import Table, to_json_value
 
 
-class Direct:
+class DirectMatcher:
     """Matches the bindings whose key equals the routing key."""
 
     def __init__(self) -> None:
-        self._by_key: dict[str, dict[Binding, None]] = {}
+        self._by_key: dict[str, dict[CatalogBinding, None]] = {}
 
-    def add(self, binding: Binding) -> None:
+    def add(self, binding: CatalogBinding) -> None:
         self._by_key.setdefault(binding.key, {})[binding] = None
 
-    def remove(self, binding: Binding) -> None:
+    def remove(self, binding: CatalogBinding) -> None:
         del self._by_key[binding.key][binding]
         if not self._by_key[binding.key]:
             del self._by_key[binding.key]
 
-    def match(self, key: str, headers: Table) -> Iterable[Binding]:
+    def match(self, key: str, headers: Table) -> Iterable[CatalogBinding]:
         return self._by_key.get(key, ())
 
 
-class Fanout(Direct):
+class FanoutMatcher(DirectMatcher):
     """Matches all bindings."""
 
-    def match(self, key: str, headers: Table) -> Iterable[Binding]:
+    def match(self, key: str, headers: Table) -> Iterable[CatalogBinding]:
         return [binding for each in self._by_key.values() for binding in each]
 
 
-class Headers:
+class HeadersMatcher:
     """Matches the bindings whose arguments are among the headers. A null matches any value."""
 
     def __init__(self) -> None:
-        self._conditions: dict[Binding, tuple[bool, dict[str, Any]]] = {}
+        self._conditions: dict[CatalogBinding, tuple[bool, dict[str, Any]]] = {}
 
-    def add(self, binding: Binding) -> None:
-        self._conditions[binding] = header_conditions(binding.arguments)
+    def add(self, binding: CatalogBinding) -> None:
+        self._conditions[binding] = parse_header_binding(binding.arguments)
 
-    def remove(self, binding: Binding) -> None:
+    def remove(self, binding: CatalogBinding) -> None:
         del self._conditions[binding]
 
-    def match(self, key: str, headers: Table) -> Iterable[Binding]:
+    def match(self, key: str, headers: Table) -> Iterable[CatalogBinding]:
         def has(name: str, wanted: object) -> bool:
-            value = plain(headers.get(name))
+            value = to_json_value(headers.get(name))
             return name in headers and (
                 wanted is None or (type(value) is type(wanted) and value == wanted)
             )
@@ -62,7 +62,7 @@ class Headers:
                 yield binding
 
 
-class Topic:
+class TopicMatcher:
     """Matches patterns of words, in which `*` stands for one word and `#` for any number.
 
     Each object is a node of a trie. All paths are followed side by side, so that a pattern with
@@ -72,51 +72,53 @@ class Topic:
     __slots__ = ("bindings", "children", "repeats")
 
     def __init__(self, *, repeats: bool = False) -> None:
-        self.children: dict[str, Topic] = {}
-        self.bindings: dict[Binding, None] = {}
+        self.children: dict[str, TopicMatcher] = {}
+        self.bindings: dict[CatalogBinding, None] = {}
         self.repeats = repeats
 
-    def add(self, binding: Binding) -> None:
+    def add(self, binding: CatalogBinding) -> None:
         node = self
-        for word in _words(binding.key):
-            node = node.children.setdefault(word, Topic(repeats=word == "#"))
+        for word in _split_key(binding.key):
+            node = node.children.setdefault(word, TopicMatcher(repeats=word == "#"))
         node.bindings[binding] = None
 
-    def remove(self, binding: Binding) -> None:
-        path, words = [self], _words(binding.key)
+    def remove(self, binding: CatalogBinding) -> None:
+        path = [self]
+        words = _split_key(binding.key)
         for word in words:
             path.append(path[-1].children[word])
         del path[-1].bindings[binding]
         while words and not ((node := path.pop()).bindings or node.children):
             del path[-1].children[words.pop()]
 
-    def match(self, key: str, headers: Table) -> Iterable[Binding]:
-        reached: dict[Topic, None] = {}
-        _enter(self, reached)
-        for word in _words(key):
-            before, reached = reached, {}
+    def match(self, key: str, headers: Table) -> Iterable[CatalogBinding]:
+        reached: dict[TopicMatcher, None] = {}
+        _add_reached_node(self, reached)
+        for word in _split_key(key):
+            before = reached
+            reached = {}
             for node in before:
-                _enter(node if node.repeats else None, reached)
-                _enter(node.children.get(word), reached)
-                _enter(node.children.get("*"), reached)
+                _add_reached_node(node if node.repeats else None, reached)
+                _add_reached_node(node.children.get(word), reached)
+                _add_reached_node(node.children.get("*"), reached)
         return [binding for node in reached for binding in node.bindings]
 
 
-def _enter(node: Topic | None, reached: dict[Topic, None]) -> None:
+def _add_reached_node(node: TopicMatcher | None, reached: dict[TopicMatcher, None]) -> None:
     """Add a trie node to the reached ones, together with the `#` nodes that directly follow it."""
     while node is not None and node not in reached:
         reached[node] = None
         node = node.children.get("#")  # A # also matches zero words.
 
 
-def _words(key: str) -> list[str]:
+def _split_key(key: str) -> list[str]:
     return key.split(".") if key else []
 
 
-Matcher = Direct | Headers | Topic
+Matcher = DirectMatcher | HeadersMatcher | TopicMatcher
 MATCHERS: Final[dict[str, type[Matcher]]] = {
-    "direct": Direct,
-    "fanout": Fanout,
-    "headers": Headers,
-    "topic": Topic,
+    "direct": DirectMatcher,
+    "fanout": FanoutMatcher,
+    "headers": HeadersMatcher,
+    "topic": TopicMatcher,
 }

@@ -9,23 +9,23 @@ from functools import partial
 from math import inf
 from typing import Final
 
-from replication.ports import Worker
+from replication.ports import ComputeWorker
 from streamlog.coordinators.internal_topic import InternalTopic
 from streamlog.messaging.catalog.leader import LEASE_S, POLL_S
 from streamlog.messaging.catalog.state import decode_entry, encode_entry
 from streamlog.messaging.catalog.topology import Topology
 from streamlog.messaging.v1 import catalog_pb2 as pb
-from streamlog.messaging.waiting import Changes, retrying
+from streamlog.messaging.waiting import ChangeSignal, retrying
 from streamlog.model.errors import StreamlogError
-from streamlog.model.messaging.entries import Entry, Member, key_of
-from streamlog.partitions.leader_calls import LeaderCalls, unavailable
+from streamlog.model.messaging.entries import CatalogEntry, CatalogMember, entry_key
+from streamlog.partitions.leader_calls import PartitionLeaderCalls, leader_unavailable_error
 from streamlog.storage.disk_space import DiskSpace
 
 RETRY_S: Final = 0.1
-LEAVE_S: Final = 1.0
+LEAVE_TIMEOUT_S: Final = 1.0
 
 
-class Mirror:
+class CatalogMirror:
     """A node's copy of the catalog.
 
     While `is_current` is true, the copy has every change that was confirmed to any client.
@@ -35,17 +35,22 @@ class Mirror:
         self,
         node_id: int,
         topic: InternalTopic,
-        calls: LeaderCalls,
-        worker: Worker,
+        calls: PartitionLeaderCalls,
+        worker: ComputeWorker,
         space: DiskSpace,
     ) -> None:
-        self._topic, self._calls, self._worker, self._space = topic, calls, worker, space
+        self._topic = topic
+        self._calls = calls
+        self._worker = worker
+        self._disk_space = space
         self.caller = pb.Caller(node=node_id)
-        self.topology, self.version = Topology(), 0
-        self.changes = Changes()
-        self.watchers: list[Callable[[Entry | None, Entry | None], None]] = []
+        self.topology = Topology()
+        self.version = 0
+        self.changes = ChangeSignal()
+        self.watchers: list[Callable[[CatalogEntry | None, CatalogEntry | None], None]] = []
         """Callbacks that get the old and the new form of each entry that has changed."""
-        self._now_s, self._lease_end_s = asyncio.get_running_loop().time, -inf
+        self._now_s = asyncio.get_running_loop().time
+        self._lease_end_s = -inf
         self.current_since_s = inf
         """The event loop's time at which the node last got a lease after being without one."""
         self.full_nodes, self.nodes_with_room = set[int](), set[int]()
@@ -56,29 +61,31 @@ class Mirror:
 
     def has_member(self, member: int) -> bool:
         """Return whether the node's process with this id is registered in the catalog."""
-        return key_of(Member(member)) in self.topology.entries
+        return entry_key(CatalogMember(member)) in self.topology.entries
 
     @property
     def is_current(self) -> bool:
         """Whether the node has a lease from the catalog's leader, and so may route messages."""
         return self._now_s() < self._lease_end_s
 
-    async def current(self) -> Topology:
+    async def wait_until_current(self) -> Topology:
         """Wait until this node has a lease, and return its copy of the catalog.
 
         Raises REQUEST_TIMED_OUT.
         """
 
         async def attempt() -> None:
-            await self._topic.ensured()
-            if not await self.changes.until(lambda: self.is_current, LEASE_S):
-                raise unavailable("this node cannot reach the leader of the messaging catalog")
+            await self._topic.get_or_create()
+            if not await self.changes.wait_until(lambda: self.is_current, LEASE_S):
+                raise leader_unavailable_error(
+                    "this node cannot reach the leader of the messaging catalog"
+                )
 
         while not self.is_current:
             await retrying(attempt)
         return self.topology
 
-    async def execute(self, action: pb.Action, entry: Entry | None = None) -> bool:
+    async def execute(self, action: pb.Action, entry: CatalogEntry | None = None) -> bool:
         """Run a command at the leader, and return whether it has changed anything.
 
         This node's copy includes the change when the call returns.
@@ -86,18 +93,18 @@ class Mirror:
         data = b"" if entry is None else encode_entry(entry)
 
         async def attempt() -> bool:
-            outcome = await self._send(action, data)
-            await self.reach(outcome.version)
+            outcome = await self._send_command(action, data)
+            await self.wait_for_version(outcome.version)
             return outcome.changed
 
         return await retrying(attempt)
 
-    async def reach(self, version: int) -> None:
+    async def wait_for_version(self, version: int) -> None:
         """Wait until the copy has at least this version."""
-        await self.changes.until(lambda: self.version >= version)
+        await self.changes.wait_until(lambda: self.version >= version)
 
-    async def _send(self, action: pb.Action, entry: bytes) -> pb.Outcome:
-        to = (await self._topic.ensured()).topic_id, 0
+    async def _send_command(self, action: pb.Action, entry: bytes) -> pb.Outcome:
+        to = (await self._topic.get_or_create()).topic_id, 0
         command = pb.Command(caller=self.caller, action=action, entry=entry)
         try:
             return await self._calls.call(to, "ChangeCatalog", command, pb.Outcome)
@@ -106,58 +113,66 @@ class Mirror:
                 self.caller.epoch += 1
             raise
 
-    async def follow(self, topic_id: int) -> None:
+    async def follow_leader(self, topic_id: int) -> None:
         """Poll the leader for changes and renew the lease, until this is cancelled."""
         while True:
-            asked_s = self._now_s()
-            waits = asked_s + 2 * POLL_S < self._lease_end_s
+            requested_s = self._now_s()
+            waits = requested_s + 2 * POLL_S < self._lease_end_s
             request = pb.FollowRequest(caller=self.caller, version=self.version, waits=waits)
-            request.is_disk_full = self._space.is_full
+            request.is_disk_full = self._disk_space.is_full
             try:
-                news = await self._calls.call(
+                response = await self._calls.call(
                     (topic_id, 0), "FollowCatalog", request, pb.FollowResponse
                 )
             except StreamlogError:
                 await asyncio.sleep(RETRY_S)
                 continue
-            if news.snapshot:
-                await self._replace(pb.Change.FromString(news.snapshot))
-            for change in news.changes:
-                self._apply(change)
-            self.full_nodes, self.nodes_with_room = {*news.full_nodes}, {*news.nodes_with_room}
+            if response.snapshot:
+                await self._install_snapshot(pb.Change.FromString(response.snapshot))
+            for change in response.changes:
+                self._apply_change(change)
+            self.full_nodes = {*response.full_nodes}
+            self.nodes_with_room = {*response.nodes_with_room}
             if not self.is_current:
                 self.current_since_s = self._now_s()
-            self._lease_end_s = asked_s + LEASE_S
+            self._lease_end_s = requested_s + LEASE_S
             self.changes.notify()
 
     async def leave(self) -> None:
         """Deregister this node, so that other nodes need not wait for its lease.
 
-        Cancel `follow` first.
+        Cancel `follow_leader` first.
         """
 
         async def attempt() -> None:
-            await self._send(pb.ACTION_DELETE, encode_entry(Member(self.caller.member)))
+            await self._send_command(
+                pb.ACTION_DELETE, encode_entry(CatalogMember(self.caller.member))
+            )
 
-        was_current, self._lease_end_s = self.is_current, -inf
+        was_current = self.is_current
+        self._lease_end_s = -inf
         if was_current:
             with suppress(StreamlogError):
-                await retrying(attempt, LEAVE_S)
+                await retrying(attempt, LEAVE_TIMEOUT_S)
 
-    def _apply(self, change: pb.Change) -> None:
+    def _apply_change(self, change: pb.Change) -> None:
         topology = self.topology
-        changed: list[tuple[Entry | None, Entry | None]]
+        changed: list[tuple[CatalogEntry | None, CatalogEntry | None]]
         changed = [(topology.remove(key), None) for key in change.removed]
         changed += [(topology.put(each), each) for each in map(decode_entry, change.put)]
-        self._announce(change.version, changed)
+        self._notify_watchers(change.version, changed)
 
-    async def _replace(self, snapshot: pb.Change) -> None:
+    async def _install_snapshot(self, snapshot: pb.Change) -> None:
         before = self.topology.entries
         self.topology = await self._worker.run(partial(Topology, map(decode_entry, snapshot.put)))
         after = self.topology.entries
-        self._announce(snapshot.version, [(before.get(k), after.get(k)) for k in before | after])
+        self._notify_watchers(
+            snapshot.version, [(before.get(k), after.get(k)) for k in before | after]
+        )
 
-    def _announce(self, version: int, changed: list[tuple[Entry | None, Entry | None]]) -> None:
+    def _notify_watchers(
+        self, version: int, changed: list[tuple[CatalogEntry | None, CatalogEntry | None]]
+    ) -> None:
         self.version = version
         for old, new in changed:
             for watcher in self.watchers if old != new else ():

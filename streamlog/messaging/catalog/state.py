@@ -9,32 +9,33 @@ from __future__ import annotations
 from io import BytesIO
 from typing import Any, Final, NamedTuple
 
-from replication.runtime.machine import Decision, StateMachine
+from replication.runtime.machine import CommandDecision, StateMachine
 from replication.types import Position
 from streamlog.messaging.v1 import catalog_pb2 as pb
-from streamlog.model.messaging.entries import KINDS, Entry, key_of
+from streamlog.model.messaging.entries import ENTRY_KINDS, CatalogEntry, entry_key
 
 ROW_BUCKETS: Final = 1_024
-_CLASSES: Final[dict[str | None, Any]] = {name: kind for kind, (name, _) in KINDS.items()}
+_CLASSES: Final[dict[str | None, Any]] = {name: kind for kind, (name, _) in ENTRY_KINDS.items()}
 
 
-def encode_entry(entry: Entry) -> bytes:
+def encode_entry(entry: CatalogEntry) -> bytes:
     """Serialize an entry."""
-    return pb.Entry(**{KINDS[type(entry)].name: entry._asdict()}).SerializeToString()
+    return pb.Entry(**{ENTRY_KINDS[type(entry)].name: entry._asdict()}).SerializeToString()
 
 
-def decode_entry(data: bytes) -> Entry:
+def decode_entry(data: bytes) -> CatalogEntry:
     """Parse an entry. Raises ValueError if only a newer release knows its kind."""
     message = pb.Entry.FromString(data)
     if (name := message.WhichOneof("kind")) is None:
         raise ValueError("the messaging catalog has an entry that only a newer release knows")
-    kind, fields = _CLASSES[name], getattr(message, name)
+    kind = _CLASSES[name]
+    fields = getattr(message, name)
     values = (getattr(fields, each) for each in kind._fields)
-    entry: Entry = kind._make(v if isinstance(v, str | int) else tuple(v) for v in values)
+    entry: CatalogEntry = kind._make(v if isinstance(v, str | int) else tuple(v) for v in values)
     return entry
 
 
-class Stored(NamedTuple):
+class CatalogState(NamedTuple):
     """The committed state of the catalog and of a hub's rows.
 
     The first byte of an entry's key chooses its bucket, so a change copies only a small dict.
@@ -45,40 +46,42 @@ class Stored(NamedTuple):
     rows_version: int = 0
     rows: tuple[dict[int, bytes], ...] = ({},) * ROW_BUCKETS
 
-    def has(self, entry: Entry) -> bool:
+    def has_entry(self, entry: CatalogEntry) -> bool:
         """Return whether an entry with the same key exists."""
-        return (key := key_of(entry)) in self.buckets[key[0]]
+        return (key := entry_key(entry)) in self.buckets[key[0]]
 
     def sorted_rows(self) -> list[tuple[int, bytes]]:
         """Return the hub's serialized rows, each with its number, in the order of the numbers."""
         return sorted([each for bucket in self.rows for each in bucket.items()])
 
-    def entries(self) -> list[Entry]:
+    def entries(self) -> list[CatalogEntry]:
         """Parse all entries."""
         return [decode_entry(each) for bucket in self.buckets for each in bucket.values()]
 
 
-class CatalogMachine(StateMachine[Stored, pb.Change, pb.Change]):
+class CatalogMachine(StateMachine[CatalogState, pb.Change, pb.Change]):
     """The catalog's state machine. A command is the record to append, and the response says if it was."""
 
-    def initial(self) -> Stored:
-        return Stored()
+    def initial(self) -> CatalogState:
+        return CatalogState()
 
-    def decide(self, state: Stored, command: pb.Change) -> Decision[pb.Change]:
+    def decide(self, state: CatalogState, command: pb.Change) -> CommandDecision[pb.Change]:
         if command.HasField("rows"):  # The hub repeats a change whose outcome it does not know.
             rows = command.rows
             is_new = rows.previous == state.rows_version < rows.version
             is_accepted = is_new or rows.version == state.rows_version
-            return Decision((command,) if is_new else (), is_accepted)
+            return CommandDecision((command,) if is_new else (), is_accepted)
         follows = command.previous == state.version
-        return Decision((command,) if follows and command.version > state.version else (), follows)
+        return CommandDecision(
+            (command,) if follows and command.version > state.version else (), follows
+        )
 
-    def replay(self, state: Stored, record: pb.Change, offset: Position) -> Stored:
+    def replay(self, state: CatalogState, record: pb.Change, offset: Position) -> CatalogState:
         if record.HasField("rows"):
-            state = _with_rows(state, record.rows)
+            state = _apply_row_changes(state, record.rows)
         if not record.version:
             return state
-        put = {key_of(decode_entry(each)): each for each in record.put}
+        put = {entry_key(decode_entry(each)): each for each in record.put}
         buckets = list(state.buckets)
         for number in dict.fromkeys(key[0] for key in (*record.removed, *put)):
             buckets[number] = dict(buckets[number])
@@ -94,7 +97,7 @@ class CatalogMachine(StateMachine[Stored, pb.Change, pb.Change]):
     def decode(self, data: bytes) -> pb.Change:
         return pb.Change.FromString(data)
 
-    def snapshot(self, state: Stored) -> bytes:
+    def snapshot(self, state: CatalogState) -> bytes:
         put = [each for bucket in state.buckets for each in bucket.values()]
         # Serialized messages can be joined, and small steps let other threads run.
         whole = BytesIO()
@@ -107,11 +110,11 @@ class CatalogMachine(StateMachine[Stored, pb.Change, pb.Change]):
                 whole.write(pb.Change(rows=rows).SerializeToString())
         return whole.getvalue()  # This makes no second copy, as joining a list would.
 
-    def restore(self, data: bytes) -> Stored:
-        return self.replay(Stored(), self.decode(data), Position(0))
+    def restore(self, data: bytes) -> CatalogState:
+        return self.replay(CatalogState(), self.decode(data), Position(0))
 
 
-def _with_rows(state: Stored, change: pb.RowsChange) -> Stored:
+def _apply_row_changes(state: CatalogState, change: pb.RowsChange) -> CatalogState:
     buckets = list(state.rows)
     for number, value in zip(change.numbers, change.values, strict=True):
         index = (number >> 6) % ROW_BUCKETS  # Rows of the same age tend to change together.

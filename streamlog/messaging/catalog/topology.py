@@ -6,37 +6,37 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Final
 
-from streamlog.messaging.catalog.live_index import LiveIndex
+from streamlog.messaging.catalog.live_index import LiveRouteIndex
 from streamlog.messaging.catalog.matchers import MATCHERS, Matcher
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.arguments import exchange_options
-from streamlog.model.messaging.conditions import binding_condition
+from streamlog.model.messaging.conditions import compile_binding_filter
 from streamlog.model.messaging.entries import (
+    ENTRY_KINDS,
     EXCHANGE,
-    KINDS,
     QUEUE,
     SUBSCRIBERS,
-    Binding,
-    Entry,
-    Exchange,
+    CatalogBinding,
+    CatalogEntry,
+    CatalogExchange,
+    CatalogQueue,
+    CatalogVirtualHost,
     LiveRoute,
-    Queue,
-    VirtualHost,
-    key_of,
+    entry_key,
 )
 from streamlog.model.messaging.envelope import Envelope
-from streamlog.model.messaging.names import BUILT_IN, DEFAULT_VHOST
+from streamlog.model.messaging.names import BUILT_IN_EXCHANGES, DEFAULT_VHOST
 
-_ORDER: Final = list(KINDS)
+_DEPENDENCY_ORDER: Final = list(ENTRY_KINDS)
 _Parent = tuple[str | int, ...]
 
 
-def in_order(entries: Iterable[Entry]) -> list[Entry]:
+def in_dependency_order(entries: Iterable[CatalogEntry]) -> list[CatalogEntry]:
     """Sort entries so that each binding comes after its exchange and its queue."""
-    return sorted(entries, key=lambda each: _ORDER.index(type(each)))
+    return sorted(entries, key=lambda each: _DEPENDENCY_ORDER.index(type(each)))
 
 
-def unknown_queue(vhost: str, name: str) -> StreamlogError:
+def unknown_queue_error(vhost: str, name: str) -> StreamlogError:
     """Return the error for a queue that does not exist."""
     return StreamlogError(Reason.UNKNOWN_QUEUE, f"no queue {name!r} in vhost {vhost!r}")
 
@@ -44,28 +44,28 @@ def unknown_queue(vhost: str, name: str) -> StreamlogError:
 class Topology:
     """The catalog's entries, indexed for routing. Only `put` and `remove` may change them."""
 
-    def __init__(self, entries: Iterable[Entry] = ()) -> None:
-        self.entries: dict[bytes, Entry] = {}
+    def __init__(self, entries: Iterable[CatalogEntry] = ()) -> None:
+        self.entries: dict[bytes, CatalogEntry] = {}
         self.vhosts: dict[str, None] = {DEFAULT_VHOST: None}
-        self.exchanges: dict[tuple[str, str], Exchange] = {}
-        self.queues: dict[tuple[str, str], Queue] = {}
+        self.exchanges: dict[tuple[str, str], CatalogExchange] = {}
+        self.queues: dict[tuple[str, str], CatalogQueue] = {}
         self.matchers: dict[tuple[str, str], Matcher] = {}
         """The index of the bindings of each exchange that has any."""
-        self.conditions: dict[Binding, Callable[[Envelope], bool]] = {}
+        self.binding_filters: dict[CatalogBinding, Callable[[Envelope], bool]] = {}
         """The compiled selector or filter of each binding that has one."""
-        self.live: dict[str, LiveIndex] = {}
+        self.live_indexes: dict[str, LiveRouteIndex] = {}
         """The live routes of each virtual host that has any."""
         self._children: dict[_Parent, dict[bytes, None]] = {}
-        for each in in_order(entries):
+        for each in in_dependency_order(entries):
             self.put(each)
 
-    def exchange(self, vhost: str, name: str) -> Exchange | None:
+    def exchange(self, vhost: str, name: str) -> CatalogExchange | None:
         """Return a declared or a built-in exchange."""
-        if name in BUILT_IN:
-            return Exchange(vhost, name, BUILT_IN[name])
+        if name in BUILT_IN_EXCHANGES:
+            return CatalogExchange(vhost, name, BUILT_IN_EXCHANGES[name])
         return self.exchanges.get((vhost, name))
 
-    def require_exchange(self, vhost: str, name: str) -> Exchange:
+    def require_exchange(self, vhost: str, name: str) -> CatalogExchange:
         """Return an exchange. Raises UNKNOWN_EXCHANGE."""
         if (found := self.exchange(vhost, name)) is None:
             raise StreamlogError(
@@ -73,20 +73,20 @@ class Topology:
             )
         return found
 
-    def require_queue(self, vhost: str, name: str) -> Queue:
+    def require_queue(self, vhost: str, name: str) -> CatalogQueue:
         """Return a queue that clients may name. Raises UNKNOWN_QUEUE."""
         if (queue := self.queues.get((vhost, name))) is None or queue.forward_to:
-            raise unknown_queue(vhost, name)
+            raise unknown_queue_error(vhost, name)
         return queue
 
-    def bindings_to(self, vhost: str, queue: str) -> list[Binding]:
+    def bindings_to(self, vhost: str, queue: str) -> list[CatalogBinding]:
         """Return the bindings whose destination is a queue."""
-        entries = map(self.entries.get, self.children(QUEUE, vhost, queue))
-        return [each for each in entries if isinstance(each, Binding)]
+        entries = map(self.entries.get, self.dependent_keys(QUEUE, vhost, queue))
+        return [each for each in entries if isinstance(each, CatalogBinding)]
 
     def live_routes(self, vhost: str, key: str) -> list[LiveRoute]:
         """Return the live routes that match a routing key of `amq.topic`."""
-        return self.live[vhost].match(key) if vhost in self.live else []
+        return self.live_indexes[vhost].match(key) if vhost in self.live_indexes else []
 
     def require_vhost(self, vhost: str) -> None:
         """Raise UNKNOWN_VIRTUAL_HOST unless the virtual host exists."""
@@ -94,37 +94,37 @@ class Topology:
             why = f"vhost {vhost!r} not found; create it with `streamlog messaging vhost create`"
             raise StreamlogError(Reason.UNKNOWN_VIRTUAL_HOST, why)
 
-    def children(self, *parent: str | int) -> list[bytes]:
+    def dependent_keys(self, *parent: str | int) -> list[bytes]:
         """Return the keys of the entries that depend on a parent, which is named as in `_parents`."""
         return list(self._children.get(parent, ()))
 
-    def put(self, entry: Entry) -> Entry | None:
+    def put(self, entry: CatalogEntry) -> CatalogEntry | None:
         """Add an entry, and return the one that it replaces. A binding's exchange must exist."""
-        replaced = self.remove(key := key_of(entry))
+        replaced = self.remove(key := entry_key(entry))
         self.entries[key] = entry
         for parent in _parents(entry):
             self._children.setdefault(parent, {})[key] = None
         match entry:
-            case VirtualHost():
+            case CatalogVirtualHost():
                 self.vhosts[entry.name] = None
-            case Exchange():
+            case CatalogExchange():
                 self.exchanges[entry.key] = entry
-            case Queue():
+            case CatalogQueue():
                 self.queues[entry.key] = entry
-            case Binding():
+            case CatalogBinding():
                 if entry.source_key not in self.matchers:
                     source = self.require_exchange(entry.vhost, entry.source)
                     type_ = exchange_options(source.type, source.arguments).matching_type
                     self.matchers[entry.source_key] = MATCHERS[type_]()
                 self.matchers[entry.source_key].add(entry)
                 with suppress(StreamlogError):  # Older releases took any arguments.
-                    if condition := binding_condition(entry.arguments):
-                        self.conditions[entry] = condition
+                    if condition := compile_binding_filter(entry.arguments):
+                        self.binding_filters[entry] = condition
             case LiveRoute():
-                self.live.setdefault(entry.vhost, LiveIndex()).add(entry)
+                self.live_indexes.setdefault(entry.vhost, LiveRouteIndex()).add(entry)
         return replaced
 
-    def remove(self, key: bytes) -> Entry | None:
+    def remove(self, key: bytes) -> CatalogEntry | None:
         """Remove one entry if it exists, and return it."""
         if (entry := self.entries.pop(key, None)) is None:
             return None
@@ -133,34 +133,34 @@ class Topology:
             if not self._children[parent]:
                 del self._children[parent]
         match entry:
-            case VirtualHost():
+            case CatalogVirtualHost():
                 del self.vhosts[entry.name]
-            case Exchange():
+            case CatalogExchange():
                 del self.exchanges[entry.key]
-            case Queue():
+            case CatalogQueue():
                 del self.queues[entry.key]
-            case Binding():
+            case CatalogBinding():
                 self.matchers[entry.source_key].remove(entry)
-                self.conditions.pop(entry, None)
+                self.binding_filters.pop(entry, None)
                 if ("source", entry.vhost, entry.source) not in self._children:
                     del self.matchers[entry.source_key]
             case LiveRoute():
-                self.live[entry.vhost].remove(entry)
-                if not self.live[entry.vhost].routes:
-                    del self.live[entry.vhost]
+                self.live_indexes[entry.vhost].remove(entry)
+                if not self.live_indexes[entry.vhost].routes:
+                    del self.live_indexes[entry.vhost]
         return entry
 
 
-def _parents(entry: Entry) -> list[_Parent]:
+def _parents(entry: CatalogEntry) -> list[_Parent]:
     """Return the things that an entry depends on. Deleting any of them also deletes the entry."""
     match entry:
-        case Exchange():
+        case CatalogExchange():
             return [("vhost", entry.vhost)]
-        case Queue() if entry.forward_to:
+        case CatalogQueue() if entry.forward_to:
             return [("vhost", entry.vhost), (EXCHANGE, entry.vhost, entry.forward_to)]
-        case Queue():
+        case CatalogQueue():
             return [("vhost", entry.vhost), ("member", entry.member), ("session", entry.session)]
-        case Binding(vhost, source, kind, destination):
+        case CatalogBinding(vhost, source, kind, destination):
             name = "" if kind == SUBSCRIBERS else destination
             return [("vhost", vhost), ("source", vhost, source), (kind, vhost, name)]
         case LiveRoute():

@@ -8,6 +8,6 @@ the node that declared it.
 - `groups` keeps each message group with one consumer, and `sessions` locks message sessions.
 - `lifetime` decides when an unused queue ends, and `fences` makes its deletion safe during failovers.
 - `backlog` applies a queue's limits, expiry and dead-lettering to either kind of store.
-- `verdicts` confirms the settlements of locked messages.
+- `confirmed_settlements` confirms the settlements of locked messages.
 - `store` is the interface of `log_store`, `memory_store` and `empty_store`.
 """

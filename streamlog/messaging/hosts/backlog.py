@@ -17,16 +17,16 @@ from typing import Final, Literal, TypeAlias
 
 from replication.ports import Clock
 from replication.tasks import TaskOwner
-from streamlog.messaging.forwarding import FORWARDED, Forwarder
-from streamlog.messaging.hosts.store import Store, Taken
-from streamlog.messaging.hosts.verdicts import Verdicts
+from streamlog.messaging.forwarding import FORWARDED, MessageForwarder
+from streamlog.messaging.hosts.confirmed_settlements import ConfirmedSettlements
+from streamlog.messaging.hosts.store import MessageStore, TakenMessage
 from streamlog.messaging.v1 import links_pb2 as pb
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.arguments import queue_options
-from streamlog.model.messaging.deaths import DELIVERY_LIMIT, EXPIRED, REJECTED, TOO_LONG
-from streamlog.model.messaging.entries import Queue
+from streamlog.model.messaging.deaths import DELIVERY_LIMIT, EXPIRED, MAX_LENGTH_REACHED, REJECTED
+from streamlog.model.messaging.entries import CatalogQueue
 from streamlog.model.messaging.envelope import Envelope, expiration_ms, group_id
-from streamlog.queues.core.dispatcher import RECEIVE_BYTES
+from streamlog.queues.core.dispatcher import RECEIVE_BYTES_MAX
 from streamlog.serving.error_mapping import to_proto
 from streamlog.v1.queue_service_pb2 import (
     DISPOSITION_ACK,
@@ -37,23 +37,23 @@ from streamlog.v1.queue_service_pb2 import (
 )
 from streamlog.v1.record_pb2 import Record
 
-STEP: Final = 250
+STEP_MESSAGES: Final = 250
 """The most messages that are settled, expired, dropped or forwarded at a time."""
-SEARCH_STEP: Final = 1_000
+SEARCH_STEP_MESSAGES: Final = 1_000
 """The most messages that one browse call examines when it looks for a message group."""
 RETRY_MS: Final = 1_000
 OVERFLOW_MAX: Final = 1_000
 """Publishers are slowed down while this many messages wait to be dropped or dead-lettered."""
-OVERFLOW_LOOK_MS: Final = 10
+OVERFLOW_POLL_MS: Final = 10
 RETURN: Final = "return"
 """The settlement that requeues a message which a client has seen, without counting its delivery."""
 Settlement: TypeAlias = "Disposition | Literal['return']"
 
-Source = Callable[[int], Awaitable[list[Taken]]]
+MessageSource = Callable[[int], Awaitable[list[TakenMessage]]]
 """A function that takes specific messages from the store, instead of the next ones in order."""
 
 
-class Backlog:
+class QueueBacklog:
     """One queue's messages, with its limits, expiry and dead-lettering applied.
 
     Only `publish` may run at the same time as another method.
@@ -61,70 +61,77 @@ class Backlog:
 
     def __init__(
         self,
-        queue: Queue,
-        store: Store,
-        forwarder: Forwarder,
+        queue: CatalogQueue,
+        store: MessageStore,
+        forwarder: MessageForwarder,
         clock: Clock,
         tasks: TaskOwner,
         wake: Callable[[], None],
     ) -> None:
-        self._queue, self.store, self._forwarder = queue, store, forwarder
-        self._clock, self._tasks, self._wake = clock, tasks, wake
+        self._queue = queue
+        self.store = store
+        self._forwarder = forwarder
+        self._clock = clock
+        self._tasks = tasks
+        self._wake = wake
         self._options = options = queue_options(queue.arguments)
         self._length_max = inf if options.max_length is None else options.max_length
         self._bytes_max = inf if options.max_length_bytes is None else options.max_length_bytes
         self._ttl_ms = inf if options.message_ttl_ms is None else options.message_ttl_ms
         self.is_limited = min(self._length_max, self._bytes_max) < inf
         self._drops_head = self.is_limited and options.overflow == "drop-head"
-        self._ready_bytes = self._counted = 0
+        self._ready_bytes = self._ready_count = 0
         """The size and the number of the ready messages. They are tracked only if the size is limited."""
-        self._admission = asyncio.Lock()
-        self.verdicts = Verdicts(store)
-        self.leaving: list[tuple[bytes, str]] = []
+        self._admission_lock = asyncio.Lock()
+        self.confirmed_settlements = ConfirmedSettlements(store)
+        self.to_forward: list[tuple[bytes, str]] = []
         """The receipt of each message that waits to be dead-lettered or forwarded, and the reason."""
-        self.problem = ""
-        """Why the messages in `leaving` cannot be forwarded now, or ""."""
+        self.forwarding_problem = ""
+        """Why the messages in `to_forward` cannot be forwarded now, or ""."""
 
     def close(self) -> None:
         """Close the store, and drop the reference to the host."""
         self.store.close()
         self._wake = lambda: None
 
-    async def measure(self) -> None:
+    async def measure_usage(self) -> None:
         """Find out how many messages and bytes count against the queue's length limits."""
         if self.is_limited:
             await self.store.catch_up()
-        await self._recount()
+        await self._recount_ready_bytes()
 
-    async def _recount(self) -> None:
+    async def _recount_ready_bytes(self) -> None:
         """Recount the ready bytes if they are stale.
 
         That happens after a repeated batch, a late acknowledgement, or a native worker's delivery.
         """
-        if self._bytes_max < inf and self._counted != self.store.ready:
-            async with self._admission:
-                if self._counted != (ready := self.store.ready):
-                    self._ready_bytes, self._counted = await self.store.ready_bytes(), ready
+        if self._bytes_max < inf and self._ready_count != self.store.ready_count:
+            async with self._admission_lock:
+                if self._ready_count != (ready := self.store.ready_count):
+                    self._ready_bytes = await self.store.ready_bytes()
+                    self._ready_count = ready
 
     async def publish(self, batch: pb.Publish) -> pb.CarryResponse:
         """Store as many of a batch's first records as the length limits allow.
 
         A repeated batch gets the count that its earlier attempt stored.
         """
-        records, now_ms = list(map(Record.FromString, batch.records)), self._clock.wall_ms()
+        records = list(map(Record.FromString, batch.records))
+        now_ms = self._clock.wall_ms()
         for each in records:
             each.timestamp_delta_ms = now_ms
         if not self.is_limited:
             await self.store.append(records, batch)
             return pb.CarryResponse(messages=len(records))
         # The wait is bounded, because the queue's own dead letters may be among these records.
-        for _ in range(RETRY_MS // OVERFLOW_LOOK_MS):
-            excess = (self.store.ready - self._length_max) if self._drops_head else 0
-            if len(self.leaving) + max(0, excess) < OVERFLOW_MAX:
+        for _ in range(RETRY_MS // OVERFLOW_POLL_MS):
+            excess = (self.store.ready_count - self._length_max) if self._drops_head else 0
+            if len(self.to_forward) + max(0, excess) < OVERFLOW_MAX:
                 break
-            await asyncio.sleep(OVERFLOW_LOOK_MS / 1_000)
-        async with self._admission:
-            count, joined = self._admissible(records), set(batch.joined)
+            await asyncio.sleep(OVERFLOW_POLL_MS / 1_000)
+        async with self._admission_lock:
+            count = self._count_admissible(records)
+            joined = set(batch.joined)
             if batch.transactional_id and count < len(records):
                 count = 0
             while count in joined:
@@ -132,49 +139,57 @@ class Backlog:
             if count or batch.may_be_repeated:
                 count = await self.store.append(records[:count], batch)
                 self._ready_bytes += sum([len(each.value) for each in records[:count]])
-                self._counted += count
+                self._ready_count += count
         if count == len(records):
             return pb.CarryResponse(messages=count)
         is_passed_on = self._options.overflow == "reject-publish-dlx" and not batch.transactional_id
         if is_passed_on:
-            self._forwarder.pass_on(self._queue, records[count:])
+            self._forwarder.dead_letter_overflow(self._queue, records[count:])
         why = f"queue {self._queue.name!r} has reached its x-max-length or x-max-length-bytes"
         retry_after_ms = 0 if is_passed_on else RETRY_MS
         full = StreamlogError(Reason.QUEUE_FULL, why, retry_after_ms=retry_after_ms)
         return pb.CarryResponse(messages=count, refusal=to_proto(full))
 
-    def _admissible(self, records: Sequence[Record]) -> int:
+    def _count_admissible(self, records: Sequence[Record]) -> int:
         if self._drops_head:
             return len(records)
         sizes = accumulate(len(each.value) for each in records)
         fitting = sum(self._ready_bytes + size <= self._bytes_max for size in sizes)
-        return int(max(0, min(fitting, self._length_max - self.store.ready)))
+        return int(max(0, min(fitting, self._length_max - self.store.ready_count)))
 
-    async def take(self, count: int, as_of_ms: int, source: Source | None = None) -> list[Taken]:
+    async def take(
+        self, count: int, as_of_ms: int, source: MessageSource | None = None
+    ) -> list[TakenMessage]:
         """Take up to `count` messages for consumers, without the expired ones.
 
         The expiry of a message that was never delivered is evaluated at `as_of_ms`. That of any other
         message is evaluated at the current time.
         """
-        while taken := await self._take(count, source):
-            alive, expired, now_ms = list[Taken](), list[bytes](), self._clock.wall_ms()
+        while taken := await self._take_from_store(count, source):
+            alive = list[TakenMessage]()
+            expired = list[bytes]()
+            now_ms = self._clock.wall_ms()
             for each in taken:
-                judged_ms = now_ms if each.redelivered else as_of_ms
-                if self._expiry_ms(each.record, each.stored_at_ms) < judged_ms:
+                evaluated_at_ms = now_ms if each.redelivered else as_of_ms
+                if self._expiry_ms(each.record, each.stored_at_ms) < evaluated_at_ms:
                     expired.append(each.receipt)
                 else:
-                    alive.append(each if each.deliveries < 2 else self._with_count(each))
-            self._send_away(expired, EXPIRED)
+                    alive.append(
+                        each if each.deliveries < 2 else self._with_delivery_count_header(each)
+                    )
+            self._dead_letter_or_drop(expired, EXPIRED)
             if alive:
                 return alive
             await asyncio.sleep(0)
         return []
 
-    async def _take(self, count: int, source: Source | None = None) -> list[Taken]:
-        taken = await (source or self.store.take)(count) if self.store.has_offers else []
+    async def _take_from_store(
+        self, count: int, source: MessageSource | None = None
+    ) -> list[TakenMessage]:
+        taken = await (source or self.store.take)(count) if self.store.has_deliverable else []
         if self._bytes_max < inf:
             self._ready_bytes -= sum([len(each.record.value) for each in taken])
-            self._counted -= len(taken)
+            self._ready_count -= len(taken)
         return taken
 
     async def browse(self, page: pb.Browse) -> pb.CarryResponse:
@@ -182,9 +197,10 @@ class Backlog:
 
         Expired ones appear only while a consumer has them.
         """
-        is_search, now_ms = page.HasField("group_id"), self._clock.wall_ms()
+        is_search = page.HasField("group_id")
+        now_ms = self._clock.wall_ms()
         found, next_number = await self.store.browse(
-            page.first, SEARCH_STEP if is_search else max(page.count, STEP)
+            page.first, SEARCH_STEP_MESSAGES if is_search else max(page.count, STEP_MESSAGES)
         )
         shown = [
             each
@@ -200,35 +216,38 @@ class Backlog:
         own_ms = expiration_ms(record)
         return stored_at_ms + (self._ttl_ms if own_ms is None else min(own_ms, self._ttl_ms))
 
-    def _with_count(self, taken: Taken) -> Taken:
+    def _with_delivery_count_header(self, taken: TakenMessage) -> TakenMessage:
         if self._options.type != "quorum":
             return taken
-        envelope = Envelope.of(taken.record)
+        envelope = Envelope.from_record(taken.record)
         headers = {**(envelope.headers or {}), "x-delivery-count": taken.deliveries - 1}
-        data = replace(envelope, headers=headers).record(taken.record.value)
+        data = replace(envelope, headers=headers).serialize_record(taken.record.value)
         return taken._replace(record=Record.FromString(data))
 
     async def settle(self, receipts: Sequence[bytes], how: Settlement) -> None:
         """Apply a consumer's settlement. It may be repeated after an error."""
         options = self._options
         is_plain = options.delivery_limit < 0 and self._bytes_max == inf and not options.retry_type
-        for first in range(0, len(receipts), STEP):
+        for first in range(0, len(receipts), STEP_MESSAGES):
             if first:
                 await asyncio.sleep(0)
-            part = receipts[first : first + STEP]
+            part = receipts[first : first + STEP_MESSAGES]
             if how == DISPOSITION_REJECT:
-                self._send_away(part, REJECTED)
+                self._dead_letter_or_drop(part, REJECTED)
             elif how != RETURN and (how == DISPOSITION_ACK or is_plain):
                 self.store.settle(part, how)
             else:
-                await self._return(part, how)
+                await self._requeue(part, how)
 
-    async def _return(self, receipts: Sequence[bytes], how: Settlement) -> None:
+    async def _requeue(self, receipts: Sequence[bytes], how: Settlement) -> None:
         """Requeue messages, applying the queue's retry delay, delivery limit and size accounting."""
-        options, has_failed = self._options, how == DISPOSITION_NACK
-        spent, sizes, by_delay_ms = [], {}, dict[int, list[bytes]]()
+        options = self._options
+        has_failed = how == DISPOSITION_NACK
+        spent = []
+        sizes = {}
+        by_delay_ms = dict[int, list[bytes]]()
         for receipt in dict.fromkeys(receipts):
-            taken = await self.store.taken(receipt)
+            taken = await self.store.get_taken(receipt)
             if taken and has_failed and 0 <= options.delivery_limit < taken.deliveries:
                 spent.append(receipt)
             elif taken:
@@ -236,71 +255,84 @@ class Backlog:
                 failures = taken.deliveries if has_failed else taken.deliveries - 1
                 delay_ms = options.retry_delay_ms(failures, has_failed=has_failed)
                 by_delay_ms.setdefault(delay_ms, []).append(receipt)
-        self._send_away(spent, DELIVERY_LIMIT)
+        self._dead_letter_or_drop(spent, DELIVERY_LIMIT)
         self._ready_bytes += sum(sizes.values())
-        self._counted += len(sizes)
+        self._ready_count += len(sizes)
         if how == DISPOSITION_RELEASE:
             self.store.settle(list(sizes), DISPOSITION_RELEASE)
             return
         for delay_ms, delayed in by_delay_ms.items():
-            self.store.retry(delayed, delay_ms, has_failed=has_failed)
+            self.store.requeue_with_delay(delayed, delay_ms, has_failed=has_failed)
 
-    async def tidy(self) -> float:
+    async def remove_excess_and_expired(self) -> float:
         """Remove the overflowing and expired messages, and return the wall-clock time of the next check.
 
         For a forwarding queue, begin to forward the next messages instead.
         """
         store = self.store
         if self._queue.forward_to:
-            if len(self.leaving) < STEP:
-                self._send_away([each.receipt for each in await self._take(STEP)], FORWARDED)
+            if len(self.to_forward) < STEP_MESSAGES:
+                self._dead_letter_or_drop(
+                    [each.receipt for each in await self._take_from_store(STEP_MESSAGES)], FORWARDED
+                )
             return inf
-        await self._recount()
-        while store.has_offers:
-            now_ms, reason = self._clock.wall_ms(), TOO_LONG
-            if not (count := self._drops_head and await self._excess()):
+        await self._recount_ready_bytes()
+        while store.has_deliverable:
+            now_ms = self._clock.wall_ms()
+            reason = MAX_LENGTH_REACHED
+            if not (count := self._drops_head and await self._count_to_drop()):
                 if not (first := await store.peek(1)):
                     break
                 if (next_ms := self._expiry_ms(*first[0])) > now_ms:
                     return next_ms
-                times = [self._expiry_ms(*each) - now_ms for each in await store.peek(STEP)]
-                count, reason = len(list(takewhile(lambda ms: ms <= 0, times))), EXPIRED
-            if not (taken := await self._take(count)):
+                times = [
+                    self._expiry_ms(*each) - now_ms for each in await store.peek(STEP_MESSAGES)
+                ]
+                count = len(list(takewhile(lambda ms: ms <= 0, times)))
+                reason = EXPIRED
+            if not (taken := await self._take_from_store(count)):
                 return now_ms + RETRY_MS  # The native queue is paused.
-            gone, spared = list[bytes](), list[bytes]()
+            gone = list[bytes]()
+            spared = list[bytes]()
             for each in taken:  # A message of a higher priority may have arrived since the peek.
                 is_alive = self._expiry_ms(each.record, each.stored_at_ms) > now_ms
                 (spared if reason == EXPIRED and is_alive else gone).append(each.receipt)
-            self._send_away(gone, reason)
+            self._dead_letter_or_drop(gone, reason)
             await self.settle(spared, DISPOSITION_RELEASE)
             await asyncio.sleep(0)
         return inf
 
-    async def _excess(self) -> int:
+    async def _count_to_drop(self) -> int:
         """Return how many messages must be dropped from the head of the queue.
 
         No message is dropped to make room for one whose transaction may still abort.
         """
-        count = await self._above_limits()
+        count = await self._count_above_limits()
         return (
-            min(count, await self._above_limits()) if count and await self.store.is_decided() else 0
+            min(count, await self._count_above_limits())
+            if count and await self.store.wait_for_transactions()
+            else 0
         )
 
-    async def _above_limits(self) -> int:
-        await self._recount()
-        count = int(max(0, min(self.store.ready - self._length_max, STEP)))
+    async def _count_above_limits(self) -> int:
+        await self._recount_ready_bytes()
+        count = int(max(0, min(self.store.ready_count - self._length_max, STEP_MESSAGES)))
         if (excess_bytes := self._ready_bytes - self._bytes_max) > 0:
-            sizes = accumulate(len(record.value) for record, _ in await self.store.peek(STEP))
+            sizes = accumulate(
+                len(record.value) for record, _ in await self.store.peek(STEP_MESSAGES)
+            )
             count = max(count, 1 + sum(size < excess_bytes for size in sizes))
         return count
 
     def purge(self) -> int:
         """Drop the ready messages, and return their number."""
-        count, self._ready_bytes, self._counted = self.store.ready, 0, 0
+        count = self.store.ready_count
+        self._ready_bytes = 0
+        self._ready_count = 0
         self.store.purge()
         return count
 
-    def _send_away(self, receipts: Sequence[bytes], reason: str) -> None:
+    def _dead_letter_or_drop(self, receipts: Sequence[bytes], reason: str) -> None:
         """Have taken messages forwarded or dead-lettered, or drop them if they have no destination."""
         if not receipts:
             return
@@ -309,34 +341,35 @@ class Backlog:
         if is_dropped or (reason != FORWARDED and self._options.dead_letter_exchange is None):
             self.store.settle(receipts, DISPOSITION_REJECT)
             return
-        if not self.leaving:
-            self._tasks.start(self._forward(), "forward a queue's messages")
-        self.leaving += [(each, reason) for each in receipts]
+        if not self.to_forward:
+            self._tasks.start(self._forward_all(), "forward a queue's messages")
+        self.to_forward += [(each, reason) for each in receipts]
 
-    async def _forward(self) -> None:
-        while self.leaving:
+    async def _forward_all(self) -> None:
+        while self.to_forward:
             try:
-                await self._forward_some()
-                self.problem = ""
+                await self._forward_batch()
+                self.forwarding_problem = ""
             except StreamlogError as error:
-                self._report(error)
+                self._set_problem(error)
                 await asyncio.sleep(RETRY_MS / 1_000)
             self._wake()
 
-    async def _forward_some(self) -> None:
+    async def _forward_batch(self) -> None:
         letters: dict[bytes, tuple[Record, str]] = {}
-        count, room = 0, RECEIVE_BYTES
-        for receipt, reason in self.leaving[:STEP]:
+        count = 0
+        room = RECEIVE_BYTES_MAX
+        for receipt, reason in self.to_forward[:STEP_MESSAGES]:
             count += 1
-            if taken := await self.store.taken(receipt):
-                letters[receipt] = self.verdicts.letter_of(taken), reason
+            if taken := await self.store.get_taken(receipt):
+                letters[receipt] = self.confirmed_settlements.dead_letter_record(taken), reason
                 if (room := room - letters[receipt][0].ByteSize()) <= 0:
                     break
-        await self._forwarder.forward(self._queue, list(letters.values()), self._report)
+        await self._forwarder.forward(self._queue, list(letters.values()), self._set_problem)
         self.store.settle(list(letters), DISPOSITION_ACK)
-        gone = [receipt for receipt, _ in self.leaving[:count]]
-        self.verdicts.answer(gone, lost=gone - letters.keys())
-        del self.leaving[:count]
+        gone = [receipt for receipt, _ in self.to_forward[:count]]
+        self.confirmed_settlements.confirm(gone, lost=gone - letters.keys())
+        del self.to_forward[:count]
 
-    def _report(self, error: StreamlogError) -> None:
-        self.problem = error.message
+    def _set_problem(self, error: StreamlogError) -> None:
+        self.forwarding_problem = error.message

@@ -11,25 +11,28 @@ from collections.abc import Callable, Sequence
 
 from replication.errors import ReplicationError
 from streamlog.cluster.view import ClusterView
-from streamlog.messaging.hosts.store import Store
-from streamlog.partitions.leader_calls import unavailable
+from streamlog.messaging.hosts.store import MessageStore
+from streamlog.partitions.leader_calls import leader_unavailable_error
 from streamlog.queues.coordinator import QueueCoordinator
 from streamlog.serving.error_mapping import to_streamlog_error
 
 
-class EmptyStore(Store):
+class EmptyStore(MessageStore):
     """A placeholder store for a queue without a topic. The host replaces it once it `is_outdated`."""
 
     def __init__(
         self, name: str, coordinator: QueueCoordinator, view: ClusterView, wake: Callable[[], None]
     ) -> None:
-        self._name, self._coordinator, self._view, self._wake = name, coordinator, view, wake
-        self._closed: asyncio.Event | None = None
+        self._name = name
+        self._coordinator = coordinator
+        self._view = view
+        self._wake = wake
+        self._replaced: asyncio.Event | None = None
         """An event that is set when this store is closed.
 
         It exists once a publish waits for the next store.
         """
-        self._leading = coordinator.leading()
+        self._leading = coordinator.leader_state()
         self._leading.on_end[wake] = None
 
     @property
@@ -39,13 +42,13 @@ class EmptyStore(Store):
     @property
     def is_outdated(self) -> bool:
         exists = self._name in self._coordinator.state or self._view.topic(self._name)
-        return bool(exists or self._closed)
+        return bool(exists or self._replaced)
 
-    async def until_replaced(self) -> None:
+    async def wait_until_replaced(self) -> None:
         """Have the host create the queue's topic, and wait for that."""
-        self._closed = self._closed or asyncio.Event()
+        self._replaced = self._replaced or asyncio.Event()
         self._wake()
-        await self._closed.wait()
+        await self._replaced.wait()
 
     async def catch_up(self) -> None:
         try:
@@ -54,14 +57,14 @@ class EmptyStore(Store):
             raise to_streamlog_error(failure) from None
         if self.has_ended or self._name in self._coordinator.state:
             self._wake()
-            raise unavailable(f"{self._name} has had messages at another node")
+            raise leader_unavailable_error(f"{self._name} has had messages at another node")
 
-    async def claim(self, receipts: Sequence[bytes]) -> None:
+    async def claim_inherited(self, receipts: Sequence[bytes]) -> None:
         if receipts:  # A deposed host must not confirm their settlements.
             await self.catch_up()
 
     def close(self) -> None:
         self._leading.on_end.pop(self._wake, None)
         self._wake = lambda: None
-        if self._closed:
-            self._closed.set()
+        if self._replaced:
+            self._replaced.set()

@@ -19,78 +19,85 @@ from typing import Final
 
 from replication.ports import Random
 from streamlog.cluster.view import ClusterView
-from streamlog.messaging.catalog.leader import LAPSED_S
-from streamlog.messaging.catalog.mirror import Mirror
-from streamlog.messaging.hosts.store import Store
+from streamlog.messaging.catalog.leader import LEASE_LAPSED_S
+from streamlog.messaging.catalog.mirror import CatalogMirror
+from streamlog.messaging.hosts.store import MessageStore
 from streamlog.messaging.v1.catalog_pb2 import ACTION_DELETE, ACTION_DELETE_IF_UNUSED, ACTION_FENCE
-from streamlog.model.cluster_version import QUEUE_FENCES
-from streamlog.model.messaging.entries import Queue
-from streamlog.partitions.leader_calls import unavailable
+from streamlog.model.cluster_version import VERSION_WITH_QUEUE_FENCES
+from streamlog.model.messaging.entries import CatalogQueue
+from streamlog.partitions.leader_calls import leader_unavailable_error
 
-EMPTY_MS: Final = 60_000
+EMPTY_LIST_KEPT_MS: Final = 60_000
 """How long an empty, unused list is kept. Creating it again costs a topic and a native queue."""
 
 
-async def delete_sealed(mirror: Mirror, queue: Queue, fence: int) -> None:
+async def delete_sealed_queue(mirror: CatalogMirror, queue: CatalogQueue, fence: int) -> None:
     """Delete a queue from the catalog if it still has this fence. With fence 0, delete it in any case."""
     action = ACTION_DELETE_IF_UNUSED if fence else ACTION_DELETE
     await mirror.execute(action, queue._replace(fence=fence))
 
 
-class Fences:
+class DeletionFences:
     """Sets and checks the fences that block a queue during a conditional deletion.
 
     Raises StreamlogError.
     """
 
-    def __init__(self, mirror: Mirror, view: ClusterView, random: Random) -> None:
-        self._mirror, self._view, self._random = mirror, view, random
+    def __init__(self, mirror: CatalogMirror, view: ClusterView, random: Random) -> None:
+        self._mirror = mirror
+        self._view = view
+        self._random = random
 
-    def _is_clear(self, queue: Queue) -> bool:
+    def _is_known_unfenced(self, queue: CatalogQueue) -> bool:
         is_stored = queue.queue_id and not queue.node
         return not is_stored or (self._mirror.is_current and not queue.fence)
 
-    def check(self, queue: Queue) -> None:
+    def check_unfenced(self, queue: CatalogQueue) -> None:
         """Raise a retriable error unless this node knows that the queue has no fence."""
-        if not self._is_clear(queue):
-            raise unavailable(f"queue {queue.name!r} may be about to be deleted")
+        if not self._is_known_unfenced(queue):
+            raise leader_unavailable_error(f"queue {queue.name!r} may be about to be deleted")
 
-    async def wait(self, current: Callable[[], Queue]) -> None:
+    async def wait_until_unfenced(self, current: Callable[[], CatalogQueue]) -> None:
         """Wait until the queue is known to have no fence, so that stored messages may be confirmed.
 
         Failing at once would make the publisher repeat them, which some queues store twice.
         """
-        if not self._is_clear(current()):
-            await self._mirror.changes.until(lambda: self._is_clear(current()), 2 * LAPSED_S)
-            self.check(current())
+        if not self._is_known_unfenced(current()):
+            await self._mirror.changes.wait_until(
+                lambda: self._is_known_unfenced(current()), 2 * LEASE_LAPSED_S
+            )
+            self.check_unfenced(current())
 
-    async def lift(self, queue: Queue) -> None:
+    async def lift(self, queue: CatalogQueue) -> None:
         """Remove a queue's fence, which cancels its deletion."""
         await self._mirror.execute(ACTION_FENCE, queue._replace(fence=0))
 
-    async def put(self, queue: Queue, store: Store) -> int:
+    async def place(self, queue: CatalogQueue, store: MessageStore) -> int:
         """Fence a queue, confirm that this node still hosts it, catch up, and return the fence.
 
         Return 0 for a transient queue, which never gets another host, and in an older cluster.
         """
-        is_supported = queue.ends_when_empty or self._view.has_version(QUEUE_FENCES)
+        is_supported = queue.ends_when_empty or self._view.has_version(VERSION_WITH_QUEUE_FENCES)
         if queue.node or not is_supported:
             return 0
-        fence, committed = self._random.getrandbits(63) + 1, asyncio.Event()
+        fence = self._random.getrandbits(63) + 1
+        committed = asyncio.Event()
         if not await self._mirror.execute(ACTION_FENCE, queue._replace(fence=fence)):
-            raise unavailable(f"queue {queue.name!r} has changed since its host found it unused")
-        store.when_committed(committed.set, at_once=True)
+            raise leader_unavailable_error(
+                f"queue {queue.name!r} has changed since its host found it unused"
+            )
+        store.call_when_committed(committed.set, at_once=True)
         await committed.wait()
         await store.catch_up()
         if store.has_ended:
-            raise unavailable(f"queue {queue.name!r} is moving to another node")
+            raise leader_unavailable_error(f"queue {queue.name!r} is moving to another node")
         return fence
 
-    async def delete_if_empty(self, queue: Queue, store: Store) -> None:
+    async def delete_if_empty(self, queue: CatalogQueue, store: MessageStore) -> None:
         """Fence a Redis list, and delete it if it is still empty.
 
         The host must deliver nothing meanwhile.
         """
-        fence = await self.put(queue, store)
-        if not (store.ready or store.has_leases):
-            await delete_sealed(self._mirror, queue, fence)
+        fence = await self.place(queue, store)
+        if not (store.ready_count or store.has_leases):
+            await delete_sealed_queue(self._mirror, queue, fence)

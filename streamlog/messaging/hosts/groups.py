@@ -12,8 +12,8 @@ from collections.abc import Iterable, Sequence
 from itertools import cycle
 from typing import Final
 
-from streamlog.messaging.hosts.consumers import Consumer
-from streamlog.messaging.hosts.store import Taken
+from streamlog.messaging.hosts.consumers import HostedConsumer
+from streamlog.messaging.hosts.store import TakenMessage
 from streamlog.model.messaging.envelope import group_id
 
 BUCKETS: Final = 4_096
@@ -22,70 +22,72 @@ PARKED_BYTES_MAX: Final = 4 << 20
 """The queue stops taking messages once it has parked this many bytes, or PARKED_MAX messages."""
 
 
-class Groups:
+class MessageGroups:
     """Assigns one queue's message groups (JMSXGroupID) to consumers, and parks messages for busy ones."""
 
     def __init__(self) -> None:
-        self._owners: dict[int, Consumer] = {}
-        self._parked: dict[Consumer, deque[Taken]] = {}
-        self.parked = self._parked_bytes = 0
+        self._bucket_owners: dict[int, HostedConsumer] = {}
+        self._parked: dict[HostedConsumer, deque[TakenMessage]] = {}
+        self.parked_count = self._parked_bytes = 0
 
     @property
     def is_full(self) -> bool:
         """Whether so many messages are parked that the queue should take no more."""
-        return self.parked >= PARKED_MAX or self._parked_bytes >= PARKED_BYTES_MAX
+        return self.parked_count >= PARKED_MAX or self._parked_bytes >= PARKED_BYTES_MAX
 
-    def restore(self, consumer: Consumer, buckets: Iterable[int]) -> None:
+    def restore_buckets(self, consumer: HostedConsumer, buckets: Iterable[int]) -> None:
         """Give a consumer the buckets that it had at the former host, unless others have them now."""
         for each in buckets:
-            if self._owner(each) is None:
-                self._owners[each] = consumer
+            if self._active_owner(each) is None:
+                self._bucket_owners[each] = consumer
 
-    def deal(
-        self, messages: Sequence[Taken], free: Sequence[Consumer]
-    ) -> dict[Consumer, list[Taken]]:
+    def distribute(
+        self, messages: Sequence[TakenMessage], free: Sequence[HostedConsumer]
+    ) -> dict[HostedConsumer, list[TakenMessage]]:
         """Divide messages among consumers by their groups, and park those whose consumer is busy.
 
         The `free` consumers together must have credit for all the messages.
         """
-        hands: dict[Consumer, list[Taken]] = {}
-        turns = (each for each in cycle(free) if len(hands.get(each, ())) < each.credit)
+        assigned: dict[HostedConsumer, list[TakenMessage]] = {}
+        turns = (each for each in cycle(free) if len(assigned.get(each, ())) < each.credit)
         for each in messages:
             if (group := group_id(each.record)) is None:
                 to = next(turns)
-            elif owner := self._owner(bucket := zlib.crc32(group) % BUCKETS):
+            elif owner := self._active_owner(bucket := zlib.crc32(group) % BUCKETS):
                 to = owner
             else:
-                to = self._owners[bucket] = next(turns)
-                to.new_buckets.append(bucket)
-            if to not in self._parked and len(hands.get(to, ())) < to.credit:
-                hands.setdefault(to, []).append(each)
+                to = self._bucket_owners[bucket] = next(turns)
+                to.unreported_buckets.append(bucket)
+            if to not in self._parked and len(assigned.get(to, ())) < to.credit:
+                assigned.setdefault(to, []).append(each)
             else:
                 self._parked.setdefault(to, deque()).append(each)
-                self.parked += 1
+                self.parked_count += 1
                 self._parked_bytes += each.record.ByteSize()
-        return hands
+        return assigned
 
-    def unpark(self) -> dict[Consumer, list[Taken]]:
+    def unpark(self) -> dict[HostedConsumer, list[TakenMessage]]:
         """Remove and return the parked messages for which their consumers now have credit."""
-        hands = {}
+        assigned = {}
         for to, waiting in list(self._parked.items()):
             if to.credit:
-                hands[to] = [waiting.popleft() for _ in range(min(to.credit, len(waiting)))]
-                self.parked -= len(hands[to])
-                self._parked_bytes -= sum([each.record.ByteSize() for each in hands[to]])
+                assigned[to] = [waiting.popleft() for _ in range(min(to.credit, len(waiting)))]
+                self.parked_count -= len(assigned[to])
+                self._parked_bytes -= sum([each.record.ByteSize() for each in assigned[to]])
             if not waiting:
                 del self._parked[to]
-        return hands
+        return assigned
 
-    def receipts(self) -> list[bytes]:
+    def parked_receipts(self) -> list[bytes]:
         """Return the receipts of all parked messages."""
         return [each.receipt for waiting in self._parked.values() for each in waiting]
 
-    def forget_parked(self) -> None:
+    def clear_parked(self) -> None:
         """Forget the parked messages, because they were returned to the queue."""
-        self._parked, self.parked, self._parked_bytes = {}, 0, 0
+        self._parked = {}
+        self.parked_count = 0
+        self._parked_bytes = 0
 
-    def _owner(self, bucket: int) -> Consumer | None:
-        owner = self._owners.get(bucket)
+    def _active_owner(self, bucket: int) -> HostedConsumer | None:
+        owner = self._bucket_owners.get(bucket)
         return owner if owner and owner.attachment.consumers.get(owner.id) is owner else None

@@ -15,98 +15,106 @@ from typing import Final
 from replication.ports import Clock
 from replication.tasks import TaskOwner
 from streamlog.messaging.catalog.leader import log_failure
-from streamlog.messaging.catalog.mirror import Mirror
-from streamlog.messaging.catalog.topology import unknown_queue
-from streamlog.messaging.forwarding import Forwarder
-from streamlog.messaging.hosts.consumers import Attachment
-from streamlog.messaging.hosts.fences import Fences, delete_sealed
-from streamlog.messaging.hosts.host import Host
+from streamlog.messaging.catalog.mirror import CatalogMirror
+from streamlog.messaging.catalog.topology import unknown_queue_error
+from streamlog.messaging.forwarding import MessageForwarder
+from streamlog.messaging.hosts.consumers import LinkAttachment
+from streamlog.messaging.hosts.fences import DeletionFences, delete_sealed_queue
+from streamlog.messaging.hosts.host import QueueHost
 from streamlog.messaging.hosts.memory_store import NODE_BYTES_MAX, MemoryStore
-from streamlog.messaging.hosts.storage import Storage, native_name
-from streamlog.messaging.hosts.store import Store
-from streamlog.messaging.live.relay import Relay
+from streamlog.messaging.hosts.storage import QueueStorage, native_queue_name
+from streamlog.messaging.hosts.store import MessageStore
+from streamlog.messaging.live.relay import LiveRelay
 from streamlog.messaging.v1 import links_pb2 as pb
-from streamlog.messaging.waiting import Changes, retrying
+from streamlog.messaging.waiting import ChangeSignal, retrying
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.arguments import queue_options
-from streamlog.model.messaging.entries import Entry, Leftover, Queue
+from streamlog.model.messaging.entries import CatalogEntry, CatalogQueue, DeletedQueueStorage
 from streamlog.model.messaging.names import NATIVE_PREFIX
 from streamlog.model.partitioning import PartitionId
 from streamlog.model.settings.live import LiveSettings
-from streamlog.model.shares import Shares
-from streamlog.partitions.leader_calls import unavailable
+from streamlog.model.shares import SharedLimit
+from streamlog.partitions.leader_calls import leader_unavailable_error
 from streamlog.serving.error_mapping import to_proto
 
-LOOK_S: Final = 0.25
+POLL_S: Final = 0.25
 STARTS_MAX: Final = 50
 """The most hosts of idle queues that are started in one round, for each coordinator."""
 DELETIONS_MAX: Final = 16
 
 
-class Hosts:
+class QueueHosts:
     """Starts and stops the hosts of the queues on one node, and deletes the storage of deleted queues."""
 
     def __init__(
         self,
         settings: LiveSettings,
-        mirror: Mirror,
-        storage: Storage,
-        forwarder: Forwarder,
+        mirror: CatalogMirror,
+        storage: QueueStorage,
+        forwarder: MessageForwarder,
         clock: Clock,
-        fences: Fences,
+        fences: DeletionFences,
     ) -> None:
-        self._settings, self._mirror, self._storage = settings, mirror, storage
-        self.forwarder, self.clock, self.fences = forwarder, clock, fences
-        self.running: dict[str, Host] = {}
+        self._settings = settings
+        self._mirror = mirror
+        self._storage = storage
+        self.forwarder = forwarder
+        self.clock = clock
+        self.fences = fences
+        self.running: dict[str, QueueHost] = {}
         """The running hosts, by the names of their native queues."""
         self.failures: dict[str, str] = {}
         """The error with which each stored queue's host has ended, until the queue has a host again."""
-        self.reply_queues: dict[str, Queue] = {}
+        self.reply_queues: dict[str, CatalogQueue] = {}
         """The queues of this node's consumers of direct replies, which the catalog does not have."""
-        self.memory = Shares(NODE_BYTES_MAX)
-        self._stored: dict[str, Queue | Leftover] = {}
-        self._unsorted: dict[str, None] = {}
-        """The names in `_stored` whose coordinators have not been looked up yet."""
+        self.memory = SharedLimit(NODE_BYTES_MAX)
+        self._stored_entries: dict[str, CatalogQueue | DeletedQueueStorage] = {}
+        self._unlocated: dict[str, None] = {}
+        """The names in `_stored_entries` whose coordinators have not been looked up yet."""
         self._unhosted: dict[PartitionId, dict[str, None]] = {}
-        """The names in `_stored` that may need a host or a deletion, by coordinator partition."""
+        """The names in `_stored_entries` that may need a host or a deletion, by coordinator partition."""
         self._deleting: dict[str, None] = {}
-        self._changes, self._tasks = Changes(), TaskOwner(log_failure)
-        mirror.watchers.append(self._follow)
+        self._changes = ChangeSignal()
+        self._tasks = TaskOwner(log_failure)
+        mirror.watchers.append(self._on_catalog_change)
 
     async def stop(self) -> None:
         """End all hosts. The node must already have given up its lease on the catalog."""
         await self._tasks.stop()
         for host in list(self.running.values()):
-            host.end(unavailable("the node is stopping"))
-            await self._retire(host)
+            host.end(leader_unavailable_error("the node is stopping"))
+            await self._close_and_remove(host)
 
-    def start(self, queue: Queue) -> Host:
+    def get_or_start(self, queue: CatalogQueue) -> QueueHost:
         """Return a queue's host, which is started if there is none."""
-        if (name := native_name(queue)) not in self.running:
-            self.running[name] = Host(queue, self)
+        if (name := native_queue_name(queue)) not in self.running:
+            self.running[name] = QueueHost(queue, self)
         return self.running[name]
 
-    def find(self, told: pb.Attach) -> Host:
+    def host_for_link(self, attach: pb.Attach) -> QueueHost:
         """Return the host of the queue to which a link wants to attach. Raises StreamlogError."""
-        mirror, queue = self._mirror, Queue(told.vhost, told.queue)
+        mirror = self._mirror
+        queue = CatalogQueue(attach.vhost, attach.queue)
         if not mirror.is_current:
-            raise unavailable("the queue's node cannot reach the messaging catalog")
-        if told.queue_id:
+            raise leader_unavailable_error("the queue's node cannot reach the messaging catalog")
+        if attach.queue_id:
             queue = mirror.topology.queues.get(queue.key, queue)
-        elif not told.queue.startswith(NATIVE_PREFIX):
-            replies = self.reply_queues.get(told.queue)
-            if replies is None or replies.vhost != told.vhost:
-                raise unknown_queue(told.vhost, told.queue)
+        elif not attach.queue.startswith(NATIVE_PREFIX):
+            replies = self.reply_queues.get(attach.queue)
+            if replies is None or replies.vhost != attach.vhost:
+                raise unknown_queue_error(attach.vhost, attach.queue)
             queue = replies
-        if queue.queue_id == told.queue_id and queue.member in (0, mirror.caller.member):
-            host = self.start(queue)
-            if not host.has_ended and host.queue.queue_id == told.queue_id:
+        if queue.queue_id == attach.queue_id and queue.member in (0, mirror.caller.member):
+            host = self.get_or_start(queue)
+            if not host.has_ended and host.queue.queue_id == attach.queue_id:
                 return host
-        raise unavailable(f"node {mirror.caller.node} does not host queue {told.queue!r}")
+        raise leader_unavailable_error(
+            f"node {mirror.caller.node} does not host queue {attach.queue!r}"
+        )
 
     def check_unowned(self, name: str) -> None:
         """Raise RESOURCE_RESERVED if the topic or native queue of this name belongs to a stored queue."""
-        if isinstance(queue := self._stored.get(name), Queue):
+        if isinstance(queue := self._stored_entries.get(name), CatalogQueue):
             kind = "exchange" if queue.forward_to else "queue"
             raise StreamlogError(
                 Reason.RESOURCE_RESERVED,
@@ -116,18 +124,20 @@ class Hosts:
 
     # The services for hosts.
 
-    async def open_store(self, queue: Queue, wake: Callable[[], None], *, is_first: bool) -> Store:
+    async def open_store(
+        self, queue: CatalogQueue, wake: Callable[[], None], *, is_first: bool
+    ) -> MessageStore:
         if queue.node:
             return MemoryStore(
                 queue_options(queue.arguments).max_priority, self.memory, queue.owner
             )
-        are_many = len(self._stored) > self._settings.now.messaging_prepared_queues
+        are_many = len(self._stored_entries) > self._settings.current.messaging_prepared_queues
         may_defer = is_first and are_many and bool(queue.queue_id)
-        store = await self._storage.open(queue, wake, may_defer=may_defer)
-        self.failures.pop(native_name(queue), None)
+        store = await self._storage.open_store(queue, wake, may_defer=may_defer)
+        self.failures.pop(native_queue_name(queue), None)
         return store
 
-    def fullest_subscription(self, user: str) -> Host:
+    def fullest_subscription(self, user: str) -> QueueHost:
         sizes = {
             each: each.backlog.store.size_bytes
             for each in self.running.values()
@@ -136,120 +146,131 @@ class Hosts:
         }
         return max(sizes, key=sizes.__getitem__)
 
-    def delete_soon(self, queue: Queue, fence: int = 0) -> None:
+    def delete_in_background(self, queue: CatalogQueue, fence: int = 0) -> None:
         """Delete a queue from the catalog, however long that takes, unless its fence is lifted."""
 
         async def delete() -> None:
             with suppress(StreamlogError):
-                await retrying(lambda: delete_sealed(self._mirror, queue, fence), None)
+                await retrying(lambda: delete_sealed_queue(self._mirror, queue, fence), None)
 
         self._tasks.start(delete(), "delete an unused queue")
 
-    def ended(self, host: Host, error: StreamlogError) -> None:
-        if isinstance(self._stored.get(name := native_name(host.queue)), Queue):
+    def on_host_ended(self, host: QueueHost, error: StreamlogError) -> None:
+        if isinstance(
+            self._stored_entries.get(name := native_queue_name(host.queue)), CatalogQueue
+        ):
             self.failures[name] = error.message
-        self._tasks.start(self._retire(host), "end a queue's host")
+        self._tasks.start(self._close_and_remove(host), "end a queue's host")
 
-    async def _retire(self, host: Host) -> None:
+    async def _close_and_remove(self, host: QueueHost) -> None:
         await host.close()
-        del self.running[name := native_name(host.queue)]
-        self._look_after(name, at_once=isinstance(self._stored.get(name), Leftover))
+        del self.running[name := native_queue_name(host.queue)]
+        self._schedule_check(
+            name, at_once=isinstance(self._stored_entries.get(name), DeletedQueueStorage)
+        )
 
     # Following the catalog.
 
-    def _follow(self, old: Entry | None, new: Entry | None) -> None:
-        if isinstance(old, Queue | Leftover) and self._stored.get(old.stored_name) == old:
-            del self._stored[old.stored_name]
+    def _on_catalog_change(self, old: CatalogEntry | None, new: CatalogEntry | None) -> None:
+        if (
+            isinstance(old, CatalogQueue | DeletedQueueStorage)
+            and self._stored_entries.get(old.stored_name) == old
+        ):
+            del self._stored_entries[old.stored_name]
             self.failures.pop(old.stored_name, None)
             for names in self._unhosted.values():
                 names.pop(old.stored_name, None)
-        if isinstance(old, Queue) and (host := self.running.get(old.stored_name)):
-            if isinstance(new, Queue) and new.queue_id == host.queue.queue_id:
+        if isinstance(old, CatalogQueue) and (host := self.running.get(old.stored_name)):
+            if isinstance(new, CatalogQueue) and new.queue_id == host.queue.queue_id:
                 host.queue = new
                 host.wake()
             else:
-                host.end(unknown_queue(old.vhost, old.name))
-        if isinstance(new, Leftover) or (isinstance(new, Queue) and not new.node):
-            self._stored[new.stored_name] = new
-            self._look_after(new.stored_name, at_once=True)
+                host.end(unknown_queue_error(old.vhost, old.name))
+        if isinstance(new, DeletedQueueStorage) or (isinstance(new, CatalogQueue) and not new.node):
+            self._stored_entries[new.stored_name] = new
+            self._schedule_check(new.stored_name, at_once=True)
 
-    def _look_after(self, name: str, *, at_once: bool = False) -> None:
+    def _schedule_check(self, name: str, *, at_once: bool = False) -> None:
         """Have `run` check whether a stored queue needs a host or a deletion on this node."""
-        if name in self._stored:
-            self._unsorted[name] = None
+        if name in self._stored_entries:
+            self._unlocated[name] = None
         if at_once:
             self._changes.notify()
 
     async def run(self) -> None:
         """Start hosts and delete leftovers for the queues that this node coordinates, until cancelled."""
         while True:
-            await self._changes.until(lambda: self._unsorted, LOOK_S)
+            await self._changes.wait_until(lambda: self._unlocated, POLL_S)
             try:
-                for name in list(self._unsorted):
-                    partition = await self._storage.partition_of(name)
-                    self._unhosted.setdefault(partition, {})[name] = self._unsorted.pop(name)
+                for name in list(self._unlocated):
+                    partition = await self._storage.coordinator_partition(name)
+                    self._unhosted.setdefault(partition, {})[name] = self._unlocated.pop(name)
             except StreamlogError:
-                await asyncio.sleep(LOOK_S)
+                await asyncio.sleep(POLL_S)
             for partition, names in self._unhosted.items() if self._mirror.is_current else ():
-                if names and self._storage.coordinator(partition):
-                    self._start_some(names)
-            self._follow_topics()
+                if names and self._storage.leading_coordinator(partition):
+                    self._start_next_batch(names)
+            self._wake_hosts_of_new_topics()
 
-    def _follow_topics(self) -> None:
+    def _wake_hosts_of_new_topics(self) -> None:
         """Wake the hosts whose topics have appeared, as they do in a restore."""
         changed = self._storage.changed_topics()
         for name in self.running if changed is None else changed:
             if (host := self.running.get(name)) and host.needs_store:
                 host.wake()
 
-    def _start_some(self, names: dict[str, None]) -> None:
+    def _start_next_batch(self, names: dict[str, None]) -> None:
         """Start the hosts or the deletions for up to STARTS_MAX of these names."""
         for name in list(islice(names, STARTS_MAX)):
             del names[name]
-            entry, host = self._stored.get(name), self.running.get(name)
+            entry = self._stored_entries.get(name)
+            host = self.running.get(name)
             if name in self._deleting or (host and not host.queue.node):
                 continue  # The name returns when that work ends.
-            if isinstance(entry, Queue):
-                self.start(entry)
+            if isinstance(entry, CatalogQueue):
+                self.get_or_start(entry)
             elif entry is not None and len(self._deleting) >= DELETIONS_MAX:
                 names[name] = None
             elif entry is not None:
                 self._deleting[name] = None
-                self._tasks.start(self._delete(entry), "delete a queue's topic")
+                self._tasks.start(self._delete_storage(entry), "delete a queue's topic")
 
-    async def _delete(self, leftover: Leftover) -> None:
+    async def _delete_storage(self, leftover: DeletedQueueStorage) -> None:
         with suppress(StreamlogError):
             await self._storage.delete(leftover)
         del self._deleting[leftover.stored_name]
-        self._look_after(leftover.stored_name)
+        self._schedule_check(leftover.stored_name)
 
 
-class Switchboard:
+class LinkDispatcher:
     """Passes one node's requests to the hosts of their queues, or to the relay of live messages."""
 
     def __init__(
-        self, hosts: Hosts, relay: Relay, send: Callable[[pb.CarryResponse], None]
+        self, hosts: QueueHosts, relay: LiveRelay, send: Callable[[pb.CarryResponse], None]
     ) -> None:
-        self._hosts, self._relay, self._send = hosts, relay, send
-        self._links: dict[int, tuple[Host, Attachment]] = {}
+        self._hosts = hosts
+        self._relay = relay
+        self._send = send
+        self._links: dict[int, tuple[QueueHost, LinkAttachment]] = {}
 
     def receive(self, request: pb.CarryRequest) -> None:
         """Pass a request to the host that its link is attached to.
 
         A request without an action ends the link.
         """
-        link, action = request.link, request.WhichOneof("action")
+        link = request.link
+        action = request.WhichOneof("action")
         if action == "live":
-            self._relay.receive(request, self._send)
+            self._relay.handle_batch(request, self._send)
         elif action == "attach":
-            attachment = Attachment(link, request.attach.member, self._send)
+            attachment = LinkAttachment(link, request.attach.member, self._send)
             try:
-                self._links[link] = self._hosts.find(request.attach), attachment
+                self._links[link] = self._hosts.host_for_link(request.attach), attachment
             except StreamlogError as error:
                 self._send(pb.CarryResponse(link=link, error=to_proto(error)))
         if found := self._links.get(link) if action else self._links.pop(link, None):
             host, attachment = found
-            host.receive(attachment, request)
+            host.handle_request(attachment, request)
 
     def close(self) -> None:
         """End all links, because their node can no longer be reached."""

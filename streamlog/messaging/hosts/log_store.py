@@ -9,23 +9,23 @@ from contextlib import suppress
 from itertools import repeat
 from typing import Final
 
-from streamlog.messaging.hosts.store import Store, Taken
+from streamlog.messaging.hosts.store import MessageStore, TakenMessage
 from streamlog.messaging.v1.links_pb2 import Browsed, Publish
 from streamlog.model.errors import StreamlogError
 from streamlog.model.partitioning import PartitionId
-from streamlog.queues.core.dispatcher import RECEIVE_BYTES
+from streamlog.queues.core.dispatcher import RECEIVE_BYTES_MAX
 from streamlog.queues.core.state import LEASED
-from streamlog.queues.deliveries import Delivered
-from streamlog.queues.queue import Queue
-from streamlog.queues.receipts import message_of
-from streamlog.queues.rows import numbered, priority_of
+from streamlog.queues.deliveries import DeliveredRun
+from streamlog.queues.queue import RunningQueue
+from streamlog.queues.receipts import message_key_of
+from streamlog.queues.rows import enumerate_records, priority_of
 from streamlog.queues.session_index import SessionIndex
 from streamlog.queues.topic_access import TopicAccess
 from streamlog.queues.v1.leader_service_pb2 import AppendRequest
 from streamlog.v1.queue_service_pb2 import DISPOSITION_NACK, DISPOSITION_RELEASE, Disposition
 from streamlog.v1.record_pb2 import Record
 
-TRIM_S: Final = 5.0
+TRIM_INTERVAL_S: Final = 5.0
 """Settled messages are deleted from the topic after this time."""
 SMALL_TRIM_BYTES: Final = 1 << 20
 SMALL_TRIMS_MAX: Final = 50
@@ -33,59 +33,64 @@ SMALL_TRIMS_MAX: Final = 50
 SCAN_RECORDS: Final = 32
 
 
-class TrimPace:
+class TrimRateLimiter:
     """Limits the rate of one node's small trims."""
 
     def __init__(self) -> None:
         self._times_s: deque[float] = deque(maxlen=SMALL_TRIMS_MAX)
 
-    def allows(self, size_bytes: int) -> bool:
+    def try_acquire(self, size_bytes: int) -> bool:
         """Return whether a trim that frees about this much may be made now, and count it if so."""
         if size_bytes >= SMALL_TRIM_BYTES:
             return True
         now_s = asyncio.get_running_loop().time()
-        if len(self._times_s) == SMALL_TRIMS_MAX and now_s < self._times_s[0] + TRIM_S:
+        if len(self._times_s) == SMALL_TRIMS_MAX and now_s < self._times_s[0] + TRIM_INTERVAL_S:
             return False
         self._times_s.append(now_s)
         return True
 
 
-class LogStore(Store):
+class NativeQueueStore(MessageStore):
     """A store that keeps its messages in a running native queue.
 
-    `own` is the partition of the queue's own topic. It is None if the queue reads other topics.
+    `own_partition` is the partition of the queue's own topic. It is None if the queue reads other topics.
     """
 
     def __init__(
         self,
-        queue: Queue,
+        queue: RunningQueue,
         topic_access: TopicAccess,
-        pace: TrimPace,
-        own: PartitionId | None,
+        pace: TrimRateLimiter,
+        own_partition: PartitionId | None,
         wake: Callable[[], None],
     ) -> None:
-        self._queue, self._topic_access, self._own = queue, topic_access, own
-        self._worker = queue.local_worker(wake)
-        self.topics, self.recipients = queue.topics, self._worker.recipients
-        self._pace, self._taken_bytes = pace, 0
-        self._trimmed_to, self._is_trim_due = 0, False
-        self._transactions_seen = 1
+        self._queue = queue
+        self._topic_access = topic_access
+        self._own_partition = own_partition
+        self._worker = queue.attach_local_worker(wake)
+        self.topics = queue.topics
+        self.recipients = self._worker.recipients
+        self._trim_limiter = pace
+        self._taken_bytes = 0
+        self._trimmed_to = 0
+        self._is_trim_due = False
+        self._transaction_events = 1
         """A count of transactional appends.
 
         It is 0 while no transaction is known to be open in the topic.
         """
-        self._seen: set[bytes] = set()
+        self._redelivered_receipts: set[bytes] = set()
         """The receipts of the taken messages that a client may have had before."""
-        self._unseen: set[bytes] = set()
+        self._undelivered_messages: set[bytes] = set()
         """The messages that returned without reaching a client, yet are marked as redelivered."""
-        self._trim_soon()
+        self._schedule_trim()
 
     @property
-    def ready(self) -> int:
-        return self._worker.ready
+    def ready_count(self) -> int:
+        return self._worker.ready_count
 
     @property
-    def has_offers(self) -> bool:
+    def has_deliverable(self) -> bool:
         return self._worker.has_offers
 
     @property
@@ -93,87 +98,104 @@ class LogStore(Store):
         return self._worker.may_have_inherited
 
     @property
-    def withholds(self) -> bool:
-        if self._own is None:  # A queue that native workers share has no order to keep.
+    def is_recovering(self) -> bool:
+        if self._own_partition is None:  # A queue that native workers share has no order to keep.
             return False
-        return self._worker.recipients.are_awaited or self._queue.workers.inheritance.is_open
+        return (
+            self._worker.recipients.are_awaited
+            or self._queue.workers.inherited_leases.is_unresolved
+        )
 
     @property
     def has_ended(self) -> bool:
-        is_deleted = self._own is not None and not self._topic_access.view.topic_by_id(self._own[0])
+        is_deleted = self._own_partition is not None and not self._topic_access.view.topic_by_id(
+            self._own_partition[0]
+        )
         return self._worker.commits.has_ended or is_deleted or self._queue.topics != self.topics
 
     async def append(self, records: Sequence[Record], batch: Publish) -> int:
-        assert self._own is not None  # No message is routed to any other queue.
+        assert self._own_partition is not None  # No message is routed to any other queue.
         request = AppendRequest(
             producer_id=batch.producer_id, epoch=batch.epoch, records={"records": records}
         )
         if batch.transactional_id:
-            request.transactional_id, request.sequence = batch.transactional_id, batch.sequence
-            self._transactions_seen += 1
+            request.transactional_id = batch.transactional_id
+            request.sequence = batch.sequence
+            self._transaction_events += 1
         try:
-            stored = await self._topic_access.send(self._own, request)
+            stored = await self._topic_access.send_append(self._own_partition, request)
         finally:
             if batch.transactional_id:
-                self._transactions_seen += 1
-        self._worker.appended(self._own, stored.end)
+                self._transaction_events += 1
+        self._worker.on_appended(self._own_partition, stored.end)
         if batch.transactional_id:
             return len(records)
         return stored.record_count or len(records)
 
-    async def is_decided(self) -> bool:
-        if self._own is None or not (seen := self._transactions_seen):
+    async def wait_for_transactions(self) -> bool:
+        if self._own_partition is None or not (seen := self._transaction_events):
             return True
-        bounds = await self._topic_access.bounds(self._own)
+        bounds = await self._topic_access.bounds(self._own_partition)
         if bounds.HasField("held_at") and bounds.held_at < bounds.end:
             return False
         await self._queue.catch_up()  # This passes over the aborted records.
-        self._transactions_seen -= seen
+        self._transaction_events -= seen
         return True
 
-    async def take(self, count: int) -> list[Taken]:
+    async def take(self, count: int) -> list[TakenMessage]:
         return self._as_taken(await self._worker.lease(count))
 
-    def session_index(self, wake: Callable[[], None]) -> SessionIndex:
+    def start_session_index(self, wake: Callable[[], None]) -> SessionIndex:
         """Create and return an index of the queue's messages by message session."""
-        return self._worker.session_index(self._queue.sessions, wake)
+        return self._worker.start_session_index(self._queue.sessions, wake)
 
     @property
     def is_paused(self) -> bool:
-        """Whether the queue cannot deliver for now, so that `take_these` would return nothing."""
+        """Whether the queue cannot deliver for now, so that `take_by_id` would return nothing."""
         return self._worker.is_paused
 
-    async def take_these(self, ids: Sequence[int]) -> list[Taken]:
+    async def take_by_id(self, ids: Sequence[int]) -> list[TakenMessage]:
         """Take messages by their ids in the session index.
 
         Each such delivery is committed first, so delivery counts are exact.
         """
-        taken = self._as_taken(await self._worker.lease_these(ids))
+        taken = self._as_taken(await self._worker.lease_by_id(ids))
         return [each._replace(redelivered=each.deliveries > 1) for each in taken]
 
-    def _as_taken(self, runs: Sequence[Delivered]) -> list[Taken]:
+    def _as_taken(self, runs: Sequence[DeliveredRun]) -> list[TakenMessage]:
         self._taken_bytes += sum([len(run.records) * run.records[0].ByteSize() for run in runs])
-        taken = [each for run in runs for each in _one_by_one(run)]
-        return [self._with_mark(each) if each.redelivered else each for each in taken]
+        taken = [each for run in runs for each in _split_run(run)]
+        return [
+            self._with_true_redelivered_flag(each) if each.redelivered else each for each in taken
+        ]
 
-    def _with_mark(self, taken: Taken) -> Taken:
+    def _with_true_redelivered_flag(self, taken: TakenMessage) -> TakenMessage:
         """Clear the redelivered flag of a message that has never reached a client."""
-        was_unseen = (message := message_of(taken.receipt)) in self._unseen
-        self._unseen.discard(message)
+        was_unseen = (message := message_key_of(taken.receipt)) in self._undelivered_messages
+        self._undelivered_messages.discard(message)
         if was_unseen and taken.deliveries == 1:
             return taken._replace(redelivered=False)
-        self._seen.add(taken.receipt)
+        self._redelivered_receipts.add(taken.receipt)
         return taken
 
     async def peek(self, count: int) -> list[tuple[Record, int]]:
-        return [each for _, each in numbered(await self._worker.peek(count))]
+        return [each for _, each in enumerate_records(await self._worker.peek(count))]
 
     async def browse(self, first: int, count: int) -> tuple[list[Browsed], int]:
-        found, room, number = list[Browsed](), RECEIVE_BYTES, 0
-        messages = self._worker.unfinished(self._own, first - 1, count) if self._own else []
+        found = list[Browsed]()
+        room = RECEIVE_BYTES_MAX
+        number = 0
+        messages = (
+            self._worker.list_unfinished(self._own_partition, first - 1, count)
+            if self._own_partition
+            else []
+        )
         for message, delivery, cursor in messages:  # Unread records may have any size.
-            number, is_taken = message.offset + 1, delivery.phase == LEASED
-            for _, (record, at_ms) in numbered((await self._topic_access.records([message]))[0]):
+            number = message.offset + 1
+            is_taken = delivery.phase == LEASED
+            for _, (record, at_ms) in enumerate_records(
+                (await self._topic_access.read_records([message]))[0]
+            ):
                 room -= record.ByteSize()
                 if not cursor or message.offset >= cursor[priority_of(record)]:
                     shown = Browsed(record=record, sequence_number=number, enqueued_at_ms=at_ms)
@@ -189,35 +211,41 @@ class LogStore(Store):
     def is_taken(self, receipt: bytes) -> bool:
         return self._worker.lease_of(receipt) is not None
 
-    async def taken(self, receipt: bytes) -> Taken | None:
-        found = await self._worker.leased(receipt)
-        return found and next(iter(_one_by_one(found)))
+    async def get_taken(self, receipt: bytes) -> TakenMessage | None:
+        found = await self._worker.read_leased(receipt)
+        return found and next(iter(_split_run(found)))
 
     def settle(self, receipts: Sequence[bytes], how: Disposition) -> None:
-        if how == DISPOSITION_RELEASE and self._own is not None:
-            self._unseen.update(message_of(each) for each in receipts if each not in self._seen)
-        if self._seen:
-            self._seen.difference_update(receipts)
+        if how == DISPOSITION_RELEASE and self._own_partition is not None:
+            self._undelivered_messages.update(
+                message_key_of(each) for each in receipts if each not in self._redelivered_receipts
+            )
+        if self._redelivered_receipts:
+            self._redelivered_receipts.difference_update(receipts)
         self._worker.settle(receipts, how)
-        self._trim_soon()
+        self._schedule_trim()
 
-    def retry(self, receipts: Sequence[bytes], delay_ms: int, *, has_failed: bool) -> None:
-        self._seen.difference_update(receipts)
+    def requeue_with_delay(
+        self, receipts: Sequence[bytes], delay_ms: int, *, has_failed: bool
+    ) -> None:
+        self._redelivered_receipts.difference_update(receipts)
         how = DISPOSITION_NACK if has_failed else DISPOSITION_RELEASE
         self._worker.settle(receipts, how, delay_ms)
 
     def purge(self) -> None:
-        self._unseen.clear()
+        self._undelivered_messages.clear()
         self._worker.purge()
         self._taken_bytes += SMALL_TRIM_BYTES
-        self._trim_soon()
+        self._schedule_trim()
 
     async def ready_bytes(self) -> int:
         total = 0
         for row, cursor in self._worker.waiting_rows():
             for first in range(0, row.length, SCAN_RECORDS):
-                part = row.part(first, min(SCAN_RECORDS, row.length - first))
-                for index, (record, _) in numbered((await self._topic_access.records([part]))[0]):
+                part = row.subrange(first, min(SCAN_RECORDS, row.length - first))
+                for index, (record, _) in enumerate_records(
+                    (await self._topic_access.read_records([part]))[0]
+                ):
                     if not cursor or part.offset + index >= cursor[priority_of(record)]:
                         total += len(record.value)
                 await asyncio.sleep(0)
@@ -226,47 +254,53 @@ class LogStore(Store):
     def close(self) -> None:
         self._worker.close()
 
-    def when_committed(self, call: Callable[[], None], *, at_once: bool = False) -> None:
+    def call_when_committed(self, call: Callable[[], None], *, at_once: bool = False) -> None:
         commits = self._worker.commits
-        commits.call_at(commits.next_revision, call)
-        commits.soon(at_once=at_once)
+        commits.call_when_committed(commits.next_revision, call)
+        commits.request_commit(at_once=at_once)
 
-    async def claim(self, receipts: Sequence[bytes]) -> None:
-        self._seen.update(receipts)
-        await self._worker.claim(receipts)
+    async def claim_inherited(self, receipts: Sequence[bytes]) -> None:
+        self._redelivered_receipts.update(receipts)
+        await self._worker.claim_leases(receipts)
 
     async def catch_up(self) -> None:
-        if self._own is not None:
-            self._worker.appended(self._own, await self._topic_access.end(self._own))
+        if self._own_partition is not None:
+            self._worker.on_appended(
+                self._own_partition, await self._topic_access.end_offset(self._own_partition)
+            )
         await self._queue.catch_up()
 
-    def _trim_soon(self) -> None:
-        if self._own is not None and not self._is_trim_due:
+    def _schedule_trim(self) -> None:
+        if self._own_partition is not None and not self._is_trim_due:
             self._is_trim_due = True
-            self._queue.workers.start_task(self._trim(self._own), "trim a stored queue")
+            self._queue.workers.start_task(self._trim(self._own_partition), "trim a stored queue")
 
-    def _has_finished(self, partition: PartitionId) -> bool:
+    def _has_records_to_trim(self, partition: PartitionId) -> bool:
         return self._worker.first_unfinished(partition) > self._trimmed_to
 
     async def _trim(self, partition: PartitionId) -> None:
         """Delete the records below the oldest message that is not settled."""
-        await asyncio.sleep(TRIM_S)
-        while self._queue.staging.by_producer and not self._has_finished(partition):
-            await asyncio.sleep(TRIM_S)  # The node of that transaction may never settle again.
+        await asyncio.sleep(TRIM_INTERVAL_S)
+        while self._queue.staging.by_producer and not self._has_records_to_trim(partition):
+            await asyncio.sleep(
+                TRIM_INTERVAL_S
+            )  # The node of that transaction may never settle again.
         while (before := self._worker.first_unfinished(partition)) > self._trimmed_to:
-            if not self._pace.allows(self._taken_bytes):
-                await asyncio.sleep(TRIM_S)
+            if not self._trim_limiter.try_acquire(self._taken_bytes):
+                await asyncio.sleep(TRIM_INTERVAL_S)
                 continue
             self._taken_bytes = 0
             with suppress(StreamlogError):
-                await self._worker.commits.wait()  # The next coordinator must not miss them.
+                await (
+                    self._worker.commits.wait_for_commit()
+                )  # The next coordinator must not miss them.
                 await self._topic_access.trim(partition, before)
                 self._trimmed_to = before
-            await asyncio.sleep(TRIM_S)
+            await asyncio.sleep(TRIM_INTERVAL_S)
         self._is_trim_due = False
 
 
-def _one_by_one(run: Delivered) -> Iterable[Taken]:
+def _split_run(run: DeliveredRun) -> Iterable[TakenMessage]:
     history = repeat(run.deliveries), repeat(run.redelivered)
     numbers = range(run.offset + 1, run.offset + 1 + len(run.records))
-    return map(Taken, run.receipts, run.records, run.timestamps_ms, *history, numbers)
+    return map(TakenMessage, run.receipts, run.records, run.timestamps_ms, *history, numbers)

@@ -16,24 +16,24 @@ from replication.errors import ReplicationError
 from streamlog.cluster.cluster import Cluster
 from streamlog.cluster.metadata.records import Assignment
 from streamlog.coordinators.internal_topic import partition_of
-from streamlog.messaging.catalog.leader import SILENCE_S
-from streamlog.messaging.catalog.mirror import Mirror
+from streamlog.messaging.catalog.leader import MEMBER_TIMEOUT_S
+from streamlog.messaging.catalog.mirror import CatalogMirror
 from streamlog.messaging.hosts.empty_store import EmptyStore
-from streamlog.messaging.hosts.log_store import LogStore, TrimPace
-from streamlog.messaging.hosts.store import Store
+from streamlog.messaging.hosts.log_store import NativeQueueStore, TrimRateLimiter
+from streamlog.messaging.hosts.store import MessageStore
 from streamlog.messaging.v1 import catalog_pb2
-from streamlog.messaging.waiting import is_temporary
+from streamlog.messaging.waiting import is_temporary_error
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.arguments import queue_options
-from streamlog.model.messaging.entries import Leftover, Queue, key_of
+from streamlog.model.messaging.entries import CatalogQueue, DeletedQueueStorage, entry_key
 from streamlog.model.messaging.names import NATIVE_PREFIX
 from streamlog.model.partitioning import PartitionId
-from streamlog.model.settings.queue import PRIORITIES
-from streamlog.model.settings.topic import QUEUE
-from streamlog.partitions.leader_calls import unavailable
-from streamlog.queues.coordinator import QueueCoordinator, unknown_queue
-from streamlog.queues.queue import Queue as NativeQueue
-from streamlog.queues.queues import Queues
+from streamlog.model.settings.queue import PRIORITY_LEVELS_MAX
+from streamlog.model.settings.topic import QUEUE_PURPOSE
+from streamlog.partitions.leader_calls import leader_unavailable_error
+from streamlog.queues.coordinator import QueueCoordinator, unknown_native_queue
+from streamlog.queues.queue import RunningQueue as NativeQueue
+from streamlog.queues.queues import QueueSubsystem
 from streamlog.queues.v1.owner_pb2 import Owner
 from streamlog.serving.error_mapping import to_streamlog_error
 from streamlog.v1 import queue_service_pb2 as pb
@@ -45,110 +45,123 @@ _QUEUE_SETTINGS: Final = {
     "backoff.ms": "0",
     "max.open": str(UNSETTLED_MAX),
 }
-NEW_TOPIC_MS: Final = 5_000
+NEW_TOPIC_TIMEOUT_MS: Final = 5_000
 
 
-def native_name(queue: Queue) -> str:
+def native_queue_name(queue: CatalogQueue) -> str:
     """Return the name of the native queue that has a queue's messages."""
     return queue.stored_name if queue.queue_id else queue.name.removeprefix(NATIVE_PREFIX)
 
 
-class Storage:
+class QueueStorage:
     """Finds, creates and deletes native queues and their topics for one node."""
 
-    def __init__(self, cluster: Cluster, queues: Queues, mirror: Mirror) -> None:
-        self._cluster, self._view, self._mirror = cluster, cluster.view, mirror
-        self._coordinators, self._topic_access = queues.coordinators, queues.topic_access
-        self._pace, self._mark = TrimPace(), cluster.view.topic_changes.mark
+    def __init__(self, cluster: Cluster, queues: QueueSubsystem, mirror: CatalogMirror) -> None:
+        self._cluster = cluster
+        self._view = cluster.view
+        self._mirror = mirror
+        self._coordinators = queues.coordinators
+        self._topic_access = queues.topic_access
+        self._trim_limiter = TrimRateLimiter()
+        self._topic_changes_mark = cluster.view.topic_changes.change_count
 
-    async def partition_of(self, name: str) -> PartitionId:
+    async def coordinator_partition(self, name: str) -> PartitionId:
         """Return the partition of `__queues` whose leader coordinates a native queue."""
-        topic = await self._coordinators.topic.ensured()
+        topic = await self._coordinators.topic.get_or_create()
         return topic.topic_id, partition_of(name, len(topic.partitions))
 
-    def coordinator(self, partition: PartitionId) -> QueueCoordinator | None:
+    def leading_coordinator(self, partition: PartitionId) -> QueueCoordinator | None:
         """Return this node's coordinator of a partition of `__queues`, or None unless it leads."""
         placed = self._view.partition(*partition)
         found = placed and self._coordinators.coordinator(placed.group_id)
-        return found if found and found.leads else None
+        return found if found and found.is_leading else None
 
-    def coordinates(self, name: str) -> bool:
+    def is_coordinator_of(self, name: str) -> bool:
         """Return whether this node coordinates a native queue, or would if it existed."""
-        if (topic := self._coordinators.topic.known) is None:
+        if (topic := self._coordinators.topic.known_topic) is None:
             return False
-        return bool(self.coordinator((topic.topic_id, partition_of(name, len(topic.partitions)))))
+        return bool(
+            self.leading_coordinator((topic.topic_id, partition_of(name, len(topic.partitions))))
+        )
 
-    def check_unused(self, queue: Queue) -> None:
+    def check_topic_available(self, queue: CatalogQueue) -> None:
         """Refuse a new queue whose topic has another purpose, because the queue would consume it."""
         topic = self._view.topic(queue.stored_name)
-        if topic and (len(topic.partitions) > 1 or self._view.purpose_of(topic) != QUEUE):
+        if topic and (len(topic.partitions) > 1 or self._view.purpose_of(topic) != QUEUE_PURPOSE):
             why = f"queue {queue.name!r} needs the topic {topic.name}, which has another purpose"
             raise StreamlogError(Reason.DECLARATION_CONFLICT, why)
 
     def changed_topics(self) -> Iterable[str] | None:
         """Return the topics that have changed since the last call, or None if any may have."""
         changes = self._view.topic_changes
-        changed, self._mark = changes.since(self._mark), changes.mark
+        changed = changes.changed_since(self._topic_changes_mark)
+        self._topic_changes_mark = changes.change_count
         return None if changed is None else changed.values()
 
-    async def open(self, queue: Queue, wake: Callable[[], None], *, may_defer: bool) -> Store:
+    async def open_store(
+        self, queue: CatalogQueue, wake: Callable[[], None], *, may_defer: bool
+    ) -> MessageStore:
         """Return the store of a stored or a native queue, creating what is missing behind it.
 
         With `may_defer`, a queue that has never had a message may get an `EmptyStore` instead.
         """
-        name = native_name(queue)
+        name = native_queue_name(queue)
         needs_log = queue.forward_to or queue_options(queue.arguments).requires_session
-        if may_defer and not needs_log and (empty := await self._empty(name, wake)):
+        if may_defer and not needs_log and (empty := await self._open_empty_store(name, wake)):
             return empty
-        native = await self._native(name)
+        native = await self._native_queue(name)
         if not queue.queue_id:
             if native is None:
-                raise unknown_queue(name)
-            return LogStore(native, self._topic_access, self._pace, None, wake)
+                raise unknown_native_queue(name)
+            return NativeQueueStore(native, self._topic_access, self._trim_limiter, None, wake)
         topic_name = queue.source_topic or name
         if (topic := self._view.topic(topic_name)) and topic.config.restore_in_progress:
             # Its messages could otherwise be forwarded before their bindings are back.
-            raise unavailable(f"the topic {topic_name} is being restored from a backup")
+            raise leader_unavailable_error(
+                f"the topic {topic_name} is being restored from a backup"
+            )
         if not queue.source_topic and (native is None or self._view.topic(name) is None):
-            self.check_unused(queue)
+            self.check_topic_available(queue)
             await self._create_topic(name, queue.owner)
         if not (is_inherited := native is not None):
-            native = await self._native(name, queue)
+            native = await self._native_queue(name, queue)
         if native is None or (topic := self._view.topic(topic_name)) is None:
-            raise unavailable(f"the topic {topic_name} or its queue does not exist")
+            raise leader_unavailable_error(f"the topic {topic_name} or its queue does not exist")
         if native.topics != [topic_name]:
             why = f"the native queue {name} must read the topic {topic_name} and no other"
             raise StreamlogError(Reason.DECLARATION_CONFLICT, why)
         own = None if queue.source_topic else (topic.topic_id, 0)
-        store = LogStore(native, self._topic_access, self._pace, own, wake)
+        store = NativeQueueStore(native, self._topic_access, self._trim_limiter, own, wake)
         store.is_inherited = is_inherited
         return store
 
-    async def _empty(self, name: str, wake: Callable[[], None]) -> EmptyStore | None:
+    async def _open_empty_store(self, name: str, wake: Callable[[], None]) -> EmptyStore | None:
         """Return an `EmptyStore`, or None if the queue already has a topic or a native queue."""
         coordinator = await self._coordinator_of(name)
         if name in coordinator.state or self._view.topic(name):
             return None
         store = EmptyStore(name, coordinator, self._view, wake)
         # Nothing is stored about former hosts, so their consumers get time after any interruption.
-        reachable_s = max(coordinator.leading().began_s, self._mirror.current_since_s)
-        is_recent = asyncio.get_running_loop().time() < reachable_s + SILENCE_S
+        reachable_s = max(coordinator.leader_state().began_s, self._mirror.current_since_s)
+        is_recent = asyncio.get_running_loop().time() < reachable_s + MEMBER_TIMEOUT_S
         store.is_inherited = is_recent and coordinator.term > 1
         return store
 
     async def _coordinator_of(self, name: str) -> QueueCoordinator:
-        if (coordinator := self.coordinator(await self.partition_of(name))) is None:
-            raise unavailable(f"the coordinator of queue {name} is changing")
+        if (
+            coordinator := self.leading_coordinator(await self.coordinator_partition(name))
+        ) is None:
+            raise leader_unavailable_error(f"the coordinator of queue {name} is changing")
         return coordinator
 
-    async def _native(self, name: str, new: Queue | None = None) -> NativeQueue | None:
+    async def _native_queue(self, name: str, new: CatalogQueue | None = None) -> NativeQueue | None:
         """Return a running native queue, after creating it if `new` is given."""
         coordinator = await self._coordinator_of(name)
         try:
             if new is not None:
-                await coordinator.create(_creation(new), Owner())
+                await coordinator.create(_create_queue_request(new), Owner())
                 await asyncio.sleep(0)  # The queue's task starts.
-            return await coordinator.queue(name)
+            return await coordinator.running_queue(name)
         except (StreamlogError, ReplicationError) as failure:
             if (error := to_streamlog_error(failure)).reason is not Reason.UNKNOWN_QUEUE:
                 raise error from None
@@ -156,8 +169,9 @@ class Storage:
 
     async def _create_topic(self, name: str, user: str) -> None:
         """Create a queue's topic, preferably on its coordinator's nodes, which saves two network hops."""
-        beside = self._view.partition(*await self.partition_of(name))
-        nodes, settings = beside.node_ids if beside else (), self._view.settings_for(QUEUE)
+        beside = self._view.partition(*await self.coordinator_partition(name))
+        nodes = beside.node_ids if beside else ()
+        settings = self._view.settings_for_purpose(QUEUE_PURPOSE)
         fits = len(nodes) == self._cluster.operations.default_replication_factor
         preferred = [Assignment(name, 0, nodes)] if fits else []
         for assigned in (preferred, []):
@@ -170,19 +184,23 @@ class Storage:
                 if error.reason is Reason.TOPIC_EXISTS:
                     break
                 if error.reason is Reason.INVALID_REPLICATION_FACTOR and not assigned:
-                    raise unavailable(f"{name} cannot be created yet: {error.message}") from None
-                if is_temporary(error) or not assigned:
+                    raise leader_unavailable_error(
+                        f"{name} cannot be created yet: {error.message}"
+                    ) from None
+                if is_temporary_error(error) or not assigned:
                     raise
         with suppress(StreamlogError):
-            await self._cluster.wait_for_topic(name, NEW_TOPIC_MS)
+            await self._cluster.wait_for_topic(name, NEW_TOPIC_TIMEOUT_MS)
 
-    async def delete(self, leftover: Leftover) -> None:
+    async def delete(self, leftover: DeletedQueueStorage) -> None:
         """Delete a deleted queue's topic and native queue, and then the entry that blocks its name."""
-        name, mirror = leftover.stored_name, self._mirror
-        native, topic = await self._native(name), self._view.topic(name)
+        name = leftover.stored_name
+        mirror = self._mirror
+        native = await self._native_queue(name)
+        topic = self._view.topic(name)
         # If the entry still exists after this, neither belongs to a later queue of the same name.
         await mirror.execute(catalog_pb2.ACTION_UNSPECIFIED)
-        if mirror.topology.entries.get(key_of(leftover)) != leftover:
+        if mirror.topology.entries.get(entry_key(leftover)) != leftover:
             return
         if native is not None:
             await native.delete(pb.DeleteQueueRequest())
@@ -193,17 +211,17 @@ class Storage:
             try:
                 await self._cluster.create_topic(name, partition_count=1, validate_only=True)
             except StreamlogError as error:
-                if is_temporary(error) or error.reason is Reason.TOPIC_EXISTS:
+                if is_temporary_error(error) or error.reason is Reason.TOPIC_EXISTS:
                     raise
         await mirror.execute(catalog_pb2.ACTION_DELETE, leftover)
 
 
-def _creation(queue: Queue) -> pb.CreateQueueRequest:
+def _create_queue_request(queue: CatalogQueue) -> pb.CreateQueueRequest:
     """Return the request that creates the native queue behind a stored queue.
 
     The native queue has no owner, because the messaging core checks permissions itself.
     """
-    levels = min(queue_options(queue.arguments).max_priority + 1, PRIORITIES)
+    levels = min(queue_options(queue.arguments).max_priority + 1, PRIORITY_LEVELS_MAX)
     definition = pb.QueueDefinition(
         bindings=[pb.Binding(topic=queue.source_topic or queue.stored_name)],
         settings={**_QUEUE_SETTINGS, "priority.levels": str(levels)},

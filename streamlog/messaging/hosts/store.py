@@ -6,12 +6,12 @@ from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 from streamlog.messaging.v1.links_pb2 import Browsed, Publish
-from streamlog.queues.recipients import Recipients
+from streamlog.queues.recipients import RecipientNodes
 from streamlog.v1.queue_service_pb2 import DISPOSITION_NACK, Disposition
 from streamlog.v1.record_pb2 import Record
 
 
-class Taken(NamedTuple):
+class TakenMessage(NamedTuple):
     """A message that was taken from a store and is not settled yet."""
 
     receipt: bytes
@@ -23,7 +23,7 @@ class Taken(NamedTuple):
     sequence_number: int
 
 
-class Store:
+class MessageStore:
     """Keeps messages in order of priority and arrival. Its coroutines raise StreamlogError.
 
     The default methods behave like a store without messages and without a log.
@@ -33,21 +33,21 @@ class Store:
     """The topics that a consumer of a native queue must be allowed to read."""
     is_inherited = False
     """Whether the queue may have had another host before this one."""
-    recipients: Recipients | None = None
+    recipients: RecipientNodes | None = None
     """The links that may hold messages, if the queue can move to another host."""
 
     @property
-    def ready(self) -> int:
+    def ready_count(self) -> int:
         """The number of messages that are not taken."""
         return 0
 
     @property
-    def has_offers(self) -> bool:
+    def has_deliverable(self) -> bool:
         """Whether a ready message can be taken now.
 
         The store wakes its host when more become available.
         """
-        return self.ready > 0
+        return self.ready_count > 0
 
     @property
     def has_leases(self) -> bool:
@@ -55,7 +55,7 @@ class Store:
         return False
 
     @property
-    def withholds(self) -> bool:
+    def is_recovering(self) -> bool:
         """Whether the former host's unsettled messages are still unknown.
 
         The store wakes its host once they are known.
@@ -80,7 +80,7 @@ class Store:
         """
         raise NotImplementedError
 
-    async def take(self, count: int) -> list[Taken]:
+    async def take(self, count: int) -> list[TakenMessage]:
         """Take up to `count` messages, and about a mebibyte at most."""
         return []
 
@@ -99,7 +99,7 @@ class Store:
         """Return whether a receipt is still valid."""
         return False
 
-    async def taken(self, receipt: bytes) -> Taken | None:
+    async def get_taken(self, receipt: bytes) -> TakenMessage | None:
         """Return a taken message again, unless the receipt is no longer valid."""
         return None
 
@@ -116,25 +116,27 @@ class Store:
     def close(self) -> None:
         """Release everything, because the host has ended."""
 
-    def retry(self, receipts: Sequence[bytes], delay_ms: int, *, has_failed: bool) -> None:
+    def requeue_with_delay(
+        self, receipts: Sequence[bytes], delay_ms: int, *, has_failed: bool
+    ) -> None:
         """Requeue messages that a client has seen, after a delay.
 
         Only a store with a log can delay them.
         """
         self.settle(receipts, DISPOSITION_NACK)
 
-    def when_committed(self, call: Callable[[], None], *, at_once: bool = False) -> None:
+    def call_when_committed(self, call: Callable[[], None], *, at_once: bool = False) -> None:
         """Call a function once the settlements so far are committed, or when the store has ended."""
         call()
 
-    async def is_decided(self) -> bool:
-        """Wait briefly for the open transactions whose messages `ready` counts.
+    async def wait_for_transactions(self) -> bool:
+        """Wait briefly for the open transactions whose messages `ready_count` counts.
 
         Return whether all ended.
         """
         return True
 
-    async def claim(self, receipts: Sequence[bytes]) -> None:
+    async def claim_inherited(self, receipts: Sequence[bytes]) -> None:
         """Take over the unsettled messages that a link received from the former host."""
 
     async def catch_up(self) -> None:

@@ -4,22 +4,22 @@ A *hub* runs at the leader of `__messaging`, and at that of each partition of `_
 in memory, commits the *rows* that have changed, and only then answers or notifies anybody.
 
 These modules run at a client's node:
-- `client` is the interface for a protocol adapter. `attachment` finds a connection's session,
+- `connection` is the interface for a protocol adapter. `attachment` finds a connection's session,
   `outbox` sends its messages, and `inbox` holds its deliveries.
-- `directory` knows the hubs, and `uplink` connects the node's clients to one of them.
+- `directory` knows the hubs, and `hub_client` connects the node's clients to one of them.
 
 These run at a hub's node:
-- `seat` starts hubs, and `leader` runs the rounds of one. `deleted_users` and `guests` remove
+- `runner` starts hubs, and `leader` runs the rounds of one. `deleted_users` and `guests` remove
   obsolete sessions.
 - `operations` applies the operations of clients to the `sessions`, and `rows` defines what is stored.
 - `subscriptions` finds a message's subscribers, and `routes` has the catalog send it to the hub.
 - `mailboxes` holds QoS 1 and 2 messages for subscribers. `retained` holds retained messages, and
-  `watches` gives them to the subscriptions of other hubs.
+  `retained_watches` gives them to the subscriptions of other hubs.
 - `chunks` replaces waiting messages by their offsets in `__mailboxes`, in the form of `chunk_index`.
   `spill` writes, reads and trims that topic.
 - `forwards` sends messages to other hubs, topics and queues exactly once.
 - `commits` holds the messages of transactions, and `participant` connects it to their coordinators.
-- `inspection` lists and deletes sessions and retained messages for operators, and `saved` backs them
+- `inspection` lists and deletes sessions and retained messages for operators, and `backup` backs them
   up and restores them.
-- `audiences` queues the notifications for each node.
+- `send_queues` queues the notifications for each node.
 """

@@ -12,13 +12,13 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Final
 
-from streamlog.messaging.core import Core
+from streamlog.messaging.core import MessagingCore
 from streamlog.messaging.destinations import MESSAGE_OVERHEAD_BYTES
-from streamlog.messaging.flow import Flow
-from streamlog.messaging.hub.directory import CENTRAL
-from streamlog.messaging.hub.mailboxes import GUEST_IDS
-from streamlog.messaging.hub.sessions import NEVER
-from streamlog.messaging.hub.uplink import Done, Recipient, Uplink
+from streamlog.messaging.flow import FlowControl
+from streamlog.messaging.hub.directory import CENTRAL_HUB
+from streamlog.messaging.hub.hub_client import HubClient, NotificationReceiver, ResultCallback
+from streamlog.messaging.hub.mailboxes import GUEST_PACKET_IDS
+from streamlog.messaging.hub.sessions import NEVER_EXPIRES
 from streamlog.messaging.v1 import hub_pb2 as pb
 from streamlog.messaging.v1.rows_pb2 import SessionRow
 from streamlog.messaging.waiting import retrying
@@ -29,41 +29,54 @@ TAKEOVER_PAUSE_S: Final = 0.008
 """The first pause before a Connect is repeated while the former connection closes. It then doubles."""
 
 
-class Attachment:
+class HubAttachment:
     """One MQTT connection's registration at its hubs. Its coroutines raise StreamlogError."""
 
-    def __init__(self, core: Core, flow: Flow, user: str) -> None:
-        self._core, self._flow, self.user, self._uplinks = core, flow, user, core.uplinks
-        self.number, self.is_present = next(core.destinations.ids), True
-        self.home, self.is_spread = core.uplinks[CENTRAL], False
-        self.guest: Uplink | None = None
-        self._new_guest: Callable[..., SessionRow] = SessionRow
-        self._is_check_due: dict[Uplink, bool] = {}
+    def __init__(self, core: MessagingCore, flow: FlowControl, user: str) -> None:
+        self._core = core
+        self._flow = flow
+        self.user = user
+        self._hub_clients = core.hub_clients
+        self.connection_number = next(core.destinations.ids)
+        self.is_connected = True
+        self.home_hub = core.hub_clients[CENTRAL_HUB]
+        self.is_spread = False
+        self.guest_hub: HubClient | None = None
+        self._new_guest_row: Callable[..., SessionRow] = SessionRow
+        self._is_check_due: dict[HubClient, bool] = {}
         """The hubs that have not answered a Connect yet, each with whether a check must follow."""
         self.unanswered_bytes = 0
 
-    async def connect(self, client: Recipient, row: SessionRow, *, clean_start: bool) -> bool:
+    async def connect(
+        self, client: NotificationReceiver, row: SessionRow, *, clean_start: bool
+    ) -> bool:
         """Create or take over a session, and return whether an existing one was resumed."""
-        uplinks, since_ms = self._uplinks, self._core.clock.monotonic_ms()
-        home_of = partial(uplinks.directory.home_of, row.vhost, row.user, row.client_id)
-        await uplinks.directory.spread_if_due()
-        self.is_spread = home_of() != CENTRAL
-        attempt = partial(self._connect_at, client, since_ms, session=row, clean_start=clean_start)
-        self.home = uplinks[CENTRAL if uplinks.has_central_sessions else home_of()]
-        result = await attempt(self.home)
+        hub_clients = self._hub_clients
+        since_ms = self._core.clock.monotonic_ms()
+        home_of = partial(hub_clients.directory.home_hub_of, row.vhost, row.user, row.client_id)
+        await hub_clients.directory.create_hubs_if_due()
+        self.is_spread = home_of() != CENTRAL_HUB
+        attempt = partial(
+            self._connect_to_hub, client, since_ms, session=row, clean_start=clean_start
+        )
+        self.home_hub = hub_clients[CENTRAL_HUB if hub_clients.has_central_sessions else home_of()]
+        result = await attempt(self.home_hub)
         if result.is_elsewhere:
-            self.home.clients.pop(self.number, None)
-            await retrying(partial(uplinks.directory.partition_of, 1))
-            uplinks.has_central_sessions &= result.existed
-            self.home, self.is_spread = uplinks[home_of()], True
-            result = await attempt(self.home)
-        self._new_guest = partial(
+            self.home_hub.connections.pop(self.connection_number, None)
+            await retrying(partial(hub_clients.directory.partition_of, 1))
+            hub_clients.has_central_sessions &= result.existed
+            self.home_hub = hub_clients[home_of()]
+            self.is_spread = True
+            result = await attempt(self.home_hub)
+        self._new_guest_row = partial(
             SessionRow,
             vhost=row.vhost,
             user=row.user,
             client_id=row.client_id,
             roles=tuple(row.roles),
-            expiry_s=NEVER if row.expiry_s else 0,  # A guest must not expire before its session.
+            expiry_s=NEVER_EXPIRES
+            if row.expiry_s
+            else 0,  # A guest must not expire before its session.
             receive_max=row.receive_max,
             ticket=result.number,
         )
@@ -71,22 +84,23 @@ class Attachment:
             await self._attach_guest(client, result.guest_key)
         return result.existed
 
-    async def _connect_at(
-        self, client: Recipient, since_ms: float, to: Uplink, **told: Any
+    async def _connect_to_hub(
+        self, client: NotificationReceiver, since_ms: float, to: HubClient, **connect_fields: Any
     ) -> pb.Result:
         """Send a Connect to one hub, and repeat it while the former connection is being closed."""
-        self.check_present()
-        to.add(self.number, client)
-        told |= {"may_wait": True, "is_spread": self.is_spread}
-        self._is_check_due[to], pause_s = False, TAKEOVER_PAUSE_S
-        while (result := await self.ask(to, since_ms, connect=told)).is_early:
+        self.check_connected()
+        to.add_connection(self.connection_number, client)
+        connect_fields |= {"may_wait": True, "is_spread": self.is_spread}
+        self._is_check_due[to] = False
+        pause_s = TAKEOVER_PAUSE_S
+        while (result := await self.call(to, since_ms, connect=connect_fields)).is_early:
             await asyncio.sleep(pause_s)
             pause_s *= 2
         if self._is_check_due.pop(to) and not result.is_elsewhere:
-            self.check(to)
+            self.request_ownership_check(to)
         return result
 
-    def check(self, to: Uplink) -> None:
+    def request_ownership_check(self, to: HubClient) -> None:
         """Ask a hub to close the connection if the connection no longer owns its session.
 
         The hub's own notification about that may have been lost in a failover.
@@ -94,52 +108,54 @@ class Attachment:
         if to in self._is_check_due:
             self._is_check_due[to] = True
         else:
-            to.tell(pb.Operation(connection=self.number, check=True))
+            to.submit(pb.Operation(connection=self.connection_number, check=True))
 
-    async def invite(self, client: Recipient) -> None:
+    async def ensure_guest_session(self, client: NotificationReceiver) -> None:
         """Prepare the connection for shared subscriptions, which may need a guest session.
 
         A connection whose home is not the central hub also learns here if it has lost its session.
         """
-        if self.home.hub != CENTRAL:
-            result = await self.ask(self.home, invite=True)
-            if self.guest is None:
+        if self.home_hub.hub != CENTRAL_HUB:
+            result = await self.call(self.home_hub, invite=True)
+            if self.guest_hub is None:
                 await self._attach_guest(client, result.guest_key)
 
-    async def _attach_guest(self, client: Recipient, key: int) -> None:
-        self.guest = self._uplinks[CENTRAL]
-        await self._connect_at(client, 0, self.guest, session=self._new_guest(guest_key=key))
+    async def _attach_guest(self, client: NotificationReceiver, key: int) -> None:
+        self.guest_hub = self._hub_clients[CENTRAL_HUB]
+        await self._connect_to_hub(
+            client, 0, self.guest_hub, session=self._new_guest_row(guest_key=key)
+        )
 
-    def source_of(self, packet_id: int) -> Uplink:
+    def hub_of_packet_id(self, packet_id: int) -> HubClient:
         """Return the client of the hub that sent the delivery with this packet id."""
-        return self.guest if self.guest and packet_id in GUEST_IDS else self.home
+        return self.guest_hub if self.guest_hub and packet_id in GUEST_PACKET_IDS else self.home_hub
 
     def detach(self, expiry_s: int | None, last_copy: int) -> bool:
         """Stop receiving notifications, and disconnect the guest session.
 
         Return whether the home hub must still be sent a Leave.
         """
-        self.is_present = False
-        if self.guest and self.guest.clients.pop(self.number, None):
-            self.tell(
-                self.guest,
+        self.is_connected = False
+        if self.guest_hub and self.guest_hub.connections.pop(self.connection_number, None):
+            self.submit(
+                self.guest_hub,
                 None,
                 leave={"expiry_s": 0 if expiry_s == 0 else None, "last_copy": last_copy},
             )
-        return self.home.clients.pop(self.number, None) is not None
+        return self.home_hub.connections.pop(self.connection_number, None) is not None
 
-    def tell(self, to: Uplink, done: Done | None, **action: Any) -> None:
+    def submit(self, to: HubClient, done: ResultCallback | None, **action: Any) -> None:
         """Send an operation, and call `done` unless the connection has left or lost its session."""
 
         def answered(result: pb.Result) -> None:
-            if done and self.is_present and not result.is_stale:
+            if done and self.is_connected and not result.is_stale:
                 done(result)
 
         self._send(to, answered, 0, action)
 
-    async def ask(self, to: Uplink, since_ms: float = 0, **action: Any) -> pb.Result:
+    async def call(self, to: HubClient, since_ms: float = 0, **action: Any) -> pb.Result:
         """Send an operation to a hub, and return its result once it is committed."""
-        self.check_present()
+        self.check_connected()
         answer: asyncio.Future[pb.Result] = asyncio.get_running_loop().create_future()
 
         def answered(result: pb.Result) -> None:
@@ -152,34 +168,34 @@ class Attachment:
         finally:
             operation.ClearField("action")  # Nobody wants it repeated after a cancellation.
         if result.is_stale:
-            raise to.end_stale(self.number)
+            raise to.end_stale_connection(self.connection_number)
         if result.HasField("error"):
             raise from_proto(result.error)
         return result
 
     def _send(
-        self, to: Uplink, done: Done, since_ms: float, action: dict[str, Any]
+        self, to: HubClient, done: ResultCallback, since_ms: float, action: dict[str, Any]
     ) -> pb.Operation:
-        operation = pb.Operation(connection=self.number, **action)
+        operation = pb.Operation(connection=self.connection_number, **action)
         size_bytes = operation.ByteSize() + MESSAGE_OVERHEAD_BYTES
 
         def answered(result: pb.Result) -> None:
-            self.count(-size_bytes)
+            self.add_unanswered_bytes(-size_bytes)
             done(result)
 
-        self.count(size_bytes)
-        to.tell(operation, answered, since_ms)
+        self.add_unanswered_bytes(size_bytes)
+        to.submit(operation, answered, since_ms)
         return operation
 
-    def check_present(self) -> None:
+    def check_connected(self) -> None:
         """Raise INVALID_REQUEST if the connection has left."""
-        if not self.is_present:
+        if not self.is_connected:
             raise StreamlogError(Reason.INVALID_REQUEST, "the connection is closed")
 
-    def count(self, size_bytes: int) -> None:
+    def add_unanswered_bytes(self, size_bytes: int) -> None:
         """Charge bytes as not stored yet. Pass a negative number once they are stored."""
         self.unanswered_bytes += size_bytes
-        self._flow.count_unstored(size_bytes)
-        self._core.destinations.unstored.take(self.user, size_bytes)
+        self._flow.add_unstored_bytes(size_bytes)
+        self._core.destinations.unstored_bytes.take(self.user, size_bytes)
         if size_bytes < 0:
             self._core.destinations.changes.notify_soon()

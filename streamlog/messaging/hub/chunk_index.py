@@ -13,20 +13,20 @@ from typing import NamedTuple
 from streamlog.messaging.v1.rows_pb2 import ChunkIndex, MessageRow
 from streamlog.v1.record_pb2 import Record
 
-Options = tuple[int, bool, tuple[int, ...]]
+DeliveryOptions = tuple[int, bool, tuple[int, ...]]
 """The QoS, the retain flag and the subscription identifiers of a copy."""
 
 
-class Entry(NamedTuple):
+class ChunkEntry(NamedTuple):
     """One waiting delivery in a chunk: its row number, its message's number and offset, and options."""
 
     copy: int
     message: int
     offset: int
-    options: Options
+    options: DeliveryOptions
 
 
-def encode_index(entries: Sequence[Entry]) -> bytes:
+def encode_index(entries: Sequence[ChunkEntry]) -> bytes:
     """Serialize at least one entry."""
     *numbers, options = zip(*entries, strict=True)
     copies, messages, offsets = ([b - a for a, b in pairwise((0, *each))] for each in numbers)
@@ -38,21 +38,21 @@ def encode_index(entries: Sequence[Entry]) -> bytes:
     return zlib.compress(index.SerializeToString())
 
 
-def decode_index(data: bytes) -> list[Entry]:
+def decode_index(data: bytes) -> list[ChunkEntry]:
     """Parse the result of `encode_index`."""
     index = ChunkIndex.FromString(zlib.decompress(data))
     options = [(each.qos, each.retain, tuple(each.identifiers)) for each in index.options]
     columns = map(accumulate, (index.copies, index.messages, index.offsets))
-    return list(map(Entry, *columns, map(options.__getitem__, index.choices)))
+    return list(map(ChunkEntry, *columns, map(options.__getitem__, index.choices)))
 
 
-def record_of(number: int, record: bytes, expires_at_ms: int) -> Record:
+def to_mailbox_record(number: int, record: bytes, expires_at_ms: int) -> Record:
     """Return the form in which `__mailboxes` stores a message."""
     value = MessageRow(record=record, expires_at_ms=expires_at_ms).SerializeToString()
     return Record(key=number.to_bytes(8), value=value)
 
 
-def message_in(record: Record | None, entry: Entry) -> MessageRow | None:
+def message_from_record(record: Record | None, entry: ChunkEntry) -> MessageRow | None:
     """Return an entry's message, or None if a forced recovery has lost it or reused its offset."""
     is_right = record is not None and record.key == entry.message.to_bytes(8)
     return MessageRow.FromString(record.value) if record is not None and is_right else None

@@ -12,110 +12,135 @@ from contextlib import suppress
 from typing import Final
 
 from streamlog.cluster.cluster import Cluster
-from streamlog.messaging.catalog.leader import LAPSED_S
-from streamlog.messaging.catalog.mirror import Mirror
-from streamlog.messaging.hub.directory import CENTRAL
+from streamlog.messaging.catalog.leader import LEASE_LAPSED_S
+from streamlog.messaging.catalog.mirror import CatalogMirror
+from streamlog.messaging.hub.directory import CENTRAL_HUB
+from streamlog.messaging.hub.hub_client import HubClients
 from streamlog.messaging.hub.leader import Hub
-from streamlog.messaging.hub.rows import Work
-from streamlog.messaging.hub.seat import Seat
-from streamlog.messaging.hub.uplink import Uplinks
+from streamlog.messaging.hub.rows import HubWork
+from streamlog.messaging.hub.runner import HubRunner
 from streamlog.messaging.v1 import hub_pb2 as pb
 from streamlog.messaging.v1.catalog_pb2 import ACTION_DELETE
-from streamlog.messaging.waiting import Changes
-from streamlog.model.access.entries import OIDC
-from streamlog.model.cluster_version import USER_REVIEWS
+from streamlog.messaging.waiting import ChangeSignal
+from streamlog.model.access.entries import OIDC_PREFIX
+from streamlog.model.cluster_version import VERSION_WITH_DELETED_USER_CHECKS
 from streamlog.model.errors import StreamlogError
-from streamlog.model.messaging.entries import Queue, key_of
-from streamlog.partitions.leader_calls import LeaderCalls, unavailable
-from streamlog.partitions.partition import Partition
+from streamlog.model.messaging.entries import CatalogQueue, entry_key
+from streamlog.partitions.leader_calls import PartitionLeaderCalls, leader_unavailable_error
+from streamlog.partitions.partition import LocalPartition
 
 PAUSE_S: Final = 0.1
 
 
-class DeletedUsers:
+class DeletedUserCleaner:
     """Removes the sessions of deleted users from this node's hubs.
 
     The node of the central hub also deletes those users' subscription queues and delay queues.
     """
 
     def __init__(
-        self, seat: Seat, cluster: Cluster, uplinks: Uplinks, calls: LeaderCalls, mirror: Mirror
+        self,
+        runner: HubRunner,
+        cluster: Cluster,
+        hub_clients: HubClients,
+        calls: PartitionLeaderCalls,
+        mirror: CatalogMirror,
     ) -> None:
-        self._seat, self._cluster, self._view = seat, cluster, cluster.view
-        self._uplinks, self._mirror = uplinks, mirror
-        self._orphans: dict[Queue, None] = {}
+        self._runner = runner
+        self._cluster = cluster
+        self._view = cluster.view
+        self._hub_clients = hub_clients
+        self._mirror = mirror
+        self._orphaned_queues: dict[CatalogQueue, None] = {}
         """The queues of deleted users, until they are deleted too."""
-        self._changes = Changes()
-        cluster.view.on_users_deleted(self._note_deleted)
-        cluster.operations.before_putting_users.append(self._ask_for_review)
-        seat.duties += [self._clear_deleted_users, self._delete_orphans]
-        calls.register("ReviewUsers", pb.ReviewUsersRequest, lambda at, _: self._serve_review(at))
+        self._changes = ChangeSignal()
+        cluster.view.on_users_deleted(self._on_users_deleted)
+        cluster.operations.user_creation_hooks.append(self._clean_up_before_creation)
+        runner.background_tasks += [self._watch_for_missed_deletions, self._delete_orphaned_queues]
+        calls.register("ReviewUsers", pb.ReviewUsersRequest, lambda at, _: self._serve_cleanup(at))
 
-    async def _ask_for_review(self, users: Sequence[str]) -> None:
+    async def _clean_up_before_creation(self, users: Sequence[str]) -> None:
         """Make all hubs remove the data of deleted users, before any new user is created."""
-        directory = self._uplinks.directory
-        if directory.central.known is None or not self._view.has_version(USER_REVIEWS):
+        directory = self._hub_clients.directory
+        if directory.central_topic.known_topic is None or not self._view.has_version(
+            VERSION_WITH_DELETED_USER_CHECKS
+        ):
             return
         await self._cluster.operations.current_metadata()
         if all(each in self._view.policy.users for each in users):
             return  # Changing a password must not depend on a hub.
-        await self._uplinks.review(directory.hubs, "a user")
+        await self._hub_clients.wait_for_cleanup(directory.hub_numbers, "a user")
 
-    async def _serve_review(self, at: Partition) -> pb.Result:
-        hub = self._seat.running(at)
+    async def _serve_cleanup(self, at: LocalPartition) -> pb.Result:
+        hub = self._runner.running_hub(at)
         await self._cluster.operations.current_metadata()
-        await self._review_users(hub)
-        await hub.do(_nothing(), confirms=True)  # Each round begins with the deleted users.
-        if not await self._changes.until(lambda: hub.number or not self._orphans, LAPSED_S):
-            raise unavailable("the queues of deleted users are being deleted")
+        await self._find_deleted_owners(hub)
+        await hub.run_in_round(
+            _no_work(), confirms=True
+        )  # Each round begins with the deleted users.
+        if not await self._changes.wait_until(
+            lambda: hub.number or not self._orphaned_queues, LEASE_LAPSED_S
+        ):
+            raise leader_unavailable_error("the queues of deleted users are being deleted")
         return pb.Result()
 
-    async def _clear_deleted_users(self, hub: Hub) -> None:
-        """Find the users that were deleted while no hub was running, which `_note_deleted` missed."""
-        view, reviewed = self._view, None
+    async def _watch_for_missed_deletions(self, hub: Hub) -> None:
+        """Find the users that were deleted while no hub was running, which `_on_users_deleted` missed."""
+        view = self._view
+        reviewed = None
         while True:
             while view.policy is reviewed:
-                await view.changed()
+                await view.wait_for_change()
             with suppress(StreamlogError):
                 policy = view.policy
-                await self._review_users(hub)
+                await self._find_deleted_owners(hub)
                 reviewed = policy
             await asyncio.sleep(PAUSE_S)
 
-    async def _review_users(self, hub: Hub) -> None:
+    async def _find_deleted_owners(self, hub: Hub) -> None:
         """Schedule the cleanup of each user that owns something at a hub, but no longer exists."""
-        owners = {*hub.state.shares.holdings(), *(each.owner for each in self._owned_queues(hub))}
+        owners = {
+            *hub.state.session_shares.holdings(),
+            *(each.owner for each in self._owned_queues(hub)),
+        }
         unknown = owners - self._view.policy.users.keys()
-        gone = sorted(each for each in unknown if each and not each.startswith(OIDC))
-        if gone or not hub.knows_users:
+        gone = sorted(each for each in unknown if each and not each.startswith(OIDC_PREFIX))
+        if gone or not hub.has_current_users:
             await self._cluster.operations.current_metadata()  # They may be new users.
-            hub.knows_users = True
-            self._note_deleted([each for each in gone if each not in self._view.policy.users])
+            hub.has_current_users = True
+            self._on_users_deleted([each for each in gone if each not in self._view.policy.users])
 
-    def _note_deleted(self, users: Collection[str]) -> None:
+    def _on_users_deleted(self, users: Collection[str]) -> None:
         # A node that is catching up sees old deletions, after which the users may have returned.
-        for hub in [each for each in self._seat.hubs.values() if users and each.knows_users]:
-            names, holders = {*users}, hub.state.shares.holdings()
+        for hub in [
+            each for each in self._runner.hubs.values() if users and each.has_current_users
+        ]:
+            names = {*users}
+            holders = hub.state.session_shares.holdings()
             hub.deleted_users |= {each: None for each in users if each in holders}
-            self._orphans |= {each: None for each in self._owned_queues(hub) if each.owner in names}
+            self._orphaned_queues |= {
+                each: None for each in self._owned_queues(hub) if each.owner in names
+            }
             self._changes.notify()
 
-    def _owned_queues(self, hub: Hub) -> list[Queue]:
-        queues = self._mirror.topology.queues.values() if hub.number == CENTRAL else ()
-        return [each for each in queues if each.ends_with_owner]
+    def _owned_queues(self, hub: Hub) -> list[CatalogQueue]:
+        queues = self._mirror.topology.queues.values() if hub.number == CENTRAL_HUB else ()
+        return [each for each in queues if each.is_deleted_with_owner]
 
-    async def _delete_orphans(self, hub: Hub) -> None:
-        while hub.number == CENTRAL:
-            await self._changes.until(lambda: self._orphans)
-            known = self._mirror.topology.entries.get(key_of(queue := next(iter(self._orphans))))
+    async def _delete_orphaned_queues(self, hub: Hub) -> None:
+        while hub.number == CENTRAL_HUB:
+            await self._changes.wait_until(lambda: self._orphaned_queues)
+            known = self._mirror.topology.entries.get(
+                entry_key(queue := next(iter(self._orphaned_queues)))
+            )
             try:
-                if isinstance(known, Queue) and known.queue_id == queue.queue_id:
+                if isinstance(known, CatalogQueue) and known.queue_id == queue.queue_id:
                     await self._mirror.execute(ACTION_DELETE, queue)
-                del self._orphans[queue]
+                del self._orphaned_queues[queue]
                 self._changes.notify()
             except StreamlogError:
                 await asyncio.sleep(PAUSE_S)
 
 
-def _nothing() -> Work[None]:
+def _no_work() -> HubWork[None]:
     yield

@@ -13,98 +13,106 @@ from replication.ports import Clock
 from streamlog.cluster.view import ClusterView
 from streamlog.coordinators.internal_topic import InternalTopic, partition_of
 from streamlog.messaging.waiting import retrying
-from streamlog.model.cluster_version import SPREAD_SESSIONS
+from streamlog.model.cluster_version import VERSION_WITH_MULTIPLE_HUBS
 from streamlog.model.errors import StreamlogError
-from streamlog.model.messaging.entries import SUBSCRIBERS, Binding
+from streamlog.model.messaging.entries import SUBSCRIBERS, CatalogBinding
 from streamlog.model.partitioning import PartitionId
 from streamlog.model.settings.live import LiveSettings
-from streamlog.partitions.leader_calls import unavailable
-from streamlog.partitions.partition import Partition
+from streamlog.partitions.leader_calls import leader_unavailable_error
+from streamlog.partitions.partition import LocalPartition
 
-CENTRAL: Final = 0
-HOSTS_MIN: Final = 3
+CENTRAL_HUB: Final = 0
+SPREAD_HOSTS_MIN: Final = 3
 """The fewest machines with which sessions are spread over several hubs.
 
 A smaller cluster gains nothing from several hubs, and would give their logs too few replicas.
 """
-CREATION_S: Final = 2.0
+CREATION_TIMEOUT_S: Final = 2.0
 """How long a connecting client waits for `__sessions` to be created."""
-PAUSE_MS: Final = 10_000
+CREATION_RETRY_MS: Final = 10_000
 """How long clients use the central hub after `__sessions` could not be created."""
 
 
-def hub_of(to: Binding) -> int:
+def hub_of(to: CatalogBinding) -> int:
     """Return the hub that gets a destination's messages. For most kinds, that is the central one."""
-    return int(to.destination or CENTRAL) if to.kind == SUBSCRIBERS else CENTRAL
+    return int(to.destination or CENTRAL_HUB) if to.kind == SUBSCRIBERS else CENTRAL_HUB
 
 
-def subscribers_at(hub: int, vhost: str = "") -> Binding:
+def subscribers_binding(hub: int, vhost: str = "") -> CatalogBinding:
     """Return the destination that stands for the subscribers of one hub."""
-    return Binding(vhost, "", SUBSCRIBERS, str(hub or ""))
+    return CatalogBinding(vhost, "", SUBSCRIBERS, str(hub or ""))
 
 
-class Directory:
+class HubDirectory:
     """Maps sessions to hubs, and hubs to partitions, on one node. Its coroutines raise StreamlogError."""
 
     def __init__(
         self,
         central: InternalTopic,
-        spread: InternalTopic,
+        sessions_topic: InternalTopic,
         view: ClusterView,
         settings: LiveSettings,
         clock: Clock,
     ) -> None:
-        self.central, self._spread, self._view = central, spread, view
-        self._settings, self._clock = settings, clock
-        self._spreading, self._resume_at_ms = asyncio.Lock(), 0.0
+        self.central_topic = central
+        self._sessions_topic = sessions_topic
+        self._view = view
+        self._settings = settings
+        self._clock = clock
+        self._creation_lock = asyncio.Lock()
+        self._resume_at_ms = 0.0
 
     @property
-    def hubs(self) -> range:
+    def hub_numbers(self) -> range:
         """The numbers of the hubs that this node knows of."""
-        return range(1 + len(topic.partitions) if (topic := self._spread.known) else 1)
+        return range(
+            1 + len(topic.partitions) if (topic := self._sessions_topic.known_topic) else 1
+        )
 
-    def home_of(self, vhost: str, user: str, client_id: str) -> int:
+    def home_hub_of(self, vhost: str, user: str, client_id: str) -> int:
         """Return the hub at which a new session of this name is created."""
-        count = len(self.hubs) - 1
-        return 1 + partition_of(f"{vhost}\0{user}\0{client_id}", count) if count else CENTRAL
+        count = len(self.hub_numbers) - 1
+        return 1 + partition_of(f"{vhost}\0{user}\0{client_id}", count) if count else CENTRAL_HUB
 
-    def hub_at(self, at: Partition) -> int:
+    def hub_at(self, at: LocalPartition) -> int:
         """Return the hub that runs on a partition."""
-        topic = self._spread.known
-        return at.number + 1 if topic and topic.topic_id == at.topic_id else CENTRAL
+        topic = self._sessions_topic.known_topic
+        return at.number + 1 if topic and topic.topic_id == at.topic_id else CENTRAL_HUB
 
     def known_partition_of(self, hub: int) -> PartitionId | None:
         """Return the partition of a hub's log, or None if this node's metadata does not have it yet."""
-        topic = (self._spread if hub else self.central).known
+        topic = (self._sessions_topic if hub else self.central_topic).known_topic
         return (topic.topic_id, max(0, hub - 1)) if topic else None
 
     async def partition_of(self, hub: int) -> PartitionId:
         """Return the partition of a hub's log. The central hub's is created on first use."""
-        if hub == CENTRAL:
-            return (await self.central.ensured()).topic_id, 0
+        if hub == CENTRAL_HUB:
+            return (await self.central_topic.get_or_create()).topic_id, 0
         if (found := self.known_partition_of(hub)) is None:
-            raise unavailable(f"this node does not know {self._spread.name} yet")
+            raise leader_unavailable_error(
+                f"this node does not know {self._sessions_topic.name} yet"
+            )
         return found
 
-    async def spread_if_due(self) -> None:
+    async def create_hubs_if_due(self) -> None:
         """Create `__sessions`, and so the other hubs, if the cluster can now use them.
 
         This never fails.
         """
-        if not self._is_due():
+        if not self._is_creation_due():
             return
-        async with self._spreading:
+        async with self._creation_lock:
             try:
-                if self._is_due():
-                    await retrying(self._spread.ensured, CREATION_S)
+                if self._is_creation_due():
+                    await retrying(self._sessions_topic.get_or_create, CREATION_TIMEOUT_S)
             except StreamlogError:
-                self._resume_at_ms = self._clock.monotonic_ms() + PAUSE_MS
+                self._resume_at_ms = self._clock.monotonic_ms() + CREATION_RETRY_MS
 
-    def _is_due(self) -> bool:
+    def _is_creation_due(self) -> bool:
         return (
-            self._spread.known is None
-            and self._settings.now.mqtt_session_partitions > 0
-            and self._view.has_version(SPREAD_SESSIONS)
-            and self._view.host_count() >= HOSTS_MIN
+            self._sessions_topic.known_topic is None
+            and self._settings.current.mqtt_session_partitions > 0
+            and self._view.has_version(VERSION_WITH_MULTIPLE_HUBS)
+            and self._view.host_count() >= SPREAD_HOSTS_MIN
             and self._clock.monotonic_ms() >= self._resume_at_ms
         )

@@ -11,31 +11,32 @@ import asyncio
 from functools import partial
 from typing import Final
 
+from streamlog.messaging.hub.hub_client import HubClients
 from streamlog.messaging.hub.leader import Hub
-from streamlog.messaging.hub.rows import Session
-from streamlog.messaging.hub.uplink import Uplinks
+from streamlog.messaging.hub.rows import HubSession
 from streamlog.messaging.v1 import hub_pb2 as pb
 
-REVIEW_S: Final = 0.5
-QUESTIONS_PER_S: Final = 1_000
+CHECK_INTERVAL_S: Final = 0.5
+CHECKS_PER_S: Final = 1_000
 
 
-async def review_guests(uplinks: Uplinks, hub: Hub) -> None:
+async def expire_guest_sessions(hub_clients: HubClients, hub: Hub) -> None:
     """Keep asking whether the sessions of disconnected guests still exist, and end the other guests."""
-    asked, guests = set[Session](), hub.state.guests
+    awaiting_answer = set[HubSession]()
+    guests = hub.state.guests
 
-    def answered(guest: Session, result: pb.Result) -> None:
-        asked.remove(guest)
+    def answered(guest: HubSession, result: pb.Result) -> None:
+        awaiting_answer.remove(guest)
         if not result.existed:
             hub.ended_guests[guest] = None
 
     while True:
-        await hub.changes.until(lambda: guests)
-        away = [each for each in guests if not each.member and each not in asked]
+        await hub.changes.wait_until(lambda: guests)
+        away = [each for each in guests if not each.member and each not in awaiting_answer]
         for each in away:
             name = {"vhost": each.vhost, "user": each.user, "client_id": each.client_id}
-            if home := uplinks.directory.home_of(**name):
-                asked.add(each)
+            if home := hub_clients.directory.home_hub_of(**name):
+                awaiting_answer.add(each)
                 question = pb.Operation(find={**name, "guest_key": each.guest_key})
-                uplinks[home].tell(question, partial(answered, each))
-        await asyncio.sleep(REVIEW_S + len(away) / QUESTIONS_PER_S)
+                hub_clients[home].submit(question, partial(answered, each))
+        await asyncio.sleep(CHECK_INTERVAL_S + len(away) / CHECKS_PER_S)

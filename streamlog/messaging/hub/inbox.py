@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections import deque
 from typing import Final, NamedTuple
 
-from streamlog.messaging.hub.directory import CENTRAL
-from streamlog.messaging.hub.uplink import DELIVERY_BYTES, Message, Uplinks
+from streamlog.messaging.hub.directory import CENTRAL_HUB
+from streamlog.messaging.hub.hub_client import DELIVERY_OVERHEAD_BYTES, DecodedMessage, HubClients
 from streamlog.messaging.v1 import hub_pb2 as pb
 
 INBOX_BYTES_MAX: Final = 32 << 20
@@ -19,10 +19,10 @@ BEHIND_BYTES: Final = 64 << 10
 """The size of waiting deliveries above which a client counts as behind."""
 
 
-class Delivery(NamedTuple):
+class MqttDelivery(NamedTuple):
     """A message for one MQTT client. If `message` is None, only the PUBREL of this packet id is due."""
 
-    message: Message | None
+    message: DecodedMessage | None
     qos: int
     packet_id: int
     retain: bool
@@ -40,40 +40,47 @@ class LastCopies(NamedTuple):
     """A connection gets deliveries from at most one hub besides the central hub."""
 
 
-class Inbox:
+class DeliveryInbox:
     """The deliveries that wait for one MQTT connection, in order."""
 
-    __slots__ = ("_last_central_copy", "_last_other_copy", "_size_bytes", "_uplinks", "deliveries")
+    __slots__ = (
+        "_hub_clients",
+        "_last_central_copy",
+        "_last_other_copy",
+        "_size_bytes",
+        "deliveries",
+    )
 
-    def __init__(self, uplinks: Uplinks) -> None:
-        self._uplinks, self._size_bytes = uplinks, 0
+    def __init__(self, hub_clients: HubClients) -> None:
+        self._hub_clients = hub_clients
+        self._size_bytes = 0
         self._last_central_copy = self._last_other_copy = 0
         """The last copy from the central hub, and the last one from another hub."""
-        self.deliveries: deque[Delivery] = deque()
+        self.deliveries: deque[MqttDelivery] = deque()
 
-    def put(self, hub: int, notice: pb.Notice, message: Message | None) -> bool:
+    def put(self, hub: int, notice: pb.Notice, message: DecodedMessage | None) -> bool:
         """Add a delivery unless it is a duplicate. Return False if it was dropped for lack of room."""
         if copy := notice.copy:
-            if copy <= (self._last_central_copy if hub == CENTRAL else self._last_other_copy):
+            if copy <= (self._last_central_copy if hub == CENTRAL_HUB else self._last_other_copy):
                 return True
-            if hub == CENTRAL:
+            if hub == CENTRAL_HUB:
                 self._last_central_copy = copy
             else:
                 self._last_other_copy = copy
         elif self._size_bytes > BEHIND_BYTES and (
-            self._size_bytes > INBOX_BYTES_MAX or self._uplinks.untaken_bytes > NODE_BYTES_MAX
+            self._size_bytes > INBOX_BYTES_MAX or self._hub_clients.untaken_bytes > NODE_BYTES_MAX
         ):
             return False
         flags = notice.retain, notice.is_repeated, tuple(notice.identifiers[:])
         self.deliveries.append(
-            Delivery(message, notice.qos, notice.packet_id, *flags, copy, hub == CENTRAL)
+            MqttDelivery(message, notice.qos, notice.packet_id, *flags, copy, hub == CENTRAL_HUB)
         )
         if message:
-            self._size_bytes += DELIVERY_BYTES + message.size_bytes
-            self._uplinks.untaken_bytes += message.add_holder()
+            self._size_bytes += DELIVERY_OVERHEAD_BYTES + message.size_bytes
+            self._hub_clients.untaken_bytes += message.add_holder()
         return True
 
-    def take(self) -> Delivery:
+    def take(self) -> MqttDelivery:
         """Remove the oldest delivery, which must exist."""
         delivery = self.deliveries.popleft()
         self._release_memory(delivery.message)
@@ -90,7 +97,7 @@ class Inbox:
                 self._last_other_copy = delivery.copy - 1
         return LastCopies(self._last_central_copy, self._last_other_copy)
 
-    def _release_memory(self, message: Message | None) -> None:
+    def _release_memory(self, message: DecodedMessage | None) -> None:
         if message:
-            self._size_bytes -= DELIVERY_BYTES + message.size_bytes
-            self._uplinks.untaken_bytes -= message.remove_holder()
+            self._size_bytes -= DELIVERY_OVERHEAD_BYTES + message.size_bytes
+            self._hub_clients.untaken_bytes -= message.remove_holder()

@@ -9,37 +9,36 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from streamlog.messaging.hub.audiences import Audience
 from streamlog.messaging.hub.rows import (
-    Session,
-    Subscription,
-    Work,
+    HubSession,
+    HubSubscription,
+    HubWork,
 )
-from streamlog.messaging.hub.sessions import Sessions
+from streamlog.messaging.hub.send_queues import NodeSendQueue
+from streamlog.messaging.hub.sessions import HubState
 from streamlog.messaging.v1 import hub_pb2 as pb
 from streamlog.model.errors import StreamlogError
-from streamlog.model.messaging.envelope import opened
-from streamlog.partitions.leader_calls import unavailable
+from streamlog.model.messaging.envelope import decode_message
+from streamlog.partitions.leader_calls import leader_unavailable_error
 from streamlog.serving.error_mapping import to_proto
 
 
-def tell(
-    state: Sessions, request: pb.TellRequest, is_full: Callable[[], bool]
-) -> Work[pb.TellResponse]:
+def apply_batch(
+    state: HubState, request: pb.TellRequest, is_full: Callable[[], bool]
+) -> HubWork[pb.TellResponse]:
     """Apply a node's batch of operations at most once. Stop early if the round becomes full."""
-    audience, response, edits = (
-        state.audiences[request.member],
-        pb.TellResponse(),
-        state.rows.edits,
-    )
-    if request.batch <= (sender := audience.sender).batch:
+    send_queue = state.send_queues[request.member]
+    response = pb.TellResponse()
+    edits = state.rows.edit_count
+    if request.batch <= (sender := send_queue.last_batch).batch:
         return pb.TellResponse.FromString(sender.response)
-    if audience.is_hub:  # A hub repeats a batch without knowing whether an attempt was made.
+    if send_queue.is_hub:  # A hub repeats a batch without knowing whether an attempt was made.
         state.rows.save(sender)
-        edits, response.position = -1, state.rows.position + 1
+        edits = -1
+        response.position = state.rows.position + 1
     for index, operation in enumerate(request.operations):
         try:
-            result = yield from _apply(state, audience, operation)
+            result = yield from _apply_operation(state, send_queue, operation)
         except StreamlogError as error:
             response.results.add(index=index, error=to_proto(error))
         else:
@@ -53,105 +52,130 @@ def tell(
         request.batch,
         response.SerializeToString(deterministic=True),
     )
-    if state.rows.edits != edits:
+    if state.rows.edit_count != edits:
         state.rows.save(sender)
     return response
 
 
-def _apply(state: Sessions, audience: Audience, told: pb.Operation) -> Work[dict[str, Any]]:
+def _apply_operation(
+    state: HubState, send_queue: NodeSendQueue, operation: pb.Operation
+) -> HubWork[dict[str, Any]]:
     """Apply one operation, and return the fields of its Result."""
-    if (action := told.WhichOneof("action")) == "publish":
-        return (yield from _publish(state, audience, told))
-    state.has_promised = True
+    if (action := operation.WhichOneof("action")) == "publish":
+        return (yield from _apply_publish(state, send_queue, operation))
+    state.must_commit = True
     if action == "commit":
-        return {"number": (yield from state.commits.commit(told.vhost, told.user, told.commit))}
+        return {
+            "number": (
+                yield from state.transactions.commit(
+                    operation.vhost, operation.user, operation.commit
+                )
+            )
+        }
     if action == "collect":
-        state.commits.collect(told.collect)
+        state.transactions.collect_outcome(operation.collect)
         return {}
     if action == "connect":
-        return (yield from state.connect(audience, told.connection, told.connect))
+        return (yield from state.connect(send_queue, operation.connection, operation.connect))
     if action == "trial":
-        yield from state.subscriptions.check_room(told.vhost, told.user, told.trial)
+        yield from state.subscriptions.check_room(operation.vhost, operation.user, operation.trial)
         return {}
     if action == "find":
-        found = state.named(told.find)
-        return {"existed": bool(found and found.guest_key == told.find.guest_key)}
-    if (session := audience.sessions.get(told.connection)) is not None:
-        return (yield from _apply_to(state, session, action, told))
+        found = state.find_session(operation.find)
+        return {"existed": bool(found and found.guest_key == operation.find.guest_key)}
+    if (session := send_queue.sessions.get(operation.connection)) is not None:
+        return (yield from _apply_to_session(state, session, action, operation))
     if action == "check":
-        lost = unavailable("the connection lost its session while this node was cut off")
-        audience.add(None, connection=told.connection, error=to_proto(lost))
+        lost = leader_unavailable_error(
+            "the connection lost its session while this node was cut off"
+        )
+        send_queue.add(None, connection=operation.connection, error=to_proto(lost))
     return {"is_stale": True}
 
 
-def _publish(state: Sessions, audience: Audience, told: pb.Operation) -> Work[dict[str, Any]]:
-    if told.connection and told.connection not in audience.sessions and _lasts(told.publish):
+def _apply_publish(
+    state: HubState, send_queue: NodeSendQueue, operation: pb.Operation
+) -> HubWork[dict[str, Any]]:
+    if (
+        operation.connection
+        and operation.connection not in send_queue.sessions
+        and _needs_commit(operation.publish)
+    ):
         # A stale message could undo what the client, or its will, has published since.
         return {"is_stale": True}
-    if told.is_retained and state.rows.is_spread:
-        raise unavailable("this node has yet to hear that the sessions are spread")
+    if operation.is_retained and state.rows.is_spread:
+        raise leader_unavailable_error("this node has yet to hear that the sessions are spread")
     try:
-        state.node.check_disk(state.rows.hub)
+        state.services.check_disk(state.rows.hub)
     except StreamlogError:
-        if _lasts(told.publish) and not told.is_will:
+        if _needs_commit(operation.publish) and not operation.is_will:
             raise
     if (
         yield from state.subscriptions.publish(
-            told.vhost,
-            told.user,
-            told.publish,
-            "drop" if told.is_will else "refuse",
-            is_repeated=told.is_repeated,
-            position=told.position,
+            operation.vhost,
+            operation.user,
+            operation.publish,
+            "drop" if operation.is_will else "refuse",
+            is_repeated=operation.is_repeated,
+            position=operation.position,
         )
     ):
-        state.has_promised = True
+        state.must_commit = True
     return {}
 
 
-def _apply_to(
-    state: Sessions, session: Session, action: str | None, told: pb.Operation
-) -> Work[dict[str, Any]]:
+def _apply_to_session(
+    state: HubState, session: HubSession, action: str | None, operation: pb.Operation
+) -> HubWork[dict[str, Any]]:
     match action:
-        case "finish" if copy := session.by_packet_id.get(told.finish):
+        case "finish" if copy := session.by_packet_id.get(operation.finish):
             state.mailboxes.delete(copy)
-            yield from state.mailboxes.serve(session)
-        case "received" if copy := session.by_packet_id.get(told.received):
+            yield from state.mailboxes.send_waiting(session)
+        case "received" if copy := session.by_packet_id.get(operation.received):
             copy.is_released = True
             state.rows.save(copy)
             return {"existed": True}
         case "accept":
-            yield from state.forwards.accept(session, told.accept)
-        case "release" if receipt := session.receipts.get(told.release):
-            state.forwards.release(receipt)
+            yield from state.forwards.accept_once(session, operation.accept)
+        case "release" if receipt := session.qos2_receipts.get(operation.release):
+            state.forwards.delete_receipt(receipt)
             return {"existed": not receipt.refused}  # Some clients release a refused message, too.
         case "subscribe":
-            given = told.subscribe.subscription
-            options = given.qos, given.no_local, given.retain_as_published, given.identifier
-            new = Subscription(session, given.pattern, given.group, *options)
-            page = told.subscribe.retained if told.subscribe.HasField("retained") else None
-            adding = state.subscriptions.add(new, told.subscribe.retain_handling, page)
+            subscription_row = operation.subscribe.subscription
+            options = (
+                subscription_row.qos,
+                subscription_row.no_local,
+                subscription_row.retain_as_published,
+                subscription_row.identifier,
+            )
+            new = HubSubscription(
+                session, subscription_row.pattern, subscription_row.group, *options
+            )
+            page = (
+                operation.subscribe.retained if operation.subscribe.HasField("retained") else None
+            )
+            adding = state.subscriptions.add(new, operation.subscribe.retain_handling, page)
             return {} if (yield from adding) else {"is_early": True}
         case "invite":
-            session.guest_key = session.guest_key or state.rows.next_ticket()
+            session.guest_key = session.guest_key or state.rows.allocate_number()
             state.rows.save(session)
             return {"guest_key": session.guest_key}
         case "unsubscribe" if known := session.subscriptions.get(
-            (told.unsubscribe.pattern, told.unsubscribe.group)
+            (operation.unsubscribe.pattern, operation.unsubscribe.group)
         ):
             yield from state.subscriptions.delete(known)
             return {"existed": True}
         case "leave":
-            state.set_will(session, session.will if told.leave.send_will else b"")
-            if told.leave.HasField("last_copy"):
-                state.mailboxes.note_unseen(session, told.leave.last_copy)
-            if told.leave.HasField("expiry_s"):
-                session.expiry_s = told.leave.expiry_s
+            state.set_will(session, session.will if operation.leave.send_will else b"")
+            if operation.leave.HasField("last_copy"):
+                state.mailboxes.mark_undelivered(session, operation.leave.last_copy)
+            if operation.leave.HasField("expiry_s"):
+                session.expiry_s = operation.leave.expiry_s
             yield from state.disconnect(session, None)
     return {}
 
 
-def _lasts(record: bytes) -> bool:
+def _needs_commit(record: bytes) -> bool:
     """Return whether a message is retained, or has a QoS with which its client repeats it."""
-    properties = opened(record)[0].properties
+    properties = decode_message(record)[0].properties
     return bool(properties.get("qos", 1) or properties.get("retain"))

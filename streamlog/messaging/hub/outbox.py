@@ -14,171 +14,183 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final
 
-from streamlog.messaging.core import Core
+from streamlog.messaging.core import MessagingCore
 from streamlog.messaging.destinations import MESSAGE_OVERHEAD_BYTES
-from streamlog.messaging.hub.attachment import Attachment
+from streamlog.messaging.hub.attachment import HubAttachment
 from streamlog.messaging.hub.directory import hub_of
-from streamlog.messaging.hub.mailboxes import PACKET_IDS
-from streamlog.messaging.outlets import Refusals
+from streamlog.messaging.hub.mailboxes import PACKET_ID_MAX
 from streamlog.messaging.v1 import hub_pb2 as pb
+from streamlog.messaging.writers import Refusals
 from streamlog.model.errors import StreamlogError
-from streamlog.model.messaging.entries import RETAINED, Binding
-from streamlog.partitions.leader_calls import unavailable
+from streamlog.model.messaging.entries import RETAINED, CatalogBinding
+from streamlog.partitions.leader_calls import leader_unavailable_error
 from streamlog.serving.error_mapping import from_proto
 
-_OWN_IDS: Final = 1 << 31
+_INTERNAL_PACKET_IDS: Final = 1 << 31
 
-Accepted = Callable[[StreamlogError | None], None]
+AcceptCallback = Callable[[StreamlogError | None], None]
 
 
-class Outbox:
+class PublishOutbox:
     """The messages of one connection that the hubs have not stored yet."""
 
-    def __init__(self, core: Core, attachment: Attachment) -> None:
-        self._destinations, self._uplinks, self._to = core.destinations, core.uplinks, attachment
+    def __init__(self, core: MessagingCore, attachment: HubAttachment) -> None:
+        self._destinations = core.destinations
+        self._hub_clients = core.hub_clients
+        self._attachment = attachment
         self._waiting: deque[tuple[Callable[[], None], bool]] = deque()
         """Each entry has the function that sends some messages, and whether they need the home."""
-        self._for_home = self._unfinished = self._own_id = 0
+        self._waiting_for_home = self._in_flight = self._last_internal_id = 0
         self._is_through_home = self._has_will = False
-        self._leave: Callable[[], None] | None = None
-        self.accepting: dict[int, tuple[pb.Accept, list[Accepted]]] = {}
+        self._send_leave: Callable[[], None] | None = None
+        self.pending_accepts: dict[int, tuple[pb.Accept, list[AcceptCallback]]] = {}
         """The Accept and the callbacks of each message for the home hub, by its packet id.
 
         An Accept with the token 0 has not been sent yet.
         """
 
     def put(
-        self, hubs: list[Binding], records: Sequence[bytes], done: Callable[[Refusals], None]
+        self, hubs: list[CatalogBinding], records: Sequence[bytes], done: Callable[[Refusals], None]
     ) -> None:
         """Send messages with QoS 0 or 1 to their subscribers' hubs, and then call `done`."""
         size_bytes = sum(map(len, records)) + MESSAGE_OVERHEAD_BYTES * len(records) * len(hubs)
-        refusals, waiting = dict[int, StreamlogError](), 0
+        refusals = dict[int, StreamlogError]()
+        waiting = 0
 
-        def stored(to: Binding | None, refused: Refusals) -> None:
+        def stored(to: CatalogBinding | None, refused: Refusals) -> None:
             nonlocal waiting
             refusals.update(refused)
             if to and refused:
-                self._destinations.refused(to, len(refused), next(iter(refused.values())))
+                self._destinations.report_refusal(to, len(refused), next(iter(refused.values())))
             if not (waiting := waiting - 1):
-                self._to.count(-size_bytes)
-                self._finish()
+                self._attachment.add_unanswered_bytes(-size_bytes)
+                self._on_send_finished()
                 done(refusals)
 
         def accepted(index: int, packet_id: int, refusal: StreamlogError | None) -> None:
-            if self._to.is_present:
-                self._to.tell(self._to.home, None, release=packet_id)
+            if self._attachment.is_connected:
+                self._attachment.submit(self._attachment.home_hub, None, release=packet_id)
                 if refusal:  # The home hub has counted the refusal.
-                    self._destinations.note_refusing(hubs[0])
+                    self._destinations.remember_refusal(hubs[0])
             stored(None, {index: refusal} if refusal else {})
 
         def send() -> None:
             nonlocal waiting
             waiting = len(records if self._is_through_home else hubs)
             for to in () if self._is_through_home else hubs:
-                uplink = self._uplinks[hub_of(to)]
-                connection = self._to.number if uplink is self._to.home else 0
-                uplink.publish(to, self._to.user, records, partial(stored, to), connection)
+                hub_client = self._hub_clients[hub_of(to)]
+                connection = (
+                    self._attachment.connection_number
+                    if hub_client is self._attachment.home_hub
+                    else 0
+                )
+                hub_client.publish(
+                    to, self._attachment.user, records, partial(stored, to), connection
+                )
             for index, record in enumerate(records if self._is_through_home else ()):
-                self._own_id = self._own_id % _OWN_IDS + 1
-                accept = pb.Accept(packet_id=PACKET_IDS + self._own_id, record=record)
-                self.accepting[accept.packet_id] = (
+                self._last_internal_id = self._last_internal_id % _INTERNAL_PACKET_IDS + 1
+                accept = pb.Accept(packet_id=PACKET_ID_MAX + self._last_internal_id, record=record)
+                self.pending_accepts[accept.packet_id] = (
                     accept,
                     [partial(accepted, index, accept.packet_id)],
                 )
-                self._offer(accept)
+                self._send_accept(accept)
 
-        self._to.count(size_bytes)
-        self._add(send, needs_home=hubs[0].kind == RETAINED)
+        self._attachment.add_unanswered_bytes(size_bytes)
+        self._enqueue(send, needs_home=hubs[0].kind == RETAINED)
 
-    async def store(self, to: Binding, records: Sequence[bytes]) -> Refusals:
+    async def store_repeated(self, to: CatalogBinding, records: Sequence[bytes]) -> Refusals:
         """Send a repeated message to one destination, after all earlier ones. Raises StreamlogError."""
-        await self._destinations.changes.until(lambda: not self._unfinished)
+        await self._destinations.changes.wait_until(lambda: not self._in_flight)
         # Each repetition of a retained message would reach the hubs that do not refuse it.
-        for hub in self._uplinks.directory.hubs[1:] if to.kind == RETAINED else ():
-            await self._to.ask(
-                self._uplinks[hub], vhost=to.vhost, user=self._to.user, trial=records[0]
+        for hub in self._hub_clients.directory.hub_numbers[1:] if to.kind == RETAINED else ():
+            await self._attachment.call(
+                self._hub_clients[hub], vhost=to.vhost, user=self._attachment.user, trial=records[0]
             )
         answers: asyncio.Queue[Refusals] = asyncio.Queue()
         self.put([to], records, answers.put_nowait)
         return await answers.get()
 
-    def put_once(self, packet_id: int, record: bytes) -> None:
-        """Send a QoS 2 message through the home hub. The caller adds its callbacks to `accepting`."""
+    def put_exactly_once(self, packet_id: int, record: bytes) -> None:
+        """Send a QoS 2 message through the home hub. The caller adds its callbacks to `pending_accepts`."""
 
         def accepted(_: StreamlogError | None) -> None:
-            self._to.count(-len(record))
-            self._finish()
+            self._attachment.add_unanswered_bytes(-len(record))
+            self._on_send_finished()
 
         accept = pb.Accept(packet_id=packet_id, record=record)
-        self.accepting[packet_id] = accept, [accepted]
-        self._to.count(len(record))
-        self._add(partial(self._offer, accept), needs_home=True)
+        self.pending_accepts[packet_id] = accept, [accepted]
+        self._attachment.add_unanswered_bytes(len(record))
+        self._enqueue(partial(self._send_accept, accept), needs_home=True)
 
     def close(self, leave: Callable[[], None], *, has_will: bool) -> None:
         """Call `leave` as soon as neither the Leave nor the will can overtake a message."""
-        self._leave, self._has_will = leave, has_will
-        self._abandon()
-        self._advance()
+        self._send_leave = leave
+        self._has_will = has_will
+        self._fail_unanswered()
+        self._send_waiting()
 
-    def _abandon(self) -> None:
+    def _fail_unanswered(self) -> None:
         """Fail the messages that await the home hub, whose answers cannot reach a closed connection."""
-        offered = [key for key, (accept, _) in self.accepting.items() if accept.token]
-        for _, callbacks in list(map(self.accepting.pop, offered)):
-            callbacks[0](unavailable("the connection is closed"))
+        offered = [key for key, (accept, _) in self.pending_accepts.items() if accept.token]
+        for _, callbacks in list(map(self.pending_accepts.pop, offered)):
+            callbacks[0](leader_unavailable_error("the connection is closed"))
 
-    def _add(self, send: Callable[[], None], *, needs_home: bool) -> None:
-        needs_home &= self._to.is_spread or len(self._uplinks.directory.hubs) > 1
+    def _enqueue(self, send: Callable[[], None], *, needs_home: bool) -> None:
+        needs_home &= self._attachment.is_spread or len(self._hub_clients.directory.hub_numbers) > 1
         self._waiting.append((send, needs_home))
         if needs_home:
-            self._for_home += 1
-        self._advance()
+            self._waiting_for_home += 1
+        self._send_waiting()
 
-    def _finish(self) -> None:
-        self._unfinished -= 1
-        self._advance()
+    def _on_send_finished(self) -> None:
+        self._in_flight -= 1
+        self._send_waiting()
 
-    def _advance(self) -> None:
+    def _send_waiting(self) -> None:
         """Send the waiting messages whose path is free, and then any Leave that is due."""
         while self._waiting:
-            through_home = self._for_home > 0 or (self._is_through_home and not self._to.is_present)
-            if self._unfinished and through_home != self._is_through_home:
+            through_home = self._waiting_for_home > 0 or (
+                self._is_through_home and not self._attachment.is_connected
+            )
+            if self._in_flight and through_home != self._is_through_home:
                 return
             send, needs_home = self._waiting.popleft()
             if needs_home:
-                self._for_home -= 1
-            self._unfinished += 1
+                self._waiting_for_home -= 1
+            self._in_flight += 1
             self._is_through_home = through_home
             send()
-        is_overtaking = self._has_will and self._to.is_spread and self._unfinished
-        if (leave := self._leave) and (self._is_through_home or not is_overtaking):
-            self._leave = None
+        is_overtaking = self._has_will and self._attachment.is_spread and self._in_flight
+        if (leave := self._send_leave) and (self._is_through_home or not is_overtaking):
+            self._send_leave = None
             leave()
-            self._abandon()
+            self._fail_unanswered()
 
     # The home hub's answers.
 
-    def offer_again(self) -> None:
+    def resend_unanswered(self) -> None:
         """Repeat the unanswered messages, because their answers may have been lost."""
-        for accept, _ in self.accepting.values():
+        for accept, _ in self.pending_accepts.values():
             if accept.token:
-                self._offer(accept)
+                self._send_accept(accept)
 
-    def _offer(self, accept: pb.Accept) -> None:
+    def _send_accept(self, accept: pb.Accept) -> None:
         """Send an Accept with a new token, so that the answers to earlier attempts are ignored."""
         accept.token = token = next(self._destinations.ids)
 
         def answered(result: pb.Result) -> None:
             if result.HasField("error"):
-                self.accepted(
+                self.on_accept_result(
                     pb.Notice(packet_id=accept.packet_id, token=token, error=result.error)
                 )
 
-        self._to.tell(self._to.home, answered, accept=accept)
+        self._attachment.submit(self._attachment.home_hub, answered, accept=accept)
 
-    def accepted(self, notice: pb.Notice) -> None:
+    def on_accept_result(self, notification: pb.Notice) -> None:
         """Complete a message when the home hub has answered its latest Accept."""
-        accept, callbacks = self.accepting.get(notice.packet_id, (None, []))
-        if accept is not None and accept.token == notice.token:
-            del self.accepting[notice.packet_id]
+        accept, callbacks = self.pending_accepts.get(notification.packet_id, (None, []))
+        if accept is not None and accept.token == notification.token:
+            del self.pending_accepts[notification.packet_id]
             for done in callbacks:
-                done(from_proto(notice.error) if notice.HasField("error") else None)
+                done(from_proto(notification.error) if notification.HasField("error") else None)

@@ -4,41 +4,50 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from streamlog.messaging.hub.seat import Seat
+from streamlog.messaging.hub.runner import HubRunner
 from streamlog.messaging.v1 import hub_pb2 as pb
 from streamlog.model.errors import StreamlogError
-from streamlog.model.internal_topics import MESSAGING, SESSIONS
-from streamlog.partitions.leader_calls import LeaderCalls
-from streamlog.partitions.partition import Partition
-from streamlog.transactions.markers import Unfinished
-from streamlog.transactions.own import OwnTransactions
+from streamlog.model.internal_topics import MESSAGING_TOPIC, SESSIONS_TOPIC
+from streamlog.partitions.leader_calls import PartitionLeaderCalls
+from streamlog.partitions.partition import LocalPartition
+from streamlog.transactions.internal import InternalTransactions
+from streamlog.transactions.markers import StagedTransaction
 from streamlog.transactions.v1.transactions_pb2 import MarkerRequest
 
 
 class HubParticipant:
     """Passes staged messages and markers to a hub, in the order of their arrival."""
 
-    def __init__(self, seat: Seat, calls: LeaderCalls, transactions: OwnTransactions) -> None:
-        self._seat, self._transactions = seat, transactions
-        transactions.participants[MESSAGING] = transactions.participants[SESSIONS] = self
-        calls.register("StageAtHub", pb.StageRequest, self._stage)
+    def __init__(
+        self, runner: HubRunner, calls: PartitionLeaderCalls, transactions: InternalTransactions
+    ) -> None:
+        self._runner = runner
+        self._transactions = transactions
+        transactions.participants[MESSAGING_TOPIC] = transactions.participants[SESSIONS_TOPIC] = (
+            self
+        )
+        calls.register("StageAtHub", pb.StageRequest, self._serve_stage)
 
-    async def _stage(self, at: Partition, request: pb.StageRequest) -> pb.Result:
-        hub = self._seat.running(at)
+    async def _serve_stage(self, at: LocalPartition, request: pb.StageRequest) -> pb.Result:
+        hub = self._runner.running_hub(at)
         serial = await self._transactions.join(at, request.writer)
-        outcome = await hub.do(hub.state.commits.stage(request, serial), confirms=True)
+        outcome = await hub.run_in_round(
+            hub.state.transactions.stage(request, serial), confirms=True
+        )
         if isinstance(outcome, StreamlogError):
             raise outcome
         return pb.Result(number=outcome)
 
-    async def end(self, at: Partition, marker: MarkerRequest) -> None:
-        hub = self._seat.running(at)
-        work = hub.state.commits.end(marker.producer_id, marker.serial, commit=marker.committed)
-        await hub.do(work, confirms=True)
+    async def apply_marker(self, at: LocalPartition, marker: MarkerRequest) -> None:
+        hub = self._runner.running_hub(at)
+        work = hub.state.transactions.end(
+            marker.producer_id, marker.serial, commit=marker.committed
+        )
+        await hub.run_in_round(work, confirms=True)
 
-    def unfinished(self) -> Iterator[Unfinished]:
-        for hub in self._seat.hubs.values():
-            at = self._seat.directory.known_partition_of(hub.number)
+    def staged_transactions(self) -> Iterator[StagedTransaction]:
+        for hub in self._runner.hubs.values():
+            at = self._runner.directory.known_partition_of(hub.number)
             assert at is not None
-            for producer_id, (name, row) in hub.state.commits.staged.items():
-                yield Unfinished(at, name, producer_id, row.serial)
+            for producer_id, (name, row) in hub.state.transactions.staged.items():
+                yield StagedTransaction(at, name, producer_id, row.serial)

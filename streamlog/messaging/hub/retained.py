@@ -7,10 +7,10 @@ from typing import Final
 
 from sortedcontainers import SortedDict
 
-from streamlog.messaging.hub.rows import Retained, Rows, Work
+from streamlog.messaging.hub.rows import HubRetainedMessage, HubRows, HubWork
 from streamlog.messaging.v1 import hub_pb2 as pb
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.model.shares import Shares
+from streamlog.model.shares import SharedLimit
 
 RETAINED_BYTES_MAX: Final = 64 << 20
 PAGE_BYTES: Final = 256 << 10
@@ -23,53 +23,57 @@ class RetainedMessages:
     sorted index, which ends where the last dot is replaced by the next character, a slash.
     """
 
-    def __init__(self, rows: Rows) -> None:
-        self._rows, self.memory = rows, Shares(RETAINED_BYTES_MAX)
-        self.by_vhost: dict[str, SortedDict[str, Retained]] = {}
+    def __init__(self, rows: HubRows) -> None:
+        self._rows = rows
+        self.memory = SharedLimit(RETAINED_BYTES_MAX)
+        self.by_vhost: dict[str, SortedDict[str, HubRetainedMessage]] = {}
 
-    def get(self, vhost: str, key: str) -> Retained | None:
+    def get(self, vhost: str, key: str) -> HubRetainedMessage | None:
         """Return the retained message of a routing key."""
         return index.get(f".{key}.") if (index := self.by_vhost.get(vhost)) else None
 
-    def put(self, new: Retained) -> None:
+    def put(self, new: HubRetainedMessage) -> None:
         """Replace a key's retained message. Raises HUB_FULL, and then changes nothing."""
         old = self.get(new.vhost, new.key)
         growth = new.message.size_bytes - (old.message.size_bytes if old else 0)
-        if growth > 0 and not self.memory.fits(new.user, growth):
+        if growth > 0 and not self.memory.may_take(new.user, growth):
             why = f"the retained messages have reached their limit of {self.memory.limit:,} bytes"
-            raise StreamlogError(Reason.HUB_FULL, why + self.memory.explain(new.user))
+            raise StreamlogError(Reason.HUB_FULL, why + self.memory.explain_refusal(new.user))
         if old:
             self.delete(old)
         self._rows.save(new)
-        self.index(new)
+        self.register_row(new)
 
-    def index(self, row: Retained) -> None:
+    def register_row(self, row: HubRetainedMessage) -> None:
         """Add a saved retained message to the index, and charge its memory."""
         if row.vhost not in self.by_vhost:
             self.by_vhost[row.vhost] = SortedDict()
         self.by_vhost[row.vhost][f".{row.key}."] = row
         self.memory.take(row.user, row.message.size_bytes)
-        self._rows.remind(row, row.message.expires_at_ms)
+        self._rows.set_timer(row, row.message.expires_at_ms)
 
-    def delete(self, row: Retained) -> None:
+    def delete(self, row: HubRetainedMessage) -> None:
         """Delete a retained message."""
         del self.by_vhost[row.vhost][f".{row.key}."]
         if not self.by_vhost[row.vhost]:
             del self.by_vhost[row.vhost]
-        self.memory.give(row.user, row.message.size_bytes)
+        self.memory.release(row.user, row.message.size_bytes)
         self._rows.delete(row)
 
-    def matching(self, vhost: str, pattern: str, after: str = "") -> Iterator[Retained | None]:
+    def matching(
+        self, vhost: str, pattern: str, after: str = ""
+    ) -> Iterator[HubRetainedMessage | None]:
         """Yield the retained messages that match a pattern, and None for each step without a match.
 
         Only the last word of the pattern may be `#`. `after` is a key in the form of the index.
         """
         if index := self.by_vhost.get(vhost):
-            yield from _below(index, ".", pattern.split("."), after)
+            yield from _match_below(index, ".", pattern.split("."), after)
 
-    def page(self, request: pb.ReadRetainedRequest) -> Work[pb.RetainedPage]:
+    def read_page(self, request: pb.ReadRetainedRequest) -> HubWork[pb.RetainedPage]:
         """Return the next page of retained messages for a new subscription at another hub."""
-        page, room = pb.RetainedPage(position=self._rows.position), PAGE_BYTES
+        page = pb.RetainedPage(position=self._rows.position)
+        room = PAGE_BYTES
         for each in self.matching(request.vhost, request.pattern, request.after):
             yield
             if each is None:
@@ -77,15 +81,16 @@ class RetainedMessages:
             if room <= 0:
                 page.after = f".{page.rows[-1].key}."
                 break
-            message, room = each.message, room - each.message.size_bytes
+            message = each.message
+            room = room - each.message.size_bytes
             page.messages.add(record=message.record, expires_at_ms=message.expires_at_ms)
             page.rows.add(key=each.key, qos=each.qos, message=message.number)
         return page
 
 
-def _below(
-    index: SortedDict[str, Retained], prefix: str, words: list[str], after: str
-) -> Iterator[Retained | None]:
+def _match_below(
+    index: SortedDict[str, HubRetainedMessage], prefix: str, words: list[str], after: str
+) -> Iterator[HubRetainedMessage | None]:
     """Yield the messages below a prefix of the index that match the remaining words of a pattern."""
     end = prefix[:-1] + "/"
     if not words:
@@ -93,11 +98,11 @@ def _below(
     elif words[0] == "#":
         yield from map(index.get, index.irange(max(prefix, after + "\0"), end, (True, False)))
     elif words[0] != "*":
-        yield from _below(index, f"{prefix}{words[0]}.", words[1:], after)
+        yield from _match_below(index, f"{prefix}{words[0]}.", words[1:], after)
     else:
         start = max(prefix, after)
         while key := next(index.irange(start, end, (False, False)), None):
             level = key[: key.index(".", len(prefix))]
-            yield from _below(index, level + ".", words[1:], after)
+            yield from _match_below(index, level + ".", words[1:], after)
             yield None
             start = level + "/"

@@ -14,51 +14,51 @@ from typing import Any, Final, TypeVar
 
 from sortedcontainers import SortedList
 
-from streamlog.messaging.catalog.state import Stored
+from streamlog.messaging.catalog.state import CatalogState
 from streamlog.messaging.v1 import catalog_pb2, rows_pb2
 
-ROW_BYTES: Final = 400
+ROW_OVERHEAD_BYTES: Final = 400
 """The memory that is charged for each row, in addition to its message."""
 
 ResultT = TypeVar("ResultT")
-Work = Generator[None, None, ResultT]
+HubWork = Generator[None, None, ResultT]
 """A generator that changes a hub's state, and yields after each small step for the event loop."""
 
 
 @dataclass(slots=True, eq=False, kw_only=True)
-class Row:
+class HubRow:
     """The base class of everything that a hub stores. `number` is 0 until the row is saved."""
 
     number: int = 0
     due_ms: int = 0
-    """When `Rows.take_due` returns the row, on the wall clock, or 0 for never."""
+    """When `HubRows.take_due` returns the row, on the wall clock, or 0 for never."""
 
 
 @dataclass(slots=True, eq=False)
-class Message(Row):
+class HubMessage(HubRow):
     """A message in a hub. It is stored for as long as another row refers to it."""
 
     record: bytes
     expires_at_ms: int = 0
-    holders: int = 0
-    copies: int = 0
-    payer: str = ""
+    reference_count: int = 0
+    copy_count: int = 0
+    charged_user: str = ""
     """The user who is charged for the message's memory while it is in any mailbox."""
     offset: int = -1
     """The offset at which the message was last written to `__mailboxes`, or -1 if unknown."""
-    is_counted: bool = False
+    is_counted_on_disk: bool = False
     """Whether a chunk already includes the message's record in its `disk_bytes`."""
-    position: int = 0
-    """The central hub's `Rows.position` when the message passed it, or 0 if unknown."""
+    central_position: int = 0
+    """The central hub's `HubRows.position` when the message passed it, or 0 if unknown."""
 
     @property
     def size_bytes(self) -> int:
         """The memory that is charged for the message."""
-        return len(self.record) + ROW_BYTES
+        return len(self.record) + ROW_OVERHEAD_BYTES
 
 
 @dataclass(slots=True, eq=False)
-class Mailbox(Row):
+class Mailbox(HubRow):
     """The base class of a session and a shared subscription, which both hold undelivered messages."""
 
     vhost: str
@@ -68,12 +68,12 @@ class Mailbox(Row):
     count: int = 0
     size_bytes: int = 0
     """The number and the size of its messages, whether they are in flight, waiting or on disk."""
-    waiting: OrderedDict[int, Copy | Chunk] = field(default_factory=OrderedDict)
+    waiting: OrderedDict[int, MailboxCopy | MailboxChunk] = field(default_factory=OrderedDict)
     """The copies and chunks that wait to be sent, by their row numbers, in delivery order."""
 
 
 @dataclass(slots=True, eq=False)
-class Session(Mailbox):
+class HubSession(Mailbox):
     """An MQTT session: one client's subscriptions, messages, will and current connection."""
 
     client_id: str = ""
@@ -88,25 +88,25 @@ class Session(Mailbox):
     will_delay_s: int = 0
     guest_key: int = 0
     ticket: int = 0
-    subscriptions: dict[tuple[str, str], Subscription] = field(default_factory=dict)
-    groups: dict[Group, Subscription] = field(default_factory=dict)
-    receipts: dict[int, Receipt] = field(default_factory=dict)
-    by_packet_id: dict[int, Copy] = field(default_factory=dict)
-    sent: dict[Copy, bool] = field(default_factory=dict)
+    subscriptions: dict[tuple[str, str], HubSubscription] = field(default_factory=dict)
+    shared_subscriptions: dict[SharedSubscription, HubSubscription] = field(default_factory=dict)
+    qos2_receipts: dict[int, Qos2Receipt] = field(default_factory=dict)
+    by_packet_id: dict[int, MailboxCopy] = field(default_factory=dict)
+    in_flight: dict[MailboxCopy, bool] = field(default_factory=dict)
     """The unacknowledged copies on this connection, each with whether it was sent before."""
-    sent_bytes: int = 0
+    in_flight_bytes: int = 0
     last_packet_id: int | None = None
     """The last packet id that was assigned. It is None after a failover or a restore."""
 
 
 @dataclass(slots=True, eq=False)
-class Group(Mailbox):
+class SharedSubscription(Mailbox):
     """An MQTT shared subscription, whose members take turns to get its messages."""
 
     name: str = ""
     pattern: str = ""
-    members: OrderedDict[Subscription, None] = field(default_factory=OrderedDict)
-    busy_at_ms: int = 0
+    members: OrderedDict[HubSubscription, None] = field(default_factory=OrderedDict)
+    all_busy_at_ms: int = 0
     """The time of the last round in which no member had room.
 
     A member that gets room takes the waiting messages itself.
@@ -114,17 +114,17 @@ class Group(Mailbox):
 
 
 @dataclass(slots=True, eq=False)
-class Subscription(Row):
+class HubSubscription(HubRow):
     """A session's subscription to the routing keys that match a pattern."""
 
-    session: Session
+    session: HubSession
     pattern: str
     group: str
     qos: int
     no_local: bool
     retain_as_published: bool
     identifier: int
-    since: int = 0
+    retained_position: int = 0
     """The central hub's position at which the subscription got its retained messages.
 
     Messages up to this position are not delivered again.
@@ -137,28 +137,28 @@ class Subscription(Row):
 
 
 @dataclass(slots=True, eq=False)
-class Copy(Row):
+class MailboxCopy(HubRow):
     """One message's entry in one mailbox. A copy with QoS 0 is never saved."""
 
     mailbox: Mailbox
-    message: Message
+    message: HubMessage
     qos: int
     retain: bool
     identifiers: tuple[int, ...] = ()
     origin: int = 0
     packet_id: int = 0
     is_released: bool = False
-    is_unseen: bool = False
+    is_undelivered: bool = False
     """Whether the copy is known never to have reached the client, although it has a packet id."""
 
     @property
     def size_bytes(self) -> int:
         """The memory that is charged for the copy, without its message."""
-        return ROW_BYTES + 16 * len(self.identifiers)
+        return ROW_OVERHEAD_BYTES + 16 * len(self.identifiers)
 
 
 @dataclass(slots=True, eq=False)
-class Chunk(Row):
+class MailboxChunk(HubRow):
     """An immutable row that replaces consecutive unsent copies, whose messages are on disk."""
 
     mailbox: Mailbox
@@ -172,25 +172,25 @@ class Chunk(Row):
     @property
     def memory_bytes(self) -> int:
         """The memory that is charged for the chunk itself, whose messages are on disk."""
-        return ROW_BYTES + 2 * len(self.index)
+        return ROW_OVERHEAD_BYTES + 2 * len(self.index)
 
 
 @dataclass(slots=True, eq=False)
-class Retained(Row):
+class HubRetainedMessage(HubRow):
     """An MQTT retained message, which each new subscriber of its routing key gets."""
 
     vhost: str
     key: str
     user: str
-    message: Message
+    message: HubMessage
     qos: int
 
 
 @dataclass(slots=True, eq=False)
-class Receipt(Row):
+class Qos2Receipt(HubRow):
     """The record of a published QoS 2 message, by which a repetition of its packet id is recognized."""
 
-    session: Session
+    session: HubSession
     packet_id: int
     checksum: int
     refused: tuple[str, ...] = ()
@@ -200,20 +200,20 @@ class Receipt(Row):
 
 
 @dataclass(slots=True, eq=False)
-class Forward(Row):
+class PendingForward(HubRow):
     """A message that a topic, a queue or another hub has yet to store."""
 
     vhost: str
     kind: str
     destination: str
     user: str
-    message: Message
+    message: HubMessage
     receipt: int
     stamp: tuple[int, ...] = ()
 
 
 @dataclass(slots=True, eq=False)
-class Sender(Row):
+class LastAppliedBatch(HubRow):
     """The last batch of operations from a node or another hub, with the response for a repetition."""
 
     member: int
@@ -222,165 +222,172 @@ class Sender(Row):
 
 
 @dataclass(slots=True, eq=False)
-class Commit(Row):
+class HubTransaction(HubRow):
     """A transaction's messages until it ends, and then its outcome until its node fetches that."""
 
     user: str
     refusal: bytes = b""
     staged: bytes = b""
     serial: int = 0
-    size_bytes: int = ROW_BYTES
+    size_bytes: int = ROW_OVERHEAD_BYTES
     forwards: int = 0
 
 
 @dataclass(slots=True, eq=False)
-class Spread(Row):
+class SpreadMarker(HubRow):
     """A row whose presence says that sessions are spread over several hubs."""
 
     hub: int
 
 
-_CLASSES: Final[dict[str, Any]] = {
-    "message": Message,
-    "session": Session,
-    "group": Group,
-    "subscription": Subscription,
-    "copy": Copy,
-    "chunk": Chunk,
-    "retained": Retained,
-    "receipt": Receipt,
-    "forward": Forward,
-    "sender": Sender,
-    "commit": Commit,
-    "spread": Spread,
+_CLASS_BY_KIND: Final[dict[str, Any]] = {
+    "message": HubMessage,
+    "session": HubSession,
+    "group": SharedSubscription,
+    "subscription": HubSubscription,
+    "copy": MailboxCopy,
+    "chunk": MailboxChunk,
+    "retained": HubRetainedMessage,
+    "receipt": Qos2Receipt,
+    "forward": PendingForward,
+    "sender": LastAppliedBatch,
+    "commit": HubTransaction,
+    "spread": SpreadMarker,
 }
 """The class for each field of the protobuf message `Row`. Their own fields are matched by name."""
-_FIELDS: Final = {
-    _CLASSES[kind.name]: (kind.name, [each.name for each in kind.message_type.fields])
+_STORED_FIELDS: Final = {
+    _CLASS_BY_KIND[kind.name]: (kind.name, [each.name for each in kind.message_type.fields])
     for kind in rows_pb2.Row.DESCRIPTOR.fields
     if kind.message_type
 }
 _LARGE_FIELDS: Final[dict[type, str]] = {
-    Message: "record",
-    Session: "will",
-    Commit: "staged",
-    Chunk: "index",
+    HubMessage: "record",
+    HubSession: "will",
+    HubTransaction: "staged",
+    MailboxChunk: "index",
 }
-_REFERENCES: Final = ("session", "mailbox", "message")
+_REFERENCE_FIELDS: Final = ("session", "mailbox", "message")
 
 
-class Rows:
+class HubRows:
     """A hub's rows by their numbers, with the changes that are not committed yet."""
 
-    def __init__(self, stored: Stored, number_min: int = 0, now_ms: int = 0, hub: int = 0) -> None:
+    def __init__(
+        self, stored: CatalogState, number_min: int = 0, now_ms: int = 0, hub: int = 0
+    ) -> None:
         self.hub = hub
-        self.all: dict[int, Row] = {}
+        self.by_number: dict[int, HubRow] = {}
         for number, data in stored.sorted_rows():
-            self.all[number] = self._decoded(number, data)
-        self._version, self._last_number = stored.rows_version, max(stored.rows_version, number_min)
+            self.by_number[number] = self._decode_row(number, data)
+        self._version = stored.rows_version
+        self._last_number = max(stored.rows_version, number_min)
         self._changed: dict[int, None] = {}
-        self._reminders: SortedList[tuple[int, int]] = SortedList()
-        self.edits = self.changed_bytes = 0
+        self._timers: SortedList[tuple[int, int]] = SortedList()
+        self.edit_count = self.changed_bytes = 0
         self.now_ms = now_ms
         """The wall-clock time of the current round."""
-        self.is_spread = any(isinstance(each, Spread) for each in self.all.values())
+        self.is_spread = any(isinstance(each, SpreadMarker) for each in self.by_number.values())
 
     @property
     def position(self) -> int:
         """A number that rises with each new row and with each round that changes a row."""
         return self._last_number
 
-    def next_ticket(self) -> int:
+    def allocate_number(self) -> int:
         """Return a number that is higher than all before it. The round must change a row."""
         self._last_number += 1
         return self._last_number
 
-    def spread(self) -> None:
+    def mark_spread(self) -> None:
         """Record that sessions are spread over several hubs."""
         if not self.is_spread:
             self.is_spread = True
-            self.save(Spread(self.hub))
+            self.save(SpreadMarker(self.hub))
 
-    def save(self, row: Row) -> None:
+    def save(self, row: HubRow) -> None:
         """Mark a new or changed row for storing. Its state at the end of the round is stored."""
-        if row.number not in self.all:
-            if isinstance(row, Copy | Retained | Forward):
-                if not row.message.holders:
+        if row.number not in self.by_number:
+            if isinstance(row, MailboxCopy | HubRetainedMessage | PendingForward):
+                if not row.message.reference_count:
                     self.save(row.message)
-                row.message.holders += 1
+                row.message.reference_count += 1
             row.number = self._last_number = self._last_number + 1
-            self.all[row.number] = row
+            self.by_number[row.number] = row
         if field_name := _LARGE_FIELDS.get(type(row)):
             self.changed_bytes += len(getattr(row, field_name))
         self._changed[row.number] = None
-        self.edits += 1
+        self.edit_count += 1
 
-    def put_back(self, row: Message | Copy | Chunk) -> None:
+    def save_with_number(self, row: HubMessage | MailboxCopy | MailboxChunk) -> None:
         """Save a row under its existing number, which no other row may have now."""
-        if isinstance(row, Copy):
-            if not row.message.holders:
-                self.put_back(row.message)
-            row.message.holders += 1
-        self.all[row.number] = row
+        if isinstance(row, MailboxCopy):
+            if not row.message.reference_count:
+                self.save_with_number(row.message)
+            row.message.reference_count += 1
+        self.by_number[row.number] = row
         self.save(row)
 
-    def delete(self, row: Row) -> None:
+    def delete(self, row: HubRow) -> None:
         """Delete a row, and its message too if no other row refers to that."""
-        self.remind(row, 0)
-        del self.all[row.number]
+        self.set_timer(row, 0)
+        del self.by_number[row.number]
         self._changed[row.number] = None
-        self.edits += 1
-        if isinstance(row, Copy | Retained | Forward):
-            row.message.holders -= 1
-            if not row.message.holders:
+        self.edit_count += 1
+        if isinstance(row, MailboxCopy | HubRetainedMessage | PendingForward):
+            row.message.reference_count -= 1
+            if not row.message.reference_count:
                 self.delete(row.message)
 
-    def remind(self, row: Row, due_ms: int) -> None:
+    def set_timer(self, row: HubRow, due_ms: int) -> None:
         """Set the time at which `take_due` returns a saved row. A time of 0 cancels the timer."""
         if row.due_ms:
-            self._reminders.remove((row.due_ms, row.number))
+            self._timers.remove((row.due_ms, row.number))
         if due_ms:
-            self._reminders.add((due_ms, row.number))
+            self._timers.add((due_ms, row.number))
         row.due_ms = due_ms
 
-    def take_due(self) -> Row | None:
+    def take_due(self) -> HubRow | None:
         """Return the next row whose timer is due, and clear that timer."""
-        if not self._reminders or self._reminders[0][0] > self.now_ms:
+        if not self._timers or self._timers[0][0] > self.now_ms:
             return None
-        self.remind(row := self.all[self._reminders[0][1]], 0)
+        self.set_timer(row := self.by_number[self._timers[0][1]], 0)
         return row
 
-    def take_change(self) -> Work[catalog_pb2.Change]:
+    def take_change(self) -> HubWork[catalog_pb2.Change]:
         """Return the changes since the last call. The version rises only if there were any."""
-        change, changed, self._changed = catalog_pb2.Change(), self._changed, {}
-        change.rows.previous, self.changed_bytes = self._version, 0
+        change = catalog_pb2.Change()
+        changed = self._changed
+        self._changed = {}
+        change.rows.previous = self._version
+        self.changed_bytes = 0
         if changed:
             self._version = self._last_number = self._last_number + 1
         change.rows.version = self._version
         change.rows.numbers.extend(changed)
-        for row in map(self.all.get, changed):
-            change.rows.values.append(b"" if row is None else _encoded(row))
+        for row in map(self.by_number.get, changed):
+            change.rows.values.append(b"" if row is None else _encode_row(row))
             yield
         return change
 
-    def _decoded(self, number: int, data: bytes) -> Row:
+    def _decode_row(self, number: int, data: bytes) -> HubRow:
         parsed = rows_pb2.Row.FromString(data)
         if (kind := parsed.WhichOneof("kind")) is None:
             raise ValueError("the messaging hub has a row that only a newer release knows")
-        fields, values = getattr(parsed, kind), dict[str, Any]()
-        for name in _FIELDS[_CLASSES[kind]][1]:
+        fields = getattr(parsed, kind)
+        values = dict[str, Any]()
+        for name in _STORED_FIELDS[_CLASS_BY_KIND[kind]][1]:
             value = getattr(fields, name)
-            if name in _REFERENCES:
-                values[name] = self.all[value]
+            if name in _REFERENCE_FIELDS:
+                values[name] = self.by_number[value]
             else:
                 values[name] = value if isinstance(value, int | str | bytes) else tuple(value)
         if "message" in values:
-            values["message"].holders += 1
-        row: Row = _CLASSES[kind](**values, number=number)
+            values["message"].reference_count += 1
+        row: HubRow = _CLASS_BY_KIND[kind](**values, number=number)
         return row
 
 
-def _encoded(row: Row) -> bytes:
-    kind, names = _FIELDS[type(row)]
-    values = {n: v.number if n in _REFERENCES else v for n in names if (v := getattr(row, n))}
+def _encode_row(row: HubRow) -> bytes:
+    kind, names = _STORED_FIELDS[type(row)]
+    values = {n: v.number if n in _REFERENCE_FIELDS else v for n in names if (v := getattr(row, n))}
     return rows_pb2.Row(**{kind: values}).SerializeToString()

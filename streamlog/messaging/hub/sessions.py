@@ -10,267 +10,303 @@ from typing import Any, Final
 
 from sortedcontainers import SortedDict
 
-from streamlog.messaging.hub.audiences import Audience, Audiences
-from streamlog.messaging.hub.chunks import Chunks
-from streamlog.messaging.hub.commits import Commits
-from streamlog.messaging.hub.directory import CENTRAL
-from streamlog.messaging.hub.forwards import Forwards
-from streamlog.messaging.hub.mailboxes import PACKET_IDS
+from streamlog.messaging.hub.chunks import ChunkPacker
+from streamlog.messaging.hub.commits import HubTransactions
+from streamlog.messaging.hub.directory import CENTRAL_HUB
+from streamlog.messaging.hub.forwards import HubForwards
+from streamlog.messaging.hub.mailboxes import PACKET_ID_MAX
 from streamlog.messaging.hub.rows import (
-    ROW_BYTES,
-    Chunk,
-    Commit,
-    Copy,
-    Forward,
-    Group,
-    Receipt,
-    Retained,
-    Row,
-    Rows,
-    Sender,
-    Session,
-    Subscription,
-    Work,
+    ROW_OVERHEAD_BYTES,
+    HubRetainedMessage,
+    HubRow,
+    HubRows,
+    HubSession,
+    HubSubscription,
+    HubTransaction,
+    HubWork,
+    LastAppliedBatch,
+    MailboxChunk,
+    MailboxCopy,
+    PendingForward,
+    Qos2Receipt,
+    SharedSubscription,
 )
-from streamlog.messaging.hub.subscriptions import Subscriptions, Surroundings
+from streamlog.messaging.hub.send_queues import NodeSendQueue, NodeSendQueues
+from streamlog.messaging.hub.subscriptions import HubServices, HubSubscriptions
 from streamlog.messaging.v1 import hub_pb2 as pb
 from streamlog.messaging.v1.rows_pb2 import SessionRow
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.model.shares import Shares
-from streamlog.partitions.leader_calls import unavailable
+from streamlog.model.shares import SharedLimit
+from streamlog.partitions.leader_calls import leader_unavailable_error
 from streamlog.serving.error_mapping import to_proto
 
 SESSIONS_MAX: Final = 100_000
-WILL_BYTES: Final = 2 * ROW_BYTES
+WILL_BYTES_PER_SLOT: Final = 2 * ROW_OVERHEAD_BYTES
 """A session counts as one more against SESSIONS_MAX for each time this many bytes of its will."""
-FORMER_MS: Final = 3_600_000
+FORMER_BATCH_KEPT_MS: Final = 3_600_000
 """How long a removed node's last batch is remembered, so that repeating it has no effect."""
-FAREWELL_MS: Final = 1_000
+TAKEOVER_WAIT_MS: Final = 1_000
 """How long a takeover waits for the former connection to close, if that has a will.
 
 Its node may have a DISCONNECT that cancels the will.
 """
-NEVER: Final = 0xFFFF_FFFF
+NEVER_EXPIRES: Final = 0xFFFF_FFFF
 """The expiry interval of a session that does not expire."""
 
 
-class Sessions:
+class HubState:
     """The whole in-memory state of one hub: sessions, subscriptions, mailboxes and forwards."""
 
-    def __init__(self, rows: Rows, node: Surroundings) -> None:
-        self.rows, self.audiences, self.shares = rows, Audiences(), Shares(SESSIONS_MAX)
-        self.subscriptions, self.node = Subscriptions(rows, self.audiences, node), node
-        self.mailboxes, self.retained = self.subscriptions.mailboxes, self.subscriptions.retained
-        self.chunks = Chunks(rows, self.mailboxes)
-        self.forwards = Forwards(rows, self.audiences, self.subscriptions, node)
-        self.commits = Commits(rows, self.forwards, self.subscriptions, node)
-        self.by_vhost: dict[str, SortedDict[tuple[str, str], Session]] = {}
+    def __init__(self, rows: HubRows, node: HubServices) -> None:
+        self.rows = rows
+        self.send_queues = NodeSendQueues()
+        self.session_shares = SharedLimit(SESSIONS_MAX)
+        self.subscriptions = HubSubscriptions(rows, self.send_queues, node)
+        self.services = node
+        self.mailboxes = self.subscriptions.mailboxes
+        self.retained = self.subscriptions.retained
+        self.chunks = ChunkPacker(rows, self.mailboxes)
+        self.forwards = HubForwards(rows, self.send_queues, self.subscriptions, node)
+        self.transactions = HubTransactions(rows, self.forwards, self.subscriptions, node)
+        self.by_vhost: dict[str, SortedDict[tuple[str, str], HubSession]] = {}
         """The sessions of each virtual host, by their user and client id."""
-        self.guests: dict[Session, None] = {}
+        self.guests: dict[HubSession, None] = {}
         """The guest sessions, which hold the shared subscriptions of sessions at other hubs."""
-        self.has_promised = False
+        self.must_commit = False
         """Whether the round must commit, even without changes, to prove that this hub still leads.
 
         It need not if it has only passed on QoS 0 messages, which a deposed hub may do.
         """
-        for each in rows.all.values():
-            self.index(each)
+        for each in rows.by_number.values():
+            self.register_row(each)
 
-    def index(self, row: Row) -> None:
+    def register_row(self, row: HubRow) -> None:
         """Add a saved row to the in-memory indexes. The rows that it refers to must come first."""
         match row:
-            case Copy() | Chunk():
-                self.mailboxes.index(row)
-            case Subscription() | Group():
-                self.subscriptions.index(row)
-            case Retained():
-                self.retained.index(row)
-            case Receipt() | Forward():
-                self.forwards.index(row)
-            case Commit():
-                self.commits.index(row)
-            case Sender():
-                self.audiences[row.member].sender = row
-            case Session():
+            case MailboxCopy() | MailboxChunk():
+                self.mailboxes.register_row(row)
+            case HubSubscription() | SharedSubscription():
+                self.subscriptions.register_row(row)
+            case HubRetainedMessage():
+                self.retained.register_row(row)
+            case Qos2Receipt() | PendingForward():
+                self.forwards.register_row(row)
+            case HubTransaction():
+                self.transactions.register_row(row)
+            case LastAppliedBatch():
+                self.send_queues[row.member].last_batch = row
+            case HubSession():
                 if row.vhost not in self.by_vhost:
                     self.by_vhost[row.vhost] = SortedDict()
                 self.by_vhost[row.vhost][row.user, row.client_id] = row
-                self.shares.take(row.user, 1 + len(row.will) // WILL_BYTES)
-                if row.guest_key and self.rows.hub == CENTRAL:
+                self.session_shares.take(row.user, 1 + len(row.will) // WILL_BYTES_PER_SLOT)
+                if row.guest_key and self.rows.hub == CENTRAL_HUB:
                     self.guests[row] = None
                 if row.member:
-                    self.audiences[row.member].sessions[row.connection] = row
+                    self.send_queues[row.member].sessions[row.connection] = row
                 else:
-                    self.rows.remind(row, _next_event_ms(row))
+                    self.rows.set_timer(row, _next_event_ms(row))
 
     @property
-    def count(self) -> int:
+    def session_count(self) -> int:
         """The number of sessions, not counting guests."""
         return sum(map(len, self.by_vhost.values())) - len(self.guests)
 
-    def named(self, name: SessionRow) -> Session | None:
+    def find_session(self, name: SessionRow) -> HubSession | None:
         """Return the session with this virtual host, user and client id."""
-        found: Session | None = self.by_vhost.get(name.vhost, {}).get((name.user, name.client_id))
+        found: HubSession | None = self.by_vhost.get(name.vhost, {}).get(
+            (name.user, name.client_id)
+        )
         return found
 
     def connect(
-        self, audience: Audience, connection: int, told: pb.Connect
-    ) -> Work[dict[str, Any]]:
+        self, send_queue: NodeSendQueue, connection: int, request: pb.Connect
+    ) -> HubWork[dict[str, Any]]:
         """Give a connection its session, and return the fields of the Result. Raises StreamlogError."""
-        terms, rows, session = told.session, self.rows, self.named(told.session)
-        if told.is_spread:
-            rows.spread()
-        is_closed = rows.is_spread and rows.hub == CENTRAL and not terms.guest_key
+        requested = request.session
+        rows = self.rows
+        session = self.find_session(request.session)
+        if request.is_spread:
+            rows.mark_spread()
+        is_closed = rows.is_spread and rows.hub == CENTRAL_HUB and not requested.guest_key
         if is_closed and (session is None or session.guest_key):
-            return {"is_elsewhere": True, "existed": bool(self.count)}
-        why = f"another connection has taken over the client id {terms.client_id!r}"
+            return {"is_elsewhere": True, "existed": bool(self.session_count)}
+        why = f"another connection has taken over the client id {requested.client_id!r}"
         taken_over = StreamlogError(Reason.SESSION_TAKEN_OVER, why)
-        asked_ms = rows.now_ms - told.waited_ms
+        requested_at_ms = rows.now_ms - request.waited_ms
         if session and (
-            terms.ticket < session.ticket
-            if terms.guest_key
+            requested.ticket < session.ticket
+            if requested.guest_key
             else connection < session.connection
-            if session.member == audience.sender.member
-            else asked_ms < session.connected_at_ms <= rows.now_ms
+            if session.member == send_queue.last_batch.member
+            else requested_at_ms < session.connected_at_ms <= rows.now_ms
         ):
             raise taken_over  # The client gave up on this attempt, and has connected again.
-        growth = len(terms.will) // WILL_BYTES - (
-            len(session.will) // WILL_BYTES if session else -1
+        growth = len(requested.will) // WILL_BYTES_PER_SLOT - (
+            len(session.will) // WILL_BYTES_PER_SLOT if session else -1
         )
-        if growth > 0 and not self.shares.fits(terms.user, growth):
-            why = f"the session's partition has reached its limit of {self.shares.limit:,} client sessions"
-            raise StreamlogError(Reason.HUB_FULL, why + self.shares.explain(terms.user))
+        if growth > 0 and not self.session_shares.may_take(requested.user, growth):
+            why = f"the session's partition has reached its limit of {self.session_shares.limit:,} client sessions"
+            raise StreamlogError(
+                Reason.HUB_FULL, why + self.session_shares.explain_refusal(requested.user)
+            )
         if (
             session
             and session.member
             and session.will
-            and told.may_wait
-            and told.waited_ms < FAREWELL_MS
+            and request.may_wait
+            and request.waited_ms < TAKEOVER_WAIT_MS
         ):
             self._close_connection(session, taken_over)
             return {"is_early": True}
         if session:
-            is_over = told.clean_start or terms.guest_key not in (0, session.guest_key)
+            is_over = request.clean_start or requested.guest_key not in (0, session.guest_key)
             yield from (self.end if is_over else self.disconnect)(session, taken_over)
-        is_resumed = session is not None and session.number in rows.all
+        is_resumed = session is not None and session.number in rows.by_number
         if is_closed and not is_resumed:
-            return {"is_elsewhere": True, "existed": bool(self.count)}
+            return {"is_elsewhere": True, "existed": bool(self.session_count)}
         if session is None or not is_resumed:
-            rows.save(session := Session(terms.vhost, terms.user, client_id=terms.client_id))
-            session.last_packet_id, session.guest_key = 0, terms.guest_key
-            self.index(session)
-        session.member, session.connection = audience.sender.member, connection
-        session.connected_at_ms, session.roles = asked_ms, tuple(terms.roles)
-        session.expiry_s, session.receive_max = terms.expiry_s, terms.receive_max
-        session.will_delay_s, audience.sessions[connection] = terms.will_delay_s, session
-        self.set_will(session, terms.will)
-        session.ticket = terms.ticket
-        rows.remind(session, 0)
-        yield from self.mailboxes.serve(session)
-        return {"existed": is_resumed, "guest_key": session.guest_key, "number": rows.next_ticket()}
+            rows.save(
+                session := HubSession(
+                    requested.vhost, requested.user, client_id=requested.client_id
+                )
+            )
+            session.last_packet_id = 0
+            session.guest_key = requested.guest_key
+            self.register_row(session)
+        session.member = send_queue.last_batch.member
+        session.connection = connection
+        session.connected_at_ms = requested_at_ms
+        session.roles = tuple(requested.roles)
+        session.expiry_s = requested.expiry_s
+        session.receive_max = requested.receive_max
+        session.will_delay_s = requested.will_delay_s
+        send_queue.sessions[connection] = session
+        self.set_will(session, requested.will)
+        session.ticket = requested.ticket
+        rows.set_timer(session, 0)
+        yield from self.mailboxes.send_waiting(session)
+        return {
+            "existed": is_resumed,
+            "guest_key": session.guest_key,
+            "number": rows.allocate_number(),
+        }
 
-    def set_will(self, session: Session, will: bytes) -> None:
+    def set_will(self, session: HubSession, will: bytes) -> None:
         """Replace a session's will, and save the session."""
-        self.shares.take(session.user, len(will) // WILL_BYTES - len(session.will) // WILL_BYTES)
+        self.session_shares.take(
+            session.user,
+            len(will) // WILL_BYTES_PER_SLOT - len(session.will) // WILL_BYTES_PER_SLOT,
+        )
         session.will = will
         self.rows.save(session)
 
-    def send_again(self, audience: Audience) -> Work[None]:
+    def resend_in_flight(self, send_queue: NodeSendQueue) -> HubWork[None]:
         """Repeat the deliveries in flight, because their node may have missed some."""
-        audience.drop_copies()
-        for session in audience.sessions.values():
-            self.mailboxes.take_back(session)
-            yield from self.mailboxes.serve(session)
+        send_queue.drop_unacknowledged()
+        for session in send_queue.sessions.values():
+            self.mailboxes.requeue_in_flight(session)
+            yield from self.mailboxes.send_waiting(session)
             yield
 
     # Disconnection, expiry and deletion.
 
-    def disconnect(self, session: Session, why: StreamlogError | None) -> Work[None]:
+    def disconnect(self, session: HubSession, why: StreamlogError | None) -> HubWork[None]:
         """End a session's connection, if any. Publish its will and expire it if those are due."""
-        self._detach(session, why)
+        self._detach_connection(session, why)
         away_ms = max(0, self.rows.now_ms - session.left_at_ms)
         if away_ms >= 1_000 * session.expiry_s:
             yield from self.end(session, why)
             return
         if away_ms >= 1_000 * session.will_delay_s:
             yield from self._publish_will(session)
-        self.rows.remind(session, _next_event_ms(session))
+        self.rows.set_timer(session, _next_event_ms(session))
         yield
 
-    def end(self, session: Session, why: StreamlogError | None) -> Work[None]:
+    def end(self, session: HubSession, why: StreamlogError | None) -> HubWork[None]:
         """Delete a session with all that it holds, and publish its will."""
-        self._detach(session, why)
+        self._detach_connection(session, why)
         for subscription in list(session.subscriptions.values()):
             yield from self.subscriptions.delete(subscription)
-        yield from self.mailboxes.empty(session)
-        for receipt in list(session.receipts.values()):
-            self.forwards.release(receipt)
+        yield from self.mailboxes.discard_all(session)
+        for receipt in list(session.qos2_receipts.values()):
+            self.forwards.delete_receipt(receipt)
             yield
         yield from self._publish_will(session)
         del self.by_vhost[session.vhost][session.user, session.client_id]
         if not self.by_vhost[session.vhost]:
             del self.by_vhost[session.vhost]
-        self.shares.give(session.user)
+        self.session_shares.release(session.user)
         self.guests.pop(session, None)
         self.rows.delete(session)
         yield
 
-    def _detach(self, session: Session, why: StreamlogError | None) -> None:
+    def _detach_connection(self, session: HubSession, why: StreamlogError | None) -> None:
         if not session.member:
             return
-        del self.audiences[session.member].sessions[session.connection]
+        del self.send_queues[session.member].sessions[session.connection]
         if why:
             self._close_connection(session, why)
-        for receipt in list(session.receipts.values()):
+        for receipt in list(session.qos2_receipts.values()):
             receipt.token = 0
-            if receipt.packet_id > PACKET_IDS:
-                self.forwards.release(receipt)
-        self.subscriptions.routes.review(self.subscriptions.watches.end(session), self.rows.now_ms)
-        session.member, session.connection, session.left_at_ms = 0, 0, self.rows.now_ms
-        self.mailboxes.take_back(session)
+            if receipt.packet_id > PACKET_ID_MAX:
+                self.forwards.delete_receipt(receipt)
+        self.subscriptions.routes.schedule_removal(
+            self.subscriptions.watches.end(session), self.rows.now_ms
+        )
+        session.member = 0
+        session.connection = 0
+        session.left_at_ms = self.rows.now_ms
+        self.mailboxes.requeue_in_flight(session)
         self.rows.save(session)
 
-    def _close_connection(self, session: Session, why: StreamlogError) -> None:
-        self.audiences[session.member].add(None, connection=session.connection, error=to_proto(why))
+    def _close_connection(self, session: HubSession, why: StreamlogError) -> None:
+        self.send_queues[session.member].add(
+            None, connection=session.connection, error=to_proto(why)
+        )
 
-    def _publish_will(self, session: Session) -> Work[None]:
+    def _publish_will(self, session: HubSession) -> HubWork[None]:
         if will := session.will:
             self.set_will(session, b"")
             yield from self.forwards.publish(session, will, None)
 
-    def expire(self, row: Row) -> Work[None]:
+    def handle_due_row(self, row: HubRow) -> HubWork[None]:
         """Handle a row whose timer is due, such as a will, an expired session or an expired message."""
         match row:
-            case Session():
+            case HubSession():
                 yield from self.disconnect(row, None)
-            case Copy() | Chunk():
+            case MailboxCopy() | MailboxChunk():
                 self.mailboxes.expire(row)
-                if isinstance(row, Chunk):  # The chunk may have blocked the copies behind it.
-                    yield from self.mailboxes.serve(row.mailbox)
-            case Retained():
+                if isinstance(
+                    row, MailboxChunk
+                ):  # The chunk may have blocked the copies behind it.
+                    yield from self.mailboxes.send_waiting(row.mailbox)
+            case HubRetainedMessage():
                 self.retained.delete(row)
-            case Sender() if self.audiences.former.pop(row.member, None):
+            case LastAppliedBatch() if self.send_queues.former_batches.pop(row.member, None):
                 self.rows.delete(row)
-            case Receipt() | Commit() if row.forwards or (isinstance(row, Commit) and row.staged):
-                self.rows.remind(row, self.rows.now_ms + 1_000)
-            case Receipt():
-                self.forwards.release(row)
-            case Commit():
-                self.commits.release(row)
+            case Qos2Receipt() | HubTransaction() if row.forwards or (
+                isinstance(row, HubTransaction) and row.staged
+            ):
+                self.rows.set_timer(row, self.rows.now_ms + 1_000)
+            case Qos2Receipt():
+                self.forwards.delete_receipt(row)
+            case HubTransaction():
+                self.transactions.delete(row)
         yield
 
-    def remove_member(self, member: int, is_full: Callable[[], bool]) -> Work[None]:
+    def remove_node(self, member: int, is_full: Callable[[], bool]) -> HubWork[None]:
         """Disconnect the sessions of a node that has left the catalog, until the round is full."""
-        lost = unavailable("this node was cut off from the cluster")
-        for session in list(self.audiences[member].sessions.values()):
+        lost = leader_unavailable_error("this node was cut off from the cluster")
+        for session in list(self.send_queues[member].sessions.values()):
             if is_full():
                 return
             yield from self.disconnect(session, lost)
-        if (sender := self.audiences.pop(member).sender).number:
-            self.audiences.former[member] = sender
-            self.rows.remind(sender, self.rows.now_ms + FORMER_MS)
+        if (sender := self.send_queues.pop(member).last_batch).number:
+            self.send_queues.former_batches[member] = sender
+            self.rows.set_timer(sender, self.rows.now_ms + FORMER_BATCH_KEPT_MS)
 
-    def remove_user(self, user: str) -> Work[None]:
+    def remove_user(self, user: str) -> HubWork[None]:
         """Delete the sessions of a deleted user, without publishing their wills."""
         why = StreamlogError(Reason.PERMISSION_DENIED, "the session's user has been deleted")
         for sessions in list(self.by_vhost.values()):
@@ -278,10 +314,10 @@ class Sessions:
                 self.set_will(sessions[key], b"")
                 yield from self.end(sessions[key], why)
 
-    def remove_vhost(self, vhost: str) -> Work[None]:
+    def remove_vhost(self, vhost: str) -> HubWork[None]:
         """Delete the sessions and the retained messages of a deleted virtual host."""
         deleted = StreamlogError(Reason.UNKNOWN_VIRTUAL_HOST, f"vhost {vhost!r} was deleted")
-        self.subscriptions.routes.forget(vhost)
+        self.subscriptions.routes.forget_vhost(vhost)
         for session in list(self.by_vhost.get(vhost, {}).values()):
             self.set_will(session, b"")
             yield from self.end(session, deleted)
@@ -290,7 +326,7 @@ class Sessions:
             yield
 
 
-def _next_event_ms(session: Session) -> int:
+def _next_event_ms(session: HubSession) -> int:
     """Return when a disconnected session's will or expiry is due, whichever is first, or 0 for never."""
-    after_s = min(session.expiry_s, session.will_delay_s if session.will else NEVER)
-    return 0 if after_s == NEVER else session.left_at_ms + 1_000 * after_s
+    after_s = min(session.expiry_s, session.will_delay_s if session.will else NEVER_EXPIRES)
+    return 0 if after_s == NEVER_EXPIRES else session.left_at_ms + 1_000 * after_s

@@ -13,55 +13,61 @@ import asyncio
 from collections.abc import Callable, Sequence
 from typing import Self
 
-from streamlog.messaging.channel import Channel
-from streamlog.messaging.lists.queues import ELEMENTS_MAX, End, ListQueues, not_a_stack
-from streamlog.messaging.subscription import Listener, Subscription
+from streamlog.messaging.channel import MessagingChannel
+from streamlog.messaging.lists.queues import ELEMENTS_MAX, ListEnd, ListQueues, wrong_end_error
+from streamlog.messaging.subscription import ChannelConsumer, ChannelListener
 from streamlog.messaging.waiting import retrying
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.entries import QUEUE
 from streamlog.model.messaging.envelope import BODY_BYTES_MAX
-from streamlog.partitions.leader_calls import unavailable
+from streamlog.partitions.leader_calls import leader_unavailable_error
 from streamlog.v1.record_pb2 import Record
 
 
-class _Inbox:
+class _PopListener:
     """Listens to a pop's channel. It does not refer to the pop, which avoids a reference cycle."""
 
     def __init__(self) -> None:
-        self.first: tuple[str, int, bytes] | None = None
+        self.first_delivery: tuple[str, int, bytes] | None = None
         self.error: StreamlogError | None = None
-        self.news: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self.changed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
     def _wake(self) -> None:
-        if not self.news.done():
-            self.news.set_result(None)
+        if not self.changed.done():
+            self.changed.set_result(None)
 
-    def confirmed(self, numbers: range, refusal: StreamlogError | None) -> None:
+    def on_confirmed(self, numbers: range, refusal: StreamlogError | None) -> None:
         """Do nothing, because the channel does not publish."""
 
     def deliver(
-        self, consumer: Subscription, first: int, records: Sequence[Record], **_: object
+        self, consumer: ChannelConsumer, first: int, records: Sequence[Record], **_: object
     ) -> None:
-        self.first = self.first or (consumer.tag, first, records[0].value)
+        self.first_delivery = self.first_delivery or (consumer.tag, first, records[0].value)
         self._wake()
 
-    def cancelled(self, consumer: Subscription) -> None:
+    def on_cancelled(self, consumer: ChannelConsumer) -> None:
         self._wake()
 
-    def failed(self, error: StreamlogError) -> None:
+    def on_failed(self, error: StreamlogError) -> None:
         self.error = error
         self._wake()
 
 
-class Pop:
+class ListPop:
     """One pop from a Redis list. If it succeeds, `elements` has what it took from the list `name`."""
 
     def __init__(
-        self, queues: ListQueues, open_channel: Callable[[Listener], Channel], end: End
+        self,
+        queues: ListQueues,
+        open_channel: Callable[[ChannelListener], MessagingChannel],
+        end: ListEnd,
     ) -> None:
-        self._queues, self._end, self._inbox = queues, end, _Inbox()
-        self._channel = open_channel(self._inbox)
-        self.name, self.elements = "", list[bytes]()
+        self._queues = queues
+        self._end = end
+        self._listener = _PopListener()
+        self._channel = open_channel(self._listener)
+        self.name = ""
+        self.elements = list[bytes]()
 
     def acknowledge(self) -> None:
         """Remove the elements from the list permanently, because they were written to the client."""
@@ -74,28 +80,28 @@ class Pop:
     def __exit__(self, error_type: type[BaseException] | None, *_: object) -> None:
         """Stop waiting and return all deliveries, unless the pop has succeeded."""
         if error_type or not self.elements:
-            self._release()
+            self._release_others()
             self._channel.close()
 
     async def take(self, names: Sequence[str], count: int) -> None:
         """Take up to `count` elements from the first of these lists that has any."""
-        await self._queues.begin(names, "take from")
+        await self._queues.authorize(names, "take from")
         for name in names:
             if not self.elements and self._queues.get(name):
-                await self._take(name, min(count, ELEMENTS_MAX))
-        self._check_end()
+                await self._take_from_list(name, min(count, ELEMENTS_MAX))
+        self._check_pop_end()
 
-    def _check_end(self) -> None:
+    def _check_pop_end(self) -> None:
         if (queue := self._queues.get(self.name)) and queue.push_end == self._end:
-            raise not_a_stack(queue)
+            raise wrong_end_error(queue)
 
-    def _release(self, kept: int = 0) -> None:
+    def _release_others(self, kept: int = 0) -> None:
         """End the consumers, and return all deliveries but the one with this number."""
         for consumer in list(self._channel.consumers):
-            self._channel.forget(consumer)
+            self._channel.remove_consumer(consumer)
         self._channel.settle([each for each in self._channel.unsettled if each != kept], "unseen")
 
-    async def _take(self, name: str, count: int) -> None:
+    async def _take_from_list(self, name: str, count: int) -> None:
         room = BODY_BYTES_MAX
         try:
             while got := await self._channel.get_many(name, count - len(self.elements)):
@@ -110,41 +116,45 @@ class Pop:
 
     async def wait(self, names: Sequence[str]) -> None:
         """Wait for one element, after `take` has found none."""
-        inbox = self._inbox
-        while not (inbox.first or inbox.error):
-            inbox.news = asyncio.get_running_loop().create_future()
-            await self._until_news(await retrying(lambda: self._consume(names), None))
+        inbox = self._listener
+        while not (inbox.first_delivery or inbox.error):
+            inbox.changed = asyncio.get_running_loop().create_future()
+            await self._wait_for_change(
+                await retrying(lambda: self._subscribe_to_lists(names), None)
+            )
         if inbox.error:
             raise inbox.error
-        assert inbox.first is not None
-        self.name, number, body = inbox.first
+        assert inbox.first_delivery is not None
+        self.name, number, body = inbox.first_delivery
         self.elements.append(body)
-        self._release(number)
-        self._check_end()
+        self._release_others(number)
+        self._check_pop_end()
 
-    async def _consume(self, names: Sequence[str]) -> list[str]:
+    async def _subscribe_to_lists(self, names: Sequence[str]) -> list[str]:
         """Add a consumer to each list, and return the missing lists that the user may not create."""
-        queues, missing = self._queues, list[str]()
+        queues = self._queues
+        missing = list[str]()
         joined = {each.tag for each in self._channel.consumers}
         for name in dict.fromkeys(names):
-            if name in joined or self._inbox.first or self._inbox.error:
+            if name in joined or self._listener.first_delivery or self._listener.error:
                 continue
-            if not (queues.get(name) or queues.guard.may("declare", QUEUE, name)):
+            if not (queues.get(name) or queues.guard.is_allowed("declare", QUEUE, name)):
                 missing.append(name)
                 continue
             try:
-                await queues.ensured(name)
-                (await self._channel.consume(name, name)).allow(1)
+                await queues.get_or_create(name)
+                (await self._channel.consume(name, name)).grant_credit(1)
             except StreamlogError as error:
                 if error.reason is Reason.UNKNOWN_QUEUE:
-                    raise unavailable(error.message) from None
+                    raise leader_unavailable_error(error.message) from None
                 raise
         return missing
 
-    async def _until_news(self, missing: list[str]) -> None:
+    async def _wait_for_change(self, missing: list[str]) -> None:
         if not missing:
-            await self._inbox.news
+            await self._listener.changed
             return
-        changes, news = self._queues.core.mirror.changes, self._inbox.news
+        changes = self._queues.core.mirror.changes
+        news = self._listener.changed
         news.add_done_callback(lambda _: changes.notify_soon())
-        await changes.until(lambda: news.done() or any(map(self._queues.get, missing)))
+        await changes.wait_until(lambda: news.done() or any(map(self._queues.get, missing)))

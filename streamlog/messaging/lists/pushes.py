@@ -13,14 +13,14 @@ from functools import partial
 from typing import NamedTuple
 
 from streamlog.messaging.destinations import MESSAGE_OVERHEAD_BYTES
-from streamlog.messaging.flow import Flow
-from streamlog.messaging.lists.queues import End, ListQueues
-from streamlog.messaging.outlets import BATCH_BYTES, BATCH_RECORDS, Refusals
+from streamlog.messaging.flow import FlowControl
+from streamlog.messaging.lists.queues import ListEnd, ListQueues
 from streamlog.messaging.waiting import retrying
-from streamlog.model.access.rules import Usage
+from streamlog.messaging.writers import BATCH_BYTES, BATCH_RECORDS, Refusals
+from streamlog.model.access.rules import QuotaKind
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.envelope import Envelope
-from streamlog.partitions.leader_calls import unavailable
+from streamlog.partitions.leader_calls import leader_unavailable_error
 
 
 class _Push(NamedTuple):
@@ -29,68 +29,81 @@ class _Push(NamedTuple):
     length: asyncio.Future[int]
 
 
-class Pushes:
+class ListPushes:
     """One session's pushes that are not stored yet. They are stored even if the session ends."""
 
-    def __init__(self, queues: ListQueues, flow: Flow) -> None:
-        self._queues, self._flow, self._destinations = queues, flow, queues.core.destinations
+    def __init__(self, queues: ListQueues, flow: FlowControl) -> None:
+        self._queues = queues
+        self._flow = flow
+        self._destinations = queues.core.destinations
         self._waiting: dict[str, deque[_Push]] = {}
         self._envelope = Envelope()
 
-    def add(self, name: str, end: End, elements: Sequence[bytes]) -> asyncio.Future[int]:
+    def add(self, name: str, end: ListEnd, elements: Sequence[bytes]) -> asyncio.Future[int]:
         """Store elements after all earlier ones of this list. The future gives the list's new length."""
         if self._envelope.routing_key != name:
             self._envelope = Envelope("", name)
-        records = list(map(self._envelope.record, elements))
-        self._queues.guard.charge(Usage.PRODUCE, size_bytes := sum(map(len, records)))
+        records = list(map(self._envelope.serialize_record, elements))
+        self._queues.guard.charge_quota(QuotaKind.PRODUCE, size_bytes := sum(map(len, records)))
         memory_bytes = size_bytes + MESSAGE_OVERHEAD_BYTES * len(records)
-        self._flow.count_unstored(memory_bytes)
-        self._destinations.unstored.take(self._queues.guard.user, memory_bytes)
+        self._flow.add_unstored_bytes(memory_bytes)
+        self._destinations.unstored_bytes.take(self._queues.guard.user, memory_bytes)
         self._destinations.counters["published"] += len(records)
         if name not in self._waiting:
             self._waiting[name] = deque()
-            self._queues.core.tasks.start(self._send(name, end), "push to a list")
+            self._queues.core.tasks.start(self._send_batches(name, end), "push to a list")
         length: asyncio.Future[int] = asyncio.get_running_loop().create_future()
         self._waiting[name].append(_Push(records, memory_bytes, length))
         return length
 
-    async def until_stored(self, name: str) -> None:
+    async def wait_until_stored(self, name: str) -> None:
         """Wait until all pushes to a list are stored or refused."""
-        await self._destinations.changes.until(lambda: name not in self._waiting)
+        await self._destinations.changes.wait_until(lambda: name not in self._waiting)
 
-    async def _send(self, name: str, end: End) -> None:
+    async def _send_batches(self, name: str, end: ListEnd) -> None:
         while waiting := self._waiting[name]:
-            pushes, records, memory_bytes = list[_Push](), list[bytes](), 0
+            pushes = list[_Push]()
+            records = list[bytes]()
+            memory_bytes = 0
             while waiting and len(records) < BATCH_RECORDS and memory_bytes < BATCH_BYTES:
                 pushes.append(push := waiting.popleft())
                 records += push.records
                 memory_bytes += push.memory_bytes
             try:
-                length, refusals = await retrying(partial(self._store, name, end, records), None)
+                length, refusals = await retrying(
+                    partial(self._store_batch, name, end, records), None
+                )
             except StreamlogError as error:
                 length, refusals = 0, dict.fromkeys(range(len(records)), error)
-            _answer(pushes, length, len(records) - len(refusals), refusals)
-            self._flow.count_unstored(-memory_bytes)
-            self._destinations.unstored.give(self._queues.guard.user, memory_bytes)
+            _complete_pushes(pushes, length, len(records) - len(refusals), refusals)
+            self._flow.add_unstored_bytes(-memory_bytes)
+            self._destinations.unstored_bytes.release(self._queues.guard.user, memory_bytes)
             self._destinations.counters["refused"] += len(refusals)
             self._destinations.changes.notify_soon()
         del self._waiting[name]
 
-    async def _store(self, name: str, end: End, records: list[bytes]) -> tuple[int, Refusals]:
-        link = self._destinations.link(await self._queues.ensured(name, end))
+    async def _store_batch(
+        self, name: str, end: ListEnd, records: list[bytes]
+    ) -> tuple[int, Refusals]:
+        link = self._destinations.link_to(await self._queues.get_or_create(name, end))
         answers: asyncio.Queue[tuple[int, Refusals]] = asyncio.Queue()
-        link.put(records, lambda no: answers.put_nowait((link.length - link.stored_behind, no)))
+        link.put(
+            records,
+            lambda no: answers.put_nowait((link.queue_length - link.stored_after_callback, no)),
+        )
         length, refusals = await answers.get()
         if 0 in refusals and refusals[0].reason is Reason.UNKNOWN_QUEUE:
-            raise unavailable(f"the list {name!r} was deleted during a push")
+            raise leader_unavailable_error(f"the list {name!r} was deleted during a push")
         return length, refusals
 
 
-def _answer(pushes: list[_Push], length: int, stored: int, refusals: Refusals) -> None:
+def _complete_pushes(pushes: list[_Push], length: int, stored: int, refusals: Refusals) -> None:
     """Complete each push of a batch, given the list's length after its first `stored` records."""
-    before, sent = max(0, length - stored), 0
+    before = max(0, length - stored)
+    sent = 0
     for push in pushes:
-        first, sent = sent, sent + len(push.records)
+        first = sent
+        sent = sent + len(push.records)
         if push.length.cancelled():
             continue
         if (error := refusals.get(sent - 1)) is None:

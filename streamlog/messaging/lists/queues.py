@@ -5,29 +5,29 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, Final, Literal
 
-from streamlog.messaging.catalog.decisions import locked
-from streamlog.messaging.definitions import Definitions
+from streamlog.messaging.catalog.decisions import queue_locked_error
+from streamlog.messaging.definitions import VirtualHostOperations
 from streamlog.messaging.v1.links_pb2 import QUERY_COUNT, CarryResponse
-from streamlog.model.access.rules import Usage
+from streamlog.model.access.rules import QuotaKind
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.model.messaging.entries import QUEUE, Queue
+from streamlog.model.messaging.entries import QUEUE, CatalogQueue
 from streamlog.model.messaging.names import RESERVED_PREFIXES, check_name
 
 ELEMENTS_MAX: Final = 10_000
 """The most elements of one push or pop."""
 
-End = Literal["left", "right"]
+ListEnd = Literal["left", "right"]
 
 
-def invalid(why: str) -> StreamlogError:
+def list_error(why: str) -> StreamlogError:
     """Return the error for a use that lists do not support."""
     return StreamlogError(Reason.INVALID_REQUEST, why)
 
 
-def not_a_stack(queue: Queue) -> StreamlogError:
+def wrong_end_error(queue: CatalogQueue) -> StreamlogError:
     """Return the error for a push or a pop at the wrong end."""
     push, pop = "LR" if queue.push_end == "left" else "RL"
-    return invalid(
+    return list_error(
         f"lists are first in, first out here; until {queue.name!r} is empty, add to it only with"
         f" {push}PUSH, and take from it only with {pop}POP or B{pop}POP"
     )
@@ -36,43 +36,47 @@ def not_a_stack(queue: Queue) -> StreamlogError:
 class ListQueues:
     """Finds and creates the queues behind one session's Redis lists. Its methods raise StreamlogError."""
 
-    def __init__(self, session: Definitions) -> None:
-        self._session, self.core, self.guard = session, session.core, session.guard
+    def __init__(self, session: VirtualHostOperations) -> None:
+        self._session = session
+        self.core = session.core
+        self.guard = session.guard
 
     def check(self, name: str, verb: str) -> None:
         """Validate a list's name, and check the permission for a verb on it."""
         check_name("key", name)
         self.guard.check(verb, QUEUE, name)
 
-    async def begin(self, names: Sequence[str], verb: str) -> None:
+    async def authorize(self, names: Sequence[str], verb: str) -> None:
         """Check names, permissions and the quota, and wait for a current catalog."""
-        await self.guard.wait(Usage.CALL, 1)
+        await self.guard.wait_for_quota(QuotaKind.CALL, 1)
         for name in names:
             self.check(name, verb)
-        await self.core.current()
+        await self.core.current_topology()
 
-    def get(self, name: str) -> Queue | None:
+    def get(self, name: str) -> CatalogQueue | None:
         """Return a list's queue, if it has one."""
         return self.core.mirror.topology.queues.get((self._session.vhost, name))
 
-    async def ensured(self, name: str, push_end: str = "") -> Queue:
+    async def get_or_create(self, name: str, push_end: str = "") -> CatalogQueue:
         """Return a list's queue, which is created if necessary."""
         if not name or name.startswith(RESERVED_PREFIXES):
             prefixes = ", ".join(map(repr, RESERVED_PREFIXES))
-            raise invalid(f"the key {name!r} of a list must not be empty or begin with {prefixes}")
+            raise list_error(
+                f"the key {name!r} of a list must not be empty or begin with {prefixes}"
+            )
         while (queue := self.get(name)) is None:
             self.check(name, "declare")
-            new = Queue(self._session.vhost, name, owner=self.guard.user)
+            new = CatalogQueue(self._session.vhost, name, owner=self.guard.user)
             await self._session.create_queue(new._replace(push_end=push_end, ends_when_empty=True))
         return queue
 
-    async def call(self, name: str, **action: Any) -> CarryResponse:
+    async def call_host(self, name: str, **action: Any) -> CarryResponse:
         """Send a request to a list's host. The response is empty if the list has no queue."""
         if queue := self.get(name):
             if queue.session:
-                raise locked(queue)
+                raise queue_locked_error(queue)
             try:
-                return await self.core.destinations.link(queue).call(**action)
+                return await self.core.destinations.link_to(queue).call(**action)
             except StreamlogError as error:
                 if error.reason is not Reason.UNKNOWN_QUEUE:
                     raise
@@ -80,4 +84,4 @@ class ListQueues:
 
     async def length(self, name: str) -> int:
         """Return a list's length, without checking any permission."""
-        return (await self.call(name, query=QUERY_COUNT)).messages
+        return (await self.call_host(name, query=QUERY_COUNT)).messages

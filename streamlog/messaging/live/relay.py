@@ -22,56 +22,61 @@ from typing import Final
 
 from replication.ports import Clock, Random
 from replication.tasks import TaskOwner
-from streamlog.messaging.catalog.mirror import Mirror
-from streamlog.messaging.hub.uplink import Message
-from streamlog.messaging.live.routes import Recipient, Route, Routes
-from streamlog.messaging.outlets import Outlet, Refusals, Sending
+from streamlog.messaging.catalog.mirror import CatalogMirror
+from streamlog.messaging.hub.hub_client import DecodedMessage
+from streamlog.messaging.link_transport import LinkTransports, Respond
+from streamlog.messaging.live.routes import LiveRecipient, LocalRoute, LocalRoutes
 from streamlog.messaging.v1 import links_pb2 as pb
 from streamlog.messaging.v1.rows_pb2 import MessageRow
-from streamlog.messaging.wires import Respond, Wires
+from streamlog.messaging.writers import BatchWriter, Refusals, WriterResources
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.entries import LiveRoute
-from streamlog.model.messaging.envelope import opened
+from streamlog.model.messaging.envelope import decode_message
 from streamlog.model.messaging.values import to_text
-from streamlog.partitions.leader_calls import unavailable
+from streamlog.partitions.leader_calls import leader_unavailable_error
 from streamlog.v1.record_pb2 import Record
 
-TURN_STEPS: Final = 2_000
+STEPS_PER_YIELD: Final = 2_000
 """The event loop gets a turn after about this many deliveries, or matching routes."""
 NODE_BYTES_MAX: Final = 256 << 20
 """When more than this waits for a node's subscribers, those that are furthest behind are closed."""
-PARTS_MAX: Final = 16
+GROUP_PARTS_MAX: Final = 16
 """The most parts into which a queue group's share of a batch is split. Each costs a round trip."""
 CUT_OFF_CHECKS: Final = 3
 """How many checks in a row must find the node cut off before its subscribers are closed."""
-_FIRST_LINK: Final = 1 << 62
+_FIRST_BATCH_LINK_ID: Final = 1 << 62
 """The first link id for batches of live messages. Each batch has its own, above those of queues."""
 
 _Copy = tuple[int, list[LiveRoute]]
 """The index of a record, and the routes of which exactly one should get it. The last is tried first."""
 
 
-def too_slow(why: str) -> StreamlogError:
+def slow_subscriber_error(why: str) -> StreamlogError:
     """Return the error that ends a subscriber which does not keep up."""
     return StreamlogError(Reason.QUEUE_FULL, f"the subscriber is too slow: {why}")
 
 
-class Relay:
+class LiveRelay:
     """Sends and receives one node's messages for Redis and NATS subscribers."""
 
     def __init__(
         self,
-        mirror: Mirror,
-        wires: Wires,
+        mirror: CatalogMirror,
+        wires: LinkTransports,
         live_nodes: Callable[[], Iterable[int]],
         clock: Clock,
         random: Random,
         tasks: TaskOwner,
     ) -> None:
-        self._mirror, self._wires, self._live_nodes = mirror, wires, live_nodes
-        self._clock, self._random, self._tasks = clock, random, tasks
-        self.routes, self._links = Routes(mirror, random, tasks), count(_FIRST_LINK)
-        self.recipients: dict[Recipient, None] = {}
+        self._mirror = mirror
+        self._transports = wires
+        self._live_nodes = live_nodes
+        self._clock = clock
+        self._random = random
+        self._tasks = tasks
+        self.routes = LocalRoutes(mirror, random, tasks)
+        self._link_ids = count(_FIRST_BATCH_LINK_ID)
+        self.subscribers: dict[LiveRecipient, None] = {}
         self.waiting_bytes = self._failed_checks = 0
         self._unreachable: set[int] = set()
         """The nodes that have failed to answer a batch. They are skipped until they are alive again."""
@@ -79,15 +84,18 @@ class Relay:
     def check_contact(self) -> None:
         """Close the subscribers if the node stays cut off, because another node may serve them."""
         self._failed_checks = 0 if self._mirror.is_current else self._failed_checks + 1
-        for each in list(self.recipients) if self._failed_checks >= CUT_OFF_CHECKS else ():
-            each.end(unavailable("this node cannot reach a majority of the cluster"))
+        for each in list(self.subscribers) if self._failed_checks >= CUT_OFF_CHECKS else ():
+            each.end(leader_unavailable_error("this node cannot reach a majority of the cluster"))
 
     # At the publisher's node.
 
-    async def spread(self, vhost: str, records: Sequence[bytes]) -> int:
+    async def broadcast(self, vhost: str, records: Sequence[bytes]) -> int:
         """Send records to their subscribers on all nodes, and return how many may have been lost."""
-        copies, steps, lost = list[_Copy](), 0, 0
-        spare, start = set[int](), self._random.random()
+        copies = list[_Copy]()
+        steps = 0
+        lost = 0
+        spare = set[int]()
+        start = self._random.random()
         if self._unreachable:
             self._unreachable.difference_update(self._live_nodes())
         for index, data in enumerate(records):
@@ -101,23 +109,26 @@ class Relay:
                     lost += 0 if route.group else 1
                 elif not route.group:
                     choices.append([route])
-                elif not self._is_only_echo(route, data):
+                elif not self._has_only_publisher(route, data):
                     groups.setdefault(route.group, []).append(route)
             if groups:
-                point = (start + index * PARTS_MAX // len(records) / PARTS_MAX) % 1
-                choices += [_ranked(each, point) for each in groups.values()]
+                point = (start + index * GROUP_PARTS_MAX // len(records) / GROUP_PARTS_MAX) % 1
+                choices += [_rotate_by_weight(each, point) for each in groups.values()]
                 if any(each[-1].number in spare for each in choices):
-                    lost += await self._send(records, copies)
-                    copies, spare = [], set()
+                    lost += await self._send_copies(records, copies)
+                    copies = []
+                    spare = set()
                 spare.update(route.number for each in choices for route in each[:-1])
             copies += [(index, each) for each in choices]
-            if steps >= TURN_STEPS:
-                lost += await self._send(records, copies)
-                copies, spare, steps = [], set(), 0
+            if steps >= STEPS_PER_YIELD:
+                lost += await self._send_copies(records, copies)
+                copies = []
+                spare = set()
+                steps = 0
                 await asyncio.sleep(0)
-        return lost + await self._send(records, copies)
+        return lost + await self._send_copies(records, copies)
 
-    def _is_only_echo(self, entry: LiveRoute, record: bytes) -> bool:
+    def _has_only_publisher(self, entry: LiveRoute, record: bytes) -> bool:
         """Return whether a route has only the publisher, which does not want its own messages.
 
         Such a route would pass its whole share to one other route, which would get too much.
@@ -125,15 +136,19 @@ class Relay:
         if (route := self.routes.by_number.get(entry.number)) is None:
             return False
         ids = (each.recipient.not_from for each in route.subscriptions)
-        return all(each and each == opened(record)[0].properties.get("client_id") for each in ids)
+        return all(
+            each and each == decode_message(record)[0].properties.get("client_id") for each in ids
+        )
 
-    async def _send(self, records: Sequence[bytes], copies: list[_Copy]) -> int:
+    async def _send_copies(self, records: Sequence[bytes], copies: list[_Copy]) -> int:
         lost = 0
         while copies:
             by_node: dict[int, list[_Copy]] = {}
             for copy in copies:
                 by_node.setdefault(copy[1][-1].node, []).append(copy)
-            answers = [self._ask(node, _batch_of(records, each)) for node, each in by_node.items()]
+            answers = [
+                self._send_to_node(node, _batch_of(records, each)) for node, each in by_node.items()
+            ]
             copies = []
             for (node, sent), answer in zip(by_node.items(), answers, strict=True):
                 if (response := await answer).HasField("error"):
@@ -144,10 +159,10 @@ class Relay:
             copies.sort()
         return lost
 
-    def _ask(self, node_id: int, batch: pb.LiveBatch) -> asyncio.Future[pb.CarryResponse]:
+    def _send_to_node(self, node_id: int, batch: pb.LiveBatch) -> asyncio.Future[pb.CarryResponse]:
         answer: asyncio.Future[pb.CarryResponse] = asyncio.get_running_loop().create_future()
         try:
-            wire, link = self._wires.to(node_id), next(self._links)
+            wire, link = self._transports.to_node(node_id), next(self._link_ids)
         except StreamlogError:
             answer.set_result(pb.CarryResponse(error={}))
             return answer
@@ -163,49 +178,58 @@ class Relay:
 
     # At the subscribers' node.
 
-    def receive(self, request: pb.CarryRequest, respond: Respond) -> None:
+    def handle_batch(self, request: pb.CarryRequest, respond: Respond) -> None:
         """Deliver a batch, and then answer it."""
         self._tasks.start(self._deliver(request, respond), "deliver live messages")
 
     async def _deliver(self, request: pb.CarryRequest, respond: Respond) -> None:
-        batch, missed, steps = request.live, list[int](), 0
-        messages = [Message(MessageRow(record=each), self._clock) for each in batch.records]
+        batch = request.live
+        missed = list[int]()
+        steps = 0
+        messages = [DecodedMessage(MessageRow(record=each), self._clock) for each in batch.records]
         for position, (index, number) in enumerate(zip(batch.indexes, batch.routes, strict=True)):
-            route, message = self.routes.by_number.get(number), messages[index]
+            route = self.routes.by_number.get(number)
+            message = messages[index]
             if route is None or route.entry.group:
-                if route is None or not _offer_in_turn(route, message):
+                if route is None or not _offer_round_robin(route, message):
                     missed.append(position)
                 continue
             for each in list(route.subscriptions):
                 each.recipient.offer(each, message)
-                if not (steps := steps + 1) % TURN_STEPS:
-                    self._make_room()
+                if not (steps := steps + 1) % STEPS_PER_YIELD:
+                    self._close_slowest_if_full()
                     await asyncio.sleep(0)
-        self._make_room()
+        self._close_slowest_if_full()
         respond(pb.CarryResponse(link=request.link, missed=missed))
 
-    def _make_room(self) -> None:
+    def _close_slowest_if_full(self) -> None:
         if self.waiting_bytes <= NODE_BYTES_MAX:
             return
-        for each in sorted(self.recipients, key=lambda each: -each.waiting_bytes):
+        for each in sorted(self.subscribers, key=lambda each: -each.waiting_bytes):
             if self.waiting_bytes > NODE_BYTES_MAX * 3 // 4:
-                each.end(too_slow("it is furthest behind, and the node needs the memory"))
+                each.end(
+                    slow_subscriber_error("it is furthest behind, and the node needs the memory")
+                )
 
 
-class LiveOutlet(Outlet[bytes]):
+class LiveWriter(BatchWriter[bytes]):
     """The writer that sends a virtual host's messages to live subscriptions. It refuses nothing."""
 
-    def __init__(self, vhost: str, sending: Sending, relay: Relay, counters: Counter[str]) -> None:
+    def __init__(
+        self, vhost: str, sending: WriterResources, relay: LiveRelay, counters: Counter[str]
+    ) -> None:
         super().__init__(sending)
-        self._vhost, self._relay, self._counters = vhost, relay, counters
+        self._vhost = vhost
+        self._relay = relay
+        self._counters = counters
 
-    async def _store(self, records: list[bytes]) -> Refusals:
-        if lost := await self._relay.spread(self._vhost, records):
+    async def _store_batch(self, records: list[bytes]) -> Refusals:
+        if lost := await self._relay.broadcast(self._vhost, records):
             self._counters["skipped"] += lost
         return {}
 
 
-def _ranked(routes: list[LiveRoute], point: float) -> list[LiveRoute]:
+def _rotate_by_weight(routes: list[LiveRoute], point: float) -> list[LiveRoute]:
     """Rotate a group's routes, so that the one that `point` selects comes last.
 
     `point` is between 0 and 1, and each route has a share in proportion to its subscribers.
@@ -222,7 +246,7 @@ def _batch_of(records: Sequence[bytes], copies: list[_Copy]) -> pb.LiveBatch:
     return pb.LiveBatch(records=[records[n] for n in positions], indexes=indexes, routes=numbers)
 
 
-def _offer_in_turn(route: Route, message: Message) -> bool:
+def _offer_round_robin(route: LocalRoute, message: DecodedMessage) -> bool:
     """Offer a message to a group's members in turn, and return whether one has accepted it."""
     for _ in range(len(members := route.subscriptions)):
         if member := next(iter(members), None):  # An offer can end several subscriptions.

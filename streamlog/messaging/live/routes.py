@@ -17,14 +17,14 @@ from typing import Any, Final, Protocol
 
 from replication.ports import Random
 from replication.tasks import TaskOwner
-from streamlog.messaging.catalog.live_index import LiveIndex
-from streamlog.messaging.catalog.mirror import Mirror
-from streamlog.messaging.hub.uplink import Message
+from streamlog.messaging.catalog.live_index import LiveRouteIndex
+from streamlog.messaging.catalog.mirror import CatalogMirror
+from streamlog.messaging.hub.hub_client import DecodedMessage
 from streamlog.messaging.v1.catalog_pb2 import ACTION_DECLARE, ACTION_DELETE
-from streamlog.messaging.waiting import Changes, retrying
+from streamlog.messaging.waiting import ChangeSignal, retrying
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.model.messaging.entries import GLOB, WORDS, Entry, LiveRoute
-from streamlog.model.shares import Shares
+from streamlog.model.messaging.entries import GLOB, WORDS, CatalogEntry, LiveRoute
+from streamlog.model.shares import SharedLimit
 
 SUBSCRIPTIONS_MAX: Final = 200_000
 ROUTES_MAX: Final = 50_000
@@ -33,20 +33,20 @@ GLOB_WEIGHT: Final = 200
 COMMANDS_AT_ONCE: Final = 200
 
 
-class Recipient(Protocol):
+class LiveRecipient(Protocol):
     """The interface by which the relay delivers to one connection's live subscriptions."""
 
     user: str
     not_from: str
     waiting_bytes: int
 
-    def offer(self, subscription: LiveSubscription, message: Message) -> bool: ...
+    def offer(self, subscription: LiveSubscription, message: DecodedMessage) -> bool: ...
 
     def end(self, error: StreamlogError) -> None: ...
 
 
 @dataclass(slots=True, eq=False)
-class Route:
+class LocalRoute:
     """One of this node's live routes, with its subscriptions in round-robin order."""
 
     entry: LiveRoute
@@ -58,70 +58,77 @@ class Route:
 class LiveSubscription:
     """One Redis or NATS subscription. The protocol adapter may use `tag` for its own purposes."""
 
-    recipient: Recipient
-    route: Route
+    recipient: LiveRecipient
+    route: LocalRoute
     tag: Any = None
     received: int = 0
     """The number of messages so far, including those that the adapter has not taken."""
     messages_max: float = inf
 
 
-class Routes:
+class LocalRoutes:
     """The live routes of one node, which it keeps announced in the catalog."""
 
-    def __init__(self, mirror: Mirror, random: Random, tasks: TaskOwner) -> None:
-        self._mirror, self._random, self._tasks = mirror, random, tasks
-        self.by_number: dict[int, Route] = {}
-        self._by_terms: dict[tuple[object, ...], Route] = {}
-        self.subscriptions, self._weights = Shares(SUBSCRIPTIONS_MAX), Shares(ROUTES_MAX)
-        self._changed: dict[Route, None] = {}
-        self.unannounced = LiveIndex()
+    def __init__(self, mirror: CatalogMirror, random: Random, tasks: TaskOwner) -> None:
+        self._mirror = mirror
+        self._random = random
+        self._tasks = tasks
+        self.by_number: dict[int, LocalRoute] = {}
+        self._by_identity: dict[tuple[object, ...], LocalRoute] = {}
+        self.subscription_shares = SharedLimit(SUBSCRIPTIONS_MAX)
+        self._route_shares = SharedLimit(ROUTES_MAX)
+        self._changed: dict[LocalRoute, None] = {}
+        self.unannounced = LiveRouteIndex()
         """The routes of all virtual hosts whose first subscription the catalog may not have yet."""
-        self.edits = self.settled = 0
+        self.edit_count = self.announced_edits = 0
         """The number of changes so far, and how many of them every node knows."""
-        self.progress = Changes()
-        mirror.watchers.append(self._follow)
+        self.progress = ChangeSignal()
+        mirror.watchers.append(self._on_catalog_change)
 
-    def add(self, to: Recipient, vhost: str, kind: str, key: str, group: str) -> LiveSubscription:
+    def add(
+        self, to: LiveRecipient, vhost: str, kind: str, key: str, group: str
+    ) -> LiveSubscription:
         """Add a subscription. Raises CATALOG_FULL."""
         caller = self._mirror.caller
         entry = LiveRoute(vhost, caller.member, kind, key, group, caller.node, owner=to.user)
-        _check_room(self.subscriptions, to.user, 1, "subscriptions")
-        if (route := self._by_terms.get(entry.identity)) is None:
+        _check_room(self.subscription_shares, to.user, 1, "subscriptions")
+        if (route := self._by_identity.get(entry.identity)) is None:
             what = "different subscriptions, in which a pattern counts several times"
-            _check_room(self._weights, to.user, _weight(entry), what)
-            self._weights.take(to.user, _weight(entry))
-            route = Route(entry._replace(number=self._random.getrandbits(64)))
-            self._by_terms[entry.identity] = self.by_number[route.entry.number] = route
+            _check_room(self._route_shares, to.user, _weight(entry), what)
+            self._route_shares.take(to.user, _weight(entry))
+            route = LocalRoute(entry._replace(number=self._random.getrandbits(64)))
+            self._by_identity[entry.identity] = self.by_number[route.entry.number] = route
         if not (route.subscriptions or route.is_unannounced):
             route.is_unannounced = True
             self.unannounced.add(route.entry)
         route.subscriptions[subscription := LiveSubscription(to, route)] = None
-        self.subscriptions.take(to.user)
+        self.subscription_shares.take(to.user)
         self._announce_soon(route)
         return subscription
 
     def remove(self, subscription: LiveSubscription) -> None:
         """Remove a subscription that exists."""
         del subscription.route.subscriptions[subscription]
-        self.subscriptions.give(subscription.recipient.user)
+        self.subscription_shares.release(subscription.recipient.user)
         self._announce_soon(subscription.route)
 
-    def _announce_soon(self, route: Route) -> None:
-        if self.settled == self.edits:
+    def _announce_soon(self, route: LocalRoute) -> None:
+        if self.announced_edits == self.edit_count:
             self._tasks.start(self._announce_all(), "announce live subscriptions")
         self._changed[route] = None
-        self.edits += 1
+        self.edit_count += 1
 
     async def _announce_all(self) -> None:
         while self._changed:
-            routes, edits, self._changed = list(self._changed), self.edits, {}
+            routes = list(self._changed)
+            edits = self.edit_count
+            self._changed = {}
             for first in range(0, len(routes), COMMANDS_AT_ONCE):
                 await asyncio.gather(*map(self._announce, routes[first : first + COMMANDS_AT_ONCE]))
-            self.settled = edits
+            self.announced_edits = edits
             self.progress.notify()
 
-    async def _announce(self, route: Route) -> None:
+    async def _announce(self, route: LocalRoute) -> None:
         """Declare a route in the catalog with its number of subscribers, or delete it if it has none."""
         entry = route.entry._replace(subscribers=len(route.subscriptions))
         action = ACTION_DECLARE if entry.subscribers else ACTION_DELETE
@@ -131,10 +138,10 @@ class Routes:
             route.is_unannounced = False
             self.unannounced.remove(route.entry)
         if not entry.subscribers and route not in self._changed:
-            del self._by_terms[entry.identity], self.by_number[entry.number]
-            self._weights.give(entry.owner, _weight(entry))
+            del self._by_identity[entry.identity], self.by_number[entry.number]
+            self._route_shares.release(entry.owner, _weight(entry))
 
-    def _follow(self, old: Entry | None, new: Entry | None) -> None:
+    def _on_catalog_change(self, old: CatalogEntry | None, new: CatalogEntry | None) -> None:
         """Declare a route again that the catalog has dropped while this node was silent."""
         route = self.by_number.get(old.number) if isinstance(old, LiveRoute) else None
         if new is None and route and route.subscriptions:
@@ -145,7 +152,7 @@ def _weight(entry: LiveRoute) -> int:
     return {GLOB: GLOB_WEIGHT, WORDS: 1 + entry.key.count(".")}.get(entry.kind, 1)
 
 
-def _check_room(shares: Shares, user: str, amount: int, what: str) -> None:
-    if not shares.fits(user, amount):
+def _check_room(shares: SharedLimit, user: str, amount: int, what: str) -> None:
+    if not shares.may_take(user, amount):
         why = f"the node has reached its limit of {shares.limit:,} {what}"
-        raise StreamlogError(Reason.CATALOG_FULL, why + shares.explain(user))
+        raise StreamlogError(Reason.CATALOG_FULL, why + shares.explain_refusal(user))

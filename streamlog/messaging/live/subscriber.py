@@ -1,7 +1,7 @@
 """Holds the live subscriptions of one connection, and the messages that it has yet to take.
 
-A message finds its subscriptions shortly after `Publisher.publish`. An adapter must therefore wait
-for `Publisher.until_stored` before it changes subscriptions, and for `until_settled` before it
+A message finds its subscriptions shortly after `ChannelPublisher.publish`. An adapter must therefore wait
+for `ChannelPublisher.wait_until_stored` before it changes subscriptions, and for `wait_until_announced` before it
 publishes again.
 """
 
@@ -12,23 +12,23 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final
 
-from streamlog.messaging.definitions import Definitions
-from streamlog.messaging.flow import Flow
-from streamlog.messaging.guard import KEY, PATTERN, START
-from streamlog.messaging.hub.uplink import DELIVERY_BYTES, Message
-from streamlog.messaging.live.relay import TURN_STEPS, too_slow
+from streamlog.messaging.definitions import VirtualHostOperations
+from streamlog.messaging.flow import FlowControl
+from streamlog.messaging.guard import BINDING_KEY, KEY_PREFIX, ROUTING_KEY
+from streamlog.messaging.hub.hub_client import DELIVERY_OVERHEAD_BYTES, DecodedMessage
+from streamlog.messaging.live.relay import STEPS_PER_YIELD, slow_subscriber_error
 from streamlog.messaging.live.routes import LiveSubscription
-from streamlog.model.access.rules import Usage
+from streamlog.model.access.rules import QuotaKind
 from streamlog.model.errors import StreamlogError
 from streamlog.model.messaging.entries import EXACT, GLOB
-from streamlog.model.messaging.globs import literal_start
+from streamlog.model.messaging.globs import literal_prefix
 from streamlog.model.messaging.names import check_name
-from streamlog.partitions.leader_calls import unavailable
+from streamlog.partitions.leader_calls import leader_unavailable_error
 
 WAITING_BYTES_MAX: Final = 32 << 20
 
 
-class Subscriber:
+class LiveSubscriber:
     """One connection's Redis or NATS subscriptions. It calls `ready` when `take` may return a message.
 
     Its session ends with QUEUE_FULL if it falls too far behind, and with PERMISSION_DENIED when a
@@ -37,20 +37,27 @@ class Subscriber:
 
     def __init__(
         self,
-        session: Definitions,
-        flow: Flow,
+        session: VirtualHostOperations,
+        flow: FlowControl,
         ready: Callable[[], None],
         end: Callable[[StreamlogError], None],
     ) -> None:
-        self._core, self._guard, self._vhost = session.core, session.guard, session.vhost
-        self._relay, self._routes = session.core.relay, session.core.relay.routes
-        self._flow, self._ready, self._end = flow, ready, end
-        self.user, self.waiting_bytes, self._edit = session.guard.user, 0, 0
+        self._core = session.core
+        self._guard = session.guard
+        self._vhost = session.vhost
+        self._relay = session.core.relay
+        self._routes = session.core.relay.routes
+        self._flow = flow
+        self._on_ready = ready
+        self._on_end = end
+        self.user = session.guard.user
+        self.waiting_bytes = 0
+        self._last_edit = 0
         self.subscriptions: dict[LiveSubscription, None] = {}
         self.not_from = ""
         """The `client_id` whose messages are left out, as with NATS's no-echo option."""
-        self._inbox: deque[tuple[LiveSubscription, Message]] = deque()
-        self._relay.recipients[self] = None
+        self._inbox: deque[tuple[LiveSubscription, DecodedMessage]] = deque()
+        self._relay.subscribers[self] = None
 
     def subscribe(
         self, kind: str, key: str, group: str = "", tag: object = None
@@ -59,14 +66,15 @@ class Subscriber:
 
         Of all matching subscriptions with the same group, only one gets a message.
         """
-        if self not in self._relay.recipients:
-            raise unavailable("the session is closed")
+        if self not in self._relay.subscribers:
+            raise leader_unavailable_error("the session is closed")
         check_name("subscription", key)
         check_name("group", group)
-        self._guard.check("take from", *_scope(kind, key))
-        self._guard.charge(Usage.CALL, 1)
+        self._guard.check("take from", *_permission_resource(kind, key))
+        self._guard.charge_quota(QuotaKind.CALL, 1)
         self.subscriptions[new := self._routes.add(self, self._vhost, kind, key, group)] = None
-        new.tag, self._edit = tag, self._routes.edits
+        new.tag = tag
+        self._last_edit = self._routes.edit_count
         return new
 
     def unsubscribe(self, subscription: LiveSubscription, after: int = 0) -> None:
@@ -78,26 +86,27 @@ class Subscriber:
         if subscription.received >= after and subscription in self.subscriptions:
             del self.subscriptions[subscription]
             self._routes.remove(subscription)
-            self._edit = self._routes.edits
+            self._last_edit = self._routes.edit_count
 
     @property
-    def is_settled(self) -> bool:
+    def is_announced(self) -> bool:
         """Whether every node knows which subscriptions this connection has."""
-        return self._routes.settled >= self._edit
+        return self._routes.announced_edits >= self._last_edit
 
-    async def until_settled(self) -> None:
+    async def wait_until_announced(self) -> None:
         """Wait until every node knows of the changes so far, and the user is within its quota."""
-        edit = self._edit
-        await self._guard.wait(Usage.CALL)
-        await self._routes.progress.until(lambda: self._routes.settled >= edit)
+        edit = self._last_edit
+        await self._guard.wait_for_quota(QuotaKind.CALL)
+        await self._routes.progress.wait_until(lambda: self._routes.announced_edits >= edit)
 
-    async def until_routable(self, key: str) -> None:
+    async def wait_until_routable(self, key: str) -> None:
         """Wait until a message with this key would find the new subscriptions on this node."""
-        new, edit = self._routes.unannounced, self._routes.edits
+        new = self._routes.unannounced
+        edit = self._routes.edit_count
         if new.routes and any(each.vhost == self._vhost for each in new.match(key)):
-            await self._routes.progress.until(lambda: self._routes.settled >= edit)
+            await self._routes.progress.wait_until(lambda: self._routes.announced_edits >= edit)
 
-    def receivers(self, key: str) -> int:
+    def count_receivers(self, key: str) -> int:
         """Return how many live subscriptions in the cluster would get a message with this key."""
         routes = self._core.mirror.topology.live_routes(self._vhost, key)
         groups = {each.group for each in routes if each.group}
@@ -106,10 +115,10 @@ class Subscriber:
     def has_receivers(self, key: str) -> bool:
         """Return whether any live subscription would get this connection's message with this key."""
         routes = self._core.mirror.topology.live_routes(self._vhost, key)
-        left_out = len(self.matching(key)) if self.not_from else 0
+        left_out = len(self.matching_subscriptions(key)) if self.not_from else 0
         return sum([each.subscribers for each in routes]) > left_out
 
-    def matching(self, key: str) -> list[LiveSubscription]:
+    def matching_subscriptions(self, key: str) -> list[LiveSubscription]:
         """Return this connection's announced subscriptions that match a routing key."""
         found: list[LiveSubscription] = []
         for entry in self._core.mirror.topology.live_routes(self._vhost, key):
@@ -118,18 +127,22 @@ class Subscriber:
                 found += [each for each in fewer if each in more]
         return found
 
-    async def counts(self, kind: str) -> dict[str, int]:
+    async def subscription_counts(self, kind: str) -> dict[str, int]:
         """Count the cluster's subscriptions of one kind, for each key that the user may read."""
-        index, found = (await self._core.current()).live.get(self._vhost), dict[str, int]()
+        index = (await self._core.current_topology()).live_indexes.get(self._vhost)
+        found = dict[str, int]()
         for number, ((of, key), routes) in enumerate(
             list(index.routes.items()) if index else (), 1
         ):
-            if not number % TURN_STEPS:
+            if not number % STEPS_PER_YIELD:
                 await asyncio.sleep(0)
             if (
                 of == kind
                 and routes
-                and (not self.user or self._guard.may("take from", *_scope(kind, key)))
+                and (
+                    not self.user
+                    or self._guard.is_allowed("take from", *_permission_resource(kind, key))
+                )
             ):
                 found[key] = sum([each.subscribers for each in routes])
         return found
@@ -137,17 +150,17 @@ class Subscriber:
     # Messages.
 
     @property
-    def waiting(self) -> int:
+    def waiting_count(self) -> int:
         """The number of messages that have not been taken."""
         return len(self._inbox)
 
-    def take(self) -> tuple[LiveSubscription, Message] | None:
+    def take(self) -> tuple[LiveSubscription, DecodedMessage] | None:
         """Return the next message, or None if there is none that the connection may have now."""
         if not (self._inbox and self._flow.may_receive()):
             return None
         _, message = delivery = self._inbox.popleft()
         self._release_memory(message)
-        self._guard.charge(Usage.FETCH, message.size_bytes)
+        self._guard.charge_quota(QuotaKind.FETCH, message.size_bytes)
         self._core.destinations.counters["delivered"] += 1
         return delivery
 
@@ -159,14 +172,14 @@ class Subscriber:
 
     # The core calls the remaining methods.
 
-    def offer(self, subscription: LiveSubscription, message: Message) -> bool:
+    def offer(self, subscription: LiveSubscription, message: DecodedMessage) -> bool:
         """Queue a message for the connection if it wants it, and return whether it was queued."""
         envelope = message.envelope
         is_own = self.not_from and envelope.properties.get("client_id") == self.not_from
         if is_own or subscription not in self.subscriptions:
             return False
         if self.waiting_bytes > WAITING_BYTES_MAX:
-            self.end(too_slow(f"more than {WAITING_BYTES_MAX:,} bytes wait for it"))
+            self.end(slow_subscriber_error(f"more than {WAITING_BYTES_MAX:,} bytes wait for it"))
             return False
         try:
             self._guard.check_key("take from", envelope.routing_key)
@@ -174,26 +187,27 @@ class Subscriber:
             self.end(error)
             return False
         self._inbox.append((subscription, message))
-        self.waiting_bytes += DELIVERY_BYTES + message.size_bytes
+        self.waiting_bytes += DELIVERY_OVERHEAD_BYTES + message.size_bytes
         self._relay.waiting_bytes += message.add_holder()
         self.count_received(subscription)
         if len(self._inbox) == 1:
-            self._ready()
+            self._on_ready()
         return True
 
     def wake(self) -> None:
         """Notify the adapter if messages wait, because it may be allowed to take them again."""
         if self._inbox:
-            self._ready()
+            self._on_ready()
 
     def end(self, error: StreamlogError) -> None:
         """End the connection's session."""
-        self._end(error)
+        self._on_end(error)
 
     def close(self) -> None:
         """End all subscriptions, and drop the waiting messages and the references to the adapter."""
-        del self._relay.recipients[self]
-        self._ready, self._end = lambda: None, lambda _: None
+        del self._relay.subscribers[self]
+        self._on_ready = lambda: None
+        self._on_end = lambda _: None
         for each in list(self.subscriptions):
             self.unsubscribe(each)
         self._core.destinations.counters["skipped"] += len(self._inbox)
@@ -201,15 +215,15 @@ class Subscriber:
             _, message = self._inbox.pop()
             self._release_memory(message)
 
-    def _release_memory(self, message: Message) -> None:
-        self.waiting_bytes -= DELIVERY_BYTES + message.size_bytes
+    def _release_memory(self, message: DecodedMessage) -> None:
+        self.waiting_bytes -= DELIVERY_OVERHEAD_BYTES + message.size_bytes
         self._relay.waiting_bytes -= message.remove_holder()
 
 
-def _scope(kind: str, key: str) -> tuple[str, str]:
+def _permission_resource(kind: str, key: str) -> tuple[str, str]:
     """Return the kind and the name of the resource on which a subscription needs a permission."""
     if kind == EXACT:
-        return KEY, key
+        return ROUTING_KEY, key
     if kind != GLOB:
-        return PATTERN, key
-    return (START, start) if (start := literal_start(key)) else (PATTERN, "#")
+        return BINDING_KEY, key
+    return (KEY_PREFIX, start) if (start := literal_prefix(key)) else (BINDING_KEY, "#")

@@ -5,7 +5,7 @@
 | `names` | Converts between the key of a stream and the name of its topic. |
 | `entries` | Defines ids, and converts between an entry's fields and a record. |
 | `stream` | Reads, appends to, counts and trims one stream, from any node. |
-| `outlet` | Appends entries in batches that all connections of a node share. |
+| `writer` | Appends entries in batches that all connections of a node share. |
 | `part` | Appends the entries of a commit. |
 | `reading` | Collects the entries of one reply, and waits for new ones. |
 | `streams` | Gives a session its streams, under its permissions and quotas. |

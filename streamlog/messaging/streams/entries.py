@@ -25,7 +25,7 @@ FIELDS_HEADER: Final = "streamlog.fields"
 FIELDS_MAX: Final = 10_000
 """The most fields of one entry."""
 ID_PART_MAX: Final = (1 << 64) - 1
-NO_TIME: Final = 1
+FIXED_ID_TIME_MS: Final = 1
 """The time part of all ids in a topic with producers' timestamps. With 0, the first id would be 0-0."""
 
 _decode_pairs = json.JSONDecoder(object_pairs_hook=tuple).decode
@@ -50,7 +50,7 @@ FIRST_ID: Final = EntryId(0, 0)
 LAST_ID: Final = EntryId(ID_PART_MAX, ID_PART_MAX)
 
 
-class Entry(NamedTuple):
+class StreamEntry(NamedTuple):
     """One entry of a Redis stream."""
 
     id: EntryId
@@ -58,7 +58,7 @@ class Entry(NamedTuple):
     """The field names and values, alternating."""
 
 
-def record_of(fields: Sequence[bytes]) -> Record:
+def fields_to_record(fields: Sequence[bytes]) -> Record:
     """Return the record that stores these names and values."""
     names = list(fields[::2])
     key = fields[2 * names.index(b"key") + 1] if b"key" in names else None
@@ -74,11 +74,11 @@ def record_of(fields: Sequence[bytes]) -> Record:
     return record
 
 
-def fields_of(record: Record) -> list[bytes]:
+def record_to_fields(record: Record) -> list[bytes]:
     """Return the names and values of any record. There is at least one field."""
     headers: list[bytes] = []
     for header in record.headers:
-        if header.name == FIELDS_HEADER and (fields := _members(record.value, header.value)):
+        if header.name == FIELDS_HEADER and (fields := _decode_fields(record.value, header.value)):
             return fields
         headers += header.name.encode(), header.value
     fields = [b"key", record.key] if record.HasField("key") else []
@@ -87,7 +87,7 @@ def fields_of(record: Record) -> list[bytes]:
     return fields + headers
 
 
-def _members(value: bytes, form: bytes) -> list[bytes]:
+def _decode_fields(value: bytes, form: bytes) -> list[bytes]:
     """Decode the fields in a record's JSON value. Return none if the header or the value is invalid.
 
     Any producer can write that header.

@@ -13,18 +13,18 @@ from copy import deepcopy
 from hashlib import sha256
 from typing import Any, Final, NamedTuple
 
-from streamlog.messaging.core import Core
-from streamlog.messaging.guard import NATIVE_QUEUE, Guard
-from streamlog.messaging.streams.entries import NO_TIME, EntryId
-from streamlog.messaging.streams.stream import Stream
-from streamlog.messaging.streams.streams import Streams
-from streamlog.messaging.transactions.bundle import Bundle
-from streamlog.messaging.waiting import OPERATION_S
-from streamlog.model.access.rules import Usage
+from streamlog.messaging.core import MessagingCore
+from streamlog.messaging.guard import NATIVE_QUEUE, AccessGuard
+from streamlog.messaging.streams.entries import FIXED_ID_TIME_MS, EntryId
+from streamlog.messaging.streams.stream import TopicStream
+from streamlog.messaging.streams.streams import RedisStreams
+from streamlog.messaging.transactions.bundle import CommitBundle
+from streamlog.messaging.waiting import OPERATION_TIMEOUT_S
+from streamlog.model.access.rules import QuotaKind
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.values import to_text
 from streamlog.queues.core.pending import DELETED_AT_ONCE
-from streamlog.queues.stream_groups.pages import PAGE_ENTRIES, id_from, stored_id
+from streamlog.queues.stream_groups.pages import PAGE_ENTRIES_MAX, id_from_proto, id_to_proto
 from streamlog.queues.v1 import stream_groups_pb2 as pb
 from streamlog.queues.v1.owner_pb2 import Owner
 
@@ -32,8 +32,8 @@ NAME_BYTES_MAX: Final = 255
 """The longest name of a group or a consumer."""
 _READABLE_CHARACTERS: Final = 168
 """The length at which a group's queue name is cut off. A hash then fills it up to the limit of 200."""
-_LOOKING: Final = (pb.GROUP_VERB_DESCRIBE, pb.GROUP_VERB_LIST_PENDING)
-_AUDITED: Final = {
+_READ_ONLY_VERBS: Final = (pb.GROUP_VERB_DESCRIBE, pb.GROUP_VERB_LIST_PENDING)
+_AUDITED_METHODS: Final = {
     pb.GROUP_VERB_CREATE: "CreateQueue",
     pb.GROUP_VERB_DESTROY: "DeleteQueue",
     pb.GROUP_VERB_SET_ID: "SeekQueue",
@@ -41,12 +41,14 @@ _AUDITED: Final = {
 }
 
 
-class NoGroup(Exception):
+class GroupNotFound(Exception):
     """A Redis consumer group, or its stream, does not exist."""
 
     def __init__(self, key: bytes, name: bytes, *, has_stream: bool) -> None:
         super().__init__(key, name)
-        self.key, self.name, self.has_stream = key, name, has_stream
+        self.key = key
+        self.name = name
+        self.has_stream = has_stream
 
 
 class PendingEntry(NamedTuple):
@@ -58,7 +60,7 @@ class PendingEntry(NamedTuple):
     deliveries: int
 
 
-def queue_of(topic: str, group: bytes) -> str:
+def group_queue_name(topic: str, group: bytes) -> str:
     """Return the name of a group's queue. Unless it is cut off, its last dot ends the topic's name."""
     doubled = group.replace(b"_", b"__")
     escaped = re.sub(rb"[^\w-]", lambda found: b"_%02x" % found[0][0], doubled)
@@ -67,113 +69,142 @@ def queue_of(topic: str, group: bytes) -> str:
     return name[:_READABLE_CHARACTERS] + sha256(name.encode()).hexdigest()[:32]
 
 
-async def groups_of(core: Core, guard: Guard, stream: Stream) -> list[pb.GroupStatus]:
+async def describe_stream_groups(
+    core: MessagingCore, guard: AccessGuard, stream: TopicStream
+) -> list[pb.GroupStatus]:
     """Describe a stream's consumer groups, leaving out any that the user may not describe."""
-    topic, prefix = stream.topic, f"{stream.topic.name}."[:_READABLE_CHARACTERS]
+    topic = stream.topic
+    prefix = f"{stream.topic.name}."[:_READABLE_CHARACTERS]
     found = await stream.retrying(lambda: core.stream_groups.groups_of(topic.topic_id, prefix))
-    named = ((queue_of(topic.name, each.group.name), each) for each in found)
-    return [each for name, each in named if guard.may("look at", NATIVE_QUEUE, name)]
+    named = ((group_queue_name(topic.name, each.group.name), each) for each in found)
+    return [each for name, each in named if guard.is_allowed("look at", NATIVE_QUEUE, name)]
 
 
-class Group:
+class StreamGroupHandle:
     """A handle on a Redis consumer group, which need not exist. An instance serves one command."""
 
-    def __init__(self, core: Core, streams: Streams, guard: Guard, key: bytes, name: bytes) -> None:
+    def __init__(
+        self,
+        core: MessagingCore,
+        streams: RedisStreams,
+        guard: AccessGuard,
+        key: bytes,
+        name: bytes,
+    ) -> None:
         _check_name("group", name)
-        self._core, self._streams, self._guard = core, streams, guard
-        self.key, self._name, self._queue = key, name, queue_of(streams.topic_name(key), name)
+        self._core = core
+        self._streams = streams
+        self._guard = guard
+        self.key = key
+        self._name = name
+        self._queue = group_queue_name(streams.topic_name(key), name)
 
-    def check(self, verb: pb.GroupVerb) -> None:
+    def check_permission(self, verb: pb.GroupVerb) -> None:
         """Raise PERMISSION_DENIED unless the user may make such a request."""
-        use = "look at" if verb in _LOOKING else "take from"
-        self._streams.check(use, self.key)
+        use = "look at" if verb in _READ_ONLY_VERBS else "take from"
+        self._streams.check_permission(use, self.key)
         known_as = f"the consumer group {to_text(self._name)!r}"
         self._guard.check(
-            "change" if verb in _AUDITED else use, NATIVE_QUEUE, self._queue, known_as
+            "change" if verb in _AUDITED_METHODS else use, NATIVE_QUEUE, self._queue, known_as
         )
 
     async def create(self, after: EntryId | None, *, makes_stream: bool) -> bool:
         """Create the group after an id, or else at the end. Return False if it exists."""
-        with suppress(NoGroup):  # Workers ask at every start, and need not be allowed to create it.
-            await self.call(self.request(pb.GROUP_VERB_LIST_PENDING))
+        with suppress(
+            GroupNotFound
+        ):  # Workers ask at every start, and need not be allowed to create it.
+            await self.call(self.new_request(pb.GROUP_VERB_LIST_PENDING))
             return False
-        request = self.request(
-            pb.GROUP_VERB_CREATE, name=self._name, first=after and stored_id(after)
+        request = self.new_request(
+            pb.GROUP_VERB_CREATE, name=self._name, first=after and id_to_proto(after)
         )
         try:
-            return bool(await self._change(request))
-        except NoGroup:
+            return bool(await self._call_and_audit(request))
+        except GroupNotFound:
             if not makes_stream:
                 raise
         await self._streams.create(self.key)
         request.first.SetInParent()  # The end of a new stream lies before what others add now.
-        return bool(await self._change(request))
+        return bool(await self._call_and_audit(request))
 
     async def set_id(self, after: EntryId | None) -> None:
         """Continue after an id, or else at the end. Pending entries stay pending."""
-        await self._change(self.request(pb.GROUP_VERB_SET_ID, first=after and stored_id(after)))
+        await self._call_and_audit(
+            self.new_request(pb.GROUP_VERB_SET_ID, first=after and id_to_proto(after))
+        )
 
     async def destroy(self) -> None:
         """Delete the group."""
-        self.check(pb.GROUP_VERB_DESTROY)
+        self.check_permission(pb.GROUP_VERB_DESTROY)
         # Check first that the group exists, because a repeated deletion cannot find that out.
-        await self.call(self.request(pb.GROUP_VERB_LIST_PENDING))
-        await self._change(self.request(pb.GROUP_VERB_DESTROY))
+        await self.call(self.new_request(pb.GROUP_VERB_LIST_PENDING))
+        await self._call_and_audit(self.new_request(pb.GROUP_VERB_DESTROY))
 
     async def add_consumer(self, name: bytes) -> int:
         """Add a consumer, and return 1 if it is new, or else 0."""
-        return (await self.call(self.request(pb.GROUP_VERB_ADD_HOLDER, holder=name))).count
+        return (await self.call(self.new_request(pb.GROUP_VERB_ADD_HOLDER, holder=name))).count
 
     async def delete_consumer(self, name: bytes) -> int:
         """Delete a consumer with its pending entries, and return their number."""
-        total = count = await self._change(self.request(pb.GROUP_VERB_DELETE_HOLDER, holder=name))
+        total = count = await self._call_and_audit(
+            self.new_request(pb.GROUP_VERB_DELETE_HOLDER, holder=name)
+        )
         while count == DELETED_AT_ONCE:
-            count = (await self.call(self.request(pb.GROUP_VERB_DELETE_HOLDER, holder=name))).count
+            count = (
+                await self.call(self.new_request(pb.GROUP_VERB_DELETE_HOLDER, holder=name))
+            ).count
             total += count
         return total
 
     async def acknowledge(self, ids: list[EntryId]) -> int:
         """Acknowledge entries, and return how many of them were pending."""
         count = 0
-        for at in range(0, len(ids), PAGE_ENTRIES):
-            page = map(stored_id, ids[at : at + PAGE_ENTRIES])
-            count += (await self.call(self.request(pb.GROUP_VERB_ACKNOWLEDGE, ids=page))).count
+        for at in range(0, len(ids), PAGE_ENTRIES_MAX):
+            page = map(id_to_proto, ids[at : at + PAGE_ENTRIES_MAX])
+            count += (await self.call(self.new_request(pb.GROUP_VERB_ACKNOWLEDGE, ids=page))).count
         return count
 
-    async def acknowledge_in(self, bundle: Bundle, ids: list[EntryId]) -> Callable[[], int]:
+    async def acknowledge_in_transaction(
+        self, bundle: CommitBundle, ids: list[EntryId]
+    ) -> Callable[[], int]:
         """Add acknowledgements to a commit. Return a function that later gives how many were pending."""
-        self.check(pb.GROUP_VERB_ACKNOWLEDGE)
+        self.check_permission(pb.GROUP_VERB_ACKNOWLEDGE)
         if await self._streams.find(self.key, "look at") is None:
-            raise NoGroup(self.key, self._name, has_stream=False)
+            raise GroupNotFound(self.key, self._name, has_stream=False)
         part = bundle.acknowledged_part(self._queue)
-        first, new = len(part.request.entries), [each for each in ids if part.is_new(each)]
-        part.request.entries.extend(map(stored_id, new))
+        first = len(part.request.entries)
+        new = [each for each in ids if part.add_if_new(each)]
+        part.request.entries.extend(map(id_to_proto, new))
         return lambda: sum(part.were_pending[first : first + len(new)])
 
     async def describe(self) -> pb.GroupStatus:
         """Describe the group and its consumers."""
-        return (await self.call(self.request(pb.GROUP_VERB_DESCRIBE))).groups[0]
+        return (await self.call(self.new_request(pb.GROUP_VERB_DESCRIBE))).groups[0]
 
-    async def pending(
+    async def list_pending(
         self, ids: tuple[EntryId, EntryId], count: int, consumer: bytes | None, idle_ms_min: int
     ) -> list[PendingEntry]:
         """Return up to `count` pending entries between two ids, which are both included."""
-        request = self.request(pb.GROUP_VERB_LIST_PENDING, holder=consumer, idle_ms_min=idle_ms_min)
-        request.first.CopyFrom(stored_id(ids[0]))
-        request.last.CopyFrom(stored_id(ids[1]))
+        request = self.new_request(
+            pb.GROUP_VERB_LIST_PENDING, holder=consumer, idle_ms_min=idle_ms_min
+        )
+        request.first.CopyFrom(id_to_proto(ids[0]))
+        request.last.CopyFrom(id_to_proto(ids[1]))
         found: list[PendingEntry] = []
         while True:
-            request.count = min(count - len(found), PAGE_ENTRIES + 1)
+            request.count = min(count - len(found), PAGE_ENTRIES_MAX + 1)
             page = await self.call(request)
             found += (
-                PendingEntry(EntryId(*id_from(each.id)), each.holder, each.idle_ms, each.deliveries)
+                PendingEntry(
+                    EntryId(*id_from_proto(each.id)), each.holder, each.idle_ms, each.deliveries
+                )
                 for each in page.entries
             )
             if not (page.is_full and page.HasField("next")):
                 return found
             request.first.CopyFrom(page.next)
 
-    def request(self, verb: pb.GroupVerb, **fields: Any) -> pb.GroupRequest:
+    def new_request(self, verb: pb.GroupVerb, **fields: Any) -> pb.GroupRequest:
         """Return a request with a new call id."""
         _check_name("consumer", fields.get("holder") or b"")
         call_id = self._core.random.getrandbits(64)
@@ -181,10 +212,10 @@ class Group:
 
     async def call(self, request: pb.GroupRequest) -> pb.GroupResponse:
         """Check the permissions, and repeat a request until the group's coordinator answers it."""
-        self.check(request.verb)
+        self.check_permission(request.verb)
         while stream := await self._streams.find(self.key, "look at"):
             try:
-                return await self._call(stream, deepcopy(request))
+                return await self._call_coordinator(stream, deepcopy(request))
             except StreamlogError as error:
                 if error.reason is Reason.UNKNOWN_QUEUE and request.verb == pb.GROUP_VERB_DESTROY:
                     return pb.GroupResponse()
@@ -192,15 +223,17 @@ class Group:
                     break
                 if not self._core.topic_access.is_deleted(stream.topic.topic_id):
                     raise
-        raise NoGroup(self.key, self._name, has_stream=stream is not None)
+        raise GroupNotFound(self.key, self._name, has_stream=stream is not None)
 
-    async def _call(self, stream: Stream, request: pb.GroupRequest) -> pb.GroupResponse:
+    async def _call_coordinator(
+        self, stream: TopicStream, request: pb.GroupRequest
+    ) -> pb.GroupResponse:
         caller = Owner(user=self._guard.user)
         request.topic_id = stream.topic.topic_id
-        request.fixed_time_ms = 0 if stream.has_times else NO_TIME
+        request.fixed_time_ms = 0 if stream.has_append_times else FIXED_ID_TIME_MS
         if request.verb in (pb.GROUP_VERB_CREATE, pb.GROUP_VERB_SET_ID):
             caller.given_roles.extend(self._guard.roles)
-            await _add_position(stream, request)
+            await _set_start_offset(stream, request)
 
         async def attempt() -> pb.GroupResponse:
             try:
@@ -209,20 +242,21 @@ class Group:
                 request.is_repeated = True
 
         waits = request.verb == pb.GROUP_VERB_WAIT
-        return await stream.retrying(attempt, None if waits else OPERATION_S)
+        return await stream.retrying(attempt, None if waits else OPERATION_TIMEOUT_S)
 
-    async def _change(self, request: pb.GroupRequest) -> int:
+    async def _call_and_audit(self, request: pb.GroupRequest) -> int:
         """Make a call that counts against the quota of changes, and audit it."""
-        self.check(request.verb)
-        await self._guard.wait(Usage.CHANGE, 1)
-        fields, outcome = {"queue": self._queue}, "CANCELLED"
+        self.check_permission(request.verb)
+        await self._guard.wait_for_quota(QuotaKind.CHANGE, 1)
+        fields = {"queue": self._queue}
+        outcome = "CANCELLED"
         if request.HasField("holder"):
             fields["consumer"] = request.holder.decode(errors="backslashreplace")
         try:
             count = (await self.call(request)).count
             exists = request.verb == pb.GROUP_VERB_CREATE and not count
             outcome = Reason.QUEUE_EXISTS.name if exists else "OK"
-        except NoGroup:
+        except GroupNotFound:
             outcome = ""
             raise
         except StreamlogError as error:
@@ -230,18 +264,20 @@ class Group:
             raise
         finally:
             if outcome:
-                self._guard.audit(_AUDITED[request.verb], fields, outcome)
+                self._guard.audit(_AUDITED_METHODS[request.verb], fields, outcome)
         return count
 
 
-async def _add_position(stream: Stream, request: pb.GroupRequest) -> None:
+async def _set_start_offset(stream: TopicStream, request: pb.GroupRequest) -> None:
     """Set the request's offset to the one after its id. The default id is that of the last entry."""
-    bounds = await stream.bounds()
+    bounds = await stream.read_bounds()
     if request.HasField("first"):
-        request.offset = await stream.offset_from(EntryId(*id_from(request.first)).plus(1), bounds)
+        request.offset = await stream.first_offset_from_id(
+            EntryId(*id_from_proto(request.first)).plus(1), bounds
+        )
     else:
         request.offset = bounds.end
-        request.first.CopyFrom(stored_id(await stream.last_id(bounds)))
+        request.first.CopyFrom(id_to_proto(await stream.last_id(bounds)))
 
 
 def _check_name(what: str, name: bytes) -> None:

@@ -26,13 +26,13 @@ _ESCAPES: Final = {
 }
 
 
-def topic_of(vhost: str, key: bytes) -> str:
+def stream_topic_name(vhost: str, key: bytes) -> str:
     """Return the name of a stream's topic. For a very long key, the result is too long to be valid."""
     text = key[: TOPIC_NAME_CHARACTERS_MAX + 1].decode("latin-1")
     if vhost == DEFAULT_VHOST and _PLAIN.fullmatch(text) and not text.startswith(_RESERVED):
         return text
-    return _prefix(vhost) + text.translate(_ESCAPES)
+    return _escaped_prefix(vhost) + text.translate(_ESCAPES)
 
 
-def _prefix(vhost: str) -> str:
+def _escaped_prefix(vhost: str) -> str:
     return ESCAPED_PREFIX + stored_name(vhost, "").removeprefix(STORED_PREFIX)

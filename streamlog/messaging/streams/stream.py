@@ -17,25 +17,31 @@ from functools import partial
 from typing import Final, NamedTuple, TypeVar
 
 from streamlog.cluster.metadata.state import Topic
-from streamlog.messaging.streams.entries import FIRST_ID, NO_TIME, Entry, EntryId, fields_of
-from streamlog.messaging.waiting import OPERATION_S, retrying
+from streamlog.messaging.streams.entries import (
+    FIRST_ID,
+    FIXED_ID_TIME_MS,
+    EntryId,
+    StreamEntry,
+    record_to_fields,
+)
+from streamlog.messaging.waiting import OPERATION_TIMEOUT_S, retrying
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.queues.topic_access import Batch, TopicAccess
+from streamlog.queues.topic_access import DecodedBatch, TopicAccess
 from streamlog.queues.v1.leader_service_pb2 import AppendRequest, AppendResponse
 from streamlog.storage.validation import TIMESTAMP_MS_MAX
 from streamlog.v1.record_pb2 import Record
 
 COUNTED_RECORDS_MAX: Final = 1_000_000
 """The most records that are counted one by one, in a topic whose offsets have gaps."""
-TRIM_STEP: Final = 100
+APPROXIMATE_TRIM_MIN: Final = 100
 """An approximate trim removes nothing unless it can remove this many entries."""
-RECORDS_AT_ONCE: Final = 500
+RECORDS_PER_YIELD: Final = 500
 """A scan yields to the event loop after this many records."""
 
 ResultT = TypeVar("ResultT")
 
 
-class Bounds(NamedTuple):
+class StreamBounds(NamedTuple):
     """A half-open range of readable offsets."""
 
     start: int
@@ -44,7 +50,7 @@ class Bounds(NamedTuple):
     """Whether some of the offsets may have no record."""
 
 
-class Trim(NamedTuple):
+class StreamTrim(NamedTuple):
     """A request to remove a stream's oldest entries, as with MAXLEN or MINID."""
 
     keep: int | EntryId
@@ -53,122 +59,145 @@ class Trim(NamedTuple):
     limit: int = 0
     """The most entries to remove, or 0 for no limit."""
 
-    def may_remove(self, bounds: Bounds) -> bool:
+    def may_remove(self, bounds: StreamBounds) -> bool:
         """Return whether the bounds are wide enough for the trim to remove anything."""
         surplus = bounds.end - bounds.start - (self.keep if isinstance(self.keep, int) else 0)
-        return surplus >= (1 if self.is_exact or self.keep == 0 else TRIM_STEP)
+        return surplus >= (1 if self.is_exact or self.keep == 0 else APPROXIMATE_TRIM_MIN)
 
 
-class Stream:
+class TopicStream:
     """A topic with one partition, seen as a Redis stream. An instance is stateless."""
 
     def __init__(self, topic: Topic, access: TopicAccess) -> None:
-        self.topic, self.partition, self._access = topic, (topic.topic_id, 0), access
-        self.has_times = topic.config.message_timestamp_type == "append"
+        self.topic = topic
+        self.partition = (topic.topic_id, 0)
+        self._topic_access = access
+        self.has_append_times = topic.config.message_timestamp_type == "append"
 
     def id_of(self, offset: int, timestamp_ms: int) -> EntryId:
         """Return the id of the record with this offset and timestamp."""
-        return EntryId(max(timestamp_ms, NO_TIME) if self.has_times else NO_TIME, offset)
+        return EntryId(
+            max(timestamp_ms, FIXED_ID_TIME_MS) if self.has_append_times else FIXED_ID_TIME_MS,
+            offset,
+        )
 
     async def retrying(
-        self, attempt: Callable[[], Awaitable[ResultT]], timeout_s: float | None = OPERATION_S
+        self,
+        attempt: Callable[[], Awaitable[ResultT]],
+        timeout_s: float | None = OPERATION_TIMEOUT_S,
     ) -> ResultT:
         """Repeat an attempt while it fails temporarily and the topic exists."""
 
         async def unless_deleted() -> ResultT:
-            if self._access.is_deleted(self.topic.topic_id):
+            if self._topic_access.is_deleted(self.topic.topic_id):
                 raise StreamlogError(Reason.UNKNOWN_TOPIC, f"topic {self.topic.name} was deleted")
             return await attempt()
 
         return await retrying(unless_deleted, timeout_s)
 
-    def latest(self) -> Stream:
+    def current_by_name(self) -> TopicStream:
         """Return the stream that now has this stream's name, which may have been recreated."""
-        topic = self._access.view.topic(self.topic.name)
-        return Stream(topic, self._access) if topic else self
+        topic = self._topic_access.view.topic(self.topic.name)
+        return TopicStream(topic, self._topic_access) if topic else self
 
     async def append(self, request: AppendRequest) -> AppendResponse:
         """Store a batch exactly once, and retry for as long as that takes."""
-        attempt = partial(self._access.place, self.partition)
+        attempt = partial(self._topic_access.append_with_offset, self.partition)
         return await self.retrying(lambda: attempt(deepcopy(request)), None)
 
-    async def bounds(self) -> Bounds:
+    async def read_bounds(self) -> StreamBounds:
         """Return bounds that reflect every append and trim that was answered before the call."""
-        read = await self.retrying(partial(self._access.bounds, self.partition))
+        read = await self.retrying(partial(self._topic_access.bounds, self.partition))
         end = min(read.end, read.held_at) if read.HasField("held_at") else read.end
         has_gaps = read.has_holes or not self.topic.slot_bits
-        return Bounds(read.start, max(read.start, end), has_gaps)
+        return StreamBounds(read.start, max(read.start, end), has_gaps)
 
-    async def offset_from(self, lowest: EntryId, bounds: Bounds) -> int:
+    async def first_offset_from_id(self, lowest: EntryId, bounds: StreamBounds) -> int:
         """Return the first offset within the bounds whose entry has this id or a higher one."""
         time_ms, offset = lowest
-        if time_ms < NO_TIME or bounds.start == bounds.end:
+        if time_ms < FIXED_ID_TIME_MS or bounds.start == bounds.end:
             return bounds.start
-        if time_ms > (TIMESTAMP_MS_MAX - 1 if self.has_times else NO_TIME):
+        if time_ms > (TIMESTAMP_MS_MAX - 1 if self.has_append_times else FIXED_ID_TIME_MS):
             return bounds.end
-        if self.has_times and not await self._is_beside_entry(lowest, bounds):
-            first = await self._offset_at(time_ms)
-            offset = first if offset <= first else min(offset, await self._offset_at(time_ms + 1))
+        if self.has_append_times and not await self._is_beside_entry(lowest, bounds):
+            first = await self._offset_at_time(time_ms)
+            offset = (
+                first if offset <= first else min(offset, await self._offset_at_time(time_ms + 1))
+            )
         return max(bounds.start, min(offset, bounds.end))
 
-    async def _is_beside_entry(self, at: EntryId, bounds: Bounds) -> bool:
+    async def _is_beside_entry(self, at: EntryId, bounds: StreamBounds) -> bool:
         """Return whether an entry has this id or the one before it, which saves a search by time."""
-        near = Bounds(max(at.offset - 1, bounds.start), min(at.offset + 1, bounds.end))
+        near = StreamBounds(max(at.offset - 1, bounds.start), min(at.offset + 1, bounds.end))
         return await self.scan(near, lambda found, _: found.time_ms == at.time_ms) is not None
 
-    async def _offset_at(self, time_ms: int) -> int:
-        read = await self.retrying(partial(self._access.bounds, self.partition, time_ms))
+    async def _offset_at_time(self, time_ms: int) -> int:
+        read = await self.retrying(partial(self._topic_access.bounds, self.partition, time_ms))
         return read.offset_at_time
 
-    async def edge(self, bounds: Bounds, *, is_last: bool = False) -> Entry | None:
+    async def first_or_last_entry(
+        self, bounds: StreamBounds, *, is_last: bool = False
+    ) -> StreamEntry | None:
         """Return the first or the last entry within the bounds, if there is one."""
         return await self.scan(bounds, lambda *_: True, backwards=is_last)
 
-    async def last_id(self, bounds: Bounds) -> EntryId:
+    async def last_id(self, bounds: StreamBounds) -> EntryId:
         """Return the id of the last entry within the bounds, or 0-0 if there is none."""
-        return last.id if (last := await self.edge(bounds, is_last=True)) else FIRST_ID
+        return (
+            last.id if (last := await self.first_or_last_entry(bounds, is_last=True)) else FIRST_ID
+        )
 
     async def scan(
-        self, bounds: Bounds, stops: Callable[[EntryId, Record], bool], *, backwards: bool = False
-    ) -> Entry | None:
+        self,
+        bounds: StreamBounds,
+        stops: Callable[[EntryId, Record], bool],
+        *,
+        backwards: bool = False,
+    ) -> StreamEntry | None:
         """Pass each record to `stops` until that returns true, and return the entry at which it did."""
         (start, end, _), seen = bounds, 0
         while start < end:
             offset = end - 1 if backwards else start
-            batch = self._access.cached_whole(self.partition, offset)
+            batch = self._topic_access.cached_whole_batch(self.partition, offset)
             if batch is None and backwards and seen:  # One read brings the batches in between too.
-                await self._load(max(start, offset - min(seen, RECORDS_AT_ONCE)))
-                batch = self._access.cached_whole(self.partition, offset)
+                await self._load(max(start, offset - min(seen, RECORDS_PER_YIELD)))
+                batch = self._topic_access.cached_whole_batch(self.partition, offset)
             if batch is None:
                 log_start, log_end = await self._load(offset)
-                start, end = max(start, log_start), min(end, log_end)
-                if (batch := self._access.cached_whole(self.partition, offset)) is None:
+                start = max(start, log_start)
+                end = min(end, log_end)
+                if (batch := self._topic_access.cached_whole_batch(self.partition, offset)) is None:
                     continue
-            base, deltas = batch.header.base_offset, _deltas(batch)
+            base = batch.header.base_offset
+            deltas = _offset_deltas(batch)
             indexes = range(bisect_left(deltas, start - base), bisect_left(deltas, end - base))
             for index in reversed(indexes) if backwards else indexes:
                 record = batch.records[index]
                 found = self.id_of(base + deltas[index], batch.timestamp_ms(record))
                 if stops(found, record):
-                    return Entry(found, fields_of(record))
-                if not (seen := seen + 1) % RECORDS_AT_ONCE:
+                    return StreamEntry(found, record_to_fields(record))
+                if not (seen := seen + 1) % RECORDS_PER_YIELD:
                     await asyncio.sleep(0)
             start, end = (start, base) if backwards else (batch.header.end_offset, end)
         return None
 
-    async def _load(self, offset: int, timeout_s: float | None = OPERATION_S) -> tuple[int, int]:
+    async def _load(
+        self, offset: int, timeout_s: float | None = OPERATION_TIMEOUT_S
+    ) -> tuple[int, int]:
         await asyncio.sleep(0)  # A read from the leader's own memory would not yield.
-        return await self.retrying(partial(self._access.load, self.partition, offset), timeout_s)
+        return await self.retrying(
+            partial(self._topic_access.load, self.partition, offset), timeout_s
+        )
 
-    async def until_beyond(self, offset: int) -> None:
+    async def wait_until_beyond(self, offset: int) -> None:
         """Wait, without a time limit, until the stream's end has passed an offset."""
         await self._load(offset, None)
 
-    async def length(self, bounds: Bounds) -> int:
+    async def length(self, bounds: StreamBounds) -> int:
         """Return the number of entries within the bounds."""
-        return (await self._newest(bounds, bounds.end - bounds.start))[0]
+        return (await self._count_newest(bounds, bounds.end - bounds.start))[0]
 
-    async def _newest(self, bounds: Bounds, wanted: int) -> tuple[int, int]:
+    async def _count_newest(self, bounds: StreamBounds, wanted: int) -> tuple[int, int]:
         """Return how many of the `wanted` newest entries exist, and the offset where they begin."""
         if not (bounds.has_gaps and wanted):
             return (count := min(wanted, bounds.end - bounds.start)), bounds.end - count
@@ -185,26 +214,30 @@ class Stream:
         oldest = await self.scan(bounds, is_enough, backwards=True)
         return count, oldest.id.offset if oldest else bounds.start
 
-    def check_trim(self, trim: Trim) -> None:
+    def check_trim(self, trim: StreamTrim) -> None:
         """Refuse a trim by time if the ids have none, because it would remove every entry."""
-        if isinstance(trim.keep, EntryId) and trim.keep.time_ms > NO_TIME and not self.has_times:
-            why = f"topic {self.topic.name} has producers' timestamps, so its ids are {NO_TIME}-OFFSET"
+        if (
+            isinstance(trim.keep, EntryId)
+            and trim.keep.time_ms > FIXED_ID_TIME_MS
+            and not self.has_append_times
+        ):
+            why = f"topic {self.topic.name} has producers' timestamps, so its ids are {FIXED_ID_TIME_MS}-OFFSET"
             raise StreamlogError(Reason.INVALID_REQUEST, f"{why}, and MINID cannot be a time")
 
-    async def trim_point(self, trim: Trim, bounds: Bounds) -> int:
+    async def start_after_trim(self, trim: StreamTrim, bounds: StreamBounds) -> int:
         """Return the offset at which the stream would start after a trim."""
         if isinstance(trim.keep, EntryId):
-            start = await self.offset_from(trim.keep, bounds)
+            start = await self.first_offset_from_id(trim.keep, bounds)
         else:
-            _, start = await self._newest(bounds, trim.keep)
-        if not trim.is_exact and start < min(bounds.start + TRIM_STEP, bounds.end):
+            _, start = await self._count_newest(bounds, trim.keep)
+        if not trim.is_exact and start < min(bounds.start + APPROXIMATE_TRIM_MIN, bounds.end):
             return bounds.start
         return min(start, bounds.start + trim.limit) if trim.limit else start
 
     async def remove_below(self, offset: int) -> None:
         """Delete the records below an offset, for the readers of all protocols."""
-        await self.retrying(partial(self._access.trim_now, self.partition, offset))
+        await self.retrying(partial(self._topic_access.trim_now, self.partition, offset))
 
 
-def _deltas(batch: Batch) -> Sequence[int]:
+def _offset_deltas(batch: DecodedBatch) -> Sequence[int]:
     return batch.deltas or range(len(batch.records))

@@ -12,31 +12,31 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import Final, TypeVar, cast
 
-from streamlog.messaging.channel import Channel
-from streamlog.messaging.definitions import Definitions
+from streamlog.messaging.channel import MessagingChannel
+from streamlog.messaging.definitions import VirtualHostOperations
 from streamlog.messaging.destinations import MESSAGE_OVERHEAD_BYTES
 from streamlog.messaging.guard import check_destination
-from streamlog.messaging.hosts.storage import native_name
+from streamlog.messaging.hosts.storage import native_queue_name
 from streamlog.messaging.hub.directory import hub_of
-from streamlog.messaging.hub.rows import ROW_BYTES
-from streamlog.messaging.outlets import Whole, batches_of
-from streamlog.messaging.publisher import Publisher
+from streamlog.messaging.hub.rows import ROW_OVERHEAD_BYTES
+from streamlog.messaging.publisher import ChannelPublisher
 from streamlog.messaging.transactions.parts import (
-    AcknowledgedPart,
+    AcknowledgementPart,
+    CommitPart,
     HubPart,
-    Part,
     PartlyStored,
     QueuePart,
     TopicPart,
 )
 from streamlog.messaging.v1 import hub_pb2 as pb
-from streamlog.model.access.rules import Usage
-from streamlog.model.cluster_version import DEVICES, QUEUE_TRANSACTIONS
+from streamlog.messaging.writers import AtomicBatch, split_into_batches
+from streamlog.model.access.rules import QuotaKind
+from streamlog.model.cluster_version import VERSION_WITH_MQTT, VERSION_WITH_QUEUE_TRANSACTIONS
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.model.messaging.entries import LIVE, QUEUE, TOPIC, Binding, Queue
+from streamlog.model.messaging.entries import LIVE, QUEUE, TOPIC, CatalogBinding, CatalogQueue
 from streamlog.model.messaging.envelope import Envelope
-from streamlog.partitions.leader_calls import unavailable
-from streamlog.partitions.per_partition import WIDTH_MAX
+from streamlog.partitions.leader_calls import leader_unavailable_error
+from streamlog.partitions.per_partition import CONCURRENT_PARTITIONS_MAX
 from streamlog.transactions.v1.transactions_pb2 import Writer
 
 HUB_BYTES_MAX: Final = 32 << 20
@@ -44,54 +44,57 @@ HUB_BYTES_MAX: Final = 32 << 20
 
 Each message counts once for each of its destinations, with ROW_BYTES of overhead.
 """
-PART_BYTES: Final = 16 << 10
+PART_OVERHEAD_BYTES: Final = 16 << 10
 """The memory that is charged for each part of a commit, in addition to its messages."""
 
-PartT = TypeVar("PartT", bound=Part)
+PartT = TypeVar("PartT", bound=CommitPart)
 
 
-class Bundle:
+class CommitBundle:
     """Collects the messages and acknowledgements of one client transaction. Raises StreamlogError."""
 
-    def __init__(self, session: Definitions) -> None:
-        self._session, self._core, self._user = session, session.core, session.guard.user
-        self.is_atomic = self._core.view.has_version(QUEUE_TRANSACTIONS)
+    def __init__(self, session: VirtualHostOperations) -> None:
+        self._session = session
+        self._core = session.core
+        self._user = session.guard.user
+        self.is_atomic = self._core.view.has_version(VERSION_WITH_QUEUE_TRANSACTIONS)
         """Whether the cluster can make acknowledgements and streams part of a commit."""
-        self._parts: dict[tuple[object, ...], Part] = {}
-        self._others: dict[Binding, list[bytes]] = {}
+        self._parts: dict[tuple[object, ...], CommitPart] = {}
+        self._unlogged_messages: dict[CatalogBinding, list[bytes]] = {}
         """The messages for the destinations that cannot join a transaction by themselves."""
-        self._size_bytes, self._count = PART_BYTES, 0
+        self._size_bytes = PART_OVERHEAD_BYTES
+        self._message_count = 0
 
-    def part(self, create: Callable[[], PartT], *key: object) -> PartT:
+    def get_or_add_part(self, create: Callable[[], PartT], *key: object) -> PartT:
         """Return the part with this key, which is created on first use."""
         if key not in self._parts:
-            self._parts[key], self._size_bytes = create(), self._size_bytes + PART_BYTES
+            self._parts[key], self._size_bytes = create(), self._size_bytes + PART_OVERHEAD_BYTES
         return cast(PartT, self._parts[key])
 
-    def queue_part(self, queue: Queue) -> QueuePart:
+    def queue_part(self, queue: CatalogQueue) -> QueuePart:
         """Return the part for a queue."""
-        return self.part(partial(QueuePart, self._core, queue), QUEUE, queue.name)
+        return self.get_or_add_part(partial(QueuePart, self._core, queue), QUEUE, queue.name)
 
     def has_queue(self, name: str) -> bool:
         """Return whether the commit has messages for a stored queue."""
         return (QUEUE, name) in self._parts
 
-    def acknowledged_part(self, native_queue: str) -> AcknowledgedPart:
+    def acknowledged_part(self, native_queue: str) -> AcknowledgementPart:
         """Return the part for the acknowledgements of a native queue."""
-        return self.part(partial(AcknowledgedPart, self._core, native_queue), None, native_queue)
+        return self.get_or_add_part(
+            partial(AcknowledgementPart, self._core, native_queue), None, native_queue
+        )
 
     def charge(self, size_bytes: int, copies: int = 1) -> None:
         """Count a message against the user's quota and the node's memory."""
-        self._session.guard.charge(Usage.PRODUCE, size_bytes)
-        self._count += 1
+        self._session.guard.charge_quota(QuotaKind.PRODUCE, size_bytes)
+        self._message_count += 1
         self._size_bytes += size_bytes + copies * MESSAGE_OVERHEAD_BYTES
 
-    def add(self, publisher: Publisher, envelope: Envelope, body: bytes) -> bool:
-        """Route a message, which needs `Flow.may_publish`, and return whether it has a destination."""
-        record, bindings = (
-            publisher.prepared(envelope).record(body),
-            publisher.destinations_of(envelope),
-        )
+    def add_message(self, publisher: ChannelPublisher, envelope: Envelope, body: bytes) -> bool:
+        """Route a message, which needs `FlowControl.may_publish`, and return whether it has a destination."""
+        record = publisher.prepare_envelope(envelope).serialize_record(body)
+        bindings = publisher.route_checked(envelope)
         for each in bindings:
             check_destination(self._core.view, each)
             self._records_for(each.destination_only()).append(record)
@@ -99,15 +102,15 @@ class Bundle:
         self._core.destinations.counters.update(published=1, unroutable=0 if bindings else 1)
         return bool(bindings)
 
-    def _records_for(self, to: Binding) -> list[bytes]:
+    def _records_for(self, to: CatalogBinding) -> list[bytes]:
         queue = self._core.mirror.topology.queues.get((to.vhost, to.destination))
         if self.is_atomic and to.kind == TOPIC:
-            return self.part(partial(TopicPart, self._core, to, self._user), to).records
+            return self.get_or_add_part(partial(TopicPart, self._core, to, self._user), to).records
         if self.is_atomic and to.kind == QUEUE and queue and not queue.node:
             return self.queue_part(queue).records
-        return self._others.setdefault(to, [])
+        return self._unlogged_messages.setdefault(to, [])
 
-    def acknowledge(self, channel: Channel, numbers: Iterable[int]) -> bool:
+    def add_acknowledgements(self, channel: MessagingChannel, numbers: Iterable[int]) -> bool:
         """Add acknowledgements of deliveries, and return whether the commit covers all of them.
 
         The caller settles the deliveries after the commit.
@@ -117,12 +120,14 @@ class Bundle:
         is_covered = True
         for link, receipts in channel.receipts_of(numbers).items():
             if self.is_atomic and not link.queue.node:
-                self.acknowledged_part(native_name(link.queue)).request.receipts.extend(receipts)
+                self.acknowledged_part(native_queue_name(link.queue)).request.receipts.extend(
+                    receipts
+                )
             else:
                 is_covered = False
         return is_covered
 
-    async def store(self, *, may_split: bool = False) -> None:
+    async def commit(self, *, may_split: bool = False) -> None:
         """Commit everything, and return once it has taken effect.
 
         A cancellation does not stop the commit.
@@ -131,95 +136,107 @@ class Bundle:
         `may_split`, a commit that the hub cannot take is stored piece by piece instead of being
         refused.
         """
-        destinations, failures = self._core.destinations, list[StreamlogError]()
-        later = self._add_others(may_split=may_split)
+        destinations = self._core.destinations
+        failures = list[StreamlogError]()
+        later = self._add_hub_parts(may_split=may_split)
 
         async def work() -> None:
             try:
-                await self._commit(list(self._parts.values()))
-                for refusal in filter(None, await asyncio.gather(*map(self._store_plainly, later))):
+                await self._commit_parts(list(self._parts.values()))
+                for refusal in filter(
+                    None, await asyncio.gather(*map(self._store_without_transaction, later))
+                ):
                     failures.append(refusal if self._is_one_batch() else PartlyStored(refusal))
             except StreamlogError as error:
                 failures.append(error)
-                destinations.refused(Binding(self._session.vhost, "", "", ""), self._count, error)
-            destinations.unstored.give(self._user, self._size_bytes)
+                destinations.report_refusal(
+                    CatalogBinding(self._session.vhost, "", "", ""), self._message_count, error
+                )
+            destinations.unstored_bytes.release(self._user, self._size_bytes)
             destinations.changes.notify_soon()
 
-        destinations.unstored.take(self._user, self._size_bytes)
+        destinations.unstored_bytes.take(self._user, self._size_bytes)
         if (task := self._core.tasks.start(work(), "commit a transaction")) is None:
-            raise unavailable("the node is stopping")
+            raise leader_unavailable_error("the node is stopping")
         await asyncio.shield(task)
         if failures:
             raise failures.pop()
 
-    def _add_others(self, *, may_split: bool) -> list[Binding]:
-        """Add hub parts for the messages in `_others`.
+    def _add_hub_parts(self, *, may_split: bool) -> list[CatalogBinding]:
+        """Add hub parts for the messages in `_unlogged_messages`.
 
         Return the destinations to write directly instead.
         """
-        others = self._others
+        others = self._unlogged_messages
         if self._is_one_batch():
             return list(others)
-        size_bytes = sum([len(each) + ROW_BYTES for records in others.values() for each in records])
-        if size_bytes > HUB_BYTES_MAX or not self._core.view.has_version(DEVICES):
+        size_bytes = sum(
+            [len(each) + ROW_OVERHEAD_BYTES for records in others.values() for each in records]
+        )
+        if size_bytes > HUB_BYTES_MAX or not self._core.view.has_version(VERSION_WITH_MQTT):
             if may_split or (self.is_atomic and all(to.kind in (QUEUE, LIVE) for to in others)):
                 return list(others)
             why = f"the copies of a transaction's messages may have {HUB_BYTES_MAX:,} bytes"
             raise StreamlogError(Reason.BATCH_TOO_LARGE, f"{why}; commit fewer at a time")
         for hub in sorted({*map(hub_of, others)}):
-            commit = _routed({to: each for to, each in others.items() if hub_of(to) == hub})
-            about = self._core.uplinks[hub], self._session.vhost, self._user, commit
-            self.part(partial(HubPart, *about), hub)
+            commit = _hub_commit_message(
+                {to: each for to, each in others.items() if hub_of(to) == hub}
+            )
+            about = self._core.hub_clients[hub], self._session.vhost, self._user, commit
+            self.get_or_add_part(partial(HubPart, *about), hub)
         return []
 
     def _is_one_batch(self) -> bool:
-        """Return whether the whole commit is a single batch for one destination in `_others`."""
-        if self._parts or len(self._others) != 1:
+        """Return whether the whole commit is a single batch for one destination in `_unlogged_messages`."""
+        if self._parts or len(self._unlogged_messages) != 1:
             return False
-        ((to, records),) = self._others.items()
-        return len(records) == 1 or (to.kind == QUEUE and len(batches_of(records)) == 1)
+        ((to, records),) = self._unlogged_messages.items()
+        return len(records) == 1 or (to.kind == QUEUE and len(split_into_batches(records)) == 1)
 
-    async def _store_plainly(self, to: Binding) -> StreamlogError | None:
-        for _, batch in batches_of(self._others[to]):
-            if refusals := await self._core.destinations.store(to, Whole(batch), self._user):
+    async def _store_without_transaction(self, to: CatalogBinding) -> StreamlogError | None:
+        for _, batch in split_into_batches(self._unlogged_messages[to]):
+            if refusals := await self._core.destinations.store(to, AtomicBatch(batch), self._user):
                 return refusals[min(refusals)]
         return None
 
-    async def _commit(self, parts: list[Part]) -> None:
+    async def _commit_parts(self, parts: list[CommitPart]) -> None:
         async def write(writer: Writer) -> bool:
-            first = await _store_all([each for each in parts if each.may_refuse], writer)
+            first = await _store_parts([each for each in parts if each.may_refuse], writer)
             return (
-                await _store_all([each for each in parts if not each.may_refuse], writer) or first
+                await _store_parts([each for each in parts if not each.may_refuse], writer) or first
             )
 
-        if len(parts) == 1 and parts[0].is_one_step:
-            await parts[0].store_alone()
+        if len(parts) == 1 and parts[0].is_atomic_alone:
+            await parts[0].store_without_transaction()
         elif parts:
-            await self._core.producers.run(write, self._size_bytes)
+            await self._core.producers.run_transaction(write, self._size_bytes)
             for each in parts:
-                await each.finish()
+                await each.after_commit()
 
 
-async def _store_all(parts: Sequence[Part], writer: Writer) -> bool:
+async def _store_parts(parts: Sequence[CommitPart], writer: Writer) -> bool:
     """Store parts in a transaction, and return whether any has joined it. None starts after a failure."""
-    remaining, joined, failures = iter(parts), list[bool](), list[StreamlogError]()
+    remaining = iter(parts)
+    joined = list[bool]()
+    failures = list[StreamlogError]()
 
     async def work() -> None:
         try:
             while not failures and (part := next(remaining, None)):
-                joined.append(await part.store_in(writer))
+                joined.append(await part.store_in_transaction(writer))
         except StreamlogError as error:
             failures.append(error)
 
-    await asyncio.gather(*[work() for _ in parts[:WIDTH_MAX]])
+    await asyncio.gather(*[work() for _ in parts[:CONCURRENT_PARTITIONS_MAX]])
     if failures:
         raise failures[0]
     return any(joined)
 
 
-def _routed(others: dict[Binding, list[bytes]]) -> pb.Commit:
+def _hub_commit_message(others: dict[CatalogBinding, list[bytes]]) -> pb.Commit:
     """Build the Commit for a hub. A message that has several destinations is included once."""
-    commit, seen = pb.Commit(), dict[int, int]()
+    commit = pb.Commit()
+    seen = dict[int, int]()
     for place, (to, records) in enumerate(others.items()):
         commit.destinations.append(to.destination_label)
         last = -1

@@ -11,14 +11,14 @@ from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 
-from streamlog.messaging.core import Core
-from streamlog.messaging.hub.uplink import Uplink
-from streamlog.messaging.outlets import TopicOutlet, Whole, batches_of
+from streamlog.messaging.core import MessagingCore
+from streamlog.messaging.hub.hub_client import HubClient
 from streamlog.messaging.v1 import hub_pb2 as pb
 from streamlog.messaging.waiting import retrying
+from streamlog.messaging.writers import AtomicBatch, TopicBatchWriter, split_into_batches
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.arguments import queue_options
-from streamlog.model.messaging.entries import Binding, Queue
+from streamlog.model.messaging.entries import CatalogBinding, CatalogQueue
 from streamlog.serving.error_mapping import from_proto
 from streamlog.transactions.v1.transactions_pb2 import AcknowledgeRequest, Writer
 
@@ -30,7 +30,7 @@ class PartlyStored(StreamlogError):
         super().__init__(refusal.reason, f"{refusal.message}; the rest of the transaction counts")
 
 
-class Part(ABC):
+class CommitPart(ABC):
     """The share of a commit that concerns one destination."""
 
     may_refuse = False
@@ -41,120 +41,128 @@ class Part(ABC):
 
     @property
     @abstractmethod
-    def is_one_step(self) -> bool:
-        """Whether `store_alone` stores either all of the part or nothing."""
+    def is_atomic_alone(self) -> bool:
+        """Whether `store_without_transaction` stores either all of the part or nothing."""
 
     @abstractmethod
-    async def store_alone(self) -> None:
+    async def store_without_transaction(self) -> None:
         """Store the part without a transaction."""
 
     @abstractmethod
-    async def store_in(self, writer: Writer) -> bool:
+    async def store_in_transaction(self, writer: Writer) -> bool:
         """Add the part to a transaction. Return False if its destination no longer exists."""
 
-    async def finish(self) -> None:  # noqa: B027
+    async def after_commit(self) -> None:  # noqa: B027
         """Do the work that follows the commit of the transaction."""
 
 
-class QueuePart(Part):
+class QueuePart(CommitPart):
     """The messages for a queue. Only a stored queue can take part in a transaction."""
 
-    def __init__(self, core: Core, queue: Queue) -> None:
-        self._destinations, self._queue, self.records = core.destinations, queue, list[bytes]()
+    def __init__(self, core: MessagingCore, queue: CatalogQueue) -> None:
+        self._destinations = core.destinations
+        self._queue = queue
+        self.records = list[bytes]()
         self.may_refuse = queue_options(queue.arguments).overflow != "drop-head"
-        self.create: Callable[[], Awaitable[Queue]] | None = None
+        self.create: Callable[[], Awaitable[CatalogQueue]] | None = None
         """A function that recreates a Redis list's queue, which may have been deleted while empty."""
-        self.length = 0
+        self.queue_length = 0
         """The number of the queue's ready messages after the commit."""
 
     @property
-    def is_one_step(self) -> bool:
+    def is_atomic_alone(self) -> bool:
         # Before cluster version 19, a queue that may refuse would store a repeated batch twice.
-        return len(batches_of(self.records)) == 1 and not self.may_refuse
+        return len(split_into_batches(self.records)) == 1 and not self.may_refuse
 
-    async def store_alone(self) -> None:
-        for _, batch in batches_of(self.records):
-            while (refusal := await self._put(Whole(batch))) is not None:
-                await self._create_again(refusal)
+    async def store_without_transaction(self) -> None:
+        for _, batch in split_into_batches(self.records):
+            while (refusal := await self._store_batch(AtomicBatch(batch))) is not None:
+                await self._recreate_list_or_raise(refusal)
 
-    async def _put(self, records: Whole) -> StreamlogError | None:
-        link = self._destinations.link(self._queue)
+    async def _store_batch(self, records: AtomicBatch) -> StreamlogError | None:
+        link = self._destinations.link_to(self._queue)
         answers: asyncio.Queue[tuple[int, StreamlogError | None]] = asyncio.Queue()
         link.put(
-            records, lambda no: answers.put_nowait((link.length - link.stored_behind, no.get(0)))
+            records,
+            lambda no: answers.put_nowait(
+                (link.queue_length - link.stored_after_callback, no.get(0))
+            ),
         )
-        self.length, refusal = await answers.get()
+        self.queue_length, refusal = await answers.get()
         return refusal
 
-    async def store_in(self, writer: Writer) -> bool:
+    async def store_in_transaction(self, writer: Writer) -> bool:
         try:
-            for sequence, batch in batches_of(self.records):
-                link = self._destinations.link(self._queue)
-                self.length = await link.store_in(writer, sequence, batch)
+            for sequence, batch in split_into_batches(self.records):
+                link = self._destinations.link_to(self._queue)
+                self.queue_length = await link.store_in_transaction(writer, sequence, batch)
         except StreamlogError as error:
             if error.reason is Reason.UNKNOWN_QUEUE and not self._queue.ends_when_empty:
                 return False  # The messages have gone with their queue.
-            await self._create_again(error)
+            await self._recreate_list_or_raise(error)
             raise StreamlogError(Reason.INVALID_TRANSACTION_STATE, error.message) from None
         return True
 
-    async def _create_again(self, refusal: StreamlogError) -> None:
+    async def _recreate_list_or_raise(self, refusal: StreamlogError) -> None:
         if refusal.reason is not Reason.UNKNOWN_QUEUE or self.create is None:
             raise refusal
         await asyncio.sleep(0.01)  # This node may not know of the deletion yet.
         self._queue = await retrying(self.create, None)
 
 
-class TopicPart(Part):
+class TopicPart(CommitPart):
     """The messages for a topic that is bound to an exchange."""
 
-    def __init__(self, core: Core, to: Binding, user: str) -> None:
-        self._destinations, self._to, self._user = core.destinations, to, user
+    def __init__(self, core: MessagingCore, to: CatalogBinding, user: str) -> None:
+        self._destinations = core.destinations
+        self._destination = to
+        self._user = user
         self.records: list[bytes] = []
 
     @property
-    def is_one_step(self) -> bool:
+    def is_atomic_alone(self) -> bool:
         return len(self.records) == 1  # A topic may refuse any record, and has several partitions.
 
-    async def store_alone(self) -> None:
-        for _, batch in batches_of(self.records):
-            if refusals := await self._destinations.store(self._to, batch, self._user):
+    async def store_without_transaction(self) -> None:
+        for _, batch in split_into_batches(self.records):
+            if refusals := await self._destinations.store(self._destination, batch, self._user):
                 raise refusals[min(refusals)]
 
-    async def store_in(self, writer: Writer) -> bool:
-        outlet = self._destinations.outlet(self._to)
-        assert isinstance(outlet, TopicOutlet)
-        await outlet.store_in(writer, self.records)
+    async def store_in_transaction(self, writer: Writer) -> bool:
+        topic_writer = self._destinations.writer_for(self._destination)
+        assert isinstance(topic_writer, TopicBatchWriter)
+        await topic_writer.store_in_transaction(writer, self.records)
         return True
 
 
-class AcknowledgedPart(Part):
+class AcknowledgementPart(CommitPart):
     """The acknowledgements for a native queue."""
 
-    def __init__(self, core: Core, queue: str) -> None:
-        self._send, self.request = core.acknowledgements.send, AcknowledgeRequest(queue=queue)
+    def __init__(self, core: MessagingCore, queue: str) -> None:
+        self._send = core.acknowledgements.send
+        self.request = AcknowledgeRequest(queue=queue)
         self.were_pending: Sequence[bool] = ()
         self._entries: set[tuple[int, int]] = set()
 
-    def is_new(self, entry: tuple[int, int]) -> bool:
+    def add_if_new(self, entry: tuple[int, int]) -> bool:
         """Remember a stream entry, and return whether the commit had not named it before."""
         count = len(self._entries)
         self._entries.add(entry)
         return len(self._entries) > count
 
     @property
-    def is_one_step(self) -> bool:
+    def is_atomic_alone(self) -> bool:
         return not self.request.entries  # A repetition could not tell which were pending.
 
-    async def store_alone(self) -> None:
-        await self._ask()
+    async def store_without_transaction(self) -> None:
+        await self._send_request()
 
-    async def store_in(self, writer: Writer) -> bool:
+    async def store_in_transaction(self, writer: Writer) -> bool:
         self.request = AcknowledgeRequest.FromString(self.request.SerializeToString())
         self.request.writer.CopyFrom(writer)
-        return await self._ask()
+        return await self._send_request()
 
-    async def _ask(self) -> bool:
+    async def _send_request(self) -> bool:
         try:
             self.were_pending = (
                 await retrying(partial(self._send, self.request), None)
@@ -166,39 +174,42 @@ class AcknowledgedPart(Part):
         return True
 
 
-class HubPart(Part):
+class HubPart(CommitPart):
     """The messages for destinations without a log of their own, which one hub keeps and forwards.
 
     These are subscribers, transient queues, and the schedules of delayed messages.
     """
 
-    is_one_step = True
+    is_atomic_alone = True
 
-    def __init__(self, uplink: Uplink, vhost: str, user: str, commit: pb.Commit) -> None:
-        self._uplink, self._vhost, self._user, self._commit = uplink, vhost, user, commit
-        self._number = 0
+    def __init__(self, hub_client: HubClient, vhost: str, user: str, commit: pb.Commit) -> None:
+        self._hub_client = hub_client
+        self._vhost = vhost
+        self._user = user
+        self._commit = commit
+        self._commit_number = 0
 
-    async def store_alone(self) -> None:
+    async def store_without_transaction(self) -> None:
         operation = pb.Operation(vhost=self._vhost, user=self._user, commit=self._commit)
-        self._number = (await self._ask(operation)).number
-        await self.finish()
+        self._commit_number = (await self._call_hub(operation)).number
+        await self.after_commit()
 
-    async def store_in(self, writer: Writer) -> bool:
+    async def store_in_transaction(self, writer: Writer) -> bool:
         request = pb.StageRequest(writer=writer, vhost=self._vhost, user=self._user)
         request.commit = self._commit.SerializeToString()
-        stage = partial(self._uplink.call, "StageAtHub", request, pb.Result)
-        self._number = (await retrying(stage, None)).number
+        stage = partial(self._hub_client.call, "StageAtHub", request, pb.Result)
+        self._commit_number = (await retrying(stage, None)).number
         return True
 
-    async def finish(self) -> None:
+    async def after_commit(self) -> None:
         try:
-            await retrying(partial(self._ask, pb.Operation(collect=self._number)), None)
+            await retrying(partial(self._call_hub, pb.Operation(collect=self._commit_number)), None)
         except StreamlogError as refusal:
             raise PartlyStored(refusal) from None
 
-    async def _ask(self, operation: pb.Operation) -> pb.Result:
+    async def _call_hub(self, operation: pb.Operation) -> pb.Result:
         answers: asyncio.Queue[pb.Result] = asyncio.Queue()
-        self._uplink.tell(operation, answers.put_nowait)
+        self._hub_client.submit(operation, answers.put_nowait)
         if (result := await answers.get()).HasField("error"):
             raise from_proto(result.error)
         return result

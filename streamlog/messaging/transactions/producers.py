@@ -14,8 +14,8 @@ from typing import Final
 
 from streamlog.messaging.waiting import retrying
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.model.internal_topics import OWN_TRANSACTIONS
-from streamlog.transactions.own import TIMEOUT_MS_MAX, OwnTransactions
+from streamlog.model.internal_topics import NODE_TRANSACTIONAL_ID_PREFIX
+from streamlog.transactions.internal import TIMEOUT_MS_MAX, InternalTransactions
 from streamlog.transactions.v1.transactions_pb2 import Writer
 
 PRODUCERS_MAX: Final = 128
@@ -24,7 +24,7 @@ TIMEOUT_MS: Final = 10_000
 """The timeout of a small commit. A node that dies blocks the queues it has written to for this long."""
 BYTES_PER_TIMEOUT: Final = 8 << 20
 """A commit gets another TIMEOUT_MS for each time this many bytes. An interrupted one also gets more."""
-INTERRUPTED: Final = (
+INTERRUPTION_REASONS: Final = (
     Reason.TRANSACTION_TIMED_OUT,
     Reason.INVALID_TRANSACTION_STATE,
     Reason.UNKNOWN_TRANSACTIONAL_ID,
@@ -40,21 +40,26 @@ class _Producer:
     timeout_ms: int = 0
 
 
-class Producers:
+class TransactionalProducerPool:
     """Runs transactions under the ids `__messaging.NODE.NUMBER`."""
 
-    def __init__(self, node_id: int, transactions: OwnTransactions) -> None:
-        self._transactions, self._turns = transactions, asyncio.Semaphore(PRODUCERS_MAX)
+    def __init__(self, node_id: int, transactions: InternalTransactions) -> None:
+        self._transactions = transactions
+        self._free_slots = asyncio.Semaphore(PRODUCERS_MAX)
         numbers = reversed(range(PRODUCERS_MAX))
-        self._idle = [_Producer(f"{OWN_TRANSACTIONS}{node_id}.{each}") for each in numbers]
+        self._idle = [
+            _Producer(f"{NODE_TRANSACTIONAL_ID_PREFIX}{node_id}.{each}") for each in numbers
+        ]
 
-    async def run(self, write: Callable[[Writer], Awaitable[bool]], size_bytes: int) -> None:
+    async def run_transaction(
+        self, write: Callable[[Writer], Awaitable[bool]], size_bytes: int
+    ) -> None:
         """Commit what a function writes, however long that takes. Raises its refusal after an abort.
 
         The function returns whether anything has joined the transaction. It may be called again.
         """
         timeout_ms = min(TIMEOUT_MS * (1 + size_bytes // BYTES_PER_TIMEOUT), TIMEOUT_MS_MAX)
-        async with self._turns:
+        async with self._free_slots:
             producer = self._idle.pop()
             try:
                 while not await self._attempt(producer, write, timeout_ms):
@@ -70,22 +75,25 @@ class Producers:
         Return False if it was interrupted, so that none of it has taken effect.
         """
         if (writer := producer.writer) is None or producer.timeout_ms != timeout_ms:
-            writer = await self._renew(producer, timeout_ms)
+            writer = await self._reinitialize(producer, timeout_ms)
         producer.writer = None
         try:
             if await write(writer):
                 producer.writer = await retrying(partial(self._transactions.commit, writer), None)
                 return True
         except StreamlogError as error:
-            if error.reason in INTERRUPTED:
+            if error.reason in INTERRUPTION_REASONS:
                 return False
-            await self._renew(producer, timeout_ms)
+            await self._reinitialize(producer, timeout_ms)
             raise
-        await self._renew(producer, timeout_ms)
+        await self._reinitialize(producer, timeout_ms)
         return True
 
-    async def _renew(self, producer: _Producer, timeout_ms: int) -> Writer:
+    async def _reinitialize(self, producer: _Producer, timeout_ms: int) -> Writer:
         """Give a producer a new epoch, which aborts its open transaction and fences its late requests."""
-        writer = await retrying(partial(self._transactions.begin, producer.name, timeout_ms), None)
-        producer.writer, producer.timeout_ms = writer, timeout_ms
+        writer = await retrying(
+            partial(self._transactions.init_producer, producer.name, timeout_ms), None
+        )
+        producer.writer = writer
+        producer.timeout_ms = timeout_ms
         return writer

@@ -10,11 +10,11 @@ from typing import Final, assert_never
 from streamlog.model.access import scram, topic_filters
 from streamlog.model.access.entries import (
     ANY,
-    KEY_ID,
-    OIDC,
-    OPERATIONS,
-    ROLE,
-    USER,
+    KEY_ID_PATTERN,
+    OIDC_PREFIX,
+    OPERATIONS_BY_RESOURCE_TYPE,
+    ROLE_PREFIX,
+    USER_PREFIX,
     AccessEntry,
     Acl,
     ApiKey,
@@ -25,29 +25,29 @@ from streamlog.model.access.entries import (
     User,
 )
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.model.redaction import redacted_start
+from streamlog.model.redaction import redact_and_truncate
 from streamlog.model.subjects import SUBJECT_CHARACTERS_MAX
 
 TEXT_CHARACTERS_MAX: Final = 255
 EXPIRY_MS_MAX: Final = 253_402_214_400_000
 """The latest expiry of an API key, which is in the year 9999."""
-_NAME = r"[a-zA-Z0-9._@-]{1,128}"
-_NAME_FORM = "1 to 128 characters of [a-zA-Z0-9._@-]"
-_USER = rf"{_NAME}|{OIDC}\S{{1,250}}"
-_USER_FORM = f"{_NAME_FORM}, or {OIDC}NAME"
-_VHOST = "[a-zA-Z0-9_-]{1,62}"
-_EXCHANGE_FORM = (
+_NAME_PATTERN = r"[a-zA-Z0-9._@-]{1,128}"
+_NAME_DESCRIPTION = "1 to 128 characters of [a-zA-Z0-9._@-]"
+_USER_PATTERN = rf"{_NAME_PATTERN}|{OIDC_PREFIX}\S{{1,250}}"
+_USER_DESCRIPTION = f"{_NAME_DESCRIPTION}, or {OIDC_PREFIX}NAME"
+_VHOST_PATTERN = "[a-zA-Z0-9_-]{1,62}"
+_EXCHANGE_DESCRIPTION = (
     f"VHOST/EXCHANGE, such as default/events in the virtual host '/', or {ANY} alone; 'streamlog"
     " messaging vhost list' shows how ACLs name each virtual host"
 )
 ROLE_CHARACTERS_MAX: Final = 512
-_ROLE_FORM = (
+_ROLE_DESCRIPTION = (
     f"1 to {ROLE_CHARACTERS_MAX} characters, without control characters and without a space at"
     f" either end; {ANY} is not a role"
 )
-_INVISIBLE: Final = frozenset({"Cc", "Cf", "Cs", "Zl", "Zp"})
+_INVISIBLE_CATEGORIES: Final = frozenset({"Cc", "Cf", "Cs", "Zl", "Zp"})
 """The Unicode categories of control characters, surrogates and line breaks."""
-_JOINERS: Final = "\u200c\u200d"
+_ZERO_WIDTH_JOINERS: Final = "\u200c\u200d"
 """The invisible characters that are allowed, because Persian and Indic scripts need them in words."""
 
 
@@ -56,7 +56,8 @@ def is_role_name(name: str) -> bool:
     if not 0 < len(name) <= ROLE_CHARACTERS_MAX or name == ANY or name != name.strip():
         return False
     return name.isprintable() or all(
-        each in _JOINERS or unicodedata.category(each) not in _INVISIBLE for each in name
+        each in _ZERO_WIDTH_JOINERS or unicodedata.category(each) not in _INVISIBLE_CATEGORIES
+        for each in name
     )
 
 
@@ -64,7 +65,7 @@ def check_entry(entry: AccessEntry) -> None:
     """Raise StreamlogError(INVALID_REQUEST) for an invalid entry, naming the field and its range."""
     match entry:
         case User():
-            _match("name", entry.name, _NAME, _NAME_FORM)
+            _require_match("name", entry.name, _NAME_PATTERN, _NAME_DESCRIPTION)
             left = list(scram.MECHANISMS)
             for each in entry.credentials:
                 allowed = f"{' or '.join(scram.MECHANISMS)}, each once"
@@ -72,39 +73,54 @@ def check_entry(entry: AccessEntry) -> None:
                 left.remove(each.mechanism)
                 _check_credential(each)
         case ApiKey():
-            _match("key_id", entry.key_id, KEY_ID, "16 lower-case hexadecimal digits")
-            _match("user", entry.user, _NAME, _NAME_FORM)
-            _within("the length of token_hash", len(entry.token_hash), 32, 32)
-            _within("expires_at_ms", entry.expires_at_ms, 0, EXPIRY_MS_MAX)
+            _require_match(
+                "key_id", entry.key_id, KEY_ID_PATTERN, "16 lower-case hexadecimal digits"
+            )
+            _require_match("user", entry.user, _NAME_PATTERN, _NAME_DESCRIPTION)
+            _require_in_range("the length of token_hash", len(entry.token_hash), 32, 32)
+            _require_in_range("expires_at_ms", entry.expires_at_ms, 0, EXPIRY_MS_MAX)
             allowed = f"at most {TEXT_CHARACTERS_MAX} printable characters"
-            _match("description", entry.description, f".{{0,{TEXT_CHARACTERS_MAX}}}", allowed)
+            _require_match(
+                "description", entry.description, f".{{0,{TEXT_CHARACTERS_MAX}}}", allowed
+            )
         case RoleMember():
-            _require(is_role_name(entry.role), "role", entry.role, _ROLE_FORM)
-            _match("user", entry.user, _USER, _USER_FORM)
+            _require(is_role_name(entry.role), "role", entry.role, _ROLE_DESCRIPTION)
+            _require_match("user", entry.user, _USER_PATTERN, _USER_DESCRIPTION)
         case Acl():
             _check_acl(entry)
         case Quota():
-            _match("user", entry.user, rf"{_USER}|\*", f"{_USER_FORM}, or {ANY}")
+            _require_match(
+                "user", entry.user, rf"{_USER_PATTERN}|\*", f"{_USER_DESCRIPTION}, or {ANY}"
+            )
         case _:
             assert_never(entry)
 
 
 def _check_credential(credential: scram.ScramCredential) -> None:
     size = hashlib.new(scram.MECHANISMS[credential.mechanism]).digest_size
-    _within("iterations", credential.iterations, scram.ITERATIONS_MIN, scram.ITERATIONS_MAX)
-    _within("the length of salt", len(credential.salt), 16, 64)
-    _within("the length of stored_key", len(credential.stored_key), size, size)
-    _within("the length of server_key", len(credential.server_key), size, size)
+    _require_in_range(
+        "iterations", credential.iterations, scram.ITERATIONS_MIN, scram.ITERATIONS_MAX
+    )
+    _require_in_range("the length of salt", len(credential.salt), 16, 64)
+    _require_in_range("the length of stored_key", len(credential.stored_key), size, size)
+    _require_in_range("the length of server_key", len(credential.server_key), size, size)
 
 
 def _check_acl(acl: Acl) -> None:
-    if acl.principal.startswith(ROLE):
-        is_role = is_role_name(acl.principal.removeprefix(ROLE))
-        _require(is_role, "principal", acl.principal, f"{ROLE} followed by {_ROLE_FORM}")
+    if acl.principal.startswith(ROLE_PREFIX):
+        is_role = is_role_name(acl.principal.removeprefix(ROLE_PREFIX))
+        _require(
+            is_role, "principal", acl.principal, f"{ROLE_PREFIX} followed by {_ROLE_DESCRIPTION}"
+        )
     else:
-        form = rf"{USER}({_USER}|\*)"
-        _match("principal", acl.principal, form, f"{USER}NAME, {ROLE}NAME or {USER}{ANY}")
-    operations = (*OPERATIONS[acl.resource_type], Operation.ALL)
+        form = rf"{USER_PREFIX}({_USER_PATTERN}|\*)"
+        _require_match(
+            "principal",
+            acl.principal,
+            form,
+            f"{USER_PREFIX}NAME, {ROLE_PREFIX}NAME or {USER_PREFIX}{ANY}",
+        )
+    operations = (*OPERATIONS_BY_RESOURCE_TYPE[acl.resource_type], Operation.ALL)
     names = ", ".join(each.name for each in operations)
     allowed = f"one that {acl.resource_type.with_article} has: {names}"
     _require(acl.operation in operations, "operation", acl.operation.name, allowed)
@@ -114,33 +130,35 @@ def _check_acl(acl: Acl) -> None:
     _require(named, "name", acl.name, f"{ANY} for the cluster, and no prefix")
     if acl.resource_type is ResourceType.MQTT_TOPIC:
         if acl.prefixed:
-            is_valid, form = topic_filters.is_valid_prefix, topic_filters.PREFIX_FORM
+            is_valid = topic_filters.is_valid_prefix
+            form = topic_filters.PREFIX_DESCRIPTION
         else:
-            is_valid, form = topic_filters.is_valid, topic_filters.FORM
+            is_valid = topic_filters.is_valid_filter
+            form = topic_filters.FILTER_DESCRIPTION
         _require(is_valid(acl.name), "name", acl.name, form)
         return
     if acl.resource_type is ResourceType.EXCHANGE:
-        form = _VHOST + ("(/[^*]{0,255})?" if acl.prefixed else "/[^*]{1,255}")
-        _match("name", acl.name, form, _EXCHANGE_FORM)
+        form = _VHOST_PATTERN + ("(/[^*]{0,255})?" if acl.prefixed else "/[^*]{1,255}")
+        _require_match("name", acl.name, form, _EXCHANGE_DESCRIPTION)
         return
     characters = "[a-zA-Z0-9._-]" if acl.resource_type is ResourceType.TOPIC else "[^*]"
     most = SUBJECT_CHARACTERS_MAX if acl.resource_type is ResourceType.SUBJECT else 249
     allowed = f"1 to {most} characters of {characters}, or {ANY} alone; a prefix has no {ANY}"
-    _match("name", acl.name, f"{characters}{{1,{most}}}", allowed)
+    _require_match("name", acl.name, f"{characters}{{1,{most}}}", allowed)
 
 
-def _match(field: str, value: str, form: str, allowed: str) -> None:
+def _require_match(field: str, value: str, form: str, allowed: str) -> None:
     fits = re.fullmatch(form, value) is not None and value.isprintable()
     _require(fits, field, value, allowed)
 
 
-def _within(field: str, value: int, low: int, high: int) -> None:
+def _require_in_range(field: str, value: int, low: int, high: int) -> None:
     _require(low <= value <= high, field, value, f"{low} to {high}" if low < high else str(low))
 
 
 def _require(holds: bool, field: str, value: str | int, allowed: str) -> None:
     if not holds:
-        shown = redacted_start(value, TEXT_CHARACTERS_MAX) if isinstance(value, str) else value
+        shown = redact_and_truncate(value, TEXT_CHARACTERS_MAX) if isinstance(value, str) else value
         raise StreamlogError(
             Reason.INVALID_REQUEST,
             f"{field} is {shown!r}, it must be {allowed}",

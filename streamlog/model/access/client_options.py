@@ -2,7 +2,7 @@
 
 from typing import Final
 
-MEANINGS: Final = {
+SECURITY_OPTION_HELP: Final = {
     "ca_file": "Use TLS, and trust the CAs in this PEM file.",
     "tls": "Use TLS, and trust the system's CAs.",
     "cert_file": "The PEM file with the client certificate, for a listener with mutual TLS.",
@@ -13,4 +13,4 @@ MEANINGS: Final = {
     "token_file": "The file with an API key or a JWT.",
 }
 """The help text of each option."""
-SECURITY_KEYS: Final = tuple(MEANINGS)
+SECURITY_KEYS: Final = tuple(SECURITY_OPTION_HELP)

@@ -16,15 +16,15 @@ from typing import Final
 from streamlog.model.access.scram import ScramCredential
 
 ANY: Final = "*"
-USER: Final = "User:"
-ROLE: Final = "Role:"
-OIDC: Final = "oidc:"
+USER_PREFIX: Final = "User:"
+ROLE_PREFIX: Final = "Role:"
+OIDC_PREFIX: Final = "oidc:"
 """The prefix of the OpenID provider's user names. It keeps the provider from naming a local user.
 """
-API_KEY: Final = "slk_"
+API_KEY_PREFIX: Final = "slk_"
 """The prefix of an API key's token. It is followed by the key's id, "_" and the secret."""
 API_KEY_RANDOM_BYTES: Final = 40
-KEY_ID: Final = "[0-9a-f]{16}"
+KEY_ID_PATTERN: Final = "[0-9a-f]{16}"
 """The form of an API key's id, as a regular expression."""
 
 
@@ -63,7 +63,7 @@ class Operation(IntEnum):
     ALTER_CONFIGS = 11
 
 
-OPERATIONS: Final[Mapping[ResourceType, tuple[Operation, ...]]] = {
+OPERATIONS_BY_RESOURCE_TYPE: Final[Mapping[ResourceType, tuple[Operation, ...]]] = {
     ResourceType.TOPIC: tuple(each for each in Operation if each is not Operation.ALL),
     ResourceType.GROUP: (Operation.READ, Operation.DELETE, Operation.DESCRIBE),
     ResourceType.CLUSTER: (Operation.ALTER, Operation.DESCRIBE),
@@ -85,21 +85,21 @@ OPERATIONS: Final[Mapping[ResourceType, tuple[Operation, ...]]] = {
     ResourceType.MQTT_TOPIC: (Operation.READ, Operation.WRITE),
 }
 """The operations that each type of resource supports, besides ALL."""
-FIRST_RESOURCE_TYPES: Final = (ResourceType.TOPIC, ResourceType.GROUP, ResourceType.CLUSTER)
+ORIGINAL_RESOURCE_TYPES: Final = (ResourceType.TOPIC, ResourceType.GROUP, ResourceType.CLUSTER)
 """The types that every cluster version with ACLs knows."""
-KAFKA_RESOURCE_TYPES: Final = (*FIRST_RESOURCE_TYPES, ResourceType.TRANSACTIONAL_ID)
+KAFKA_RESOURCE_TYPES: Final = (*ORIGINAL_RESOURCE_TYPES, ResourceType.TRANSACTIONAL_ID)
 """The types that Kafka also has."""
 
 
 def principal_of(text: str) -> str:
     """Return the principal as ACLs spell it, with the prefix of a user or a role."""
-    for kind in (USER, ROLE):
+    for kind in (USER_PREFIX, ROLE_PREFIX):
         if text.lower().startswith(kind.lower()):
             return kind + text[len(kind) :]
-    return USER + text
+    return USER_PREFIX + text
 
 
-def resource_text(resource_type: ResourceType, name: str, *, prefixed: bool = False) -> str:
+def describe_resource(resource_type: ResourceType, name: str, *, prefixed: bool = False) -> str:
     """Describe a resource for a message, such as "topic 'orders'", "all groups" or "the cluster"."""
     kind = resource_type.noun
     if resource_type is ResourceType.CLUSTER:
@@ -174,7 +174,7 @@ class Acl:
 
     @property
     def key(self) -> str:
-        resource = resource_text(self.resource_type, self.name, prefixed=self.prefixed)
+        resource = describe_resource(self.resource_type, self.name, prefixed=self.prefixed)
         verb = "deny" if self.deny else "allow"
         return f"{verb} {self.principal} {self.operation.name} on {resource}"
 
@@ -223,7 +223,7 @@ class AccessDecision:
 def new_api_key(user: str, random: bytes) -> tuple[ApiKey, str]:
     """Return a new key and its token. `random` must be API_KEY_RANDOM_BYTES unguessable bytes."""
     key_id = random[:8].hex()
-    token = f"{API_KEY}{key_id}_{random[8:].hex()}"
+    token = f"{API_KEY_PREFIX}{key_id}_{random[8:].hex()}"
     return ApiKey(key_id, user, token_hash(token)), token
 
 

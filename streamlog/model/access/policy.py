@@ -20,9 +20,9 @@ from typing import Final, assert_never
 
 from streamlog.model.access.entries import (
     ANY,
-    FIRST_RESOURCE_TYPES,
-    ROLE,
-    USER,
+    ORIGINAL_RESOURCE_TYPES,
+    ROLE_PREFIX,
+    USER_PREFIX,
     AccessDecision,
     AccessEntry,
     Acl,
@@ -33,14 +33,14 @@ from streamlog.model.access.entries import (
     RoleMember,
     User,
 )
-from streamlog.model.access.topic_filters import OWN_LEVEL, FilterAcls, levels_of
+from streamlog.model.access.topic_filters import USER_PLACEHOLDER, MqttAclIndex, levels_of
 from streamlog.model.internal_topics import (
-    ERASURES,
-    MAILBOXES,
-    MESSAGING,
-    SCHEDULES,
-    SCHEMAS,
-    SESSIONS,
+    ERASURES_TOPIC,
+    MAILBOXES_TOPIC,
+    MESSAGING_TOPIC,
+    SCHEDULES_TOPIC,
+    SCHEMAS_TOPIC,
+    SESSIONS_TOPIC,
 )
 from streamlog.model.messaging.names import TOPIC_EXCHANGE
 
@@ -48,56 +48,56 @@ _IMPLY_DESCRIBE: Final = (Operation.READ, Operation.WRITE, Operation.DELETE, Ope
 _READ_TOPIC: Final = (Operation.READ, ResourceType.TOPIC)
 
 
-class _Acls:
+class _AclIndex:
     """The ACLs of one principal for one type of resource, indexed by name and by prefix."""
 
     def __init__(self) -> None:
         self._by_name: dict[str, list[Acl]] = {}
         self._by_prefix: dict[str, list[Acl]] = {}
-        self._lengths: dict[int, None] = {}
+        self._prefix_lengths: dict[int, None] = {}
         self._denials: list[Acl] = []
 
     def add(self, acl: Acl) -> None:
         if acl.prefixed or acl.name == ANY:
             prefix = acl.name if acl.prefixed else ""
             self._by_prefix.setdefault(prefix, []).append(acl)
-            self._lengths[len(prefix)] = None
+            self._prefix_lengths[len(prefix)] = None
         else:
             self._by_name.setdefault(acl.name, []).append(acl)
         if acl.deny:
             self._denials.append(acl)
 
-    def about(self, name: str, prefixed: bool) -> Iterator[Acl]:
+    def matching(self, name: str, prefixed: bool) -> Iterator[Acl]:
         """Yield the ACLs that apply to a name, or with `prefixed` to the names that begin with it."""
         if prefixed:
             yield from (acl for acl in self._denials if acl.name.startswith(name))
         else:
             yield from self._by_name.get(name, ())
-        for length in self._lengths:
+        for length in self._prefix_lengths:
             yield from self._by_prefix.get(name[:length], ())
 
 
-class Policy:
+class AccessPolicy:
     """An immutable index of a cluster's access entries, which answers permission checks."""
 
     def __init__(self, entries: Iterable[AccessEntry] = ()) -> None:
-        self.edition = object()
+        self.cache_token = object()
         """Identifies the policy in a cache, so that idle connections do not keep old policies alive."""
         self.users: dict[str, User] = {}
         self.api_keys: dict[str, ApiKey] = {}
         self._roles: dict[str, list[str]] = {}
         self._quotas: dict[str, Quota] = {}
-        self._acls: dict[tuple[str, ResourceType], _Acls] = {}
-        self._filters: dict[str, FilterAcls] = {}
+        self._acls: dict[tuple[str, ResourceType], _AclIndex] = {}
+        self._mqtt_acls: dict[str, MqttAclIndex] = {}
         self.denies_mqtt_topics = False
         for entry in entries:
             match entry:
                 case Acl(resource_type=ResourceType.MQTT_TOPIC):
-                    self._filters.setdefault(entry.principal, FilterAcls()).add(entry)
+                    self._mqtt_acls.setdefault(entry.principal, MqttAclIndex()).add(entry)
                     self.denies_mqtt_topics |= entry.deny
                 case Acl():
                     if (key := (entry.principal, entry.resource_type)) not in self._acls:
-                        self._acls[key] = _Acls()
+                        self._acls[key] = _AclIndex()
                     self._acls[key].add(entry)
                 case User():
                     self.users[entry.name] = entry
@@ -114,20 +114,26 @@ class Policy:
         """Return the user's own quota, or else the default quota for all users."""
         return self._quotas.get(user) or self._quotas.get(ANY)
 
-    def roles_of(self, user: str, given: Iterable[str] = ()) -> list[str]:
+    def roles_of(self, user: str, provider_roles: Iterable[str] = ()) -> list[str]:
         """Return the user's roles in sorted order, including the roles from the OpenID provider."""
-        return sorted({*self._roles.get(user, ()), *given})
+        return sorted({*self._roles.get(user, ()), *provider_roles})
 
     def principals_of(self, user: str, given_roles: Iterable[str] = ()) -> list[str]:
         """Return every principal by which an ACL can refer to the user, starting with its name."""
         roles = self.roles_of(user, given_roles)
-        return [USER + user, *(ROLE + role for role in roles), USER + ANY]
+        return [USER_PREFIX + user, *(ROLE_PREFIX + role for role in roles), USER_PREFIX + ANY]
 
-    def everybody(self) -> Iterator[list[str]]:
+    def all_principal_sets(self) -> Iterator[list[str]]:
         """Yield the principals of each user and role that an ACL or a role membership names."""
-        named = {principal for principal, _ in self._acls} | {USER + user for user in self._roles}
-        for each in sorted({*named, *self._filters}):
-            yield [each] if each.startswith(ROLE) else self.principals_of(each.removeprefix(USER))
+        named = {principal for principal, _ in self._acls} | {
+            USER_PREFIX + user for user in self._roles
+        }
+        for each in sorted({*named, *self._mqtt_acls}):
+            yield (
+                [each]
+                if each.startswith(ROLE_PREFIX)
+                else self.principals_of(each.removeprefix(USER_PREFIX))
+            )
 
     def decide(
         self,
@@ -148,20 +154,30 @@ class Policy:
         allowing = None
         # These hold data of all topics, subjects or exchanges, whose ACLs a wildcard would bypass.
         by_name_only = (
-            name in (ERASURES, MAILBOXES, MESSAGING, SCHEDULES, SCHEMAS, SESSIONS)
+            name
+            in (
+                ERASURES_TOPIC,
+                MAILBOXES_TOPIC,
+                MESSAGING_TOPIC,
+                SCHEDULES_TOPIC,
+                SCHEMAS_TOPIC,
+                SESSIONS_TOPIC,
+            )
             and (operation, resource_type) == _READ_TOPIC
         )
         for principal in principals:
             acls = self._acls.get((principal, resource_type))
-            for acl in acls.about(name, prefixed) if acls else ():
+            for acl in acls.matching(name, prefixed) if acls else ():
                 named = acl.operation in (operation, Operation.ALL)
                 implied = operation is Operation.DESCRIBE and acl.operation in _IMPLY_DESCRIBE
                 if acl.deny and named:
                     return AccessDecision(principals[0], operation, False, acl)
                 if not acl.deny and (named or implied) and (acl.name == name or not by_name_only):
                     allowing = allowing or acl
-        is_for_backups = by_name_only and name == MAILBOXES  # The rest of the hub needs no more.
-        if allowing is None and (is_for_backups or resource_type not in FIRST_RESOURCE_TYPES):
+        is_for_backups = (
+            by_name_only and name == MAILBOXES_TOPIC
+        )  # The rest of the hub needs no more.
+        if allowing is None and (is_for_backups or resource_type not in ORIGINAL_RESOURCE_TYPES):
             administers = self.decide(principals, Operation.ALTER, ResourceType.CLUSTER)
             allowing = administers.acl if administers.allowed else None
         return AccessDecision(principals[0], operation, allowing is not None, allowing)
@@ -169,13 +185,16 @@ class Policy:
     def _decide_mqtt_topic(
         self, principals: Sequence[str], operation: Operation, name: str, prefixed: bool
     ) -> AccessDecision:
-        levels, first = levels_of(name, prefixed=prefixed), principals[0]
-        user = first.removeprefix(USER) if first.startswith(USER) else OWN_LEVEL
+        levels = levels_of(name, prefixed=prefixed)
+        first = principals[0]
+        user = (
+            first.removeprefix(USER_PREFIX) if first.startswith(USER_PREFIX) else USER_PLACEHOLDER
+        )
         acls = [
             acl
             for each in principals
-            if each in self._filters
-            for acl in self._filters[each].about(levels, user)
+            if each in self._mqtt_acls
+            for acl in self._mqtt_acls[each].matching(levels, user)
             if acl.operation in (operation, Operation.ALL)
         ]
         exchange = f"{levels[0]}/{TOPIC_EXCHANGE}"

@@ -15,7 +15,7 @@ from typing import Final
 from streamlog.model.access.entries import Operation, ResourceType
 
 
-class Callers(Enum):
+class AllowedCallers(Enum):
     """The kind of caller that a method accepts."""
 
     ANYBODY = "anybody"
@@ -23,7 +23,7 @@ class Callers(Enum):
     NODES = "nodes"
 
 
-class Usage(Enum):
+class QuotaKind(Enum):
     """The quota that a call counts toward. Each value is the name of a field of `Quota`."""
 
     CALL = "calls_per_second"
@@ -34,7 +34,7 @@ class Usage(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Right:
+class RequiredPermission:
     """A permission that a rule requires: an operation on resources of one type."""
 
     resource_type: ResourceType
@@ -50,39 +50,43 @@ class Right:
 
 
 @dataclass(frozen=True, slots=True)
-class Rule:
+class AccessRule:
     """The access rule of one method."""
 
-    needs: tuple[Right, ...] = ()
+    permissions: tuple[RequiredPermission, ...] = ()
     """The permissions without which the call is refused, or the stream is ended."""
-    each: Right | None = None
+    per_entry_permission: RequiredPermission | None = None
     """The permission that the handler checks per entry with `Call.permit`. An entry without it is
     refused on its own, or is left out of a list.
     """
-    usage: Usage = Usage.CALL
-    callers: Callers = Callers.USERS
+    quota_kind: QuotaKind = QuotaKind.CALL
+    callers: AllowedCallers = AllowedCallers.USERS
 
 
-_topic = partial(Right, ResourceType.TOPIC)
-_group = partial(Right, ResourceType.GROUP)
-_exchange = partial(Right, ResourceType.EXCHANGE)
-_mqtt_topic = partial(Right, ResourceType.MQTT_TOPIC)
-_subject = partial(Right, ResourceType.SUBJECT)
-_transactions = partial(Right, ResourceType.TRANSACTIONAL_ID)
-_READ, _DELETE, _DESCRIBE = Operation.READ, Operation.DELETE, Operation.DESCRIBE
+_topic = partial(RequiredPermission, ResourceType.TOPIC)
+_group = partial(RequiredPermission, ResourceType.GROUP)
+_exchange = partial(RequiredPermission, ResourceType.EXCHANGE)
+_mqtt_topic = partial(RequiredPermission, ResourceType.MQTT_TOPIC)
+_subject = partial(RequiredPermission, ResourceType.SUBJECT)
+_transactions = partial(RequiredPermission, ResourceType.TRANSACTIONAL_ID)
+_READ = Operation.READ
+_DELETE = Operation.DELETE
+_DESCRIBE = Operation.DESCRIBE
 
 
-def _change(*needs: Right) -> Rule:
-    return Rule(needs, usage=Usage.CHANGE)
+def _change_rule(*needs: RequiredPermission) -> AccessRule:
+    return AccessRule(needs, quota_kind=QuotaKind.CHANGE)
 
 
-_ANYBODY = Rule(callers=Callers.ANYBODY)
-_ANY_USER = Rule()
-_NODES = Rule(callers=Callers.NODES)
-_WRITE = Rule(each=_topic(Operation.WRITE), usage=Usage.PRODUCE)
-_DESCRIBE_CLUSTER = Rule((Right(ResourceType.CLUSTER, _DESCRIBE),))
-_ALTER_CLUSTER = _change(Right(ResourceType.CLUSTER, Operation.ALTER))
-_RECOVER = Rule(usage=Usage.CHANGE, callers=Callers.NODES)
+_ANYBODY = AccessRule(callers=AllowedCallers.ANYBODY)
+_ANY_USER = AccessRule()
+_NODES = AccessRule(callers=AllowedCallers.NODES)
+_WRITE_EACH_TOPIC = AccessRule(
+    per_entry_permission=_topic(Operation.WRITE), quota_kind=QuotaKind.PRODUCE
+)
+_DESCRIBE_CLUSTER = AccessRule((RequiredPermission(ResourceType.CLUSTER, _DESCRIBE),))
+_ALTER_CLUSTER = _change_rule(RequiredPermission(ResourceType.CLUSTER, Operation.ALTER))
+_FORCE_RECOVERY = AccessRule(quota_kind=QuotaKind.CHANGE, callers=AllowedCallers.NODES)
 """Forced recovery needs a node's certificate, because it must work while the users are unreadable.
 """
 _DEFINE_QUEUE = (
@@ -102,26 +106,32 @@ WRITE_TRANSACTIONS: Final = _transactions(Operation.WRITE, "transactional_id")
 Produce and Kafka's InitProducerId need it too, if the request has a transactional id.
 """
 
-RULES: Final[Mapping[str, Mapping[str, Rule]]] = {
+RULES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
     "streamlog.v1.RecordService": {
-        "Publish": _WRITE,
-        "PublishStream": _WRITE,
-        "Subscribe": Rule((_topic(_READ, "topic"),), usage=Usage.FETCH),
+        "Publish": _WRITE_EACH_TOPIC,
+        "PublishStream": _WRITE_EACH_TOPIC,
+        "Subscribe": AccessRule((_topic(_READ, "topic"),), quota_kind=QuotaKind.FETCH),
     },
     "streamlog.v1.LogService": {
         "Handshake": _ANY_USER,
-        "GetMetadata": Rule(each=_topic(_DESCRIBE)),
+        "GetMetadata": AccessRule(per_entry_permission=_topic(_DESCRIBE)),
         "InitProducer": _ANY_USER,
-        "Produce": _WRITE,
-        "Fetch": Rule(each=_topic(_READ), usage=Usage.FETCH),
-        "ListOffsets": Rule(each=_topic(_DESCRIBE)),
-        "TrimPartitions": Rule(each=_topic(_DELETE), usage=Usage.CHANGE),
-        "EraseKeys": Rule((_topic(_DELETE, "topic"),), each=_topic(_DELETE), usage=Usage.CHANGE),
-        "DescribeErasure": Rule((_topic(_DESCRIBE, "topic"),)),
+        "Produce": _WRITE_EACH_TOPIC,
+        "Fetch": AccessRule(per_entry_permission=_topic(_READ), quota_kind=QuotaKind.FETCH),
+        "ListOffsets": AccessRule(per_entry_permission=_topic(_DESCRIBE)),
+        "TrimPartitions": AccessRule(
+            per_entry_permission=_topic(_DELETE), quota_kind=QuotaKind.CHANGE
+        ),
+        "EraseKeys": AccessRule(
+            (_topic(_DELETE, "topic"),),
+            per_entry_permission=_topic(_DELETE),
+            quota_kind=QuotaKind.CHANGE,
+        ),
+        "DescribeErasure": AccessRule((_topic(_DESCRIBE, "topic"),)),
     },
     "streamlog.v1.GroupService": {
-        "FindCoordinator": Rule((_group(_DESCRIBE, "group"),)),
-        "Membership": Rule(
+        "FindCoordinator": AccessRule((_group(_DESCRIBE, "group"),)),
+        "Membership": AccessRule(
             (
                 _group(_READ, "join.group"),
                 _topic(_READ, "join.topics"),
@@ -129,101 +139,127 @@ RULES: Final[Mapping[str, Mapping[str, Rule]]] = {
                 _topic(_READ, "commit.offsets.topic_id"),
             )
         ),
-        "CommitOffsets": Rule((_group(_READ, "group"), _topic(_READ, "offsets.topic_id"))),
-        "FetchOffsets": Rule(
+        "CommitOffsets": AccessRule((_group(_READ, "group"), _topic(_READ, "offsets.topic_id"))),
+        "FetchOffsets": AccessRule(
             (_group(_DESCRIBE, "group"), _topic(_DESCRIBE, "partitions.topic_id")),
-            each=_topic(_DESCRIBE),
+            per_entry_permission=_topic(_DESCRIBE),
         ),
-        "ListGroups": Rule(each=_group(_DESCRIBE)),
-        "DescribeGroup": Rule((_group(_DESCRIBE, "group"),), each=_topic(_DESCRIBE)),
-        "ResetOffsets": _change(_group(_READ, "group"), _topic(_READ, "offsets.topic_id")),
-        "DeleteOffsets": _change(_group(_DELETE, "group"), _topic(_READ, "partitions.topic_id")),
-        "DeleteGroup": _change(_group(_DELETE, "group")),
+        "ListGroups": AccessRule(per_entry_permission=_group(_DESCRIBE)),
+        "DescribeGroup": AccessRule(
+            (_group(_DESCRIBE, "group"),), per_entry_permission=_topic(_DESCRIBE)
+        ),
+        "ResetOffsets": _change_rule(_group(_READ, "group"), _topic(_READ, "offsets.topic_id")),
+        "DeleteOffsets": _change_rule(
+            _group(_DELETE, "group"), _topic(_READ, "partitions.topic_id")
+        ),
+        "DeleteGroup": _change_rule(_group(_DELETE, "group")),
     },
     "streamlog.v1.TransactionService": {
-        "FindTransactionCoordinator": Rule((_transactions(_DESCRIBE, "transactional_id"),)),
-        "InitTransactions": Rule((WRITE_TRANSACTIONS,)),
-        "StageOffsets": Rule(
+        "FindTransactionCoordinator": AccessRule((_transactions(_DESCRIBE, "transactional_id"),)),
+        "InitTransactions": AccessRule((WRITE_TRANSACTIONS,)),
+        "StageOffsets": AccessRule(
             (WRITE_TRANSACTIONS, _group(_READ, "group"), _topic(_READ, "offsets.topic_id"))
         ),
-        "EndTransaction": Rule((WRITE_TRANSACTIONS,)),
+        "EndTransaction": AccessRule((WRITE_TRANSACTIONS,)),
     },
     "streamlog.v1.QueueService": {
-        "CreateQueue": _change(*_DEFINE_QUEUE),
-        "AlterQueue": Rule(_DEFINE_QUEUE, each=_topic(_READ), usage=Usage.CHANGE),
-        "DeleteQueue": _change(_group(_DELETE, "queue")),
-        "PurgeQueue": _change(_group(_DELETE, "queue")),
-        "SeekQueue": Rule((_group(_DELETE, "queue"),), each=_topic(_READ), usage=Usage.CHANGE),
-        "ResolveDeadLetters": _change(_group(_DELETE, "queue"), _topic(_READ, "topic")),
-        "DescribeQueue": Rule((_group(_DESCRIBE, "queue"),)),
-        "ListQueues": Rule(each=_group(_DESCRIBE)),
-        "Receive": Rule((_group(_READ, "queue"),), each=_topic(_READ), usage=Usage.FETCH),
-        "Consume": Rule((_group(_READ, "start.queue"),), each=_topic(_READ), usage=Usage.FETCH),
-        "Peek": Rule((_group(_READ, "queue"),), each=_topic(_READ), usage=Usage.FETCH),
-        "Settle": Rule((_group(_READ, "queue"),), each=_topic(_READ)),
+        "CreateQueue": _change_rule(*_DEFINE_QUEUE),
+        "AlterQueue": AccessRule(
+            _DEFINE_QUEUE, per_entry_permission=_topic(_READ), quota_kind=QuotaKind.CHANGE
+        ),
+        "DeleteQueue": _change_rule(_group(_DELETE, "queue")),
+        "PurgeQueue": _change_rule(_group(_DELETE, "queue")),
+        "SeekQueue": AccessRule(
+            (_group(_DELETE, "queue"),),
+            per_entry_permission=_topic(_READ),
+            quota_kind=QuotaKind.CHANGE,
+        ),
+        "ResolveDeadLetters": _change_rule(_group(_DELETE, "queue"), _topic(_READ, "topic")),
+        "DescribeQueue": AccessRule((_group(_DESCRIBE, "queue"),)),
+        "ListQueues": AccessRule(per_entry_permission=_group(_DESCRIBE)),
+        "Receive": AccessRule(
+            (_group(_READ, "queue"),),
+            per_entry_permission=_topic(_READ),
+            quota_kind=QuotaKind.FETCH,
+        ),
+        "Consume": AccessRule(
+            (_group(_READ, "start.queue"),),
+            per_entry_permission=_topic(_READ),
+            quota_kind=QuotaKind.FETCH,
+        ),
+        "Peek": AccessRule(
+            (_group(_READ, "queue"),),
+            per_entry_permission=_topic(_READ),
+            quota_kind=QuotaKind.FETCH,
+        ),
+        "Settle": AccessRule((_group(_READ, "queue"),), per_entry_permission=_topic(_READ)),
     },
     "streamlog.v1.ScheduleService": {
-        "Schedule": Rule((_topic(Operation.WRITE, "topic"),), usage=Usage.PRODUCE),
-        "ListScheduled": Rule((_topic(_READ, "topic"),), usage=Usage.FETCH),
-        "CancelScheduled": Rule((_topic(Operation.WRITE, "topic"),)),
-        "Reschedule": Rule((_topic(Operation.WRITE, "topic"),)),
+        "Schedule": AccessRule((_topic(Operation.WRITE, "topic"),), quota_kind=QuotaKind.PRODUCE),
+        "ListScheduled": AccessRule((_topic(_READ, "topic"),), quota_kind=QuotaKind.FETCH),
+        "CancelScheduled": AccessRule((_topic(Operation.WRITE, "topic"),)),
+        "Reschedule": AccessRule((_topic(Operation.WRITE, "topic"),)),
     },
     "streamlog.v1.SchemaService": {
-        "RegisterSchema": _change(_WRITE_SUBJECT, _READ_REFERENCES),
+        "RegisterSchema": _change_rule(_WRITE_SUBJECT, _READ_REFERENCES),
         # All subjects share the ids, so choosing one needs a permission on all subjects.
-        "ImportSchema": _change(_subject(Operation.WRITE), _WRITE_SUBJECT, _READ_REFERENCES),
-        "FindSchema": Rule((_READ_SUBJECT, _READ_REFERENCES)),
-        "CheckCompatibility": Rule((_READ_SUBJECT, _READ_REFERENCES)),
-        "GetSchema": Rule(each=_subject(_READ)),
-        "ListSchemaUses": Rule(each=_subject(_READ)),
-        "ListSubjects": Rule(each=_subject(_DESCRIBE)),
-        "ListSubjectVersions": Rule((_subject(_DESCRIBE, "subject"),)),
-        "GetSubjectVersion": Rule((_READ_SUBJECT,)),
-        "ListReferrers": Rule((_subject(_DESCRIBE, "subject"),)),
-        "DeleteSubjectVersions": _change(_subject(_DELETE, "subject")),
-        "GetSubjectConfig": Rule((_subject(_DESCRIBE, "subject"),)),
-        "AlterSubjectConfig": _change(_subject(Operation.ALTER_CONFIGS, "subject")),
+        "ImportSchema": _change_rule(_subject(Operation.WRITE), _WRITE_SUBJECT, _READ_REFERENCES),
+        "FindSchema": AccessRule((_READ_SUBJECT, _READ_REFERENCES)),
+        "CheckCompatibility": AccessRule((_READ_SUBJECT, _READ_REFERENCES)),
+        "GetSchema": AccessRule(per_entry_permission=_subject(_READ)),
+        "ListSchemaUses": AccessRule(per_entry_permission=_subject(_READ)),
+        "ListSubjects": AccessRule(per_entry_permission=_subject(_DESCRIBE)),
+        "ListSubjectVersions": AccessRule((_subject(_DESCRIBE, "subject"),)),
+        "GetSubjectVersion": AccessRule((_READ_SUBJECT,)),
+        "ListReferrers": AccessRule((_subject(_DESCRIBE, "subject"),)),
+        "DeleteSubjectVersions": _change_rule(_subject(_DELETE, "subject")),
+        "GetSubjectConfig": AccessRule((_subject(_DESCRIBE, "subject"),)),
+        "AlterSubjectConfig": _change_rule(_subject(Operation.ALTER_CONFIGS, "subject")),
     },
     "streamlog.v1.TransactionAdminService": {
-        "ListTransactions": Rule(each=_transactions(_DESCRIBE)),
-        "DescribeTransaction": Rule((_transactions(_DESCRIBE, "transactional_id"),)),
+        "ListTransactions": AccessRule(per_entry_permission=_transactions(_DESCRIBE)),
+        "DescribeTransaction": AccessRule((_transactions(_DESCRIBE, "transactional_id"),)),
         # Whoever may write with an id can abort its transaction anyway, by taking the id over.
-        "AbortTransaction": _change(_transactions(Operation.WRITE, "transactional_id")),
+        "AbortTransaction": _change_rule(_transactions(Operation.WRITE, "transactional_id")),
     },
     # The core applies MESSAGING_RIGHTS to the changes of its catalog, and counts and audits them.
     "streamlog.v1.MessagingService": {
         "DescribeMessaging": _DESCRIBE_CLUSTER,
         "ListVirtualHosts": _DESCRIBE_CLUSTER,
-        "CreateVirtualHost": Rule(_ALTER_CLUSTER.needs),
-        "DeleteVirtualHost": Rule(_ALTER_CLUSTER.needs),
-        "ListExchanges": Rule(each=_exchange(_DESCRIBE)),
-        "DeclareExchange": Rule(each=_exchange(Operation.CREATE)),
-        "DeleteExchange": Rule(each=_exchange(_DELETE)),
-        "ListMessagingQueues": Rule(each=_topic(_DESCRIBE)),
-        "DeclareMessagingQueue": Rule(each=_topic(Operation.CREATE)),
-        "PurgeMessagingQueue": Rule(each=_topic(_READ)),
-        "DeleteMessagingQueue": Rule(each=_topic(_DELETE)),
-        "ListBindings": Rule(each=_exchange(_DESCRIBE)),
-        "DeclareBinding": Rule(each=_exchange(_READ)),
-        "DeleteBinding": Rule(each=_exchange(_READ)),
+        "CreateVirtualHost": AccessRule(_ALTER_CLUSTER.permissions),
+        "DeleteVirtualHost": AccessRule(_ALTER_CLUSTER.permissions),
+        "ListExchanges": AccessRule(per_entry_permission=_exchange(_DESCRIBE)),
+        "DeclareExchange": AccessRule(per_entry_permission=_exchange(Operation.CREATE)),
+        "DeleteExchange": AccessRule(per_entry_permission=_exchange(_DELETE)),
+        "ListMessagingQueues": AccessRule(per_entry_permission=_topic(_DESCRIBE)),
+        "DeclareMessagingQueue": AccessRule(per_entry_permission=_topic(Operation.CREATE)),
+        "PurgeMessagingQueue": AccessRule(per_entry_permission=_topic(_READ)),
+        "DeleteMessagingQueue": AccessRule(per_entry_permission=_topic(_DELETE)),
+        "ListBindings": AccessRule(per_entry_permission=_exchange(_DESCRIBE)),
+        "DeclareBinding": AccessRule(per_entry_permission=_exchange(_READ)),
+        "DeleteBinding": AccessRule(per_entry_permission=_exchange(_READ)),
         "ListConnections": _DESCRIBE_CLUSTER,
         "CloseConnection": _ALTER_CLUSTER,
-        "ListConsumers": Rule(each=_topic(_DESCRIBE)),
+        "ListConsumers": AccessRule(per_entry_permission=_topic(_DESCRIBE)),
     },
     "streamlog.v1.MqttService": {
         "DescribeMqtt": _DESCRIBE_CLUSTER,
         "ListMqttSessions": _DESCRIBE_CLUSTER,
         "DeleteMqttSession": _ALTER_CLUSTER,
-        "ListRetainedMessages": Rule(each=_mqtt_topic(_READ), usage=Usage.FETCH),
-        "DeleteRetainedMessages": Rule(each=_mqtt_topic(Operation.WRITE), usage=Usage.CHANGE),
+        "ListRetainedMessages": AccessRule(
+            per_entry_permission=_mqtt_topic(_READ), quota_kind=QuotaKind.FETCH
+        ),
+        "DeleteRetainedMessages": AccessRule(
+            per_entry_permission=_mqtt_topic(Operation.WRITE), quota_kind=QuotaKind.CHANGE
+        ),
     },
     "streamlog.v1.AdminService": {
-        "CreateTopic": _change(_topic(Operation.CREATE, "name")),
-        "AlterTopic": _change(_topic(Operation.ALTER_CONFIGS, "name")),
-        "AddPartitions": _change(_topic(Operation.ALTER, "name")),
-        "DeleteTopic": _change(_topic(_DELETE, "name")),
-        "ListTopics": Rule(each=_topic(_DESCRIBE)),
-        "DescribeTopic": Rule((_topic(_DESCRIBE, "name"),)),
+        "CreateTopic": _change_rule(_topic(Operation.CREATE, "name")),
+        "AlterTopic": _change_rule(_topic(Operation.ALTER_CONFIGS, "name")),
+        "AddPartitions": _change_rule(_topic(Operation.ALTER, "name")),
+        "DeleteTopic": _change_rule(_topic(_DELETE, "name")),
+        "ListTopics": AccessRule(per_entry_permission=_topic(_DESCRIBE)),
+        "DescribeTopic": AccessRule((_topic(_DESCRIBE, "name"),)),
         "DescribeCluster": _DESCRIBE_CLUSTER,
         "DescribeReplicas": _DESCRIBE_CLUSTER,
         "GetMetricHistory": _DESCRIBE_CLUSTER,
@@ -235,8 +271,8 @@ RULES: Final[Mapping[str, Mapping[str, Rule]]] = {
         "MovePartitions": _ALTER_CLUSTER,
         "SetReplicationFactor": _ALTER_CLUSTER,
         "Rebalance": _ALTER_CLUSTER,
-        "ForceRecoverPartition": _RECOVER,
-        "ForceRecoverMetadata": _RECOVER,
+        "ForceRecoverPartition": _FORCE_RECOVERY,
+        "ForceRecoverMetadata": _FORCE_RECOVERY,
     },
     "streamlog.v1.AccessService": {
         "Login": _ANYBODY,
@@ -248,10 +284,12 @@ RULES: Final[Mapping[str, Mapping[str, Rule]]] = {
     # A backup has the keys of all users. Whoever may alter the cluster can replace those anyway.
     "streamlog.backup.v1.BackupService": {
         "TakeCut": _ALTER_CLUSTER,
-        "ReadCut": Rule(_ALTER_CLUSTER.needs),
-        "HoldQueues": Rule(_ALTER_CLUSTER.needs),
-        "ReadFrames": Rule(_ALTER_CLUSTER.needs, _topic(_READ), Usage.FETCH),
-        "RestoreFrames": Rule(_ALTER_CLUSTER.needs, _topic(Operation.WRITE), Usage.PRODUCE),
+        "ReadCut": AccessRule(_ALTER_CLUSTER.permissions),
+        "HoldQueues": AccessRule(_ALTER_CLUSTER.permissions),
+        "ReadFrames": AccessRule(_ALTER_CLUSTER.permissions, _topic(_READ), QuotaKind.FETCH),
+        "RestoreFrames": AccessRule(
+            _ALTER_CLUSTER.permissions, _topic(Operation.WRITE), QuotaKind.PRODUCE
+        ),
         "RestoreState": _ALTER_CLUSTER,
     },
     "grpc.health.v1.Health": {"Check": _ANYBODY, "Watch": _ANY_USER},
@@ -286,7 +324,7 @@ class Delegation:
     """
 
     owner: str
-    needs: tuple[Right, ...]
+    permissions: tuple[RequiredPermission, ...]
     """The owner's required permissions. Here each `field` describes the resource in words."""
 
 
@@ -319,78 +357,88 @@ DELEGATIONS: Final[Mapping[str, Delegation]] = {
 permissions of each delegation that the queue uses.
 """
 
-_ADMINISTRATOR = Rule(_ALTER_CLUSTER.needs)
-_NATIVE = Rule()
+_ADMINISTRATOR = AccessRule(_ALTER_CLUSTER.permissions)
+_CHECKED_BY_NATIVE_METHODS = AccessRule()
 """The rule of a Kafka API whose handler calls native methods as the user, so that `RULES` applies."""
-_MEMBER = Rule((_group(_READ, "group_id"),))
+_GROUP_MEMBER = AccessRule((_group(_READ, "group_id"),))
 DESCRIBE_TRANSACTIONS: Final = _transactions(_DESCRIBE)
 """The permission to describe a transactional id, which Kafka's FindCoordinator needs too."""
 DESCRIBE_GROUP: Final = _group(_DESCRIBE)
 
-KAFKA_RULES: Final[Mapping[str, Rule]] = {
+KAFKA_RULES: Final[Mapping[str, AccessRule]] = {
     "ApiVersions": _ANYBODY,
     "SaslHandshake": _ANYBODY,
     "SaslAuthenticate": _ANYBODY,
-    "Produce": _WRITE,
-    "Fetch": Rule(each=_topic(_READ), usage=Usage.FETCH),
-    "ListOffsets": Rule(each=_topic(_DESCRIBE)),
-    "InitProducerId": _NATIVE,
-    "AddPartitionsToTxn": Rule(
+    "Produce": _WRITE_EACH_TOPIC,
+    "Fetch": AccessRule(per_entry_permission=_topic(_READ), quota_kind=QuotaKind.FETCH),
+    "ListOffsets": AccessRule(per_entry_permission=_topic(_DESCRIBE)),
+    "InitProducerId": _CHECKED_BY_NATIVE_METHODS,
+    "AddPartitionsToTxn": AccessRule(
         (_transactions(Operation.WRITE, "v3_and_below_transactional_id"),),
-        each=_topic(Operation.WRITE),
+        per_entry_permission=_topic(Operation.WRITE),
     ),
-    "AddOffsetsToTxn": Rule((WRITE_TRANSACTIONS, *_MEMBER.needs)),
-    "TxnOffsetCommit": Rule((WRITE_TRANSACTIONS, *_MEMBER.needs), each=_topic(_READ)),
-    "EndTxn": Rule((WRITE_TRANSACTIONS,)),
-    "ListTransactions": Rule(each=DESCRIBE_TRANSACTIONS),
-    "DescribeTransactions": Rule(each=DESCRIBE_TRANSACTIONS),
-    "DescribeProducers": Rule(each=_topic(_READ)),
+    "AddOffsetsToTxn": AccessRule((WRITE_TRANSACTIONS, *_GROUP_MEMBER.permissions)),
+    "TxnOffsetCommit": AccessRule(
+        (WRITE_TRANSACTIONS, *_GROUP_MEMBER.permissions), per_entry_permission=_topic(_READ)
+    ),
+    "EndTxn": AccessRule((WRITE_TRANSACTIONS,)),
+    "ListTransactions": AccessRule(per_entry_permission=DESCRIBE_TRANSACTIONS),
+    "DescribeTransactions": AccessRule(per_entry_permission=DESCRIBE_TRANSACTIONS),
+    "DescribeProducers": AccessRule(per_entry_permission=_topic(_READ)),
     "WriteTxnMarkers": _ADMINISTRATOR,
-    "DeleteRecords": Rule(each=_topic(_DELETE)),
-    "FindCoordinator": _NATIVE,
-    "JoinGroup": Rule(_MEMBER.needs, each=_topic(_READ)),
-    "SyncGroup": _MEMBER,
-    "Heartbeat": _MEMBER,
-    "LeaveGroup": _MEMBER,
-    "OffsetCommit": Rule(_MEMBER.needs, each=_topic(_READ)),
-    "OffsetFetch": Rule(each=_topic(_DESCRIBE)),
-    "OffsetDelete": Rule((_group(_DELETE, "group_id"),), each=_topic(_READ)),
-    "DescribeGroups": Rule(each=_group(_DESCRIBE)),
-    "ListGroups": Rule(each=_group(_DESCRIBE)),
-    "DeleteGroups": _NATIVE,
-    "ConsumerGroupHeartbeat": Rule(_MEMBER.needs, each=_topic(_READ)),
-    "ConsumerGroupDescribe": Rule(each=_group(_DESCRIBE)),
-    "ShareGroupHeartbeat": Rule(_MEMBER.needs, each=_topic(_READ)),
-    "ShareFetch": Rule(_MEMBER.needs, each=_topic(_READ), usage=Usage.FETCH),
-    "ShareAcknowledge": Rule(_MEMBER.needs, each=_topic(_READ)),
-    "ShareGroupDescribe": Rule(each=_group(_DESCRIBE)),
-    "DescribeShareGroupOffsets": Rule(each=_topic(_DESCRIBE)),
-    "DeleteShareGroupOffsets": Rule((_group(_DELETE, "group_id"),), each=_topic(_READ)),
-    "Metadata": Rule(each=_topic(_DESCRIBE)),
-    "DescribeTopicPartitions": Rule(each=_topic(_DESCRIBE)),
+    "DeleteRecords": AccessRule(per_entry_permission=_topic(_DELETE)),
+    "FindCoordinator": _CHECKED_BY_NATIVE_METHODS,
+    "JoinGroup": AccessRule(_GROUP_MEMBER.permissions, per_entry_permission=_topic(_READ)),
+    "SyncGroup": _GROUP_MEMBER,
+    "Heartbeat": _GROUP_MEMBER,
+    "LeaveGroup": _GROUP_MEMBER,
+    "OffsetCommit": AccessRule(_GROUP_MEMBER.permissions, per_entry_permission=_topic(_READ)),
+    "OffsetFetch": AccessRule(per_entry_permission=_topic(_DESCRIBE)),
+    "OffsetDelete": AccessRule((_group(_DELETE, "group_id"),), per_entry_permission=_topic(_READ)),
+    "DescribeGroups": AccessRule(per_entry_permission=_group(_DESCRIBE)),
+    "ListGroups": AccessRule(per_entry_permission=_group(_DESCRIBE)),
+    "DeleteGroups": _CHECKED_BY_NATIVE_METHODS,
+    "ConsumerGroupHeartbeat": AccessRule(
+        _GROUP_MEMBER.permissions, per_entry_permission=_topic(_READ)
+    ),
+    "ConsumerGroupDescribe": AccessRule(per_entry_permission=_group(_DESCRIBE)),
+    "ShareGroupHeartbeat": AccessRule(
+        _GROUP_MEMBER.permissions, per_entry_permission=_topic(_READ)
+    ),
+    "ShareFetch": AccessRule(
+        _GROUP_MEMBER.permissions, per_entry_permission=_topic(_READ), quota_kind=QuotaKind.FETCH
+    ),
+    "ShareAcknowledge": AccessRule(_GROUP_MEMBER.permissions, per_entry_permission=_topic(_READ)),
+    "ShareGroupDescribe": AccessRule(per_entry_permission=_group(_DESCRIBE)),
+    "DescribeShareGroupOffsets": AccessRule(per_entry_permission=_topic(_DESCRIBE)),
+    "DeleteShareGroupOffsets": AccessRule(
+        (_group(_DELETE, "group_id"),), per_entry_permission=_topic(_READ)
+    ),
+    "Metadata": AccessRule(per_entry_permission=_topic(_DESCRIBE)),
+    "DescribeTopicPartitions": AccessRule(per_entry_permission=_topic(_DESCRIBE)),
     "DescribeQuorum": _DESCRIBE_CLUSTER,
     "ElectLeaders": _ADMINISTRATOR,
     "DescribeCluster": _ANY_USER,
-    "CreateTopics": _NATIVE,
-    "DeleteTopics": Rule(each=_topic(_DELETE)),
-    "CreatePartitions": Rule(each=_topic(Operation.ALTER)),
-    "DescribeConfigs": Rule(each=_topic(_DESCRIBE)),
-    "AlterConfigs": Rule(each=_topic(Operation.ALTER_CONFIGS)),
-    "IncrementalAlterConfigs": Rule(each=_topic(Operation.ALTER_CONFIGS)),
-    "DescribeLogDirs": _NATIVE,
+    "CreateTopics": _CHECKED_BY_NATIVE_METHODS,
+    "DeleteTopics": AccessRule(per_entry_permission=_topic(_DELETE)),
+    "CreatePartitions": AccessRule(per_entry_permission=_topic(Operation.ALTER)),
+    "DescribeConfigs": AccessRule(per_entry_permission=_topic(_DESCRIBE)),
+    "AlterConfigs": AccessRule(per_entry_permission=_topic(Operation.ALTER_CONFIGS)),
+    "IncrementalAlterConfigs": AccessRule(per_entry_permission=_topic(Operation.ALTER_CONFIGS)),
+    "DescribeLogDirs": _CHECKED_BY_NATIVE_METHODS,
     "ListPartitionReassignments": _DESCRIBE_CLUSTER,
     "AlterPartitionReassignments": _ADMINISTRATOR,
     "DescribeAcls": _DESCRIBE_CLUSTER,
     "CreateAcls": _ADMINISTRATOR,
     "DeleteAcls": _ADMINISTRATOR,
     "DescribeUserScramCredentials": _DESCRIBE_CLUSTER,
-    "AlterUserScramCredentials": _NATIVE,
+    "AlterUserScramCredentials": _CHECKED_BY_NATIVE_METHODS,
     "DescribeClientQuotas": _DESCRIBE_CLUSTER,
 }
 """The rules of Kafka's APIs, by their names in Kafka's protocol."""
 
-MESSAGING_RIGHTS: Final[Mapping[str, Right]] = {
-    "create or delete a virtual host": Right(ResourceType.CLUSTER, Operation.ALTER),
+MESSAGING_PERMISSIONS: Final[Mapping[str, RequiredPermission]] = {
+    "create or delete a virtual host": RequiredPermission(ResourceType.CLUSTER, Operation.ALTER),
     "declare an exchange": _exchange(Operation.CREATE),
     "look at an exchange": _exchange(_DESCRIBE),
     "delete an exchange": _exchange(_DELETE),

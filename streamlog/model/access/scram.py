@@ -33,7 +33,7 @@ _CLIENT_FIRST = re.compile(
 )
 _SERVER_FIRST = re.compile(rb"r=(%b),s=(%b),i=([0-9]{1,9})%b" % (_NONCE, _BASE64, _EXTENSIONS))
 _CLIENT_FINAL = re.compile(rb"(c=(%b),r=(%b)%b),p=(%b)" % (_BASE64, _NONCE, _EXTENSIONS, _BASE64))
-_NO_BINDING = b"n,,"
+_NO_CHANNEL_BINDING = b"n,,"
 
 
 class ScramFailed(Exception):
@@ -58,7 +58,7 @@ def salted_password(mechanism: str, password: str, salt: bytes, iterations: int)
     return hashlib.pbkdf2_hmac(MECHANISMS[mechanism], password.encode(), salt, iterations)
 
 
-def derive(
+def derive_credential(
     mechanism: str, password: str, salt: bytes, iterations: int = ITERATIONS
 ) -> ScramCredential:
     """Return the credential for a password.
@@ -66,16 +66,18 @@ def derive(
     `salt` must be SALT_BYTES random bytes that are used for this mechanism only.
     """
     salted = salted_password(mechanism, password, salt, iterations)
-    return from_salted(mechanism, salted, salt, iterations)
+    return credential_from_salted(mechanism, salted, salt, iterations)
 
 
-def from_salted(mechanism: str, salted: bytes, salt: bytes, iterations: int) -> ScramCredential:
+def credential_from_salted(
+    mechanism: str, salted: bytes, salt: bytes, iterations: int
+) -> ScramCredential:
     """Return the credential for a salted password, which is the form that Kafka's clients send."""
-    _, stored_key, server_key = _keys(MECHANISMS[mechanism], salted)
+    _, stored_key, server_key = _derive_keys(MECHANISMS[mechanism], salted)
     return ScramCredential(mechanism, iterations, salt, stored_key, server_key)
 
 
-def decoy(mechanism: str, user: str, key: bytes) -> ScramCredential:
+def decoy_credential(mechanism: str, user: str, key: bytes) -> ScramCredential:
     """Return a fake credential, so that a login does not reveal that a user has none.
 
     It looks real and is the same on every call, and no password matches it.
@@ -89,14 +91,14 @@ class ScramServer:
     """The node's side of one SCRAM exchange. Each step may raise ScramFailed."""
 
     def __init__(self, client_first: bytes) -> None:
-        parts = _parse(_CLIENT_FIRST, client_first, "client-first")
+        parts = _parse_message(_CLIENT_FIRST, client_first, "client-first")
         self._header, acts_as, self._transcript, name, self._client_nonce = parts
         if acts_as not in (None, name):
             raise ScramFailed("a user cannot act as another user")
         self.user = name.replace(b"=2C", b",").replace(b"=3D", b"=").decode(errors="replace")
-        """The user name that the client claims. It is unverified until `final` returns."""
+        """The user name that the client claims. It is unverified until `final_message` returns."""
 
-    def first(self, credential: ScramCredential, random: bytes) -> bytes:
+    def first_message(self, credential: ScramCredential, random: bytes) -> bytes:
         """Return the server-first-message."""
         self._credential, self._nonce = credential, self._client_nonce + b64encode(random)
         salt = b64encode(credential.salt)
@@ -104,14 +106,15 @@ class ScramServer:
         self._transcript += b"," + message
         return message
 
-    def final(self, client_final: bytes) -> bytes:
+    def final_message(self, client_final: bytes) -> bytes:
         """Verify that the client knows the password, and return the server-final-message."""
-        signed, binding, nonce, proof = _parse(_CLIENT_FINAL, client_final, "client-final")
+        signed, binding, nonce, proof = _parse_message(_CLIENT_FINAL, client_final, "client-final")
         # Before version 2.6.1, librdkafka prepends its own nonce a second time.
         nonces = (self._nonce, self._client_nonce + self._nonce)
         if nonce not in nonces or b64decode(binding) != self._header:
             raise ScramFailed("the client-final-message belongs to another exchange")
-        credential, transcript = self._credential, self._transcript + b"," + signed
+        credential = self._credential
+        transcript = self._transcript + b"," + signed
         digest = MECHANISMS[credential.mechanism]
         client_key = _xor(b64decode(proof), hmac.digest(credential.stored_key, transcript, digest))
         if not hmac.compare_digest(hashlib.new(digest, client_key).digest(), credential.stored_key):
@@ -123,15 +126,16 @@ class ScramClient:
     """The client's side of one SCRAM exchange. Each step may raise ScramFailed."""
 
     def __init__(self, mechanism: str, user: str, random: bytes) -> None:
-        self._digest, self._nonce = MECHANISMS[mechanism], b64encode(random)
+        self._digest = MECHANISMS[mechanism]
+        self._nonce = b64encode(random)
         name = user.encode().replace(b"=", b"=3D").replace(b",", b"=2C")
         self._transcript = b"n=%b,r=%b" % (name, self._nonce)
-        self.first = _NO_BINDING + self._transcript
+        self.first_message = _NO_CHANNEL_BINDING + self._transcript
         """The client-first-message."""
 
-    def challenge(self, server_first: bytes) -> tuple[bytes, int]:
+    def read_challenge(self, server_first: bytes) -> tuple[bytes, int]:
         """Read the server-first-message, and return the salt and iterations for `salted_password`."""
-        nonce, salt, count = _parse(_SERVER_FIRST, server_first, "server-first")
+        nonce, salt, count = _parse_message(_SERVER_FIRST, server_first, "server-first")
         if not nonce.startswith(self._nonce) or nonce == self._nonce:
             raise ScramFailed("the server-first-message belongs to another exchange")
         if not ITERATIONS_MIN <= (iterations := int(count)) <= ITERATIONS_MAX:
@@ -142,29 +146,31 @@ class ScramClient:
         self._transcript += b"," + server_first
         return b64decode(salt), iterations
 
-    def final(self, salted: bytes) -> bytes:
+    def final_message(self, salted: bytes) -> bytes:
         """Return the client-final-message."""
-        signed = b"c=%b,r=%b" % (b64encode(_NO_BINDING), self._nonce)
+        signed = b"c=%b,r=%b" % (b64encode(_NO_CHANNEL_BINDING), self._nonce)
         transcript = self._transcript + b"," + signed
-        client_key, stored_key, server_key = _keys(self._digest, salted)
-        self._expected = b"v=" + b64encode(hmac.digest(server_key, transcript, self._digest))
+        client_key, stored_key, server_key = _derive_keys(self._digest, salted)
+        self._expected_server_final = b"v=" + b64encode(
+            hmac.digest(server_key, transcript, self._digest)
+        )
         proof = _xor(client_key, hmac.digest(stored_key, transcript, self._digest))
         return signed + b",p=" + b64encode(proof)
 
     def verify(self, server_final: bytes) -> None:
         """Verify the node's proof that it has the user's credential."""
-        if not hmac.compare_digest(server_final.partition(b",")[0], self._expected):
+        if not hmac.compare_digest(server_final.partition(b",")[0], self._expected_server_final):
             raise ScramFailed("the node does not have the user's credential")
 
 
-def _keys(digest: str, salted: bytes) -> tuple[bytes, bytes, bytes]:
+def _derive_keys(digest: str, salted: bytes) -> tuple[bytes, bytes, bytes]:
     """Return SCRAM's ClientKey, StoredKey and ServerKey."""
     client_key = hmac.digest(salted, b"Client Key", digest)
     server_key = hmac.digest(salted, b"Server Key", digest)
     return client_key, hashlib.new(digest, client_key).digest(), server_key
 
 
-def _parse(form: re.Pattern[bytes], message: bytes, name: str) -> tuple[bytes, ...]:
+def _parse_message(form: re.Pattern[bytes], message: bytes, name: str) -> tuple[bytes, ...]:
     found = form.fullmatch(message) if len(message) <= MESSAGE_BYTES_MAX else None
     if found is None:
         raise ScramFailed(f"{len(message)} bytes are not a {name}-message of RFC 5802")

@@ -1,6 +1,6 @@
 """Parses and verifies the shared access signatures of Azure Service Bus.
 
-A token has the form `SharedAccessSignature sr=RESOURCE&sig=SIGNATURE&se=EXPIRY&skn=KEY_ID`. The
+A token has the form `SharedAccessSignature sr=RESOURCE&sig=SIGNATURE&se=EXPIRY&skn=KEY_ID_PATTERN`. The
 signature is the HMAC-SHA256 of the resource, a line feed and the expiry, as they stand in the token.
 
 HMAC replaces a key of more than 64 bytes by its SHA-256 hash (RFC 2104, section 2). An API key has
@@ -17,7 +17,7 @@ from dataclasses import dataclass, field
 from typing import Final
 from urllib.parse import unquote, unquote_plus
 
-from streamlog.model.access.entries import KEY_ID, ApiKey
+from streamlog.model.access.entries import KEY_ID_PATTERN, ApiKey
 from streamlog.model.errors import Reason, StreamlogError
 
 _FIELD: Final = re.compile(r"[ &](sr|sig|se|skn)=([^&]*)")
@@ -25,32 +25,32 @@ _RESOURCE: Final = re.compile(r"[a-zA-Z]+://[^/]+.*")
 
 
 @dataclass(frozen=True, slots=True)
-class Signature:
+class SharedAccessSignature:
     """A signature that names an API key. It has not been verified."""
 
     key_id: str
     resource: str
     """The URL of a namespace or of an entity."""
     expires_at_ms: int
-    signed: bytes
+    signed_bytes: bytes
     digest: bytes = field(repr=False)
-    """The claimed HMAC of `signed`, in base64."""
+    """The claimed HMAC of `signed_bytes`, in base64."""
 
     def is_made_with(self, key: ApiKey) -> bool:
         """Return whether this key made the signature. The comparison takes constant time."""
-        expected = hmac.digest(key.token_hash, self.signed, "sha256")
+        expected = hmac.digest(key.token_hash, self.signed_bytes, "sha256")
         return hmac.compare_digest(b64encode(expected), self.digest)
 
 
-def fields_of(token: str) -> dict[str, str]:
+def parse_token_fields(token: str) -> dict[str, str]:
     """Return the fields of a token, which are still URL-encoded. Other text has none."""
     return dict(_FIELD.findall(token))
 
 
-def signature_in(fields: dict[str, str]) -> Signature | None:
+def parse_signature(fields: dict[str, str]) -> SharedAccessSignature | None:
     """Return the signature, or None if it names no key by its id. Raises StreamlogError."""
     resource, digest, expiry, key_id = (fields.get(each, "") for each in ("sr", "sig", "se", "skn"))
-    if not re.fullmatch(KEY_ID, key_id):
+    if not re.fullmatch(KEY_ID_PATTERN, key_id):
         return None
     if not re.fullmatch("[0-9]{1,19}", expiry):
         why = f"se is {expiry!a:.40}, but must be a time in Unix seconds"
@@ -59,4 +59,4 @@ def signature_in(fields: dict[str, str]) -> Signature | None:
         why = f"sr is {url!a:.40}, but must be a URL such as sb://HOST or sb://HOST/QUEUE"
         raise StreamlogError(Reason.INVALID_REQUEST, why)
     signed = f"{resource}\n{expiry}".encode()
-    return Signature(key_id, url, int(expiry) * 1_000, signed, unquote(digest).encode())
+    return SharedAccessSignature(key_id, url, int(expiry) * 1_000, signed, unquote(digest).encode())

@@ -18,27 +18,27 @@ from streamlog.model.access.entries import ANY, Acl, ResourceType
 from streamlog.model.messaging.mqtt_topics import filter_of_pattern, topic_of_key
 from streamlog.model.messaging.names import NAME_BYTES_MAX, exchange_resource
 
-OWN_LEVEL: Final = "{user}"
+USER_PLACEHOLDER: Final = "{user}"
 """In an ACL, this level stands for the name of the user who makes the request."""
-FORM: Final = (
-    f"an MQTT topic filter of at most {NAME_BYTES_MAX} bytes, such as sensors/{OWN_LEVEL}/# or"
-    f" VHOST:sensors/+/state, in which +, a final # and {OWN_LEVEL} are whole levels and the only"
+FILTER_DESCRIPTION: Final = (
+    f"an MQTT topic filter of at most {NAME_BYTES_MAX} bytes, such as sensors/{USER_PLACEHOLDER}/# or"
+    f" VHOST:sensors/+/state, in which +, a final # and {USER_PLACEHOLDER} are whole levels and the only"
     " placeholders; write the subject, channel or routing key a.*.c as a/+/c"
 )
-PREFIX_FORM: Final = (
+PREFIX_DESCRIPTION: Final = (
     "the beginning of an MQTT topic, which does not end with a wildcard or a placeholder; a colon"
     " ends the name of the virtual host, so write the prefix news: as default:news:"
 )
-_DEFAULT: Final = "default"
+_DEFAULT_VHOST: Final = "default"
 _VHOST: Final = re.compile("([a-zA-Z0-9_-]{1,62}):")
-_SPECIAL: Final = ("+", "#", OWN_LEVEL)
-_MISTAKE: Final = re.compile(r"[+#*{}]|^%[uc]$")
+_SPECIAL_LEVELS: Final = ("+", "#", USER_PLACEHOLDER)
+_MISPLACED_WILDCARD: Final = re.compile(r"[+#*{}]|^%[uc]$")
 """The pattern that finds misplaced wildcards, and the placeholders of other brokers."""
 
 Levels = tuple[str, ...]
 
 
-class _Start(str):
+class _LevelPrefix(str):
     """The last level of a prefix. It matches every level that begins with this text."""
 
     __slots__ = ()
@@ -50,48 +50,48 @@ def levels_of(name: str, *, prefixed: bool = False) -> Levels:
         return ("#",)
     if prefixed:
         *whole, last = levels_of(name)
-        return (*whole, _Start(last) if last else "+", "#")
+        return (*whole, _LevelPrefix(last) if last else "+", "#")
     found = _VHOST.match(name)
-    vhost, text = (found[1], name[found.end() :]) if found else (_DEFAULT, name)
+    vhost, text = (found[1], name[found.end() :]) if found else (_DEFAULT_VHOST, name)
     return (vhost, *text.split("/"))
 
 
 def is_valid_prefix(name: str) -> bool:
-    """Return whether an ACL's name is a valid MQTT topic prefix, as `PREFIX_FORM` describes it."""
-    return is_valid(name) and "#" not in name and levels_of(name)[-1] not in _SPECIAL
+    """Return whether an ACL's name is a valid MQTT topic prefix, as `PREFIX_DESCRIPTION` describes it."""
+    return is_valid_filter(name) and "#" not in name and levels_of(name)[-1] not in _SPECIAL_LEVELS
 
 
-def is_valid(name: str) -> bool:
-    """Return whether an ACL's name is a valid MQTT topic filter, as `FORM` describes it."""
+def is_valid_filter(name: str) -> bool:
+    """Return whether an ACL's name is a valid MQTT topic filter, as `FILTER_DESCRIPTION` describes it."""
     levels = levels_of(name)[1:]
     return (
         name.isprintable()
         and 0 < len("/".join(levels).encode()) <= NAME_BYTES_MAX
         and "#" not in levels[:-1]
-        and all(each in _SPECIAL or not _MISTAKE.search(each) for each in levels)
+        and all(each in _SPECIAL_LEVELS or not _MISPLACED_WILDCARD.search(each) for each in levels)
     )
 
 
-def name_of_key(vhost: str, key: str) -> str:
+def acl_name_of_routing_key(vhost: str, key: str) -> str:
     """Return the MQTT topic name under which ACLs cover a routing key of `amq.topic`."""
-    return _name(vhost, topic_of_key(key))
+    return _acl_name(vhost, topic_of_key(key))
 
 
-def name_of_pattern(vhost: str, pattern: str) -> str:
+def acl_name_of_binding_key(vhost: str, pattern: str) -> str:
     """Return the ACL name of the narrowest MQTT filter that matches all that a binding key matches."""
     words = pattern.split(".")
     before = list(takewhile("#".__ne__, words))
     levels = ["+" if word == "*" else word and topic_of_key(word) for word in before]
-    return _name(vhost, "/".join(levels + ["#"] * (before != words)) or topic_of_key(""))
+    return _acl_name(vhost, "/".join(levels + ["#"] * (before != words)) or topic_of_key(""))
 
 
-def other_spelling(name: str) -> str:
+def routing_key_hint(name: str) -> str:
     """Return a remark for error messages that shows how other protocols spell an MQTT topic."""
     key = filter_of_pattern("/".join(levels_of(name)[1:]))  # It is its own inverse.
     return f" (the subject, channel, JMS topic or routing key {key!r})"
 
 
-def doubts_about(acl: Acl) -> Iterator[str]:
+def acl_warnings(acl: Acl) -> Iterator[str]:
     """Explain why a valid ACL on MQTT topics may not mean what its author intends."""
     if acl.resource_type is not ResourceType.MQTT_TOPIC or (name := acl.name) == ANY:
         return
@@ -102,9 +102,9 @@ def doubts_about(acl: Acl) -> Iterator[str]:
         )
     if name.endswith("/") and not acl.prefixed:
         yield f"{name!r} does not match the topics below it; for those, write '{name}#'"
-    if name.startswith(f"{_DEFAULT}/"):
+    if name.startswith(f"{_DEFAULT_VHOST}/"):
         yield f"in {name!r}, 'default' is a level of the topic; a virtual host is written as VHOST:"
-    if (vhost := levels_of(name)[0]) != _DEFAULT:
+    if (vhost := levels_of(name)[0]) != _DEFAULT_VHOST:
         yield f"{name!r} applies to the virtual host {vhost!r}"
 
 
@@ -117,9 +117,9 @@ def _intended_name(name: str) -> str:
     return name.removesuffix(text) + "/".join(levels)
 
 
-def _name(vhost: str, text: str) -> str:
+def _acl_name(vhost: str, text: str) -> str:
     part = exchange_resource(vhost, "").removesuffix("/")
-    is_plain = part == _DEFAULT and text != ANY and not _VHOST.match(text)
+    is_plain = part == _DEFAULT_VHOST and text != ANY and not _VHOST.match(text)
     return text if is_plain else f"{part}:{text}"
 
 
@@ -134,9 +134,9 @@ def covers(wide: Levels, narrow: Levels) -> bool:
 
 
 def _level_covers(wide: str, narrow: str) -> bool:
-    if isinstance(wide, _Start):
+    if isinstance(wide, _LevelPrefix):
         return narrow.startswith(wide)
-    return wide == "+" or (wide == narrow and not isinstance(narrow, _Start))
+    return wide == "+" or (wide == narrow and not isinstance(narrow, _LevelPrefix))
 
 
 def overlaps(first: Levels, second: Levels) -> bool:
@@ -149,32 +149,42 @@ def overlaps(first: Levels, second: Levels) -> bool:
     return True
 
 
-class FilterAcls:
+class MqttAclIndex:
     """The ACLs of one principal on MQTT topics, indexed by their levels before any placeholder."""
 
     def __init__(self) -> None:
-        self._by_start: dict[Levels, list[tuple[Levels, Acl]]] = {}
-        self._lengths: dict[int, None] = {}
+        self._by_literal_prefix: dict[Levels, list[tuple[Levels, Acl]]] = {}
+        self._prefix_lengths: dict[int, None] = {}
         self._denials: list[tuple[Levels, Acl]] = []
 
     def add(self, acl: Acl) -> None:
         """Index one more ACL."""
         levels = levels_of(acl.name, prefixed=acl.prefixed)
-        start = tuple(takewhile(lambda x: x not in _SPECIAL and not isinstance(x, _Start), levels))
-        self._by_start.setdefault(start, []).append((levels, acl))
-        self._lengths[len(start)] = None
+        start = tuple(
+            takewhile(
+                lambda x: x not in _SPECIAL_LEVELS and not isinstance(x, _LevelPrefix), levels
+            )
+        )
+        self._by_literal_prefix.setdefault(start, []).append((levels, acl))
+        self._prefix_lengths[len(start)] = None
         if acl.deny:
             self._denials.append((levels, acl))
 
-    def about(self, asked: Levels, user: str) -> Iterator[Acl]:
+    def matching(self, requested_levels: Levels, user: str) -> Iterator[Acl]:
         """Yield the ACLs that apply to a user's request."""
-        found = [each for n in self._lengths for each in self._by_start.get(asked[:n], ())]
-        if "+" in asked or "#" in asked:
+        found = [
+            each
+            for n in self._prefix_lengths
+            for each in self._by_literal_prefix.get(requested_levels[:n], ())
+        ]
+        if "+" in requested_levels or "#" in requested_levels:
             found += self._denials
         for levels, acl in found:
             # An identity provider's names may contain slashes. As one level, such a name matches
             # no topic, so it cannot reach into the topics of another user.
             own = user.split("/") if acl.deny else [user]
-            filled = tuple(x for each in levels for x in (own if each == OWN_LEVEL else [each]))
-            if (overlaps if acl.deny else covers)(filled, asked):
+            filled = tuple(
+                x for each in levels for x in (own if each == USER_PLACEHOLDER else [each])
+            )
+            if (overlaps if acl.deny else covers)(filled, requested_levels):
                 yield acl

@@ -19,15 +19,15 @@ from urllib.parse import unquote
 
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.names import (
+    DIRECT_REPLY_TO,
     GENERATED_PREFIX,
-    REPLY_TO,
     RESERVED_PREFIXES,
     TEMPORARY_PREFIX,
     TOPIC_EXCHANGE,
     check_name,
 )
 
-_FORM: Final = re.compile(
+_DESTINATION_PATTERN: Final = re.compile(
     "(?:/(queues?|amq/queue|reply-queue|remote-temp-queue|topic|exchanges?)/|(queue|topic)://|(?!/))(.+)",
     re.DOTALL,
 )
@@ -42,17 +42,17 @@ class Address(NamedTuple):
     """Whether the queue is created on first use if it does not exist."""
 
     @property
-    def is_for_replies(self) -> bool:
+    def is_reply_queue(self) -> bool:
         """Whether this is a queue with a generated name, whose requester may leave at any time.
 
         Messages for it are then dropped. An error would make a responder repeat the request forever.
         """
         return not self.exchange and self.key.startswith(
-            (TEMPORARY_PREFIX, GENERATED_PREFIX, REPLY_TO)
+            (TEMPORARY_PREFIX, GENERATED_PREFIX, DIRECT_REPLY_TO)
         )
 
     @property
-    def pattern(self) -> str:
+    def binding_key(self) -> str:
         """The key for a binding. ActiveMQ's wildcard `>` at the end of a topic becomes `#`."""
         is_wild = self.exchange == TOPIC_EXCHANGE and self.key.rpartition(".")[2] == ">"
         return self.key[:-1] + "#" if is_wild else self.key
@@ -60,13 +60,14 @@ class Address(NamedTuple):
 
 def parse_address(text: str, *, is_topic: bool = False) -> Address:
     """Parse a STOMP or AMQP 1.0 destination. Raises INVALID_REQUEST."""
-    if (found := _FORM.fullmatch(text)) is None:
+    if (found := _DESTINATION_PATTERN.fullmatch(text)) is None:
         raise StreamlogError(
             Reason.INVALID_REQUEST,
             f"unknown destination {text[:300]!a}; use /queue/NAME, /topic/KEY, /amq/queue/NAME or"
             " /exchange/NAME/KEY",
         )
-    kind, parts = found[1] or found[2] or ("topic" if is_topic else "queue"), ["", found[3]]
+    kind = found[1] or found[2] or ("topic" if is_topic else "queue")
+    parts = ["", found[3]]
     if kind.startswith("exchange"):
         parts = list(found[3].partition("/")[::2])
     if kind.endswith("s"):
@@ -75,5 +76,6 @@ def parse_address(text: str, *, is_topic: bool = False) -> Address:
         parts = [each.replace("%2F", "/") for each in parts]
     for each in parts:
         check_name("destination", each)
-    exchange, key = TOPIC_EXCHANGE if kind == "topic" else parts[0], parts[1]
+    exchange = TOPIC_EXCHANGE if kind == "topic" else parts[0]
+    key = parts[1]
     return Address(exchange, key, kind == "queue" and not key.startswith(RESERVED_PREFIXES))

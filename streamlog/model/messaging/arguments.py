@@ -13,10 +13,10 @@ from contextlib import suppress
 from functools import lru_cache
 from typing import Any, Final, NamedTuple
 
-from streamlog.model.cluster_version import DELAYED_RETRIES, STREAMS
+from streamlog.model.cluster_version import VERSION_WITH_DELAYED_RETRIES, VERSION_WITH_STREAMS
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.names import check_name
-from streamlog.model.messaging.values import DEPTH_MAX, Table, plain
+from streamlog.model.messaging.values import DEPTH_MAX, Table, to_json_value
 from streamlog.model.settings.queue import DURATION_MS_MAX
 
 ARGUMENTS_BYTES_MAX: Final = 16 << 10
@@ -26,33 +26,37 @@ LOCK_DURATION_MS: Final = 60_000
 LOCK_DURATION_MS_MAX: Final = 5 * 60_000
 QUORUM_DELIVERY_LIMIT: Final = 20
 EXCHANGE_TYPES: Final = ("direct", "fanout", "topic", "headers")
-DELAYED_TYPE: Final = "x-delayed-message"
+DELAYED_EXCHANGE_TYPE: Final = "x-delayed-message"
 DELAY_HEADER: Final = "x-delay"
 
-_DURATIONS: Final = (
+_DURATION_ARGUMENTS: Final = (
     *("x-message-ttl", "x-expires", "x-consumer-timeout", "x-lock-duration"),
     *("x-delayed-retry-min", "x-delayed-retry-max"),
 )
-_STREAM_READING: Final = ("x-stream-offset", "x-stream-filter", "x-stream-match-unfiltered")
-_Allowed = range | tuple[str, ...] | type
-ENTITY_ARGUMENTS: Final[Mapping[str, _Allowed]] = {
+_STREAM_CONSUMER_ARGUMENTS: Final = (
+    "x-stream-offset",
+    "x-stream-filter",
+    "x-stream-match-unfiltered",
+)
+_AllowedValues = range | tuple[str, ...] | type
+SERVICE_BUS_ARGUMENTS: Final[Mapping[str, _AllowedValues]] = {
     "x-lock-duration": range(1, LOCK_DURATION_MS_MAX + 1),
     "x-requires-session": bool,
     "x-dead-letter-expired": bool,
 }
 """The queue arguments for Service Bus. Before cluster version 16, they were stored unchecked."""
-_RETRY_ARGUMENTS: Final[Mapping[str, _Allowed]] = {
+_RETRY_ARGUMENTS: Final[Mapping[str, _AllowedValues]] = {
     "x-delayed-retry-type": ("disabled", "all", "failed", "returned"),
     "x-delayed-retry-min": range(DURATION_MS_MAX + 1),
     "x-delayed-retry-max": range(1 << 63),
 }
 """The queue arguments of RabbitMQ 4.3. Before cluster version 17, they were stored unchecked."""
 ARGUMENT_VERSIONS: Final = {
-    **dict.fromkeys(ENTITY_ARGUMENTS, STREAMS),
-    **dict.fromkeys(_RETRY_ARGUMENTS, DELAYED_RETRIES),
+    **dict.fromkeys(SERVICE_BUS_ARGUMENTS, VERSION_WITH_STREAMS),
+    **dict.fromkeys(_RETRY_ARGUMENTS, VERSION_WITH_DELAYED_RETRIES),
 }
 """The cluster version that a new queue needs for each Service Bus or retry argument."""
-_QUEUE_ARGUMENTS: Final[Mapping[str, _Allowed]] = {
+_QUEUE_ARGUMENTS: Final[Mapping[str, _AllowedValues]] = {
     "x-queue-type": ("classic", "quorum"),
     "x-message-ttl": range(TTL_MS_MAX + 1),
     "x-expires": range(1, TTL_MS_MAX + 1),
@@ -65,7 +69,7 @@ _QUEUE_ARGUMENTS: Final[Mapping[str, _Allowed]] = {
     "x-single-active-consumer": bool,
     "x-delivery-limit": range(-1, 1 << 63),
     "x-consumer-timeout": range(1, 1 << 63),
-    **ENTITY_ARGUMENTS,
+    **SERVICE_BUS_ARGUMENTS,
     **_RETRY_ARGUMENTS,
 }
 """The arguments of a queue, in the order of the fields of QueueOptions."""
@@ -103,7 +107,7 @@ class QueueOptions(NamedTuple):
             return 0
         return min(self.retry_min_ms * max(1, failures), self.retry_max_ms, DURATION_MS_MAX)
 
-    def by_argument(self) -> dict[str, object]:
+    def by_argument_name(self) -> dict[str, object]:
         """Return the options as a dict whose keys are the names of the `x-` arguments."""
         return dict(zip(_QUEUE_ARGUMENTS, self, strict=True))
 
@@ -124,9 +128,9 @@ class ConsumerArguments(NamedTuple):
     """The consumer's own acknowledgement timeout, or None if the queue's timeout applies."""
 
 
-def arguments_text(arguments: Table | None) -> str:
+def serialize_arguments(arguments: Table | None) -> str:
     """Serialize arguments as the canonical JSON that the catalog stores."""
-    text = json.dumps(plain(arguments or {}), sort_keys=True, separators=(",", ":"))
+    text = json.dumps(to_json_value(arguments or {}), sort_keys=True, separators=(",", ":"))
     if len(text) > ARGUMENTS_BYTES_MAX:
         why = f"the arguments have {len(text):,} bytes, and the limit is {ARGUMENTS_BYTES_MAX:,}"
         raise StreamlogError(Reason.INVALID_REQUEST, why)
@@ -136,9 +140,9 @@ def arguments_text(arguments: Table | None) -> str:
 def parse_arguments(text: str) -> Table:
     """Return the arguments that an operator has given as a JSON object, or as empty text."""
     with suppress(ValueError, RecursionError):
-        given = json.loads(text or "{}") if len(text) <= 2 * ARGUMENTS_BYTES_MAX else None
-        if isinstance(given, dict) and _depth(given) <= DEPTH_MAX:
-            return given
+        parsed = json.loads(text or "{}") if len(text) <= 2 * ARGUMENTS_BYTES_MAX else None
+        if isinstance(parsed, dict) and _nesting_depth(parsed) <= DEPTH_MAX:
+            return parsed
     raise StreamlogError(
         Reason.INVALID_REQUEST,
         f"the arguments {text[:60]!r} must be a JSON object of at most {ARGUMENTS_BYTES_MAX:,} bytes"
@@ -146,58 +150,68 @@ def parse_arguments(text: str) -> Table:
     )
 
 
-def _depth(value: object) -> int:
+def _nesting_depth(value: object) -> int:
     if not isinstance(value, dict | list):
         return 0
-    return 1 + max(map(_depth, value.values() if isinstance(value, dict) else value), default=0)
+    return 1 + max(
+        map(_nesting_depth, value.values() if isinstance(value, dict) else value), default=0
+    )
 
 
 @lru_cache(maxsize=256)
 def queue_options(arguments: str) -> QueueOptions:
     """Parse a queue's serialized arguments. Invalid ones that an older release stored are ignored."""
-    given = json.loads(arguments)
-    for name, allowed in (*ENTITY_ARGUMENTS.items(), *_RETRY_ARGUMENTS.items()):
+    values = json.loads(arguments)
+    for name, allowed in (*SERVICE_BUS_ARGUMENTS.items(), *_RETRY_ARGUMENTS.items()):
         try:
-            argument(given, name, allowed)
+            checked_argument(values, name, allowed)
         except StreamlogError:
-            del given[name]
-    limit = QUORUM_DELIVERY_LIMIT if given.get("x-queue-type") == "quorum" else -1
-    defaults = QueueOptions(delivery_limit=limit).by_argument()
+            del values[name]
+    limit = QUORUM_DELIVERY_LIMIT if values.get("x-queue-type") == "quorum" else -1
+    defaults = QueueOptions(delivery_limit=limit).by_argument_name()
     options = QueueOptions._make(
-        argument(given, name, allowed, defaults[name]) for name, allowed in _QUEUE_ARGUMENTS.items()
+        checked_argument(values, name, allowed, defaults[name])
+        for name, allowed in _QUEUE_ARGUMENTS.items()
     )
     if options.dead_letter_routing_key is not None and options.dead_letter_exchange is None:
-        raise _invalid("x-dead-letter-routing-key", "it also needs x-dead-letter-exchange")
+        raise _invalid_argument_error(
+            "x-dead-letter-routing-key", "it also needs x-dead-letter-exchange"
+        )
     return options
 
 
 def check_new_queue(arguments: str, *, is_transient: bool) -> None:
     """Validate a new queue's arguments against the rules that existing queues are exempt from."""
-    given, options = json.loads(arguments), queue_options(arguments)
+    values = json.loads(arguments)
+    options = queue_options(arguments)
     for name in ARGUMENT_VERSIONS:
-        argument(given, name, _QUEUE_ARGUMENTS[name])
+        checked_argument(values, name, _QUEUE_ARGUMENTS[name])
     if options.requires_session and (
         is_transient or options.max_priority or options.single_active_consumer
     ):
         why = "it needs a durable queue without x-max-priority and x-single-active-consumer"
-        raise _invalid("x-requires-session", why)
+        raise _invalid_argument_error("x-requires-session", why)
     if options.retry_type and (is_transient or options.requires_session):
-        raise _invalid(
+        raise _invalid_argument_error(
             "x-delayed-retry-type",
             "it needs a stored queue, which is not exclusive, without x-requires-session",
         )
-    if options.retry_type not in (None, "disabled") and "x-delayed-retry-min" not in given:
-        raise _invalid("x-delayed-retry-type", "it also needs x-delayed-retry-min")
-    if "x-max-age" in given:
-        raise _invalid("x-max-age", "it applies only to streams; use x-message-ttl")
+    if options.retry_type not in (None, "disabled") and "x-delayed-retry-min" not in values:
+        raise _invalid_argument_error("x-delayed-retry-type", "it also needs x-delayed-retry-min")
+    if "x-max-age" in values:
+        raise _invalid_argument_error("x-max-age", "it applies only to streams; use x-message-ttl")
 
 
-def consumer_options(given: Table) -> ConsumerArguments:
+def parse_consumer_arguments(arguments: Table) -> ConsumerArguments:
     """Parse a consumer's priority and its own acknowledgement timeout. Raises INVALID_REQUEST."""
-    for name in filter(given.__contains__, _STREAM_READING):
-        raise _invalid(name, "it applies only to streams, and a queue delivers all its messages")
-    priority = argument(given, "x-priority", range(-(1 << 63), 1 << 63), 0)
-    return ConsumerArguments(priority, argument(given, "x-consumer-timeout", range(1, 1 << 63)))
+    for name in filter(arguments.__contains__, _STREAM_CONSUMER_ARGUMENTS):
+        raise _invalid_argument_error(
+            name, "it applies only to streams, and a queue delivers all its messages"
+        )
+    priority = checked_argument(arguments, "x-priority", range(-(1 << 63), 1 << 63), 0)
+    return ConsumerArguments(
+        priority, checked_argument(arguments, "x-consumer-timeout", range(1, 1 << 63))
+    )
 
 
 def check_expiration(text: str) -> None:
@@ -207,50 +221,56 @@ def check_expiration(text: str) -> None:
         raise StreamlogError(Reason.INVALID_REQUEST, why)
 
 
-def _invalid(name: str, why: str) -> StreamlogError:
+def _invalid_argument_error(name: str, why: str) -> StreamlogError:
     return StreamlogError(Reason.INVALID_REQUEST, f"invalid arg '{name}': {why}")
 
 
 @lru_cache(maxsize=256)
 def exchange_options(type_: str, arguments: str) -> ExchangeOptions:
     """Return the type by which an exchange matches messages, and its alternate exchange."""
-    given = {"x-delayed-type": None, **json.loads(arguments)}
-    if type_ == DELAYED_TYPE:
-        type_ = argument(given, "x-delayed-type", EXCHANGE_TYPES)
+    values = {"x-delayed-type": None, **json.loads(arguments)}
+    if type_ == DELAYED_EXCHANGE_TYPE:
+        type_ = checked_argument(values, "x-delayed-type", EXCHANGE_TYPES)
     elif type_ not in EXCHANGE_TYPES:
-        why = f"unknown exchange type {type_!a}; use {', '.join(EXCHANGE_TYPES)} or {DELAYED_TYPE}"
+        why = f"unknown exchange type {type_!a}; use {', '.join(EXCHANGE_TYPES)} or {DELAYED_EXCHANGE_TYPE}"
         raise StreamlogError(Reason.INVALID_REQUEST, why)
-    return ExchangeOptions(type_, argument(given, "alternate-exchange", str))
+    return ExchangeOptions(type_, checked_argument(values, "alternate-exchange", str))
 
 
-def header_conditions(arguments: str) -> tuple[bool, dict[str, Any]]:
+def parse_header_binding(arguments: str) -> tuple[bool, dict[str, Any]]:
     """Parse a headers binding. Return whether all its headers must match, and those headers."""
-    given = json.loads(arguments)
-    match = argument(given, "x-match", ("all", "any", "all-with-x", "any-with-x"), "all")
-    given.pop("x-match", None)
-    wanted = {n: v for n, v in given.items() if match.endswith("-x") or not n.startswith("x-")}
+    values = json.loads(arguments)
+    match = checked_argument(values, "x-match", ("all", "any", "all-with-x", "any-with-x"), "all")
+    values.pop("x-match", None)
+    wanted = {n: v for n, v in values.items() if match.endswith("-x") or not n.startswith("x-")}
     return match.startswith("all"), wanted
 
 
-def argument(given: Mapping[str, Any], name: str, allowed: _Allowed, default: object = None) -> Any:
+def checked_argument(
+    arguments: Mapping[str, Any], name: str, allowed: _AllowedValues, default: object = None
+) -> Any:
     """Return an argument's value, or the default if it is absent. Raises INVALID_REQUEST.
 
     `allowed` is a range of integers, a tuple of permitted strings, or a type.
     """
-    if name not in given:
+    if name not in arguments:
         return default
-    value = plain(given[name])
+    value = to_json_value(arguments[name])
     if isinstance(allowed, range):
         is_valid = type(value) is int and value in allowed
         expected = f"an integer from {allowed.start:,} to {allowed.stop - 1:,}"
-        if name in _DURATIONS:
+        if name in _DURATION_ARGUMENTS:
             expected += ", in milliseconds"
     elif isinstance(allowed, tuple):
-        is_valid, expected = value in allowed, f"one of {', '.join(allowed)}"
+        is_valid = value in allowed
+        expected = f"one of {', '.join(allowed)}"
     else:
-        is_valid, expected = type(value) is allowed, "text" if allowed is str else "true or false"
+        is_valid = type(value) is allowed
+        expected = "text" if allowed is str else "true or false"
     if not is_valid:
-        raise _invalid(name, f"it is {json.dumps(value)[:60]}, but must be {expected}")
+        raise _invalid_argument_error(
+            name, f"it is {json.dumps(value)[:60]}, but must be {expected}"
+        )
     if allowed is str:
         check_name(name, value)
     return value

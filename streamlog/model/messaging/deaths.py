@@ -7,40 +7,49 @@ from itertools import takewhile
 from typing import Final
 
 from streamlog.model.messaging.arguments import QueueOptions
-from streamlog.model.messaging.entities import dead_letter_queue
+from streamlog.model.messaging.entities import dead_letter_queue_name
 from streamlog.model.messaging.envelope import Envelope
-from streamlog.model.messaging.values import Scalar, Table, plain
+from streamlog.model.messaging.values import Scalar, Table, to_json_value
 
 REJECTED: Final = "rejected"
 EXPIRED: Final = "expired"
-TOO_LONG: Final = "maxlen"
+MAX_LENGTH_REACHED: Final = "maxlen"
 DELIVERY_LIMIT: Final = "delivery_limit"
-DEATHS_MAX: Final = 100
+DEATH_ENTRIES_MAX: Final = 100
 """The most pairs of a queue and a reason that `x-death` lists."""
-GIVEN_HEADER: Final = "x-death-given"
+REJECTION_HEADERS_HEADER: Final = "x-death-given"
 """The header that lists the names of the headers that a consumer added when it rejected a message."""
 
 
-def has_own_dead_letters(queue: str, options: QueueOptions) -> bool:
+def has_own_dead_letter_queue(queue: str, options: QueueOptions) -> bool:
     """Return whether a queue dead-letters to `QUEUE/$deadletterqueue`, as in Service Bus."""
     to = options.dead_letter_exchange, options.dead_letter_routing_key
-    return to == ("", dead_letter_queue(queue))
+    return to == ("", dead_letter_queue_name(queue))
 
 
-def with_given_headers(message: Envelope, given: Table) -> Envelope:
+def with_rejection_headers(message: Envelope, added_headers: Table) -> Envelope:
     """Return a copy of the envelope with the headers that a consumer added when it rejected it."""
-    return replace(message, headers={**(message.headers or {}), **given, GIVEN_HEADER: list(given)})
+    return replace(
+        message,
+        headers={
+            **(message.headers or {}),
+            **added_headers,
+            REJECTION_HEADERS_HEADER: list(added_headers),
+        },
+    )
 
 
-def given_headers(letter: Envelope) -> Table:
+def rejection_headers(letter: Envelope) -> Table:
     """Return the headers that a consumer added when it rejected the message."""
     headers = letter.headers or {}
-    if not (letter.has_died and isinstance(listed := headers.get(GIVEN_HEADER), list)):
+    if not (
+        letter.is_dead_letter and isinstance(listed := headers.get(REJECTION_HEADERS_HEADER), list)
+    ):
         return {}
     return {name: headers[name] for name in listed if isinstance(name, str) and name in headers}
 
 
-def dead_letter(
+def make_dead_letter(
     message: Envelope, queue: str, options: QueueOptions, reason: str, now_ms: int
 ) -> tuple[Envelope, list[str]]:
     """Return the dead letter's envelope, and the queues that must not get it.
@@ -48,8 +57,10 @@ def dead_letter(
     These are the queues that have dead-lettered the message since a consumer last rejected it.
     Leaving them out prevents an endless cycle.
     """
-    headers, properties = dict(message.headers or {}), dict(message.properties)
-    listed, copies = message.has_died and headers.get("x-death"), headers.get("CC")
+    headers = dict(message.headers or {})
+    properties = dict(message.properties)
+    listed = message.is_dead_letter and headers.get("x-death")
+    copies = headers.get("CC")
     deaths = [each for each in listed if isinstance(each, dict)] if isinstance(listed, list) else []
     death: Table = {
         "count": 1,
@@ -63,11 +74,11 @@ def dead_letter(
         death["original-expiration"] = properties.pop("expiration")
     for index, each in enumerate(deaths):
         if (each.get("queue"), each.get("reason")) == (queue, reason):
-            count = plain(each.get("count"))
+            count = to_json_value(each.get("count"))
             death = {**each, "count": count % (1 << 62) + 1 if isinstance(count, int) else 1}
             del deaths[index]
             break
-    deaths = [death, *deaths][:DEATHS_MAX]
+    deaths = [death, *deaths][:DEATH_ENTRIES_MAX]
     headers["x-death"] = list(deaths)
     for name, value in (("queue", queue), ("reason", reason), ("exchange", message.exchange)):
         headers.setdefault(f"x-first-death-{name}", value)
@@ -77,6 +88,8 @@ def dead_letter(
     else:
         headers.pop("CC", None)
     unattended = takewhile(lambda each: each.get("reason") != REJECTED, deaths)
-    letter = Envelope(options.dead_letter_exchange or "", key, properties, headers, has_died=True)
-    letter.original = message.original
+    letter = Envelope(
+        options.dead_letter_exchange or "", key, properties, headers, is_dead_letter=True
+    )
+    letter.protocol_details = message.protocol_details
     return letter, [str(each.get("queue")) for each in unattended]

@@ -11,7 +11,7 @@ import hashlib
 import json
 from typing import Final, NamedTuple
 
-from streamlog.model.messaging.names import DELAY_PREFIX, OWN_PREFIX, stored_name
+from streamlog.model.messaging.names import DELAY_PREFIX, USER_QUEUE_PREFIX, stored_name
 
 QUEUE: Final = "queue"
 EXCHANGE: Final = "exchange"
@@ -38,14 +38,14 @@ With EXACT, the key is a routing key. With WORDS, it is a binding key with wildc
 """
 
 
-class VirtualHost(NamedTuple):
+class CatalogVirtualHost(NamedTuple):
     """A namespace for exchanges and queues."""
 
     name: str
     owner: str = ""
 
 
-class Exchange(NamedTuple):
+class CatalogExchange(NamedTuple):
     """A named set of bindings, with a type that says how messages are matched against them."""
 
     vhost: str
@@ -63,7 +63,7 @@ class Exchange(NamedTuple):
         return self.vhost, self.name
 
 
-class Queue(NamedTuple):
+class CatalogQueue(NamedTuple):
     """A queue's entry in the catalog.
 
     A queue that has a `node` is transient, and lives in that node's memory. Any other is stored in a
@@ -114,9 +114,9 @@ class Queue(NamedTuple):
         return self.vhost, self.name, self.queue_id
 
     @property
-    def ends_with_owner(self) -> bool:
+    def is_deleted_with_owner(self) -> bool:
         """Whether the queue holds a user's subscription or delayed messages, and ends with the user."""
-        return bool(self.owner) and self.name.startswith((OWN_PREFIX, DELAY_PREFIX))
+        return bool(self.owner) and self.name.startswith((USER_QUEUE_PREFIX, DELAY_PREFIX))
 
     @property
     def stored_name(self) -> str:
@@ -124,7 +124,7 @@ class Queue(NamedTuple):
         return stored_name(self.vhost, self.name)
 
 
-class Binding(NamedTuple):
+class CatalogBinding(NamedTuple):
     """A rule that sends the matching messages of the exchange `source` to a destination."""
 
     vhost: str
@@ -139,14 +139,14 @@ class Binding(NamedTuple):
     """The term and the round in which a hub last declared the binding. An older command is ignored."""
 
     @classmethod
-    def from_destination_label(cls, vhost: str, label: str) -> Binding:
+    def from_destination_label(cls, vhost: str, label: str) -> CatalogBinding:
         """Return a binding that has only a destination, given its `destination_label`."""
         kind, _, destination = label.partition(":")
         return cls(vhost, "", kind, destination)
 
     @property
     def source_key(self) -> tuple[str, str]:
-        """The `Exchange.key` of the source exchange."""
+        """The `CatalogExchange.key` of the source exchange."""
         return self.vhost, self.source
 
     @property
@@ -154,12 +154,12 @@ class Binding(NamedTuple):
         """The destination as KIND:NAME. Labels are stored, so their format must never change."""
         return f"{self.kind}:{self.destination}"
 
-    def destination_only(self) -> Binding:
+    def destination_only(self) -> CatalogBinding:
         """Return a binding that has only this destination, so that it can be a key for grouping."""
-        return Binding(self.vhost, "", self.kind, self.destination)
+        return CatalogBinding(self.vhost, "", self.kind, self.destination)
 
 
-class Member(NamedTuple):
+class CatalogMember(NamedTuple):
     """A node's process that keeps a copy of the catalog. `member` is the random id of that process."""
 
     member: int
@@ -167,7 +167,7 @@ class Member(NamedTuple):
     owner: str = ""
 
 
-class Leftover(NamedTuple):
+class DeletedQueueStorage(NamedTuple):
     """The topic and the native queue of a deleted queue, which still have to be deleted."""
 
     stored_name: str
@@ -204,20 +204,28 @@ class EntryKind(NamedTuple):
     """How many of an entry's first fields identify it."""
 
 
-Entry = VirtualHost | Exchange | Queue | Binding | Member | Leftover | LiveRoute
-KINDS: Final[dict[type, EntryKind]] = {
-    VirtualHost: EntryKind("vhost", 1),
-    Exchange: EntryKind("exchange", 2),
-    Queue: EntryKind("queue", 2),
-    Binding: EntryKind("binding", 6),
-    Member: EntryKind("member", 1),
-    Leftover: EntryKind("leftover", 1),
+CatalogEntry = (
+    CatalogVirtualHost
+    | CatalogExchange
+    | CatalogQueue
+    | CatalogBinding
+    | CatalogMember
+    | DeletedQueueStorage
+    | LiveRoute
+)
+ENTRY_KINDS: Final[dict[type, EntryKind]] = {
+    CatalogVirtualHost: EntryKind("vhost", 1),
+    CatalogExchange: EntryKind("exchange", 2),
+    CatalogQueue: EntryKind("queue", 2),
+    CatalogBinding: EntryKind("binding", 6),
+    CatalogMember: EntryKind("member", 1),
+    DeletedQueueStorage: EntryKind("leftover", 1),
     LiveRoute: EntryKind("live_route", 5),
 }
 """The stored name of each kind of entry, and how many of its first fields identify an entry."""
 
 
-def key_of(entry: Entry) -> bytes:
+def entry_key(entry: CatalogEntry) -> bytes:
     """Return the 16 bytes that identify an entry. They are stored, so they must never change."""
-    kind, count = KINDS[type(entry)]
+    kind, count = ENTRY_KINDS[type(entry)]
     return hashlib.sha256(json.dumps([kind, *entry[:count]]).encode()).digest()[:16]

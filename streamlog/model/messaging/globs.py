@@ -13,10 +13,10 @@ from typing import Final
 from streamlog.model.messaging.values import to_bytes
 
 _TOKEN: Final = re.compile(rb"\[(\^?)((?:\\.|[^\]]-.|[^\]])*+)\]?|\\?(.)", re.DOTALL)
-_MEMBER: Final = re.compile(rb"\\(.)|(.)(?:-(.))?", re.DOTALL)
+_CLASS_MEMBER: Final = re.compile(rb"\\(.)|(.)(?:-(.))?", re.DOTALL)
 
 
-def glob_matcher(pattern: str) -> Callable[[str], bool]:
+def compile_glob(pattern: str) -> Callable[[str], bool]:
     """Compile a Redis glob into a predicate on names.
 
     Matching takes time proportional to at most the product of the two lengths.
@@ -26,7 +26,7 @@ def glob_matcher(pattern: str) -> Callable[[str], bool]:
         if token[0] == b"*":
             parts.append(b"")
         elif token[3] is None:
-            parts[-1] += _set_of(token[2], is_negated=bool(token[1]))
+            parts[-1] += _character_class_regex(token[2], is_negated=bool(token[1]))
         else:
             parts[-1] += b"." if token[0] == b"?" else re.escape(token[3])
     # A part between two stars may take its first occurrence, so it never has to be tried again.
@@ -36,13 +36,13 @@ def glob_matcher(pattern: str) -> Callable[[str], bool]:
     return lambda name: matches(to_bytes(name)) is not None
 
 
-def _set_of(members: bytes, *, is_negated: bool) -> bytes:
-    ends = map(b"".join, _MEMBER.findall(members))
+def _character_class_regex(members: bytes, *, is_negated: bool) -> bytes:
+    ends = map(b"".join, _CLASS_MEMBER.findall(members))
     if ranges := b"".join(rb"\x%02x-\x%02x" % (min(each), max(each)) for each in ends):
         return b"[%s%s]" % (b"^" if is_negated else b"", ranges)
     return b"." if is_negated else b"(?!)"
 
 
-def literal_start(glob: str) -> str:
+def literal_prefix(glob: str) -> str:
     """Return the part of a glob before its first special character. Every match begins with it."""
     return re.split(r"[*?\[\\]", glob, maxsplit=1)[0]

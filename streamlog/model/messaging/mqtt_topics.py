@@ -11,7 +11,7 @@ from typing import Final
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.names import TOPIC_EXCHANGE, check_name
 
-_SWAPPED: Final = str.maketrans("/.+*", "./*+")
+_SWAP_SEPARATORS: Final = str.maketrans("/.+*", "./*+")
 _TO_TOPIC: Final = str.maketrans("/.+*#\0", "./*___")
 
 
@@ -21,7 +21,7 @@ def key_of_topic(topic: str) -> str:
     if not topic or "+" in topic or "#" in topic or "\0" in topic:
         why = f"the MQTT topic {topic!a} must not be empty, or contain +, # or a null character"
         raise StreamlogError(Reason.INVALID_REQUEST, why)
-    return topic.translate(_SWAPPED)
+    return topic.translate(_SWAP_SEPARATORS)
 
 
 def pattern_of_filter(text: str) -> str:
@@ -37,7 +37,7 @@ def pattern_of_filter(text: str) -> str:
             f"the MQTT topic filter {text!a} is invalid: it must not be empty, + must be a whole"
             " level, and # must be the whole last level",
         )
-    return text.translate(_SWAPPED)
+    return text.translate(_SWAP_SEPARATORS)
 
 
 def topic_of_key(key: str) -> str:
@@ -47,22 +47,22 @@ def topic_of_key(key: str) -> str:
 
 def filter_of_pattern(pattern: str) -> str:
     """Return the MQTT topic filter for a binding key. This is the inverse of `pattern_of_filter`."""
-    return pattern.translate(_SWAPPED)
+    return pattern.translate(_SWAP_SEPARATORS)
 
 
-def intended_key(key: str) -> str:
+def to_amqp_wildcards(key: str) -> str:
     """Translate a binding key that has the wildcards of MQTT or NATS. Return others unchanged."""
     if key.endswith("/>"):
         key = key.replace("/", ".").replace("+", "*")
     if key.rpartition(".")[2] == ">":
         return key.removesuffix(">") + "*.#"  # Unlike #, > needs at least one word.
     is_filter = "/" in key and not {"+", "#"}.isdisjoint(key.split("/"))
-    return key.translate(_SWAPPED) if is_filter else key
+    return key.translate(_SWAP_SEPARATORS) if is_filter else key
 
 
-def why_mistaken(exchange: str, key: str) -> str:
+def explain_foreign_wildcards(exchange: str, key: str) -> str:
     """Explain the mistake if a binding key has the wildcards of MQTT or NATS, or else return ""."""
-    if exchange != TOPIC_EXCHANGE or (meant := intended_key(key)) == key:
+    if exchange != TOPIC_EXCHANGE or (meant := to_amqp_wildcards(key)) == key:
         return ""
     mistake = (
         "ends in the NATS wildcard >, which does"

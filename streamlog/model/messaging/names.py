@@ -21,16 +21,16 @@ FORWARDER_PREFIX: Final = "streamlog.forward."
 """The prefix of the internal queues that publish a topic's records or delayed messages to an exchange."""
 DELAY_PREFIX: Final = f"{FORWARDER_PREFIX}@"
 """The prefix of the queue that holds one user's delayed messages for any exchange."""
-OWN_PREFIX: Final = "amq.user."
+USER_QUEUE_PREFIX: Final = "amq.user."
 """The prefix of the queues behind a user's subscriptions, which that user may use without an ACL."""
 TEMPORARY_PREFIX: Final = "amq.temp."
 """The prefix of temporary queues. They need no ACLs, because their names cannot be guessed."""
 GENERATED_PREFIX: Final = "amq.gen-"
-REPLY_TO: Final = "amq.rabbitmq.reply-to"
+DIRECT_REPLY_TO: Final = "amq.rabbitmq.reply-to"
 RESERVED_PREFIXES: Final = ("amq.", TOPIC_PREFIX, NATIVE_PREFIX, FORWARDER_PREFIX)
 TOPIC_EXCHANGE: Final = "amq.topic"
 """The exchange that carries the topics of protocols that have no exchanges, such as MQTT."""
-BUILT_IN: Final = {
+BUILT_IN_EXCHANGES: Final = {
     "": "direct",
     "amq.direct": "direct",
     "amq.fanout": "fanout",
@@ -40,8 +40,8 @@ BUILT_IN: Final = {
 }
 """The types of the exchanges that every virtual host has. They are not stored in the catalog."""
 
-_REPLY_QUEUE: Final = re.compile(re.escape(REPLY_TO) + r"\.([0-9]{1,9})\.[0-9a-f]{32}")
-_HASHED: Final = re.compile(r"--[0-9a-f]{20}\Z")
+_REPLY_QUEUE: Final = re.compile(re.escape(DIRECT_REPLY_TO) + r"\.([0-9]{1,9})\.[0-9a-f]{32}")
+_HASH_SUFFIX: Final = re.compile(r"--[0-9a-f]{20}\Z")
 
 
 def check_name(what: str, name: str) -> None:
@@ -62,15 +62,15 @@ def check_not_native(queue: str) -> None:
 
 def stored_name(vhost: str, queue: str) -> str:
     """Return `mq.VHOST.QUEUE`, which names a queue's topic, its native queue and its ACLs."""
-    return f"{STORED_PREFIX}{_vhost_part(vhost)}.{_legal(queue, 'a-zA-Z0-9._-', 110)}"
+    return f"{STORED_PREFIX}{_vhost_component(vhost)}.{_sanitize(queue, 'a-zA-Z0-9._-', 110)}"
 
 
 def exchange_resource(vhost: str, exchange: str) -> str:
     """Return `VHOST/EXCHANGE`, by which ACLs name an exchange."""
-    return f"{_vhost_part(vhost)}/{exchange}"
+    return f"{_vhost_component(vhost)}/{exchange}"
 
 
-def forwarder_name(exchange: str, topic: str = "") -> str:
+def forwarding_queue_name(exchange: str, topic: str = "") -> str:
     """Return the name of the internal queue that publishes to an exchange.
 
     The queue forwards the records of `topic`. Without a topic, it forwards the exchange's delayed
@@ -81,17 +81,19 @@ def forwarder_name(exchange: str, topic: str = "") -> str:
 
 def delay_queue_name(user: str) -> str:
     """Return the name of the queue for a user's delayed messages."""
-    return DELAY_PREFIX + _legal(user, "a-zA-Z0-9_-", 45)
+    return DELAY_PREFIX + _sanitize(user, "a-zA-Z0-9_-", 45)
 
 
-def own_queue_name(user: str, *parts: str) -> str:
+def user_queue_name(user: str, *parts: str) -> str:
     """Return the name of a queue that is private to a user. One empty part gives their common prefix."""
-    return OWN_PREFIX + ".".join(_legal(each, "a-zA-Z0-9_-", 45) for each in (user, *parts))
+    return USER_QUEUE_PREFIX + ".".join(
+        _sanitize(each, "a-zA-Z0-9_-", 45) for each in (user, *parts)
+    )
 
 
 def reply_queue_name(node_id: int, random_bits: int) -> str:
     """Return an address for direct replies, given 128 random bits."""
-    return f"{REPLY_TO}.{node_id}.{random_bits:032x}"
+    return f"{DIRECT_REPLY_TO}.{node_id}.{random_bits:032x}"
 
 
 def node_of_reply_queue(name: str) -> int:
@@ -99,15 +101,15 @@ def node_of_reply_queue(name: str) -> int:
     return int(found[1]) if (found := _REPLY_QUEUE.fullmatch(name)) else 0
 
 
-def _vhost_part(vhost: str) -> str:
+def _vhost_component(vhost: str) -> str:
     if vhost == DEFAULT_VHOST:
         return "default"
-    return _legal(vhost, "a-zA-Z0-9_-", 40, is_taken=vhost == "default")
+    return _sanitize(vhost, "a-zA-Z0-9_-", 40, is_taken=vhost == "default")
 
 
-def _legal(name: str, alphabet: str, length_max: int, *, is_taken: bool = False) -> str:
+def _sanitize(name: str, alphabet: str, length_max: int, *, is_taken: bool = False) -> str:
     """Restrict a name to an alphabet and a length. A changed name gets a hash, to keep it unique."""
     kept = re.sub(f"[^{alphabet}]", "_", name)[:length_max]
-    if kept == name and not (is_taken or _HASHED.search(name)):
+    if kept == name and not (is_taken or _HASH_SUFFIX.search(name)):
         return name
     return f"{kept}--{hashlib.sha256(to_bytes(name)).hexdigest()[:20]}"

@@ -27,7 +27,7 @@ LIKE_STEPS_MAX: Final = 1 << 20
 """The highest product of a value's and a pattern's length for LIKE. Above it, the result is unknown."""
 
 Expression = Callable[[Envelope], Any]
-TOKEN: Final = re.compile(
+TOKEN_PATTERN: Final = re.compile(
     r"""'(?:[^']|'')*+'|"(?:[^"]|"")*+"|0[xX][0-9a-fA-F]+[lL]?"""
     r"|(?:[0-9]+\.?[0-9]*|\.[0-9]+)(?:[eE][-+]?[0-9]+)?[lLfFdD]?|[\w$]+|<>|<=|>=|\S"
 )
@@ -50,42 +50,47 @@ _COMPARISONS: Final = {
 
 def compile_selector(text: str) -> Callable[[Envelope], bool]:
     """Return the function that says whether a message is selected. Raises INVALID_REQUEST."""
-    return Parser(text).compiled()
+    return SelectorParser(text).compile_predicate()
 
 
-class Parser:
+class SelectorParser:
     """A recursive-descent parser for JMS selectors. Its methods go from low to high precedence.
 
     `sql_filters.py` overrides the parts in which the language of Service Bus differs.
     """
 
-    noun, characters_max = "selector", SELECTOR_CHARACTERS_MAX
+    language_name = "selector"
+    characters_max = SELECTOR_CHARACTERS_MAX
 
     def __init__(self, text: str) -> None:
         if len(text) > self.characters_max:
             why = f"it has {len(text):,} characters, and the limit is {self.characters_max:,}"
-            raise StreamlogError(Reason.INVALID_REQUEST, f"invalid {self.noun}: {why}")
-        self._text, self._depth = text, 0
-        self._tokens: list[str] = ["", *reversed(self._split(text))]
+            raise StreamlogError(Reason.INVALID_REQUEST, f"invalid {self.language_name}: {why}")
+        self._text = text
+        self._depth = 0
+        self._tokens: list[str] = ["", *reversed(self._tokenize(text))]
 
-    def _split(self, text: str) -> list[str]:
-        return TOKEN.findall(text)
+    def _tokenize(self, text: str) -> list[str]:
+        return TOKEN_PATTERN.findall(text)
 
-    def compiled(self) -> Callable[[Envelope], bool]:
+    def compile_predicate(self) -> Callable[[Envelope], bool]:
         """Parse the whole text, and return a predicate on messages. Raises INVALID_REQUEST."""
-        condition = self._disjunction()
-        self._expect("", "an operator or the end")
+        condition = self._parse_disjunction()
+        self._expect_token("", "an operator or the end")
         return lambda message: condition(message) is True
 
-    def _disjunction(self) -> Expression:
-        return self._chain(partial(self._chain, self._negation, {"AND": _and}), {"OR": _or})
+    def _parse_disjunction(self) -> Expression:
+        return self._parse_operator_chain(
+            partial(self._parse_operator_chain, self._parse_negation, {"AND": _and}), {"OR": _or}
+        )
 
-    def _chain(
+    def _parse_operator_chain(
         self, operand: Callable[[], Expression], operators: Mapping[str, Callable[[Any, Any], Any]]
     ) -> Expression:
         """Parse operands that are joined by left-associative operators of equal precedence."""
-        first, rest = operand(), []
-        while token := self._take(*operators):
+        first = operand()
+        rest = []
+        while token := self._accept_token(*operators):
             rest.append((operators[token], operand()))
 
         def evaluate(message: Envelope) -> Any:
@@ -96,77 +101,94 @@ class Parser:
 
         return evaluate if rest else first
 
-    def _negation(self) -> Expression:
-        return _negated(self._nested(self._negation)) if self._take("NOT") else self._comparison()
+    def _parse_negation(self) -> Expression:
+        return (
+            _negate_expression(self._parse_nested(self._parse_negation))
+            if self._accept_token("NOT")
+            else self._parse_comparison()
+        )
 
-    def _comparison(self) -> Expression:
-        left = self._sum()
-        if sign := self._take(*_COMPARISONS):
-            right = self._sum()
-            return lambda message: compare(sign, left(message), right(message))
-        if self._take("IS"):
-            is_not = bool(self._take("NOT"))
-            self._expect("NULL")
+    def _parse_comparison(self) -> Expression:
+        left = self._parse_sum()
+        if sign := self._accept_token(*_COMPARISONS):
+            right = self._parse_sum()
+            return lambda message: compare_values(sign, left(message), right(message))
+        if self._accept_token("IS"):
+            is_not = bool(self._accept_token("NOT"))
+            self._expect_token("NULL")
             return lambda message: (left(message) is None) != is_not
-        if not self._take("NOT"):
-            return self._membership(left) or left
-        if (test := self._membership(left)) is None:
-            raise self._unexpected("BETWEEN, IN or LIKE")
-        return _negated(test)
+        if not self._accept_token("NOT"):
+            return self._parse_membership(left) or left
+        if (test := self._parse_membership(left)) is None:
+            raise self._unexpected_token_error("BETWEEN, IN or LIKE")
+        return _negate_expression(test)
 
-    def _membership(self, left: Expression) -> Expression | None:
+    def _parse_membership(self, left: Expression) -> Expression | None:
         """Parse a BETWEEN, IN or LIKE test of `left`, or return None if none follows."""
-        if self._take("BETWEEN"):
-            low = self._sum()
-            self._expect("AND")
-            high = self._sum()
-            return lambda m: _and(compare(">=", v := left(m), low(m)), compare("<=", v, high(m)))
-        if self._take("IN"):
-            self._expect("(")
-            texts = {self._string()}
-            while self._take(","):
-                texts.add(self._string())
-            self._expect(")")
-            return partial(_test_text, left, texts.__contains__)
-        if self._take("LIKE"):
-            pattern, escape = self._string(), self._string() if self._take("ESCAPE") else None
+        if self._accept_token("BETWEEN"):
+            low = self._parse_sum()
+            self._expect_token("AND")
+            high = self._parse_sum()
+            return lambda m: _and(
+                compare_values(">=", v := left(m), low(m)), compare_values("<=", v, high(m))
+            )
+        if self._accept_token("IN"):
+            self._expect_token("(")
+            texts = {self._parse_string()}
+            while self._accept_token(","):
+                texts.add(self._parse_string())
+            self._expect_token(")")
+            return partial(_evaluate_text_test, left, texts.__contains__)
+        if self._accept_token("LIKE"):
+            pattern = self._parse_string()
+            escape = self._parse_string() if self._accept_token("ESCAPE") else None
             if escape is not None and len(escape) != 1:
-                raise self._invalid(f"ESCAPE needs one character, and has {escape!r}")
-            return partial(_test_text, left, _like(pattern, escape))
+                raise self._syntax_error(f"ESCAPE needs one character, and has {escape!r}")
+            return partial(_evaluate_text_test, left, _compile_like(pattern, escape))
         return None
 
-    def _sum(self) -> Expression:
-        products = {"*": partial(calculate, operator.mul), "/": partial(calculate, _divide)}
-        sums = {"+": partial(calculate, operator.add), "-": partial(calculate, operator.sub)}
-        return self._chain(partial(self._chain, self._operand, products), sums)
+    def _parse_sum(self) -> Expression:
+        products = {
+            "*": partial(apply_arithmetic, operator.mul),
+            "/": partial(apply_arithmetic, _divide),
+        }
+        sums = {
+            "+": partial(apply_arithmetic, operator.add),
+            "-": partial(apply_arithmetic, operator.sub),
+        }
+        return self._parse_operator_chain(
+            partial(self._parse_operator_chain, self._parse_operand, products), sums
+        )
 
-    def _operand(self) -> Expression:
-        if sign := self._take("+", "-"):
-            signed, factor = self._nested(self._operand), int(sign + "1")
-            return lambda message: calculate(operator.mul, factor, signed(message))
-        if self._take("("):
-            inner = self._nested(self._disjunction)
-            self._expect(")")
+    def _parse_operand(self) -> Expression:
+        if sign := self._accept_token("+", "-"):
+            signed = self._parse_nested(self._parse_operand)
+            factor = int(sign + "1")
+            return lambda message: apply_arithmetic(operator.mul, factor, signed(message))
+        if self._accept_token("("):
+            inner = self._parse_nested(self._parse_disjunction)
+            self._expect_token(")")
             return inner
-        token, value = self._tokens[-1], object()
-        if word := self._take(*_CONSTANTS):
+        token = self._tokens[-1]
+        value = object()
+        if word := self._accept_token(*_CONSTANTS):
             value = _CONSTANTS[word]
         elif token.startswith("'"):
-            value = self._string()
+            value = self._parse_string()
         elif re.match(r"\.?[0-9]", token):
-            value = self._number()
+            value = self._parse_number()
         elif token.startswith('"') and len(token) > 1:
-            return self._property(self._tokens.pop()[1:-1].replace('""', '"'))
+            return self._property_expression(self._tokens.pop()[1:-1].replace('""', '"'))
         elif re.match(r"[\w$]", token) and token.upper() not in _KEYWORDS:
-            return self._property(self._tokens.pop())
+            return self._property_expression(self._tokens.pop())
         else:
-            raise self._unexpected("a name or a value")
+            raise self._unexpected_token_error("a name or a value")
         return lambda _: value
 
-    def _property(self, name: str) -> Expression:
-        return _variable(name)
+    def _property_expression(self, name: str) -> Expression:
+        return _identifier_expression(name)
 
-    def _number(self) -> float:
+    def _parse_number(self) -> float:
         """Read a literal as Java does, where a leading zero means octal."""
         text = self._tokens.pop().lower()
         try:
@@ -177,42 +199,42 @@ class Parser:
                 return value
         except ValueError:
             pass
-        raise self._invalid(f"{text[:40]} is not a 64-bit number")
+        raise self._syntax_error(f"{text[:40]} is not a 64-bit number")
 
-    def _string(self) -> str:
+    def _parse_string(self) -> str:
         if not self._tokens[-1].startswith("'") or len(self._tokens[-1]) < 2:
-            raise self._unexpected("text between single quotes")
+            raise self._unexpected_token_error("text between single quotes")
         return self._tokens.pop()[1:-1].replace("''", "'")
 
-    def _nested(self, part: Callable[[], Expression]) -> Expression:
+    def _parse_nested(self, part: Callable[[], Expression]) -> Expression:
         """Parse a nested expression, and enforce DEPTH_MAX."""
         self._depth += 1
         if self._depth > DEPTH_MAX:
-            raise self._invalid(f"it is nested more than {DEPTH_MAX} levels deep")
+            raise self._syntax_error(f"it is nested more than {DEPTH_MAX} levels deep")
         result = part()
         self._depth -= 1
         return result
 
-    def _take(self, *choices: str) -> str:
+    def _accept_token(self, *choices: str) -> str:
         """Consume and return the next token if it is one of the choices, or else return ""."""
         return self._tokens.pop().upper() if self._tokens[-1].upper() in choices else ""
 
-    def _expect(self, token: str, description: str = "") -> None:
+    def _expect_token(self, token: str, description: str = "") -> None:
         if self._tokens[-1].upper() != token:
-            raise self._unexpected(description or repr(token))
+            raise self._unexpected_token_error(description or repr(token))
         self._tokens.pop()
 
-    def _unexpected(self, wanted: str) -> StreamlogError:
+    def _unexpected_token_error(self, wanted: str) -> StreamlogError:
         found = ascii(self._tokens[-1][:40]) if self._tokens[-1] else "the end"
-        return self._invalid(f"expected {wanted}, but found {found}")
+        return self._syntax_error(f"expected {wanted}, but found {found}")
 
-    def _invalid(self, why: str) -> StreamlogError:
+    def _syntax_error(self, why: str) -> StreamlogError:
         return StreamlogError(
-            Reason.INVALID_REQUEST, f"invalid {self.noun} {self._text[:200]!a}: {why}"
+            Reason.INVALID_REQUEST, f"invalid {self.language_name} {self._text[:200]!a}: {why}"
         )
 
 
-def _variable(name: str) -> Expression:
+def _identifier_expression(name: str) -> Expression:
     if name == "JMSDeliveryMode":
         return lambda m: (
             "PERSISTENT" if m.properties.get("delivery_mode") == 2 else "NON_PERSISTENT"
@@ -239,7 +261,7 @@ def _not(value: Any) -> bool | None:
     return not value if isinstance(value, bool) else None
 
 
-def _negated(condition: Expression) -> Expression:
+def _negate_expression(condition: Expression) -> Expression:
     return lambda message: _not(condition(message))
 
 
@@ -247,7 +269,7 @@ def _are_numbers(left: Any, right: Any) -> bool:
     return type(left) in (int, float) and type(right) in (int, float)
 
 
-def compare(sign: str, left: Any, right: Any) -> bool | None:
+def compare_values(sign: str, left: Any, right: Any) -> bool | None:
     """Compare two values. Values of unlike types are neither equal nor unequal."""
     if left is None or right is None:
         return None
@@ -255,7 +277,7 @@ def compare(sign: str, left: Any, right: Any) -> bool | None:
     return (is_alike or _are_numbers(left, right)) and _COMPARISONS[sign](left, right)
 
 
-def calculate(function: Callable[[Any, Any], Any], left: Any, right: Any) -> Any:
+def apply_arithmetic(function: Callable[[Any, Any], Any], left: Any, right: Any) -> Any:
     """Apply an arithmetic operator as Java does, where integers wrap around at 64 bits."""
     result = function(left, right) if _are_numbers(left, right) else None
     return (result + (1 << 63)) % (1 << 64) - (1 << 63) if isinstance(result, int) else result
@@ -266,14 +288,15 @@ def _divide(left: float, right: float) -> float | None:
     return left / right if right else None
 
 
-def _test_text(
+def _evaluate_text_test(
     left: Expression, test: Callable[[str], bool | None], message: Envelope
 ) -> bool | None:
     return None if (value := left(message)) is None else isinstance(value, str) and test(value)
 
 
-def _like(pattern: str, escape: str | None) -> Callable[[str], bool | None]:
-    pieces, characters = [""], iter(pattern)
+def _compile_like(pattern: str, escape: str | None) -> Callable[[str], bool | None]:
+    pieces = [""]
+    characters = iter(pattern)
     for each in characters:
         if each == escape:
             pieces[-1] += re.escape(next(characters, each))

@@ -13,7 +13,13 @@ from functools import partial
 from typing import Any, Final
 
 from streamlog.model.messaging.envelope import Envelope
-from streamlog.model.messaging.selectors import TOKEN, Expression, Parser, calculate, compare
+from streamlog.model.messaging.selectors import (
+    TOKEN_PATTERN,
+    Expression,
+    SelectorParser,
+    apply_arithmetic,
+    compare_values,
+)
 from streamlog.model.messaging.values import Scalar
 
 FILTER_CHARACTERS_MAX: Final = 1_024
@@ -31,13 +37,15 @@ SYSTEM_PROPERTIES: Final = {
 }
 """The envelope's name for each property that rules can test, in their order on the wire."""
 
-_SYSTEM: Final = {"subject": "type"} | {k.lower(): v for k, v in SYSTEM_PROPERTIES.items()}
-_TOKEN: Final = re.compile(r"\[(?:[^]]|]])*+]|!=|" + TOKEN.pattern)
+_SYSTEM_PROPERTIES_LOWER: Final = {"subject": "type"} | {
+    k.lower(): v for k, v in SYSTEM_PROPERTIES.items()
+}
+_TOKEN: Final = re.compile(r"\[(?:[^]]|]])*+]|!=|" + TOKEN_PATTERN.pattern)
 
 
-def compile_filter(text: str) -> Callable[[Envelope], bool]:
+def compile_sql_filter(text: str) -> Callable[[Envelope], bool]:
     """Return the function that says whether a message matches. Raises INVALID_REQUEST."""
-    return _FilterParser(text).compiled()
+    return _FilterParser(text).compile_predicate()
 
 
 def user_property(name: str, message: Envelope) -> Any:
@@ -46,80 +54,90 @@ def user_property(name: str, message: Envelope) -> Any:
     return value.value if isinstance(value, Scalar) else value
 
 
-class _FilterParser(Parser):
-    noun, characters_max = "SQL filter", FILTER_CHARACTERS_MAX
+class _FilterParser(SelectorParser):
+    language_name = "SQL filter"
+    characters_max = FILTER_CHARACTERS_MAX
 
-    def _split(self, text: str) -> list[str]:
+    def _tokenize(self, text: str) -> list[str]:
         return ["<>" if each == "!=" else each for each in _TOKEN.findall(text)]
 
-    def _membership(self, left: Expression) -> Expression | None:
-        if not self._take("IN"):
-            return super()._membership(left)
-        self._expect("(")
-        choices = [self._nested(self._sum)]
-        while self._take(","):
-            choices.append(self._nested(self._sum))
-        self._expect(")")
+    def _parse_membership(self, left: Expression) -> Expression | None:
+        if not self._accept_token("IN"):
+            return super()._parse_membership(left)
+        self._expect_token("(")
+        choices = [self._parse_nested(self._parse_sum)]
+        while self._accept_token(","):
+            choices.append(self._parse_nested(self._parse_sum))
+        self._expect_token(")")
 
         def is_among(message: Envelope) -> bool | None:
             value = left(message)
-            results = {compare("=", value, each(message)) for each in choices}
+            results = {compare_values("=", value, each(message)) for each in choices}
             return True in results or (None if None in results else False)
 
         return is_among
 
-    def _sum(self) -> Expression:
+    def _parse_sum(self) -> Expression:
         functions = {"*": operator.mul, "/": _quotient, "%": _remainder}
-        products = {sign: partial(calculate, each) for sign, each in functions.items()}
-        sums: dict[str, Any] = {"+": _plus, "-": partial(calculate, operator.sub)}
-        return self._chain(partial(self._chain, self._operand, products), sums)
+        products = {sign: partial(apply_arithmetic, each) for sign, each in functions.items()}
+        sums: dict[str, Any] = {
+            "+": _add_or_concatenate,
+            "-": partial(apply_arithmetic, operator.sub),
+        }
+        return self._parse_operator_chain(
+            partial(self._parse_operator_chain, self._parse_operand, products), sums
+        )
 
-    def _operand(self) -> Expression:
-        if self._take_pair("EXISTS", "("):
-            is_system, name = self._scoped_name()
-            self._expect(")")
+    def _parse_operand(self) -> Expression:
+        if self._accept_token_pair("EXISTS", "("):
+            is_system, name = self._parse_scoped_name()
+            self._expect_token(")")
             return lambda m: name in (m.properties if is_system else m.lower_case_headers())
-        if self._take_pair("PROPERTY", "(") or self._take_pair("P", "("):
-            name = self._string()
-            self._expect(")")
-            return self._property(name)
-        if self._take_pair("NEWID", "(") or self._take("@"):
-            raise self._invalid("newid() and parameters are not supported")
+        if self._accept_token_pair("PROPERTY", "(") or self._accept_token_pair("P", "("):
+            name = self._parse_string()
+            self._expect_token(")")
+            return self._property_expression(name)
+        if self._accept_token_pair("NEWID", "(") or self._accept_token("@"):
+            raise self._syntax_error("newid() and parameters are not supported")
         if not (self._tokens[-1].startswith("[") or self._tokens[-2:-1] == ["."]):
-            return super()._operand()
-        is_system, name = self._scoped_name()
-        return (lambda m: m.properties.get(name)) if is_system else self._property(name)
+            return super()._parse_operand()
+        is_system, name = self._parse_scoped_name()
+        return (lambda m: m.properties.get(name)) if is_system else self._property_expression(name)
 
-    def _scoped_name(self) -> tuple[bool, str]:
+    def _parse_scoped_name(self) -> tuple[bool, str]:
         """Return whether the next name is a system property, and its name in the envelope."""
-        if not (is_system := self._take_pair("SYS", ".")):
-            self._take_pair("USER", ".")
+        if not (is_system := self._accept_token_pair("SYS", ".")):
+            self._accept_token_pair("USER", ".")
         if not re.match(r'\w|["\[].', self._tokens[-1], re.DOTALL):
-            raise self._unexpected("the name of a property")
+            raise self._unexpected_token_error("the name of a property")
         if (name := self._tokens.pop())[0] in '"[':
             name = name[1:-1].replace(2 * name[-1], name[-1])
-        if self._take("."):
-            raise self._invalid("the scopes are sys and user; write a name with dots as [a.b]")
-        if is_system and name.lower() not in _SYSTEM:
+        if self._accept_token("."):
+            raise self._syntax_error("the scopes are sys and user; write a name with dots as [a.b]")
+        if is_system and name.lower() not in _SYSTEM_PROPERTIES_LOWER:
             known = ", ".join(SYSTEM_PROPERTIES)
-            raise self._invalid(f"the system property {name!a:.40} is not supported; use {known}")
-        return is_system, _SYSTEM[name.lower()] if is_system else name.lower()
+            raise self._syntax_error(
+                f"the system property {name!a:.40} is not supported; use {known}"
+            )
+        return is_system, _SYSTEM_PROPERTIES_LOWER[name.lower()] if is_system else name.lower()
 
-    def _property(self, name: str) -> Expression:
+    def _property_expression(self, name: str) -> Expression:
         return partial(user_property, name)
 
-    def _number(self) -> float:
+    def _parse_number(self) -> float:
         self._tokens[-1] = re.sub("^0+(?=[0-9])", "", self._tokens[-1])  # There are no octals.
-        return super()._number()
+        return super()._parse_number()
 
-    def _take_pair(self, word: str, sign: str) -> bool:
-        return self._tokens[-2:-1] == [sign] and bool(self._take(word) and self._take(sign))
+    def _accept_token_pair(self, word: str, sign: str) -> bool:
+        return self._tokens[-2:-1] == [sign] and bool(
+            self._accept_token(word) and self._accept_token(sign)
+        )
 
 
-def _plus(left: Any, right: Any) -> Any:
+def _add_or_concatenate(left: Any, right: Any) -> Any:
     if isinstance(left, str) and isinstance(right, str):
         return left + right if len(left) + len(right) <= JOINED_CHARACTERS_MAX else None
-    return calculate(operator.add, left, right)
+    return apply_arithmetic(operator.add, left, right)
 
 
 def _quotient(left: float, right: float) -> float | None:

@@ -33,7 +33,7 @@ INTEGER_RANGES: Final = {
 DEPTH_MAX: Final = 40
 """How deeply stored values may be nested. A protocol's own limit must be at most 32."""
 _FLOAT32_MAX: Final = 3.4028235e38
-_KINDS: Final = {str: "text", bool: "bool", int: "int64", float: "float64", type(None): "null"}
+_TYPE_NAMES: Final = {str: "text", bool: "bool", int: "int64", float: "float64", type(None): "null"}
 
 
 def to_bytes(text: str) -> bytes:
@@ -46,36 +46,36 @@ def to_text(data: bytes) -> str:
     return data.decode(errors="surrogateescape")
 
 
-def plain(value: Value) -> Any:
+def to_json_value(value: Value) -> Any:
     """Convert a value to one that JSON can hold. Bytes become Base64."""
     if isinstance(value, Scalar):
         return list(value.value) if value.kind == "decimal" else value.value
     if isinstance(value, dict):
-        return {name: plain(each) for name, each in value.items()}
+        return {name: to_json_value(each) for name, each in value.items()}
     if isinstance(value, list):
-        return [plain(each) for each in value]
+        return [to_json_value(each) for each in value]
     return b64encode(value).decode() if isinstance(value, bytes) else value
 
 
-def as_text(value: Value) -> str:
+def header_text(value: Value) -> str:
     """Format a value as text, for a protocol whose headers have no other types."""
-    simple = "" if value is None else plain(value)
+    simple = "" if value is None else to_json_value(value)
     return simple if isinstance(simple, str) else json.dumps(simple, separators=(",", ":"))
 
 
-def type_of(value: Value) -> Any:
-    """Describe a value's type, so that `typed` can restore it: a name, or a list or dict of types."""
+def describe_type(value: Value) -> Any:
+    """Describe a value's type, so that `from_json_value` can restore it: a name, or a list or dict of types."""
     if isinstance(value, Scalar):
         return value.kind
     if isinstance(value, dict):
-        return {name: type_of(each) for name, each in value.items()}
+        return {name: describe_type(each) for name, each in value.items()}
     if isinstance(value, list):
-        return [type_of(each) for each in value]
-    return "bytes" if isinstance(value, bytes) else _KINDS[type(value)]
+        return [describe_type(each) for each in value]
+    return "bytes" if isinstance(value, bytes) else _TYPE_NAMES[type(value)]
 
 
-def typed(value: Any, kind: Any, depth: int = 0) -> Value:
-    """Restore a value from its JSON form and its type description. This is the inverse of `plain`.
+def from_json_value(value: Any, kind: Any, depth: int = 0) -> Value:
+    """Restore a value from its JSON form and its type description. This is the inverse of `to_json_value`.
 
     Raises ValueError if the two do not match, which is possible because any producer can write a
     record.
@@ -94,7 +94,12 @@ def typed(value: Any, kind: Any, depth: int = 0) -> Value:
         case "bytes", str():
             return b64decode(value)
         case list(), list() if depth < DEPTH_MAX:
-            return [typed(each, its, depth + 1) for each, its in zip(value, kind, strict=True)]
+            return [
+                from_json_value(each, its, depth + 1) for each, its in zip(value, kind, strict=True)
+            ]
         case dict(), dict() if depth < DEPTH_MAX and all(len(to_bytes(n)) < 1 << 8 for n in value):
-            return {name: typed(each, kind.get(name), depth + 1) for name, each in value.items()}
+            return {
+                name: from_json_value(each, kind.get(name), depth + 1)
+                for name, each in value.items()
+            }
     raise ValueError("a value does not have its stated type")

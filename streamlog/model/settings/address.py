@@ -11,7 +11,7 @@ from typing import Final
 
 from streamlog.model.hosts import PORT_MAX, split_address
 from streamlog.model.settings.listener_protocols import PROTOCOLS
-from streamlog.model.settings.setting import Setting, refusal
+from streamlog.model.settings.setting import Setting, invalid_value_error
 
 CONTROLLERS_MAX = 7
 LISTENERS_MAX: Final = 32
@@ -29,11 +29,11 @@ STOMP_WS: Final = "stomp-ws"
 REDIS: Final = "redis"
 NATS: Final = "nats"
 SERVICEBUS: Final = "servicebus"
-CLEAR_TEXT: Final = tuple(name for name, each in PROTOCOLS.items() if not each.has_tls)
-MUTUAL_TLS: Final = tuple(name for name, each in PROTOCOLS.items() if each.is_mutual)
-CLIENTS: Final = "clients"
+CLEAR_TEXT_PROTOCOLS: Final = tuple(name for name, each in PROTOCOLS.items() if not each.has_tls)
+MUTUAL_TLS_PROTOCOLS: Final = tuple(name for name, each in PROTOCOLS.items() if each.is_mutual)
+CLIENTS_LISTENER: Final = "clients"
 """The name of the listener that the settings `bind` and `advertised` describe."""
-RESERVED_NAMES: Final = (CLIENTS, "nodes", "local")
+RESERVED_LISTENER_NAMES: Final = (CLIENTS_LISTENER, "nodes", "local")
 """The names of the listeners that every node has: for clients, for other nodes, and for local
 calls.
 """
@@ -58,14 +58,14 @@ class AddressSetting(Setting[str]):
     optional: bool = False
 
     @property
-    def allowed(self) -> str:
+    def allowed_values(self) -> str:
         return _ADDRESS_FORM + (", or empty" if self.optional else "")
 
     def check(self, value: object) -> str:
         if self.optional and value == "":
             return ""
         if not isinstance(value, str) or split_address(value) is None:
-            raise refusal(self.key, value, self.allowed)
+            raise invalid_value_error(self.key, value, self.allowed_values)
         return value
 
 
@@ -74,7 +74,7 @@ class ControllersSetting(Setting[tuple[tuple[int, str], ...]]):
     """A setting that holds pairs of node id and address, written as "1@host:port,2@host:port"."""
 
     @property
-    def allowed(self) -> str:
+    def allowed_values(self) -> str:
         return (
             f"at most {CONTROLLERS_MAX} comma-separated id@host:port entries,"
             f" with distinct addresses and distinct ids from 1 to {2**31 - 1}"
@@ -85,26 +85,26 @@ class ControllersSetting(Setting[tuple[tuple[int, str], ...]]):
         for part in text.split(",") if text else []:
             identity, at, address = part.strip().partition("@")
             if not at or not (identity.isascii() and identity.isdigit()) or len(identity) > 10:
-                raise refusal(self.key, text, self.allowed)
+                raise invalid_value_error(self.key, text, self.allowed_values)
             pairs.append((int(identity), address))
         return self.check(tuple(pairs))
 
     def check(self, value: object) -> tuple[tuple[int, str], ...]:
         """Validate the pairs, and return them sorted by node id."""
         if not isinstance(value, tuple) or len(value) > CONTROLLERS_MAX:
-            raise refusal(self.key, value, self.allowed)
+            raise invalid_value_error(self.key, value, self.allowed_values)
         for pair in value:
             if not (isinstance(pair, tuple) and len(pair) == 2):
-                raise refusal(self.key, value, self.allowed)
+                raise invalid_value_error(self.key, value, self.allowed_values)
             node_id, address = pair
             if not isinstance(node_id, int) or not 1 <= node_id < 2**31:
-                raise refusal(self.key, value, self.allowed)
+                raise invalid_value_error(self.key, value, self.allowed_values)
             if not isinstance(address, str) or split_address(address) is None:
-                raise refusal(self.key, value, self.allowed)
+                raise invalid_value_error(self.key, value, self.allowed_values)
         if len({pair[0] for pair in value}) != len(value):
-            raise refusal(self.key, value, self.allowed)
+            raise invalid_value_error(self.key, value, self.allowed_values)
         if len({pair[1] for pair in value}) != len(value):
-            raise refusal(self.key, value, self.allowed)
+            raise invalid_value_error(self.key, value, self.allowed_values)
         return tuple(sorted(value))
 
     def format(self, value: object) -> str:
@@ -137,7 +137,7 @@ class ListenersSetting(Setting[tuple[ListenerConfig, ...]]):
     """A setting that holds listeners, each written as "name=protocol@host:port/host:port"."""
 
     @property
-    def allowed(self) -> str:
+    def allowed_values(self) -> str:
         return (
             f"at most {LISTENERS_MAX} comma-separated entries of the form name=protocol@host:port or"
             " name=protocol@host:port/advertised-host:port, with the protocols"
@@ -151,31 +151,33 @@ class ListenersSetting(Setting[tuple[ListenerConfig, ...]]):
             protocol, at, addresses = rest.partition("@")
             bind, slash, advertised = addresses.partition("/")
             if not equals or not at or (slash and not advertised):
-                raise refusal(self.key, text, self.allowed)
+                raise invalid_value_error(self.key, text, self.allowed_values)
             listeners.append(ListenerConfig(name, protocol, bind, advertised))
         return self.check(tuple(listeners))
 
     def check(self, value: object) -> tuple[ListenerConfig, ...]:
         """Validate the listeners, and return them with their advertised addresses filled in."""
         if not isinstance(value, tuple) or len(value) > LISTENERS_MAX:
-            raise refusal(self.key, value, self.allowed)
-        names = list(RESERVED_NAMES)
+            raise invalid_value_error(self.key, value, self.allowed_values)
+        names = list(RESERVED_LISTENER_NAMES)
         checked = []
         for each in value:
             if not isinstance(each, ListenerConfig):
-                raise refusal(self.key, value, self.allowed)
+                raise invalid_value_error(self.key, value, self.allowed_values)
             if not _LISTENER_NAME.fullmatch(each.name):
                 allowed = "a name of at most 32 lower-case letters, digits and hyphens, starting with a letter"
-                raise refusal(self.key, each, allowed)
+                raise invalid_value_error(self.key, each, allowed)
             if each.name in names:
-                raise refusal(
-                    self.key, each, f"a unique name other than {', '.join(RESERVED_NAMES)}"
+                raise invalid_value_error(
+                    self.key, each, f"a unique name other than {', '.join(RESERVED_LISTENER_NAMES)}"
                 )
             if each.protocol not in PROTOCOLS:
-                raise refusal(self.key, each, f"a protocol that is one of {', '.join(PROTOCOLS)}")
+                raise invalid_value_error(
+                    self.key, each, f"a protocol that is one of {', '.join(PROTOCOLS)}"
+                )
             for address in (each.bind, each.advertised or each.bind):
                 if split_address(address) is None:
-                    raise refusal(self.key, each, f"{_ADDRESS_FORM}, not {address!r}")
+                    raise invalid_value_error(self.key, each, f"{_ADDRESS_FORM}, not {address!r}")
             names.append(each.name)
             checked.append(replace(each, advertised=each.advertised or each.bind))
         return tuple(checked)

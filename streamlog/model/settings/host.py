@@ -6,8 +6,8 @@ import re
 from dataclasses import dataclass
 from typing import Final
 
-from streamlog.model.hosts import HOST_NAME
-from streamlog.model.settings.setting import Setting, refusal
+from streamlog.model.hosts import HOST_NAME_PATTERN
+from streamlog.model.settings.setting import Setting, invalid_value_error
 
 AUTO: Final = "auto"
 PROCESSES_MAX: Final = 64
@@ -19,15 +19,15 @@ class HostNameSetting(Setting[str]):
     """A setting that holds the name of a host, or is empty."""
 
     @property
-    def allowed(self) -> str:
+    def allowed_values(self) -> str:
         return (
             "at most 253 letters, digits, dots, hyphens and underscores that begin with a letter or"
             " digit and are not a number"
         )
 
     def check(self, value: object) -> str:
-        if not isinstance(value, str) or (value and not HOST_NAME.fullmatch(value)):
-            raise refusal(self.key, value, self.allowed)
+        if not isinstance(value, str) or (value and not HOST_NAME_PATTERN.fullmatch(value)):
+            raise invalid_value_error(self.key, value, self.allowed_values)
         return value
 
 
@@ -36,12 +36,12 @@ class ProcessesSetting(Setting[str]):
     """A setting that holds a number of processes, or AUTO."""
 
     @property
-    def allowed(self) -> str:
+    def allowed_values(self) -> str:
         return f"1 to {PROCESSES_MAX}, or {AUTO}"
 
     def check(self, value: object) -> str:
         if str(value) not in (AUTO, *map(str, range(1, PROCESSES_MAX + 1))):
-            raise refusal(self.key, value, self.allowed)
+            raise invalid_value_error(self.key, value, self.allowed_values)
         return str(value)
 
 
@@ -50,21 +50,21 @@ class NodeIdsSetting(Setting[tuple[int, ...]]):
     """A setting that holds node ids, written as "4,5,6"."""
 
     @property
-    def allowed(self) -> str:
+    def allowed_values(self) -> str:
         return f"at most {PROCESSES_MAX - 1} distinct, comma-separated ids from 1 to {2**31 - 1}"
 
     def parse(self, text: str) -> tuple[int, ...]:
         parts = text.split(",") if text else []
         if not all(re.fullmatch(r" *[0-9]{1,10} *", part) for part in parts):
-            raise refusal(self.key, text, self.allowed)
+            raise invalid_value_error(self.key, text, self.allowed_values)
         return self.check(tuple(map(int, parts)))
 
     def check(self, value: object) -> tuple[int, ...]:
         if not isinstance(value, tuple):
-            raise refusal(self.key, value, self.allowed)
+            raise invalid_value_error(self.key, value, self.allowed_values)
         valid = {each for each in value if isinstance(each, int) and 1 <= each < 2**31}
         if not len(value) == len(valid) < PROCESSES_MAX:
-            raise refusal(self.key, ",".join(map(str, value)), self.allowed)
+            raise invalid_value_error(self.key, ",".join(map(str, value)), self.allowed_values)
         return value
 
     def format(self, value: object) -> str:

@@ -28,14 +28,14 @@ from streamlog.model.settings.setting import (
     ChoiceSetting,
     IntegerSetting,
     Setting,
-    refusal,
-    unknown_key,
+    invalid_value_error,
+    unknown_key_error,
 )
 from streamlog.model.settings.topic import (
+    CLEANUP_POLICY,
     KEY_VALIDATION,
-    MAX_LAG,
-    MIN_LAG,
-    POLICY,
+    MAX_COMPACTION_LAG,
+    MIN_COMPACTION_LAG,
     PURPOSE,
     REMOTE_STORAGE,
     RESTORE_SETTINGS,
@@ -45,7 +45,7 @@ from streamlog.model.settings.topic import (
     TopicConfig,
 )
 
-DECLARED: Final = "kafka."
+DECLARED_KEY_PREFIX: Final = "kafka."
 """The prefix of the keys under which a topic stores its settings as a Kafka client declared them."""
 _TEXT_CHARACTERS_MAX: Final = 4_096
 _INT_MAX: Final = 2**31 - 1
@@ -60,17 +60,17 @@ class _PatternSetting(Setting[str]):
     description: str
 
     @property
-    def allowed(self) -> str:
+    def allowed_values(self) -> str:
         return f"{self.description}, in at most {_TEXT_CHARACTERS_MAX} characters"
 
     def check(self, value: object) -> str:
         text = str(value)
         if len(text) > _TEXT_CHARACTERS_MAX or not re.fullmatch(self.pattern, text, re.ASCII):
-            raise refusal(self.key, value, self.allowed)
+            raise invalid_value_error(self.key, value, self.allowed_values)
         return text
 
 
-_RENAMED: Final = {
+_KAFKA_NAME_BY_KEY: Final = {
     "max.batch.bytes": "max.message.bytes",
     "compression.level": "compression.zstd.level",
 }
@@ -87,11 +87,11 @@ copy settings to Kafka would fail on these keys.
 """
 CLEANER_SETTINGS: Final[Mapping[str, Setting[Any]]] = {
     "delete.retention.ms": IntegerSetting(86_400_000, 0, _LONG_MAX),
-    MAX_LAG: IntegerSetting(_LONG_MAX, 1, _LONG_MAX),
+    MAX_COMPACTION_LAG: IntegerSetting(_LONG_MAX, 1, _LONG_MAX),
     "min.cleanable.dirty.ratio": _PatternSetting(
         "0.5", r"0\.?|0?\.\d+|1(\.0*)?|\d(\.\d+)?[eE]-0*[1-9]\d?", "a number from 0 to 1"
     ),
-    MIN_LAG: IntegerSetting(0, 0, _LONG_MAX),
+    MIN_COMPACTION_LAG: IntegerSetting(0, 0, _LONG_MAX),
 }
 """The settings that tune compaction, with Kafka's ranges. Their native keys equal Kafka's names."""
 TIER_SETTINGS: Final[Mapping[str, Setting[Any]]] = {
@@ -102,19 +102,23 @@ TIER_SETTINGS: Final[Mapping[str, Setting[Any]]] = {
 """The settings of tiered storage, with Kafka's ranges. Their native keys equal Kafka's names."""
 DERIVED_SETTINGS: Final = {**CLEANER_SETTINGS, **TIER_SETTINGS}
 """The settings whose native values the metadata leader derives from their Kafka declarations."""
-KEYS: Final = {
-    _RENAMED.get(key, key): key
+NATIVE_KEY_BY_KAFKA_NAME: Final = {
+    _KAFKA_NAME_BY_KEY.get(key, key): key
     for key in TOPIC_SETTINGS
     if key not in _NATIVE_ONLY and key not in DERIVED_SETTINGS
 }
 """The native key of each Kafka setting that is translated directly, by Kafka's name."""
-_WORDS: Final = {"create": "CreateTime", "append": "LogAppendTime", "none": "uncompressed"}
-_OTHER_CODECS: Final = ("gzip", "snappy", "lz4")
+_KAFKA_VALUE_BY_NATIVE: Final = {
+    "create": "CreateTime",
+    "append": "LogAppendTime",
+    "none": "uncompressed",
+}
+_PASS_THROUGH_CODECS: Final = ("gzip", "snappy", "lz4")
 """The values of compression.type with which batches are stored as they were sent.
 
 Recoding them to zstd would lock out clients that lack it.
 """
-_KAFKAS_RANGES: Final = {
+_CLAMPED_SETTINGS: Final = {
     "compression.zstd.level": IntegerSetting(3, -131_072, 22),
     "segment.bytes": IntegerSetting(1 << 30, 14, _INT_MAX),
     "segment.ms": IntegerSetting(1, 1, _LONG_MAX),
@@ -125,19 +129,24 @@ They only tune the storage, so the nearest native value will do.
 """
 
 _MIN_IN_SYNC: Final = "min.insync.replicas"
-_DIFFERENCE: Final = "message.timestamp.difference.max.ms"
-_DIFFERENCE_KEYS: Final = ("message.timestamp.before.max.ms", "message.timestamp.after.max.ms")
+_TIMESTAMP_DIFFERENCE: Final = "message.timestamp.difference.max.ms"
+_TIMESTAMP_DIFFERENCE_KEYS: Final = (
+    "message.timestamp.before.max.ms",
+    "message.timestamp.after.max.ms",
+)
 """The two settings that replace Kafka 3.x's message.timestamp.difference.max.ms, and override it."""
-_REPLICAS: Final = _PatternSetting("", r"(\*|\d+:\d+( *, *\d+:\d+)*)?", "* or PARTITION:NODE pairs")
+_THROTTLED_REPLICAS_SETTING: Final = _PatternSetting(
+    "", r"(\*|\d+:\d+( *, *\d+:\d+)*)?", "* or PARTITION:NODE pairs"
+)
 _WITHOUT_EFFECT: Final[Mapping[str, Setting[Any]]] = {
     "compression.gzip.level": IntegerSetting(-1, -1, 9),
     "compression.lz4.level": IntegerSetting(9, 1, 17),
     "file.delete.delay.ms": IntegerSetting(60_000, 0, _LONG_MAX),
     "flush.messages": IntegerSetting(1, 0, _LONG_MAX),
     "flush.ms": IntegerSetting(0, 0, _LONG_MAX),
-    "follower.replication.throttled.replicas": _REPLICAS,
+    "follower.replication.throttled.replicas": _THROTTLED_REPLICAS_SETTING,
     "index.interval.bytes": IntegerSetting(4_096, 0, _INT_MAX),
-    "leader.replication.throttled.replicas": _REPLICAS,
+    "leader.replication.throttled.replicas": _THROTTLED_REPLICAS_SETTING,
     "message.downconversion.enable": BooleanSetting(True),
     "message.format.version": _PatternSetting("3.0-IV1", r"\d[-.\w]{2,30}", "a Kafka version"),
     _MIN_IN_SYNC: IntegerSetting(1, 1, _INT_MAX),
@@ -151,25 +160,30 @@ _WITHOUT_EFFECT: Final[Mapping[str, Setting[Any]]] = {
 """The settings that are accepted but have no effect, with their reported defaults and Kafka's
 ranges.
 """
-_NEVER_TRUE: Final = {
+_REFUSED_IF_TRUE: Final = {
     "unclean.leader.election.enable": (
         "it is not supported, because a replica that lacks acknowledged records is never elected"
     ),
 }
-_ALWAYS_MET: Final = (_MIN_IN_SYNC, "flush.messages", "flush.ms")
+_ALWAYS_SATISFIED: Final = (_MIN_IN_SYNC, "flush.messages", "flush.ms")
 """The settings whose every accepted value is satisfied, because a majority fsyncs each write."""
 _REMOVED_IN_KAFKA_4: Final = ("message.downconversion.enable", "message.format.version")
 """The settings that are reported only if declared, because a tool could not copy them to Kafka 4."""
-NAMES: Final = (*KEYS, *DERIVED_SETTINGS, *_WITHOUT_EFFECT, _DIFFERENCE)
+KAFKA_SETTING_NAMES: Final = (
+    *NATIVE_KEY_BY_KAFKA_NAME,
+    *DERIVED_SETTINGS,
+    *_WITHOUT_EFFECT,
+    _TIMESTAMP_DIFFERENCE,
+)
 
 
-def keys_of(name: str) -> tuple[str, ...]:
+def native_keys_of(name: str) -> tuple[str, ...]:
     """Return the native keys that a setting changes. Raises StreamlogError(INVALID_CONFIG)."""
-    if name not in NAMES:
-        raise unknown_key(name, NAMES, "a topic")
-    if name == _DIFFERENCE:
-        return _DIFFERENCE_KEYS
-    return (KEYS[name],) if name in KEYS else ()
+    if name not in KAFKA_SETTING_NAMES:
+        raise unknown_key_error(name, KAFKA_SETTING_NAMES, "a topic")
+    if name == _TIMESTAMP_DIFFERENCE:
+        return _TIMESTAMP_DIFFERENCE_KEYS
+    return (NATIVE_KEY_BY_KAFKA_NAME[name],) if name in NATIVE_KEY_BY_KAFKA_NAME else ()
 
 
 def from_kafka(values: Mapping[str, str | None], replication_factor: int) -> dict[str, str]:
@@ -178,30 +192,33 @@ def from_kafka(values: Mapping[str, str | None], replication_factor: int) -> dic
     Raises StreamlogError(INVALID_CONFIG), with Kafka's name, for the first value that is refused.
     """
     overrides: dict[str, str] = {}
-    for name in sorted(values, key=lambda name: name != _DIFFERENCE):
-        declared, native = _parsed(name, values[name])
-        overrides |= dict.fromkeys(keys_of(name), native)
+    for name in sorted(values, key=lambda name: name != _TIMESTAMP_DIFFERENCE):
+        declared, native = _parse_kafka_value(name, values[name])
+        overrides |= dict.fromkeys(native_keys_of(name), native)
         majority = replication_factor // 2 + 1
         # Kafka, too, waits for no more replicas than there are.
         if name == _MIN_IN_SYNC and min(int(declared), replication_factor) > majority:
             why = f"writes wait for a majority of {replication_factor} replicas"
-            raise refusal(name, declared, f"1 to {majority}, as {why}")
+            raise invalid_value_error(name, declared, f"1 to {majority}, as {why}")
     return overrides
 
 
-def declarations(values: Mapping[str, str | None]) -> dict[str, str]:
+def declaration_overrides(values: Mapping[str, str | None]) -> dict[str, str]:
     """Return the `kafka.NAME` overrides that store these settings as they were declared.
 
     Raises StreamlogError(INVALID_CONFIG).
     """
-    return {DECLARED + name: _parsed(name, text)[0] for name, text in values.items()}
+    return {
+        DECLARED_KEY_PREFIX + name: _parse_kafka_value(name, text)[0]
+        for name, text in values.items()
+    }
 
 
 def derived_overrides(overrides: Mapping[str, str], names: Iterable[str]) -> dict[str, str]:
     """Return the native overrides for each of `names` that has a Kafka declaration in `overrides`."""
     native = {}
     for name in names:
-        if (text := overrides.get(DECLARED + name)) is not None:
+        if (text := overrides.get(DECLARED_KEY_PREFIX + name)) is not None:
             setting = TOPIC_SETTINGS[name]
             if isinstance(setting, IntegerSetting) and int(text) > setting.maximum:
                 text = str(setting.unlimited or setting.maximum)
@@ -211,21 +228,24 @@ def derived_overrides(overrides: Mapping[str, str], names: Iterable[str]) -> dic
 
 def is_declaration(key: str) -> bool:
     """Return whether an override's key has the form `kafka.NAME`, which stores a declared value."""
-    return key.startswith(DECLARED) and key.removeprefix(DECLARED) in NAMES
+    return (
+        key.startswith(DECLARED_KEY_PREFIX)
+        and key.removeprefix(DECLARED_KEY_PREFIX) in KAFKA_SETTING_NAMES
+    )
 
 
 def check_declaration(key: str, text: str) -> None:
     """Raise INVALID_CONFIG unless a `kafka.NAME` override has a valid value in its canonical form."""
-    name = key.removeprefix(DECLARED)
-    if text != (declared := _parsed(name, text)[0]):
-        raise refusal(key, text, f"write it as {declared!r}")
+    name = key.removeprefix(DECLARED_KEY_PREFIX)
+    if text != (declared := _parse_kafka_value(name, text)[0]):
+        raise invalid_value_error(key, text, f"write it as {declared!r}")
 
 
 def is_ignored(name: str, text: str) -> bool:
     """Return whether an accepted Kafka setting asks for behaviour that streamlog does not have."""
-    if name in _WITHOUT_EFFECT and name not in _ALWAYS_MET:
-        return _parsed(name, text)[0] != _default_of(name)
-    return name == "compression.type" and text in _OTHER_CODECS
+    if name in _WITHOUT_EFFECT and name not in _ALWAYS_SATISFIED:
+        return _parse_kafka_value(name, text)[0] != _default_of(name)
+    return name == "compression.type" and text in _PASS_THROUGH_CODECS
 
 
 def to_kafka(config: TopicConfig, replication_factor: int) -> dict[str, str]:
@@ -234,10 +254,10 @@ def to_kafka(config: TopicConfig, replication_factor: int) -> dict[str, str]:
         name: _default_of(name) for name in _WITHOUT_EFFECT if name not in _REMOVED_IN_KAFKA_4
     }
     values[_MIN_IN_SYNC] = str(replication_factor // 2 + 1)
-    for name in (*KEYS, *DERIVED_SETTINGS):
-        text = config.value_text(KEYS.get(name, name))
-        is_endless = name.endswith((".max.ms", MAX_LAG)) and text == str(UNLIMITED)
-        values[name] = str(_LONG_MAX) if is_endless else _WORDS.get(text, text)
+    for name in (*NATIVE_KEY_BY_KAFKA_NAME, *DERIVED_SETTINGS):
+        text = config.value_text(NATIVE_KEY_BY_KAFKA_NAME.get(name, name))
+        is_endless = name.endswith((".max.ms", MAX_COMPACTION_LAG)) and text == str(UNLIMITED)
+        values[name] = str(_LONG_MAX) if is_endless else _KAFKA_VALUE_BY_NATIVE.get(text, text)
     if not config.remote_storage_enable:  # The local limits are not in force.
         values |= {name: each.format(each.default) for name, each in TIER_SETTINGS.items()}
     for name in TIER_SETTINGS:  # Kafka refuses -1 unless the whole retention is unlimited too.
@@ -255,7 +275,7 @@ def declared_values(
     values = {}
     for key, text in overrides:
         if is_declaration(key):
-            name = key.removeprefix(DECLARED)
+            name = key.removeprefix(DECLARED_KEY_PREFIX)
             with suppress(StreamlogError):  # The replication factor may have changed.
                 native = from_kafka({name: text}, replication_factor)
                 if not native or any(config.value_text(k) == v for k, v in native.items()):
@@ -263,7 +283,7 @@ def declared_values(
     return values
 
 
-def policy_words(text: str) -> list[str]:
+def split_cleanup_policy(text: str) -> list[str]:
     """Return the distinct words of a cleanup policy, in the order in which they are written."""
     return list(dict.fromkeys(word.strip() for word in text.split(",")))
 
@@ -272,25 +292,27 @@ def _default_of(name: str) -> str:
     return _WITHOUT_EFFECT[name].format(_WITHOUT_EFFECT[name].default)
 
 
-def _parsed(name: str, given: str | None) -> tuple[str, str]:
+def _parse_kafka_value(name: str, raw_text: str | None) -> tuple[str, str]:
     """Return the value as Kafka would describe it, and the native value, if the setting has one."""
-    keys = keys_of(name)
-    if given is None:
-        raise refusal(name, "null", "give a value, or leave the setting out")
-    text = given.strip()
+    keys = native_keys_of(name)
+    if raw_text is None:
+        raise invalid_value_error(name, "null", "give a value, or leave the setting out")
+    text = raw_text.strip()
     known = TOPIC_SETTINGS[keys[0]] if keys else DERIVED_SETTINGS.get(name) or _WITHOUT_EFFECT[name]
     setting = replace(known, key=name)
     if not keys:
-        if (value := setting.parse(text)) is True and name in _NEVER_TRUE:
-            raise refusal(name, text, f"{_NEVER_TRUE[name]}; leave it out, or set it to false")
+        if (value := setting.parse(text)) is True and name in _REFUSED_IF_TRUE:
+            raise invalid_value_error(
+                name, text, f"{_REFUSED_IF_TRUE[name]}; leave it out, or set it to false"
+            )
         return setting.format(value), ""
-    if name == POLICY:
-        return ",".join(policy_words(text)), setting.parse(text)
+    if name == CLEANUP_POLICY:
+        return ",".join(split_cleanup_policy(text)), setting.parse(text)
     if isinstance(setting, ChoiceSetting):
-        return text, _chosen(setting, text)
+        return text, _parse_choice(setting, text)
     assert isinstance(setting, IntegerSetting)
-    if name in _KAFKAS_RANGES:
-        number = replace(_KAFKAS_RANGES[name], key=name).parse(text)
+    if name in _CLAMPED_SETTINGS:
+        number = replace(_CLAMPED_SETTINGS[name], key=name).parse(text)
         return str(number), str(min(max(number, setting.minimum), setting.maximum))
     if setting.unlimited is not None and text.isdecimal() and len(text) <= len(str(_LONG_MAX)):
         # Kafka's users write 0 for "at once", and a huge number for "never".
@@ -300,8 +322,8 @@ def _parsed(name: str, given: str | None) -> tuple[str, str]:
     return (str(setting.parse(text)),) * 2
 
 
-def _chosen(setting: ChoiceSetting, text: str) -> str:
-    native = {_WORDS.get(word, word): word for word in setting.choices}
+def _parse_choice(setting: ChoiceSetting, text: str) -> str:
+    native = {_KAFKA_VALUE_BY_NATIVE.get(word, word): word for word in setting.choices}
     if setting.key == "compression.type":
-        native |= dict.fromkeys(_OTHER_CODECS, "producer")
+        native |= dict.fromkeys(_PASS_THROUGH_CODECS, "producer")
     return native[replace(setting, choices=tuple(native)).parse(text)]

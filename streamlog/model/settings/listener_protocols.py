@@ -21,16 +21,16 @@ class WebSocketRules:
     """The customary port."""
     path: str
     """The customary path, for printed URLs. A listener accepts any path."""
-    has_text: bool = False
+    allows_text_messages: bool = False
     """Whether clients may send text messages, and get output that is valid UTF-8 as text."""
 
 
 @dataclass(frozen=True, slots=True)
-class Api:
+class ClientApi:
     """A wire protocol for clients, whatever transport carries it."""
 
     name: str
-    clients: str
+    clients_label: str
     """The name that messages to the user have for this API's clients, such as "MQTT clients"."""
     port: int = 0
     """The customary port of a messaging protocol, or 0 for the APIs of the log."""
@@ -41,7 +41,7 @@ class Api:
 class ListenerProtocol:
     """An API on one transport."""
 
-    api: Api
+    api: ClientApi
     websocket: WebSocketRules | None = None
     has_tls: bool = False
     is_mutual: bool = False
@@ -74,21 +74,24 @@ class ListenerProtocol:
 
 
 APIS: Final = (
-    Api("grpc", "Native clients"),
-    Api("kafka", "Kafka's clients"),
-    Api("amqp", "RabbitMQ's clients", 5672),
-    Api("mqtt", "MQTT clients", 1883, WebSocketRules(("mqtt", "mqttv3.1"), 8083, "/mqtt")),
-    Api(
+    ClientApi("grpc", "Native clients"),
+    ClientApi("kafka", "Kafka's clients"),
+    ClientApi("amqp", "RabbitMQ's clients", 5672),
+    ClientApi("mqtt", "MQTT clients", 1883, WebSocketRules(("mqtt", "mqttv3.1"), 8083, "/mqtt")),
+    ClientApi(
         "stomp",
         "STOMP clients",
         61613,
         WebSocketRules(
-            ("v12.stomp", "v11.stomp", "v10.stomp", "stomp"), 15674, "/ws", has_text=True
+            ("v12.stomp", "v11.stomp", "v10.stomp", "stomp"),
+            15674,
+            "/ws",
+            allows_text_messages=True,
         ),
     ),
-    Api("redis", "Redis clients", 6379),
-    Api("nats", "NATS clients", 4222),
-    Api("servicebus", "Service Bus clients", 5682),
+    ClientApi("redis", "Redis clients", 6379),
+    ClientApi("nats", "NATS clients", 4222),
+    ClientApi("servicebus", "Service Bus clients", 5682),
 )
 PROTOCOLS: Final = {
     protocol.name: protocol

@@ -1,9 +1,9 @@
 """Holds the settings of a running node, and applies changes to those that are marked `live`.
 
-Read `LiveSettings.now` on each use instead of keeping a copy. A setting that is not `live` keeps
+Read `LiveSettings.current` on each use instead of keeping a copy. A setting that is not `live` keeps
 its value until the node restarts.
 
-Invariant: `now` is always a valid `NodeConfig`, and it is replaced atomically.
+Invariant: `current` is always a valid `NodeConfig`, and it is replaced atomically.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 
 from streamlog.model.settings.node import NODE_SETTINGS, NodeConfig
-from streamlog.model.settings.setting import field_of
+from streamlog.model.settings.setting import field_name_of
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,13 +29,13 @@ class LiveSettings:
     """The current settings of a running node."""
 
     def __init__(self, config: NodeConfig) -> None:
-        self._now = config
+        self._current = config
         self._listeners: list[Callable[[NodeConfig], None]] = []
 
     @property
-    def now(self) -> NodeConfig:
+    def current(self) -> NodeConfig:
         """The settings that are in effect at this moment."""
-        return self._now
+        return self._current
 
     def on_change(self, listener: Callable[[NodeConfig], None]) -> None:
         """Call `listener` with the complete new settings after each change."""
@@ -51,16 +51,16 @@ class LiveSettings:
         need_restart: dict[str, str] = {}
         values: dict[str, object] = {}
         for key, setting in NODE_SETTINGS.items():
-            value = getattr(wanted, field_of(key))
-            if value == getattr(self._now, field_of(key)):
+            value = getattr(wanted, field_name_of(key))
+            if value == getattr(self._current, field_name_of(key)):
                 continue
             if setting.live:
                 changed[key] = setting.format(value)
-                values[field_of(key)] = value
+                values[field_name_of(key)] = value
             else:
                 need_restart[key] = setting.format(value)
         if changed:
-            self._now = replace(self._now, **values)  # type: ignore[arg-type]
+            self._current = replace(self._current, **values)  # type: ignore[arg-type]
             for listener in self._listeners:
-                listener(self._now)
+                listener(self._current)
         return SettingsChange(changed, need_restart)

@@ -14,8 +14,8 @@ from typing import Any, Final
 
 from streamlog.model.hosts import is_loopback, is_unspecified
 from streamlog.model.settings.address import (
-    CLEAR_TEXT,
-    CLIENTS,
+    CLEAR_TEXT_PROTOCOLS,
+    CLIENTS_LISTENER,
     GRPC,
     GRPC_TLS,
     AddressSetting,
@@ -29,16 +29,16 @@ from streamlog.model.settings.host import HostNameSetting, NodeIdsSetting, Proce
 from streamlog.model.settings.origins import OriginsSetting
 from streamlog.model.settings.proxies import ProxiesSetting, proxies_by_listener
 from streamlog.model.settings.quantity import GIB, KIB, MIB
-from streamlog.model.settings.security import check_security, implied
+from streamlog.model.settings.security import check_security, implied_settings
 from streamlog.model.settings.setting import (
     BooleanSetting,
     ChoiceSetting,
     IntegerSetting,
     PathSetting,
     TextSetting,
-    field_of,
+    field_name_of,
+    invalid_value_error,
     parse_settings,
-    refusal,
     setting,
     settings_of,
 )
@@ -628,13 +628,15 @@ class NodeConfig:
     def __post_init__(self) -> None:
         """Validate the settings and fill in implied values. Raises StreamlogError(INVALID_CONFIG)."""
         for key, each in NODE_SETTINGS.items():
-            object.__setattr__(self, field_of(key), each.check(getattr(self, field_of(key))))
-        for key, value in implied(self).items():
-            object.__setattr__(self, field_of(key), value)
+            object.__setattr__(
+                self, field_name_of(key), each.check(getattr(self, field_name_of(key)))
+            )
+        for key, value in implied_settings(self).items():
+            object.__setattr__(self, field_name_of(key), value)
         check_security(self)
         self._check_addresses()
         if self.election_timeout_ms < ELECTION_HEARTBEATS_MIN * self.heartbeat_interval_ms:
-            raise refusal(
+            raise invalid_value_error(
                 "election.timeout.ms",
                 self.election_timeout_ms,
                 f"at least {ELECTION_HEARTBEATS_MIN} times heartbeat.interval.ms"
@@ -643,17 +645,17 @@ class NodeConfig:
 
     def __getitem__(self, key: str) -> Any:
         """Return the value of the setting with this key."""
-        return getattr(self, field_of(key))
+        return getattr(self, field_name_of(key))
 
     def _check_addresses(self) -> None:
         """Reject conflicting or unreachable addresses, and default `advertised` and `controllers`."""
         if self.peer_port and self.bind.endswith(f":{self.peer_port}"):
-            raise refusal(
+            raise invalid_value_error(
                 "peer.port", self.peer_port, f"a port other than that of bind ({self.bind})"
             )
         for other, port in (("bind", port_of(self.bind)), ("peer.port", self.peer_port)):
             if port and self.operations_bind.endswith(f":{port}"):
-                raise refusal(
+                raise invalid_value_error(
                     "operations.bind",
                     self.operations_bind,
                     f"a port other than that of {other} ({port})",
@@ -662,14 +664,14 @@ class NodeConfig:
         if not self.advertised:
             object.__setattr__(self, "advertised", self.bind)
         if is_unspecified(host_of(self.advertised)):
-            raise refusal(
+            raise invalid_value_error(
                 "advertised", self.advertised, "an address that others can reach, not a wildcard"
             )
         if not self.controllers:
             object.__setattr__(self, "controllers", ((self.node_id, self.advertised),))
         if self.bootstrap and not self.is_controller:
             listed = ", ".join(str(node_id) for node_id, _ in self.controllers)
-            raise refusal(
+            raise invalid_value_error(
                 "new.cluster",
                 "true",
                 f"only on a controller, and node {self.node_id} is not among the controllers {listed}",
@@ -686,31 +688,31 @@ class NodeConfig:
             port = port_of(each.bind)
             if port and port in taken:
                 allowed = f"a port other than that of {taken[port]} ({port})"
-                raise refusal("listeners", each, allowed)
+                raise invalid_value_error("listeners", each, allowed)
             taken[port] = each.name
             if is_unspecified(host_of(each.advertised)) or not port_of(each.advertised):
                 allowed = "an advertised address that clients can reach: name=protocol@host:port/host:port"
-                raise refusal("listeners", each, allowed)
+                raise invalid_value_error("listeners", each, allowed)
         names = [each.name for each in self.listeners if each.api != GRPC]
         for name in proxies_by_listener(self.proxy_protocol):
             if name not in names:
                 known = ", ".join(names) or "there is none"
                 allowed = f"use the name of one of `listeners` that is not for gRPC ({known})"
-                raise refusal("proxy.protocol", name, allowed)
+                raise invalid_value_error("proxy.protocol", name, allowed)
 
     @property
     def client_listeners(self) -> tuple[ListenerConfig, ...]:
         """All listeners for clients, starting with the one that `bind` describes."""
         return (
-            ListenerConfig(CLIENTS, self.bind_protocol, self.bind, self.advertised),
+            ListenerConfig(CLIENTS_LISTENER, self.bind_protocol, self.bind, self.advertised),
             *self.listeners,
         )
 
-    def takes_passwords(self, listener_name: str) -> bool:
+    def accepts_plain_passwords(self, listener_name: str) -> bool:
         """Return whether clients may send their password itself, not a proof of it, to this listener."""
         listener = next(each for each in self.listeners if each.name == listener_name)
         is_local = self.loopback_passwords and is_loopback(host_of(listener.bind))
-        return is_local or listener.protocol not in CLEAR_TEXT
+        return is_local or listener.protocol not in CLEAR_TEXT_PROTOCOLS
 
     @property
     def is_controller(self) -> bool:
@@ -729,7 +731,7 @@ class NodeConfig:
         Raises StreamlogError(INVALID_CONFIG).
         """
         parsed = parse_settings(values, NODE_SETTINGS, "a node")
-        fields: dict[str, Any] = {field_of(key): value for key, value in parsed.items()}
+        fields: dict[str, Any] = {field_name_of(key): value for key, value in parsed.items()}
         return cls(**fields)
 
 

@@ -6,14 +6,14 @@ from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 from streamlog.model.hosts import split_address
-from streamlog.model.settings.setting import Setting, refusal
+from streamlog.model.settings.setting import Setting, invalid_value_error
 
 ANY_ORIGIN: Final = "*"
 ORIGINS_MAX: Final = 100
 _DEFAULT_PORTS: Final = {"http": 80, "ws": 80, "https": 443, "wss": 443}
 
 
-class Origin(NamedTuple):
+class WebOrigin(NamedTuple):
     """The site from which a browser loaded a page."""
 
     scheme: str
@@ -21,11 +21,11 @@ class Origin(NamedTuple):
     port: int
 
 
-def parse_origin(text: str) -> Origin | None:
+def parse_origin(text: str) -> WebOrigin | None:
     """Return the parts of scheme://host or scheme://host:port, or None for any other text."""
     scheme, _, rest = text.lower().removesuffix("/").partition("://")
     address = split_address(rest) or split_address(f"{rest}:{_DEFAULT_PORTS.get(scheme, 0)}")
-    return Origin(scheme, *address) if address and scheme.replace("-", "").isalnum() else None
+    return WebOrigin(scheme, *address) if address and scheme.replace("-", "").isalnum() else None
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,7 +33,7 @@ class OriginsSetting(Setting[str]):
     """A setting that holds comma-separated origins."""
 
     @property
-    def allowed(self) -> str:
+    def allowed_values(self) -> str:
         return (
             f"at most {ORIGINS_MAX} comma-separated entries of the form scheme://host,"
             f" scheme://host:port or {ANY_ORIGIN}"
@@ -41,9 +41,9 @@ class OriginsSetting(Setting[str]):
 
     def check(self, value: object) -> str:
         if not isinstance(value, str) or value.count(",") >= ORIGINS_MAX:
-            raise refusal(self.key, value, self.allowed)
+            raise invalid_value_error(self.key, value, self.allowed_values)
         entries = [each.strip() for each in value.split(",")] if value else []
         for each in entries:
             if each != ANY_ORIGIN and parse_origin(each) is None:
-                raise refusal(self.key, each, self.allowed)
+                raise invalid_value_error(self.key, each, self.allowed_values)
         return ",".join(entries)

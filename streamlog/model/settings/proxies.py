@@ -6,16 +6,16 @@ from dataclasses import dataclass
 from ipaddress import IPv4Network, IPv6Network, ip_network
 from typing import Final
 
-from streamlog.model.settings.setting import Setting, refusal
+from streamlog.model.settings.setting import Setting, invalid_value_error
 
 ENTRIES_MAX: Final = 100
 
-Network = IPv4Network | IPv6Network
+IpNetwork = IPv4Network | IPv6Network
 
 
-def proxies_by_listener(text: str) -> dict[str, list[Network]]:
+def proxies_by_listener(text: str) -> dict[str, list[IpNetwork]]:
     """Return the networks of each listener in the setting's value. Raises ValueError."""
-    networks: dict[str, list[Network]] = {}
+    networks: dict[str, list[IpNetwork]] = {}
     for entry in text.split(",") if text else []:
         name, _, network = entry.partition("=")
         networks.setdefault(name.strip(), []).append(ip_network(network.strip()))
@@ -27,7 +27,7 @@ class ProxiesSetting(Setting[str]):
     """A setting that holds comma-separated entries such as "devices=10.0.0.0/24"."""
 
     @property
-    def allowed(self) -> str:
+    def allowed_values(self) -> str:
         return (
             f"at most {ENTRIES_MAX} comma-separated entries of the form listener=IP-address or"
             " listener=network, in which a network's address ends in zeros, as in"
@@ -36,9 +36,9 @@ class ProxiesSetting(Setting[str]):
 
     def check(self, value: object) -> str:
         if not isinstance(value, str) or value.count(",") >= ENTRIES_MAX:
-            raise refusal(self.key, value, self.allowed)
+            raise invalid_value_error(self.key, value, self.allowed_values)
         try:
             proxies = proxies_by_listener(value)
         except ValueError:
-            raise refusal(self.key, value, self.allowed) from None
+            raise invalid_value_error(self.key, value, self.allowed_values) from None
         return ",".join(f"{name}={each}" for name in proxies for each in proxies[name])

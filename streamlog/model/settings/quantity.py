@@ -21,7 +21,7 @@ KIB: Final = 1_024
 MIB: Final = 1_024 * KIB
 GIB: Final = 1_024 * MIB
 DIGITS_MAX: Final = 19
-_TIMES: Final = {
+_MS_BY_UNIT: Final = {
     "w": 604_800_000,
     "d": 86_400_000,
     "h": 3_600_000,
@@ -29,10 +29,19 @@ _TIMES: Final = {
     "s": 1_000,
     "ms": 1,
 }
-_BINARY: Final = {f"{letter}iB": 1_024**power for power, letter in enumerate("KMGTPE", start=1)}
-_DECIMAL: Final = {f"{letter}B": 1_000**power for power, letter in enumerate("KMGTPE", start=1)}
-_SIZES: Final = {name.lower(): size for name, size in {**_BINARY, **_DECIMAL, "B": 1}.items()}
-_PART: Final = re.compile(rf"([0-9]{{1,{DIGITS_MAX}}}(?:\.[0-9]{{1,6}})?) ?([A-Za-z]+) ?")
+_BINARY_SIZE_UNITS: Final = {
+    f"{letter}iB": 1_024**power for power, letter in enumerate("KMGTPE", start=1)
+}
+_DECIMAL_SIZE_UNITS: Final = {
+    f"{letter}B": 1_000**power for power, letter in enumerate("KMGTPE", start=1)
+}
+_BYTES_BY_UNIT: Final = {
+    name.lower(): size
+    for name, size in {**_BINARY_SIZE_UNITS, **_DECIMAL_SIZE_UNITS, "B": 1}.items()
+}
+_NUMBER_WITH_UNIT: Final = re.compile(
+    rf"([0-9]{{1,{DIGITS_MAX}}}(?:\.[0-9]{{1,6}})?) ?([A-Za-z]+) ?"
+)
 
 
 def parse_quantity(text: str, unit: str) -> int | None:
@@ -41,13 +50,14 @@ def parse_quantity(text: str, unit: str) -> int | None:
     if re.fullmatch(rf"-?[0-9]{{1,{DIGITS_MAX}}}", text):
         return int(text)
     if unit == "ms":
-        known = _TIMES
+        known = _MS_BY_UNIT
     elif unit in {"bytes", "bytes/s"}:
-        text, known = text.lower().removesuffix(unit.removeprefix("bytes")), _SIZES
+        text = text.lower().removesuffix(unit.removeprefix("bytes"))
+        known = _BYTES_BY_UNIT
     else:
         return None
-    parts = _PART.findall(text)
-    if not parts or _PART.sub("", text) or any(name not in known for _, name in parts):
+    parts = _NUMBER_WITH_UNIT.findall(text)
+    if not parts or _NUMBER_WITH_UNIT.sub("", text) or any(name not in known for _, name in parts):
         return None
     if len(parts) > 1 and unit != "ms":
         return None
@@ -55,19 +65,21 @@ def parse_quantity(text: str, unit: str) -> int | None:
     return int(total) if total.denominator == 1 else None
 
 
-def quantity_text(value: int, unit: str) -> str:
+def format_quantity(value: int, unit: str) -> str:
     """Format the value exactly, in the largest units that fit, such as "7d", "1h30m" or "64 MiB"."""
     if value <= 0 or unit not in {"ms", "bytes", "bytes/s"}:
         return str(value)
     if unit == "ms":
         text = ""
-        for name, size in _TIMES.items():
+        for name, size in _MS_BY_UNIT.items():
             if name != "w" and value >= size:
                 text += f"{value // size}{name}"
                 value %= size
         return text
-    name, size = "B", 1
-    for larger, its_size in _BINARY.items():
+    name = "B"
+    size = 1
+    for larger, its_size in _BINARY_SIZE_UNITS.items():
         if value % its_size == 0:
-            name, size = larger, its_size
+            name = larger
+            size = its_size
     return f"{value // size} {name}{unit.removeprefix('bytes')}"

@@ -15,7 +15,7 @@ from streamlog.model.settings.setting import (
     ChoiceSetting,
     IntegerSetting,
     TextSetting,
-    field_of,
+    field_name_of,
     parse_settings,
     setting,
     settings_of,
@@ -25,16 +25,16 @@ from streamlog.model.settings.topic import HOUR_MS, SECOND_MS, UNLIMITED
 DURATION_MS_MAX: Final = 12 * HOUR_MS
 """The longest lease, and the longest delay before a retry."""
 LEASE_MS_MIN: Final = 100
-PRIORITIES: Final = 10
+PRIORITY_LEVELS_MAX: Final = 10
 PRIORITY_HEADER: Final = "priority"
-ORPHAN_LABEL: Final = "pubsub.topic_deleted"
+TOPIC_DELETED_LABEL: Final = "pubsub.topic_deleted"
 """The label of a queue that the Pub/Sub gateway has paused because its topic was deleted."""
 CREDIT_MAX: Final = 50_000
 """The most credit that a Consume stream may have, and the most receipts that it may take over."""
 RECEIVE_MESSAGES_MAX: Final = 1_000
 RECEIVE_WAIT_MS_MAX: Final = 60 * SECOND_MS
 RESULTS_WAIT_MS_MAX: Final = 5_000
-RESOLVE_LETTERS_MAX: Final = 500
+RESOLVE_DEAD_LETTERS_MAX: Final = 500
 SETTLE_RECEIPTS_MAX: Final = 2_000
 
 
@@ -98,7 +98,7 @@ class QueueConfig:
         " least one message. Raise it if many messages wait for a retry, or many keys are stuck.",
     )
     priority_levels: int = setting(
-        IntegerSetting(1, 1, PRIORITIES),
+        IntegerSetting(1, 1, PRIORITY_LEVELS_MAX),
         "The number of priority levels, which count from 0. Messages with a higher number in"
         f" their {PRIORITY_HEADER!r} header are delivered first. The queue reads its topics once"
         " per level, so use no more levels than you need.",
@@ -137,7 +137,7 @@ class QueueConfig:
         Raises StreamlogError(INVALID_CONFIG).
         """
         parsed = parse_settings(overrides, QUEUE_SETTINGS, "a queue")
-        fields: dict[str, Any] = {field_of(key): value for key, value in parsed.items()}
+        fields: dict[str, Any] = {field_name_of(key): value for key, value in parsed.items()}
         return cls(**fields)
 
     def overrides(self) -> dict[str, str]:
@@ -145,7 +145,7 @@ class QueueConfig:
         return {
             key: each.format(value)
             for key, each in QUEUE_SETTINGS.items()
-            if (value := getattr(self, field_of(key))) != each.default
+            if (value := getattr(self, field_name_of(key))) != each.default
         }
 
 

@@ -7,16 +7,16 @@ from urllib.parse import urlsplit
 
 from streamlog.model.hosts import is_loopback
 from streamlog.model.settings.address import (
-    CLEAR_TEXT,
-    CLIENTS,
+    CLEAR_TEXT_PROTOCOLS,
+    CLIENTS_LISTENER,
     GRPC,
     GRPC_TLS,
-    MUTUAL_TLS,
+    MUTUAL_TLS_PROTOCOLS,
     ListenerConfig,
     host_of,
 )
 from streamlog.model.settings.listener_protocols import PROTOCOLS
-from streamlog.model.settings.setting import refusal
+from streamlog.model.settings.setting import invalid_value_error
 
 CERTS_DIR_FILES: Final = {
     "peer.cert.file": "peer.crt",
@@ -29,7 +29,7 @@ CERTS_DIR_FILES: Final = {
 }
 _PEER_FILES: Final = ("peer.cert.file", "peer.key.file", "peer.ca.file")
 _LISTENER_FILES: Final = ("tls.cert.file", "tls.key.file")
-_NEEDS: Final = {
+_REQUIRED_BY_SETTING: Final = {
     **dict.fromkeys(_PEER_FILES, _PEER_FILES),
     **dict.fromkeys((*_LISTENER_FILES, "tls.ca.file", "tls.client.ca.file"), _LISTENER_FILES),
     "operations.tls": (*_LISTENER_FILES, "operations.bind"),
@@ -41,13 +41,13 @@ _NEEDS: Final = {
 """The other settings that each setting requires. They keep an incomplete configuration from leaving
 a node unsecured by mistake.
 """
-_PROTOCOL_NEEDS: Final = {
+_REQUIRED_BY_PROTOCOL: Final = {
     **{name: _LISTENER_FILES if each.has_tls else () for name, each in PROTOCOLS.items()},
-    **dict.fromkeys(MUTUAL_TLS, (*_LISTENER_FILES, "tls.client.ca.file")),
+    **dict.fromkeys(MUTUAL_TLS_PROTOCOLS, (*_LISTENER_FILES, "tls.client.ca.file")),
 }
 
 
-class Settings(Protocol):
+class SecuritySettingsSource(Protocol):
     """The part of `NodeConfig` that this module reads, which is usable during its construction."""
 
     @property
@@ -56,7 +56,7 @@ class Settings(Protocol):
     def __getitem__(self, key: str) -> Any: ...
 
 
-def implied(config: Settings) -> dict[str, str]:
+def implied_settings(config: SecuritySettingsSource) -> dict[str, str]:
     """Return the files that certs.dir implies and the resolved value of each `auto`, by key."""
     values = {key: config[key] for key in CERTS_DIR_FILES}
     if directory := config["certs.dir"]:
@@ -71,34 +71,39 @@ def implied(config: Settings) -> dict[str, str]:
             config["admin.password.file"]
             or config["oidc.issuer"]
             or values.get("bind.protocol", config["bind.protocol"]) != GRPC
-            or any(each.protocol in MUTUAL_TLS for each in config["listeners"])
+            or any(each.protocol in MUTUAL_TLS_PROTOCOLS for each in config["listeners"])
         )
         values["authentication"] = "required" if needs_login else "off"
     return values
 
 
-def check_security(config: Settings) -> None:
+def check_security(config: SecuritySettingsSource) -> None:
     """Raise INVALID_CONFIG if the security settings are incomplete or expose an unsecured node."""
-    for key, needed in _NEEDS.items():
+    for key, needed in _REQUIRED_BY_SETTING.items():
         if value := config[key]:
-            _require(config, key, value, needed)
+            _require_settings(config, key, value, needed)
     if config["peer.tls"] != "off":
-        _require(config, "peer.tls", config["peer.tls"], _PEER_FILES)
-    _require(
-        config, "bind.protocol", config["bind.protocol"], _PROTOCOL_NEEDS[config["bind.protocol"]]
+        _require_settings(config, "peer.tls", config["peer.tls"], _PEER_FILES)
+    _require_settings(
+        config,
+        "bind.protocol",
+        config["bind.protocol"],
+        _REQUIRED_BY_PROTOCOL[config["bind.protocol"]],
     )
     for each in config["listeners"]:
-        _require(config, "listeners", each, _PROTOCOL_NEEDS[each.protocol])
+        _require_settings(config, "listeners", each, _REQUIRED_BY_PROTOCOL[each.protocol])
     for key in ("oidc.issuer", "oidc.jwks.url"):
         if (url := config[key]) and not is_protected_url(url):
-            raise refusal(key, url, "an https:// URL, or http:// with a loopback host")
+            raise invalid_value_error(key, url, "an https:// URL, or http:// with a loopback host")
     if not config["oidc.user.claim"]:
-        raise refusal("oidc.user.claim", "", "the name of a claim, such as sub or email")
+        raise invalid_value_error(
+            "oidc.user.claim", "", "the name of a claim, such as sub or email"
+        )
     if not config["insecure"]:
-        _check_exposure(config)
+        _check_not_exposed(config)
 
 
-def missing_to_be_secured(config: Settings) -> list[str]:
+def missing_security_settings(config: SecuritySettingsSource) -> list[str]:
     """Return the settings that the node still needs to be secured. The list is empty if it is.
 
     Clear text on loopback is acceptable, because it stays on the machine and its callers must still
@@ -106,9 +111,11 @@ def missing_to_be_secured(config: Settings) -> list[str]:
     """
     missing = [] if config["peer.tls"] == "required" else ["peer.tls = required"]
     for each in config.client_listeners:
-        if each.protocol in CLEAR_TEXT and not is_loopback(host_of(each.bind)):
+        if each.protocol in CLEAR_TEXT_PROTOCOLS and not is_loopback(host_of(each.bind)):
             named = f"{PROTOCOLS[each.protocol].with_tls.name} on the listener {each.name}"
-            missing.append(f"bind.protocol = {GRPC_TLS}" if each.name == CLIENTS else named)
+            missing.append(
+                f"bind.protocol = {GRPC_TLS}" if each.name == CLIENTS_LISTENER else named
+            )
     if config["authentication"] != "required":
         missing.append("authentication = required")
     return missing
@@ -126,19 +133,23 @@ def is_protected_url(url: str) -> bool:
     return parts.scheme == "https" or (parts.scheme == "http" and is_loopback(host))
 
 
-def _require(config: Settings, key: str, value: object, needed: tuple[str, ...]) -> None:
+def _require_settings(
+    config: SecuritySettingsSource, key: str, value: object, needed: tuple[str, ...]
+) -> None:
     if missing := [each for each in needed if not config[each]]:
         instead = " (certs.dir names all files at once)" if missing[0] in CERTS_DIR_FILES else ""
-        raise refusal(key, value, f"only together with {' and '.join(missing)}{instead}")
+        raise invalid_value_error(
+            key, value, f"only together with {' and '.join(missing)}{instead}"
+        )
 
 
-def _check_exposure(config: Settings) -> None:
+def _check_not_exposed(config: SecuritySettingsSource) -> None:
     loopback = "a loopback address (127.0.0.0/8, ::1, localhost)"
-    missing = missing_to_be_secured(config)
+    missing = missing_security_settings(config)
     for each in config.client_listeners:
         if missing and not is_loopback(host_of(each.bind)):
-            raise refusal(
-                "bind" if each.name == CLIENTS else "listeners",
+            raise invalid_value_error(
+                "bind" if each.name == CLIENTS_LISTENER else "listeners",
                 each.bind,
                 f"{loopback} while the node lacks {', '.join(missing)}. To secure it, run `streamlog"
                 " certs init` and set certs.dir and admin.password.file. To allow any address without"
@@ -147,4 +158,4 @@ def _check_exposure(config: Settings) -> None:
     exposed = config["operations.bind"] and not is_loopback(host_of(config["operations.bind"]))
     if exposed and not (config["operations.tls"] or config["operations.insecure"]):
         allowed = f"{loopback}, unless operations.tls or operations.insecure is set"
-        raise refusal("operations.bind", config["operations.bind"], allowed)
+        raise invalid_value_error("operations.bind", config["operations.bind"], allowed)

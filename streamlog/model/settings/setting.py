@@ -18,8 +18,8 @@ from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.model.redaction import redacted_start
-from streamlog.model.settings.quantity import parse_quantity, quantity_text
+from streamlog.model.redaction import redact_and_truncate
+from streamlog.model.settings.quantity import format_quantity, parse_quantity
 
 if TYPE_CHECKING:
     from _typeshed import DataclassInstance
@@ -28,15 +28,15 @@ TEXT_CHARACTERS_MAX = 255
 """The longest value of a text setting. An error also quotes at most this much of a value."""
 PATH_CHARACTERS_MAX = 4_096
 
-_TRUE = ("true", "yes", "on", "1")
-_FALSE = ("false", "no", "off", "0")
+_TRUE_WORDS = ("true", "yes", "on", "1")
+_FALSE_WORDS = ("false", "no", "off", "0")
 UNLIMITED_WORDS = ("unlimited", "infinite")
 """The words that mean "no limit" for a setting that allows it. Output uses the first."""
 _UNIT_HINTS = {
     "ms": "; the units are ms, s, m, h, d and w",
     "bytes": "; the units are B, KB, MB, GB and TB, or KiB, MiB, GiB and TiB",
 }
-_EXAMPLES = {"ms": 86_400_000, "bytes": 10 << 30, "bytes/s": 64 << 20}
+_EXAMPLE_BY_UNIT = {"ms": 86_400_000, "bytes": 10 << 30, "bytes/s": 64 << 20}
 """An example value per unit, for error messages about settings whose default is not positive."""
 
 
@@ -46,7 +46,12 @@ FORMER_KEYS: Mapping[str, str] = {"new.cluster": "bootstrap"}
 """
 
 
-_UNITS = {".ms": "ms", ".bytes": "bytes", ".bytes.per.second": "bytes/s", ".records": "records"}
+_UNIT_BY_KEY_SUFFIX = {
+    ".ms": "ms",
+    ".bytes": "bytes",
+    ".bytes.per.second": "bytes/s",
+    ".records": "records",
+}
 """The unit of a setting, by the suffix of its key."""
 T = TypeVar("T")
 
@@ -69,11 +74,13 @@ class Setting(ABC, Generic[T]):
     @property
     def unit(self) -> str:
         """The unit of a numeric setting, or an empty string."""
-        return next((unit for end, unit in _UNITS.items() if self.key.endswith(end)), "")
+        return next(
+            (unit for end, unit in _UNIT_BY_KEY_SUFFIX.items() if self.key.endswith(end)), ""
+        )
 
     @property
     @abstractmethod
-    def allowed(self) -> str:
+    def allowed_values(self) -> str:
         """A description of the allowed values, for help and error messages."""
 
     @abstractmethod
@@ -103,11 +110,11 @@ def settings_of(config: type[DataclassInstance]) -> Mapping[str, Setting[Any]]:
     )
 
 
-def refusal(key: str, value: object, allowed: str) -> StreamlogError:
+def invalid_value_error(key: str, value: object, allowed: str) -> StreamlogError:
     """Return the error for a value that is not allowed. It names the key, the value and the range."""
     shown = str(value)
     if len(shown) > TEXT_CHARACTERS_MAX:
-        shown = redacted_start(shown, TEXT_CHARACTERS_MAX) + "…"
+        shown = redact_and_truncate(shown, TEXT_CHARACTERS_MAX) + "…"
     return StreamlogError(
         Reason.INVALID_CONFIG,
         f"{key} = {shown!r} is not allowed: {allowed}",
@@ -128,42 +135,44 @@ class IntegerSetting(Setting[int]):
     """The value that means "no limit", if there is one. It may lie outside the range."""
 
     @property
-    def allowed(self) -> str:
+    def allowed_values(self) -> str:
         allowed = f"{self.minimum} to {self.maximum}"
         if self.unit:
             allowed += f" {self.unit}"
-        if self.unit in _EXAMPLES:
-            low, high = (quantity_text(end, self.unit) for end in (self.minimum, self.maximum))
+        if self.unit in _EXAMPLE_BY_UNIT:
+            low, high = (format_quantity(end, self.unit) for end in (self.minimum, self.maximum))
             allowed += f" ({low} to {high})"
         if self.unlimited is not None:
             allowed += f", or {UNLIMITED_WORDS[0]} ({self.unlimited})"
         return allowed
 
     @property
-    def _shown(self) -> str:
+    def _allowed_with_example(self) -> str:
         """The allowed values, followed by an example with units."""
-        if self.unit not in _EXAMPLES:
-            return self.allowed
-        usual = self.default if self.default > 0 else _EXAMPLES[self.unit]
-        return f"{self.allowed}; for example {quantity_text(usual, self.unit)}"
+        if self.unit not in _EXAMPLE_BY_UNIT:
+            return self.allowed_values
+        usual = self.default if self.default > 0 else _EXAMPLE_BY_UNIT[self.unit]
+        return f"{self.allowed_values}; for example {format_quantity(usual, self.unit)}"
 
     def parse(self, text: str) -> int:
         if self.unlimited is not None and text.lower() in UNLIMITED_WORDS:
             return self.unlimited
         value = parse_quantity(text, self.unit)
         if value is None:
-            raise refusal(
-                self.key, text, f"a whole number, {self._shown}{_UNIT_HINTS.get(self.unit, '')}"
+            raise invalid_value_error(
+                self.key,
+                text,
+                f"a whole number, {self._allowed_with_example}{_UNIT_HINTS.get(self.unit, '')}",
             )
         if not self._is_allowed(value):
-            raise refusal(self.key, text, self._shown)
+            raise invalid_value_error(self.key, text, self._allowed_with_example)
         return value
 
     def check(self, value: object) -> int:
         if not isinstance(value, int) or isinstance(value, bool):
-            raise refusal(self.key, value, f"a whole number, {self.allowed}")
+            raise invalid_value_error(self.key, value, f"a whole number, {self.allowed_values}")
         if not self._is_allowed(value):
-            raise refusal(self.key, value, self._shown)
+            raise invalid_value_error(self.key, value, self._allowed_with_example)
         return value
 
     def _is_allowed(self, value: int) -> bool:
@@ -175,19 +184,19 @@ class RatioSetting(Setting[float]):
     """A setting that holds a number from 0 to 1."""
 
     @property
-    def allowed(self) -> str:
+    def allowed_values(self) -> str:
         return "a number from 0 to 1"
 
     def parse(self, text: str) -> float:
         # float() alone would take "nan", "0_1" and digits of other scripts.
         is_number = re.fullmatch(r"([0-9]+(\.[0-9]*)?|\.[0-9]+)([eE][-+]?[0-9]+)?", text)
         if not is_number or float(text) > 1:
-            raise refusal(self.key, text, self.allowed)
+            raise invalid_value_error(self.key, text, self.allowed_values)
         return float(text)
 
     def check(self, value: object) -> float:
         if not isinstance(value, int | float) or isinstance(value, bool) or not 0 <= value <= 1:
-            raise refusal(self.key, value, self.allowed)
+            raise invalid_value_error(self.key, value, self.allowed_values)
         return float(value)
 
 
@@ -196,20 +205,20 @@ class BooleanSetting(Setting[bool]):
     """A setting that is true or false."""
 
     @property
-    def allowed(self) -> str:
+    def allowed_values(self) -> str:
         return "true or false"
 
     def parse(self, text: str) -> bool:
         lower = text.lower()
-        if lower in _TRUE:
+        if lower in _TRUE_WORDS:
             return True
-        if lower in _FALSE:
+        if lower in _FALSE_WORDS:
             return False
-        raise refusal(self.key, text, self.allowed)
+        raise invalid_value_error(self.key, text, self.allowed_values)
 
     def check(self, value: object) -> bool:
         if not isinstance(value, bool):
-            raise refusal(self.key, value, self.allowed)
+            raise invalid_value_error(self.key, value, self.allowed_values)
         return value
 
     def format(self, value: object) -> str:
@@ -223,12 +232,12 @@ class ChoiceSetting(Setting[str]):
     choices: tuple[str, ...]
 
     @property
-    def allowed(self) -> str:
+    def allowed_values(self) -> str:
         return "one of " + ", ".join(self.choices)
 
     def check(self, value: object) -> str:
         if not isinstance(value, str) or value not in self.choices:
-            raise refusal(self.key, value, self.allowed)
+            raise invalid_value_error(self.key, value, self.allowed_values)
         return value
 
 
@@ -237,7 +246,7 @@ class TextSetting(Setting[str]):
     """A setting that holds printable text of limited length."""
 
     @property
-    def allowed(self) -> str:
+    def allowed_values(self) -> str:
         return f"printable text of at most {TEXT_CHARACTERS_MAX} characters"
 
     def check(self, value: object) -> str:
@@ -246,7 +255,7 @@ class TextSetting(Setting[str]):
             or len(value) > TEXT_CHARACTERS_MAX
             or not value.isprintable()
         ):
-            raise refusal(self.key, value, self.allowed)
+            raise invalid_value_error(self.key, value, self.allowed_values)
         return value
 
 
@@ -255,19 +264,19 @@ class PathSetting(Setting[str]):
     """A setting that holds the path of a file or directory, or is empty."""
 
     @property
-    def allowed(self) -> str:
+    def allowed_values(self) -> str:
         return "a path, or empty"
 
     def check(self, value: object) -> str:
         if not isinstance(value, str):
-            raise refusal(self.key, value, self.allowed)
+            raise invalid_value_error(self.key, value, self.allowed_values)
         if len(value) > PATH_CHARACTERS_MAX or not value.isprintable() or "-----BEGIN" in value:
             # Do not quote the value, because it may be the secret itself.
-            raise refusal(self.key, "…", "the path of a file, not its content")
+            raise invalid_value_error(self.key, "…", "the path of a file, not its content")
         return value
 
 
-def unknown_key(key: str, known: Iterable[str], of_what: str) -> StreamlogError:
+def unknown_key_error(key: str, known: Iterable[str], of_what: str) -> StreamlogError:
     """Return the error for an unknown key. It suggests similar keys."""
     keys = sorted(known)
     near = get_close_matches(key, keys, n=3, cutoff=0.5)
@@ -291,12 +300,12 @@ def parse_settings(
     for key in sorted(values):
         setting = settings.get(current_key(key))
         if setting is None:
-            raise unknown_key(key, settings, of_what)
+            raise unknown_key_error(key, settings, of_what)
         parsed[setting.key] = setting.parse(values[key])
     return parsed
 
 
-def readable(settings: Mapping[str, Setting[Any]], key: str, text: str) -> str:
+def format_for_display(settings: Mapping[str, Setting[Any]], key: str, text: str) -> str:
     """Return a setting's value with units, for display.
 
     The text is returned unchanged if the key is unknown or the value is invalid.
@@ -308,7 +317,9 @@ def readable(settings: Mapping[str, Setting[Any]], key: str, text: str) -> str:
         value = setting.parse(text)
     except StreamlogError:
         return text
-    return UNLIMITED_WORDS[0] if value == setting.unlimited else quantity_text(value, setting.unit)
+    return (
+        UNLIMITED_WORDS[0] if value == setting.unlimited else format_quantity(value, setting.unit)
+    )
 
 
 def current_key(key: str) -> str:
@@ -316,7 +327,7 @@ def current_key(key: str) -> str:
     return next((now for now, before in FORMER_KEYS.items() if key == before), key)
 
 
-def field_of(key: str) -> str:
+def field_name_of(key: str) -> str:
     """Return the name of a setting's dataclass field, such as `retention_ms` for "retention.ms".
 
     A renamed setting keeps its original field, because programs refer to it.

@@ -13,9 +13,9 @@ from streamlog.model.settings.setting import (
     ChoiceSetting,
     IntegerSetting,
     RatioSetting,
-    field_of,
+    field_name_of,
+    invalid_value_error,
     parse_settings,
-    refusal,
     setting,
     settings_of,
 )
@@ -27,9 +27,9 @@ YEAR_MS = 365 * DAY_MS
 UNLIMITED = -1
 BATCH_BYTES_MAX = 16 * MIB
 """The largest allowed value of max.batch.bytes."""
-POLICY: Final = "cleanup.policy"
-MIN_LAG: Final = "min.compaction.lag.ms"
-MAX_LAG: Final = "max.compaction.lag.ms"
+CLEANUP_POLICY: Final = "cleanup.policy"
+MIN_COMPACTION_LAG: Final = "min.compaction.lag.ms"
+MAX_COMPACTION_LAG: Final = "max.compaction.lag.ms"
 KEY_VALIDATION: Final = "key.schema.validation"
 VALUE_VALIDATION: Final = "value.schema.validation"
 RESTORE_ID: Final = "restore.id"
@@ -37,9 +37,9 @@ RESTORE_IN_PROGRESS: Final = "restore.in.progress"
 RESTORE_SETTINGS: Final = (RESTORE_ID, RESTORE_IN_PROGRESS)
 """The settings that hold the state of a restore. Tools that copy or declare settings leave them out."""
 PURPOSE: Final = "purpose"
-GENERAL: Final = "general"
-QUEUE: Final = "queue"
-STREAM: Final = "stream"
+GENERAL_PURPOSE: Final = "general"
+QUEUE_PURPOSE: Final = "queue"
+STREAM_PURPOSE: Final = "stream"
 REMOTE_STORAGE: Final = "remote.storage.enable"
 
 
@@ -48,13 +48,13 @@ class _PolicySetting(ChoiceSetting):
     """The cleanup policy, which is written as a list of words in any order."""
 
     @property
-    def allowed(self) -> str:
+    def allowed_values(self) -> str:
         return "delete, compact, or both as compact,delete"
 
     def parse(self, text: str) -> str:
         policy = ",".join(sorted({word.strip() for word in text.split(",")}))
         if policy not in self.choices:
-            raise refusal(self.key, text, self.allowed)
+            raise invalid_value_error(self.key, text, self.allowed_values)
         return policy
 
 
@@ -204,7 +204,7 @@ class TopicConfig:
         " Older segments move to the object store. Allow for two more segments on each disk.",
     )
     purpose: str = setting(
-        ChoiceSetting(GENERAL, (GENERAL, QUEUE, STREAM)),
+        ChoiceSetting(GENERAL_PURPOSE, (GENERAL_PURPOSE, QUEUE_PURPOSE, STREAM_PURPOSE)),
         "What the topic was created for. The cluster sets it to queue for the topic of a stored"
         " queue, and to stream for one that a Redis client has created. If you set it to stream"
         " yourself, Redis's DEL can delete the topic.",
@@ -213,13 +213,13 @@ class TopicConfig:
     def __post_init__(self) -> None:
         """Raise StreamlogError(INVALID_CONFIG) if a value is out of range."""
         for key, each in TOPIC_SETTINGS.items():
-            each.check(getattr(self, field_of(key)))
+            each.check(getattr(self, field_name_of(key)))
         if UNLIMITED != self.max_compaction_lag_ms < self.min_compaction_lag_ms:
-            allowed = f"at least {MIN_LAG}, which is {self.min_compaction_lag_ms}, or unlimited"
-            raise refusal(MAX_LAG, self.max_compaction_lag_ms, allowed)
+            allowed = f"at least {MIN_COMPACTION_LAG}, which is {self.min_compaction_lag_ms}, or unlimited"
+            raise invalid_value_error(MAX_COMPACTION_LAG, self.max_compaction_lag_ms, allowed)
 
     @property
-    def compacts(self) -> bool:
+    def is_compacted(self) -> bool:
         """Whether the cleaner keeps only the latest record of each key."""
         return self.cleanup_policy != "delete"
 
@@ -229,19 +229,19 @@ class TopicConfig:
         return self.value_schema_validation != "none" or self.key_schema_validation != "none"
 
     @property
-    def deletes(self) -> bool:
+    def has_delete_policy(self) -> bool:
         """Whether `retention_ms` and `retention_bytes` apply."""
         return self.cleanup_policy != "compact"
 
     @property
     def effective_retention_ms(self) -> int:
         """The age at which records are deleted, which is UNLIMITED unless the policy deletes."""
-        return self.retention_ms if self.deletes else UNLIMITED
+        return self.retention_ms if self.has_delete_policy else UNLIMITED
 
     @property
     def effective_retention_bytes(self) -> int:
         """The size above which records are deleted, which is UNLIMITED unless the policy deletes."""
-        return self.retention_bytes if self.deletes else UNLIMITED
+        return self.retention_bytes if self.has_delete_policy else UNLIMITED
 
     @classmethod
     def from_overrides(cls, overrides: Mapping[str, str]) -> TopicConfig:
@@ -250,7 +250,7 @@ class TopicConfig:
         Raises StreamlogError(INVALID_CONFIG).
         """
         parsed = parse_settings(overrides, TOPIC_SETTINGS, "a topic")
-        fields: dict[str, Any] = {field_of(key): value for key, value in parsed.items()}
+        fields: dict[str, Any] = {field_name_of(key): value for key, value in parsed.items()}
         return cls(**fields)
 
     @classmethod
@@ -272,7 +272,7 @@ class TopicConfig:
         try:
             return cls.from_overrides(taken)
         except StreamlogError:  # The two lags contradict each other. The minimum is a promise.
-            del taken[MAX_LAG]
+            del taken[MAX_COMPACTION_LAG]
             return cls.from_overrides(taken)
 
     def overrides(self) -> dict[str, str]:
@@ -280,23 +280,23 @@ class TopicConfig:
         return {
             key: each.format(value)
             for key, each in TOPIC_SETTINGS.items()
-            if (value := getattr(self, field_of(key))) != each.default
+            if (value := getattr(self, field_name_of(key))) != each.default
         }
 
-    def raised_by(self, overrides: Mapping[str, str]) -> dict[str, str]:
+    def increasing_overrides(self, overrides: Mapping[str, str]) -> dict[str, str]:
         """Return only the overrides that are above the present values. Raises StreamlogError."""
         raised: dict[str, str] = {}
         for key, wanted in parse_settings(overrides, TOPIC_SETTINGS, "a topic").items():
             if not isinstance(kind := TOPIC_SETTINGS[key], IntegerSetting):
-                raise refusal(key, overrides[key], "only whole numbers can be raised")
-            present = getattr(self, field_of(key))
+                raise invalid_value_error(key, overrides[key], "only whole numbers can be raised")
+            present = getattr(self, field_name_of(key))
             if present != kind.unlimited and (wanted == kind.unlimited or wanted > present):
                 raised[key] = overrides[key]
         return raised
 
     def value_text(self, key: str) -> str:
         """Return the effective value of a known key as text."""
-        return TOPIC_SETTINGS[key].format(getattr(self, field_of(key)))
+        return TOPIC_SETTINGS[key].format(getattr(self, field_name_of(key)))
 
 
 TOPIC_SETTINGS: Final = settings_of(TopicConfig)

@@ -24,7 +24,7 @@ from types import MappingProxyType
 from typing import Final, NamedTuple
 
 
-class Kind(Enum):
+class MetricKind(Enum):
     """The Prometheus type of a metric."""
 
     COUNTER = "counter"
@@ -41,7 +41,7 @@ class MetricInfo:
     """The definition of one metric."""
 
     name: str
-    kind: Kind
+    kind: MetricKind
     meaning: str
     """What the metric measures."""
     advice: str
@@ -56,11 +56,11 @@ class MetricSection(NamedTuple):
     metrics: tuple[MetricInfo, ...]
 
 
-QUEUES_SHOWN: Final = 500
+QUEUES_SHOWN_MAX: Final = 500
 """The most queues that get their own series. The text of `streamlog_queues` repeats this number."""
-METADATA_TOPIC: Final = "(metadata)"
+METADATA_TOPIC_LABEL: Final = "(metadata)"
 """The value of the label `topic` for the metadata log. No topic can have this name."""
-QUEUE_TOPICS: Final = "(stored queues)"
+STORED_QUEUES_LABEL: Final = "(stored queues)"
 """The value of the label `topic` for the sum over the topics of stored queues, which may be thousands."""
 
 
@@ -77,7 +77,7 @@ def _parse_metric(
     name: str, *, kind: str, meaning: str, advice: str, labels: Sequence[str] = ()
 ) -> MetricInfo:
     """Build a definition from the keys of its table. A missing or unknown key raises TypeError."""
-    return MetricInfo(name, Kind(kind), meaning, advice, tuple(labels))
+    return MetricInfo(name, MetricKind(kind), meaning, advice, tuple(labels))
 
 
 SECTIONS: Final = _load_sections()

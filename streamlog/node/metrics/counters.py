@@ -14,7 +14,7 @@ class NodeCounters:
     def __init__(self) -> None:
         self.traffic = TrafficCounters()
         self.disk = DiskCounters()
-        self.calls = CallCounters(self.traffic.refuse)
+        self.calls = CallCounters(self.traffic.count_error)
         self.loop_lag_ms = Histogram()
         self.connections = self.connections_max = 0
         """The open connections at the last check, and their limit. Both are 0 while unknown."""

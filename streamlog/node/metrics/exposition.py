@@ -20,23 +20,29 @@ from prometheus_client.core import (
 from prometheus_client.metrics_core import Metric
 from prometheus_client.registry import Collector
 
-from streamlog.node.metrics.catalog import METRICS, Kind, MetricInfo
-from streamlog.node.metrics.samples import Distribution, Labels, Samples, Sums, Value
+from streamlog.node.metrics.catalog import METRICS, MetricInfo, MetricKind
+from streamlog.node.metrics.samples import (
+    HistogramValue,
+    LabelValues,
+    MetricSamples,
+    SampleValue,
+    SummaryValue,
+)
 
 
 class SampleCollector(Collector):
     """Passes samples to a Prometheus registry, in the order of the catalog."""
 
-    def __init__(self, samples: Samples) -> None:
+    def __init__(self, samples: MetricSamples) -> None:
         self._samples = samples
 
     def collect(self) -> Iterator[Metric]:
         """Yield a family for each metric in the catalog, even if it has no values."""
         for name, metric in METRICS.items():
-            yield _family(metric, self._samples.values.get(name, {}))
+            yield _metric_family(metric, self._samples.values.get(name, {}))
 
 
-def render(samples: Samples, others: Sequence[Collector] = ()) -> bytes:
+def render_scrape(samples: MetricSamples, others: Sequence[Collector] = ()) -> bytes:
     """Return the body of a scrape, with the samples and the metrics of other collectors."""
     registry = CollectorRegistry(auto_describe=False)
     for collector in (SampleCollector(samples), *others):
@@ -49,40 +55,42 @@ def help_text(metric: MetricInfo) -> str:
     return f"{metric.meaning} {metric.advice}"
 
 
-def _family(metric: MetricInfo, values: dict[Labels, Value]) -> Metric:
-    name, text, labels = metric.name, help_text(metric), metric.labels
+def _metric_family(metric: MetricInfo, values: dict[LabelValues, SampleValue]) -> Metric:
+    name = metric.name
+    text = help_text(metric)
+    labels = metric.labels
     match metric.kind:
-        case Kind.COUNTER:
+        case MetricKind.COUNTER:
             counter = CounterMetricFamily(name.removesuffix("_total"), text, labels=labels)
-            for key, number in _numbers(values):
+            for key, number in _numeric_values(values):
                 counter.add_metric(key, number)
             return counter
-        case Kind.GAUGE:
+        case MetricKind.GAUGE:
             gauge = GaugeMetricFamily(name, text, labels=labels)
-            for key, number in _numbers(values):
+            for key, number in _numeric_values(values):
                 gauge.add_metric(key, number)
             return gauge
-        case Kind.HISTOGRAM:
+        case MetricKind.HISTOGRAM:
             histogram = HistogramMetricFamily(name, text, labels=labels)
             for key, value in values.items():
-                assert isinstance(value, Distribution)
-                buckets = [(_bound(bound), count) for bound, count in value.buckets]
+                assert isinstance(value, HistogramValue)
+                buckets = [(_bucket_bound_text(bound), count) for bound, count in value.buckets]
                 histogram.add_metric(key, buckets, value.total)
             return histogram
-        case Kind.SUMMARY:
+        case MetricKind.SUMMARY:
             summary = SummaryMetricFamily(name, text, labels=labels)
             for key, value in values.items():
-                assert isinstance(value, Sums)
+                assert isinstance(value, SummaryValue)
                 summary.add_metric(key, value.count, value.total)
             return summary
 
 
-def _numbers(values: dict[Labels, Value]) -> Iterable[tuple[Labels, float]]:
+def _numeric_values(values: dict[LabelValues, SampleValue]) -> Iterable[tuple[LabelValues, float]]:
     for key, value in values.items():
         assert isinstance(value, int | float)
         yield key, value
 
 
-def _bound(bound: float) -> str:
+def _bucket_bound_text(bound: float) -> str:
     """Format a bucket's upper bound for the label `le`."""
     return "+Inf" if math.isinf(bound) else repr(bound)

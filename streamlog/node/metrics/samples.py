@@ -9,13 +9,13 @@ from dataclasses import dataclass
 
 from replication.errors import invariant
 from streamlog.model.histogram import Histogram
-from streamlog.node.metrics.catalog import METRICS, Kind
+from streamlog.node.metrics.catalog import METRICS, MetricKind
 
-_MS = 1_000.0
+_MS_PER_SECOND = 1_000.0
 
 
 @dataclass(frozen=True, slots=True)
-class Distribution:
+class HistogramValue:
     """The value of a histogram, in base units."""
 
     buckets: tuple[tuple[float, int], ...]
@@ -24,46 +24,54 @@ class Distribution:
 
 
 @dataclass(frozen=True, slots=True)
-class Sums:
+class SummaryValue:
     """The value of a summary, in base units."""
 
     count: int
     total: float
 
 
-Value = float | Distribution | Sums
-Labels = tuple[str, ...]
+SampleValue = float | HistogramValue | SummaryValue
+LabelValues = tuple[str, ...]
 
 
-class Samples:
+class MetricSamples:
     """The values of one scrape, by metric and labels.
 
     Invariant: each metric is in the catalog, and has the number of labels that it declares.
     """
 
     def __init__(self) -> None:
-        self.values: dict[str, dict[Labels, Value]] = {}
+        self.values: dict[str, dict[LabelValues, SampleValue]] = {}
 
-    def number(self, name: str, value: float, *labels: str) -> None:
+    def add_number(self, name: str, value: float, *labels: str) -> None:
         """Record the value of a counter or a gauge."""
-        self._put(name, value, labels, Kind.COUNTER, Kind.GAUGE)
+        self._add_sample(name, value, labels, MetricKind.COUNTER, MetricKind.GAUGE)
 
-    def milliseconds(self, name: str, histogram: Histogram, *labels: str) -> None:
+    def add_histogram_ms(self, name: str, histogram: Histogram, *labels: str) -> None:
         """Record a histogram, converting milliseconds to seconds."""
-        buckets = tuple((bound / _MS, count) for bound, count in histogram.cumulative())
-        self._put(
+        buckets = tuple((bound / _MS_PER_SECOND, count) for bound, count in histogram.cumulative())
+        self._add_sample(
             name,
-            Distribution(buckets, histogram.total / _MS),
+            HistogramValue(buckets, histogram.total / _MS_PER_SECOND),
             labels,
-            Kind.HISTOGRAM,
-            Kind.HISTOGRAM,
+            MetricKind.HISTOGRAM,
+            MetricKind.HISTOGRAM,
         )
 
-    def sums(self, name: str, count: int, total_ms: float, *labels: str) -> None:
+    def add_summary(self, name: str, count: int, total_ms: float, *labels: str) -> None:
         """Record a summary, converting milliseconds to seconds."""
-        self._put(name, Sums(count, total_ms / _MS), labels, Kind.SUMMARY, Kind.SUMMARY)
+        self._add_sample(
+            name,
+            SummaryValue(count, total_ms / _MS_PER_SECOND),
+            labels,
+            MetricKind.SUMMARY,
+            MetricKind.SUMMARY,
+        )
 
-    def _put(self, name: str, value: Value, labels: Labels, *kinds: Kind) -> None:
+    def _add_sample(
+        self, name: str, value: SampleValue, labels: LabelValues, *kinds: MetricKind
+    ) -> None:
         metric = METRICS.get(name)
         invariant(
             metric is not None and metric.kind in kinds and len(metric.labels) == len(labels),

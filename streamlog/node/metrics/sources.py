@@ -12,78 +12,86 @@ from replication.raft.effects import Role
 from replication.types import METADATA_GROUP, NodeId
 from streamlog.cluster.metadata.state import NodeCondition
 from streamlog.cluster.view import ClusterView
-from streamlog.model.access.rules import Usage
+from streamlog.model.access.rules import QuotaKind
 from streamlog.model.errors import Reason
 from streamlog.model.node_security import NodeSecurity
 from streamlog.model.settings.node import NodeConfig
-from streamlog.model.settings.topic import QUEUE, UNLIMITED
+from streamlog.model.settings.topic import QUEUE_PURPOSE, UNLIMITED
 from streamlog.model.subjects import REGISTRY_BYTES_MAX
 from streamlog.model.version import VERSION
 from streamlog.node.calls import CallCounters
-from streamlog.node.metrics.catalog import METADATA_TOPIC, QUEUE_TOPICS, QUEUES_SHOWN
+from streamlog.node.metrics.catalog import (
+    METADATA_TOPIC_LABEL,
+    QUEUES_SHOWN_MAX,
+    STORED_QUEUES_LABEL,
+)
 from streamlog.node.metrics.counters import NodeCounters
-from streamlog.node.metrics.measured_disk import OPERATIONS
+from streamlog.node.metrics.measured_disk import DURABLE_OPERATIONS
 from streamlog.node.metrics.messaging import sample_messaging, sample_stored_queue
-from streamlog.node.metrics.samples import Samples
-from streamlog.node.metrics.survey import Survey, Use, worst
+from streamlog.node.metrics.samples import MetricSamples
+from streamlog.node.metrics.survey import DiskUsage, ReplicaSurvey, most_lagging
 from streamlog.node.parts import NodeParts
 from streamlog.partitions.counters import TrafficCounters
 from streamlog.transactions import machine
 
 
-def sample_counters(samples: Samples, counters: NodeCounters) -> None:
+def sample_counters(samples: MetricSamples, counters: NodeCounters) -> None:
     """Sample the counters that belong to the whole node."""
-    samples.milliseconds("streamlog_event_loop_lag_seconds", counters.loop_lag_ms)
+    samples.add_histogram_ms("streamlog_event_loop_lag_seconds", counters.loop_lag_ms)
     _sample_calls(samples, counters.calls)
-    samples.number("streamlog_connections_open", counters.connections)
-    samples.number("streamlog_connections_limit", counters.connections_max)
+    samples.add_number("streamlog_connections_open", counters.connections)
+    samples.add_number("streamlog_connections_limit", counters.connections_max)
     traffic = counters.traffic
     failed_logins = 0
-    for (method, reason), count in sorted(traffic.refused.items()):
-        samples.number("streamlog_node_errors_total", count, method, reason)
+    for (method, reason), count in sorted(traffic.error_counts.items()):
+        samples.add_number("streamlog_node_errors_total", count, method, reason)
         failed_logins += count if reason == Reason.AUTHENTICATION_FAILED.name else 0
     # Always report it, even as 0: Prometheus sees no increase in a series that begins with a burst.
-    samples.number("streamlog_logins_failed_total", failed_logins)
-    samples.milliseconds("streamlog_produce_latency_seconds", traffic.produce_ms)
-    samples.milliseconds("streamlog_commit_latency_seconds", traffic.commit_ms)
-    samples.number("streamlog_fetch_disk_reads_total", traffic.disk_fetches)
-    samples.number("streamlog_budget_waits_total", traffic.stream_budget_waits, "produce_stream")
-    for operation in OPERATIONS:
-        samples.milliseconds(
-            "streamlog_fsync_seconds", counters.disk.durable_ms[operation], operation
+    samples.add_number("streamlog_logins_failed_total", failed_logins)
+    samples.add_histogram_ms("streamlog_produce_latency_seconds", traffic.produce_ms)
+    samples.add_histogram_ms("streamlog_commit_latency_seconds", traffic.commit_ms)
+    samples.add_number("streamlog_fetch_disk_reads_total", traffic.disk_fetches)
+    samples.add_number(
+        "streamlog_budget_waits_total", traffic.stream_budget_waits, "produce_stream"
+    )
+    for operation in DURABLE_OPERATIONS:
+        samples.add_histogram_ms(
+            "streamlog_fsync_seconds", counters.disk.durations_ms[operation], operation
         )
-        samples.number(
+        samples.add_number(
             "streamlog_fsync_failures_total", counters.disk.failures[operation], operation
         )
 
 
-def sample_certificates(samples: Samples, security: NodeSecurity) -> None:
+def sample_certificates(samples: MetricSamples, security: NodeSecurity) -> None:
     """Sample the expiry of the node's certificates, if it has any."""
     if expiry_ms := security.certificate_expires_at_ms:
-        samples.number("streamlog_certificate_expiry_timestamp_seconds", expiry_ms / 1_000)
-        samples.number("streamlog_certificate_renewal_due", security.renewal_due)
+        samples.add_number("streamlog_certificate_expiry_timestamp_seconds", expiry_ms / 1_000)
+        samples.add_number("streamlog_certificate_renewal_due", security.renewal_due)
 
 
-def _sample_calls(samples: Samples, calls: CallCounters) -> None:
+def _sample_calls(samples: MetricSamples, calls: CallCounters) -> None:
     for method, counted in sorted(calls.unary.items()):
-        samples.number("streamlog_node_calls_total", counted.begun, method)
-        samples.sums("streamlog_node_call_seconds", counted.ended, counted.ended_ms, method)
+        samples.add_number("streamlog_node_calls_total", counted.begun_calls, method)
+        samples.add_summary(
+            "streamlog_node_call_seconds", counted.ended_calls, counted.total_duration_ms, method
+        )
     for method, counted in sorted(calls.streams.items()):
-        samples.number("streamlog_node_calls_total", counted.begun, method)
-        samples.number("streamlog_node_streams_open", counted.open, method)
+        samples.add_number("streamlog_node_calls_total", counted.begun_calls, method)
+        samples.add_number("streamlog_node_streams_open", counted.open_calls, method)
 
 
-def sample_member(
-    samples: Samples,
+def sample_node_parts(
+    samples: MetricSamples,
     config: NodeConfig,
     parts: NodeParts,
-    survey: Survey,
+    survey: ReplicaSurvey,
     counters: NodeCounters,
     monotonic_ms: float,
 ) -> None:
     """Sample the parts of a node that has joined its cluster. `config` is its current settings."""
     view = parts.cluster.view
-    samples.number(
+    samples.add_number(
         "streamlog_node_info",
         1,
         str(config.node_id),
@@ -92,16 +100,16 @@ def sample_member(
         VERSION,
     )
     clock = parts.clock
-    samples.number("streamlog_node_clock_ahead_seconds", clock.own_ahead_ms / 1_000)
-    samples.number("streamlog_node_clock_certain", clock.deletion_time_ms() is not None)
-    for usage in Usage:
+    samples.add_number("streamlog_node_clock_ahead_seconds", clock.own_ahead_ms / 1_000)
+    samples.add_number("streamlog_node_clock_certain", clock.deletion_time_ms() is not None)
+    for usage in QuotaKind:
         throttled_s = parts.access.quotas.throttled_ms[usage] / 1_000
-        samples.number("streamlog_quota_throttled_seconds_total", throttled_s, usage.value)
+        samples.add_number("streamlog_quota_throttled_seconds_total", throttled_s, usage.value)
     _sample_topics(samples, counters.traffic, view)
     _sample_budgets(samples, parts)
     _sample_storage(samples, parts, config)
     _sample_damage(samples, parts)
-    _sample_use(samples, view, survey)
+    _sample_disk_usage(samples, view, survey)
     _sample_cleaning(samples, parts, survey)
     _sample_tiers(samples, parts, survey)
     _sample_partitions(samples, parts, survey)
@@ -114,12 +122,12 @@ def sample_member(
     _sample_cluster(samples, parts, NodeId(config.node_id))
 
 
-def _sample_topics(samples: Samples, counters: TrafficCounters, view: ClusterView) -> None:
+def _sample_topics(samples: MetricSamples, counters: TrafficCounters, view: ClusterView) -> None:
     counters.prune(lambda topic_id: view.topic_by_id(topic_id) is not None)
     for topic_id, counted in counters.topics():
         topic = view.topic_by_id(topic_id)
         assert topic is not None
-        if view.purpose_of(topic) == QUEUE:
+        if view.purpose_of(topic) == QUEUE_PURPOSE:
             continue  # A sum would drop when a queue is deleted, which a counter must not.
         for name, value in (
             ("streamlog_produce_batches_total", counted.produced_batches),
@@ -131,11 +139,12 @@ def _sample_topics(samples: Samples, counters: TrafficCounters, view: ClusterVie
             ("streamlog_fetch_bytes_total", counted.fetched_bytes),
             ("streamlog_fetch_follower_bytes_total", counted.follower_fetched_bytes),
         ):
-            samples.number(name, value, topic.name)
+            samples.add_number(name, value, topic.name)
 
 
-def _sample_budgets(samples: Samples, parts: NodeParts) -> None:
-    data, replication = parts.data, parts.raft.budget
+def _sample_budgets(samples: MetricSamples, parts: NodeParts) -> None:
+    data = parts.data
+    replication = parts.raft.budget
     subscribe = parts.native.records.large_budget
     for name, used, limit in (
         ("produce", data.produce_budget.used, data.produce_budget.limit),
@@ -144,16 +153,18 @@ def _sample_budgets(samples: Samples, parts: NodeParts) -> None:
         ("uncommitted", replication.uncommitted_bytes, replication.uncommitted_max),
         ("received", replication.unsynced_bytes, replication.unsynced_max),
     ):
-        samples.number("streamlog_budget_used_bytes", used, name)
-        samples.number("streamlog_budget_limit_bytes", limit, name)
-    samples.number("streamlog_budget_waits_total", data.produce_budget.waits, "produce")
-    samples.number("streamlog_budget_waits_total", data.fetch_budget.waits, "fetch")
-    samples.number("streamlog_budget_waits_total", subscribe.waits, "subscribe")
+        samples.add_number("streamlog_budget_used_bytes", used, name)
+        samples.add_number("streamlog_budget_limit_bytes", limit, name)
+    samples.add_number("streamlog_budget_waits_total", data.produce_budget.wait_count, "produce")
+    samples.add_number("streamlog_budget_waits_total", data.fetch_budget.wait_count, "fetch")
+    samples.add_number("streamlog_budget_waits_total", subscribe.wait_count, "subscribe")
 
 
-def _sample_storage(samples: Samples, parts: NodeParts, config: NodeConfig) -> None:
+def _sample_storage(samples: MetricSamples, parts: NodeParts, config: NodeConfig) -> None:
     store = parts.store
-    counters, journal, settings = store.counters, store.journal, store.settings
+    counters = store.counters
+    journal = store.journal
+    settings = store.settings
     files = store.segment_logs.resources.files
     for name, value in (
         ("streamlog_storage_appended_bytes_total", counters.appended_bytes),
@@ -175,51 +186,52 @@ def _sample_storage(samples: Samples, parts: NodeParts, config: NodeConfig) -> N
         ("streamlog_segment_files_open", files.open_count),
         ("streamlog_segment_files_limit", files.limit),
     ):
-        samples.number(name, value)
+        samples.add_number(name, value)
     for file, written in (
         ("journal", counters.journal_bytes),
         ("segment", counters.segment_bytes),
         ("checkpoint", counters.checkpoint_bytes),
     ):
-        samples.number("streamlog_storage_written_bytes_total", written, file)
+        samples.add_number("streamlog_storage_written_bytes_total", written, file)
 
 
-def _sample_damage(samples: Samples, parts: NodeParts) -> None:
-    damage, scrubber = parts.store.damage, parts.cluster.scrubber
+def _sample_damage(samples: MetricSamples, parts: NodeParts) -> None:
+    damage = parts.store.damage
+    scrubber = parts.cluster.scrubber
     for name, value in (
-        ("streamlog_storage_damaged_ranges", len(damage.open)),
-        ("streamlog_storage_damaged_ranges_found_total", damage.found),
-        ("streamlog_storage_damaged_ranges_mended_total", damage.repaired),
+        ("streamlog_storage_damaged_ranges", len(damage.unrepaired)),
+        ("streamlog_storage_damaged_ranges_found_total", damage.reported_count),
+        ("streamlog_storage_damaged_ranges_mended_total", damage.repaired_count),
         ("streamlog_scrub_bytes_total", scrubber.scrubbed_bytes),
     ):
-        samples.number(name, value)
+        samples.add_number(name, value)
     for result, rounds in (
-        ("complete", scrubber.rounds),
+        ("complete", scrubber.complete_rounds),
         ("incomplete", scrubber.incomplete_rounds),
     ):
-        samples.number("streamlog_scrub_rounds_total", rounds, result)
+        samples.add_number("streamlog_scrub_rounds_total", rounds, result)
 
 
-def _sample_use(samples: Samples, view: ClusterView, survey: Survey) -> None:
-    uses: dict[str, list[Use]] = {METADATA_TOPIC: [survey.metadata_use]}
+def _sample_disk_usage(samples: MetricSamples, view: ClusterView, survey: ReplicaSurvey) -> None:
+    uses: dict[str, list[DiskUsage]] = {METADATA_TOPIC_LABEL: [survey.metadata_use]}
     for topic_id, use in survey.use_by_topic.items():
         topic = view.topic_by_id(topic_id)
         if topic is not None:  # Else it was deleted, and its files are about to go.
-            is_of_queue = view.purpose_of(topic) == QUEUE
-            uses.setdefault(QUEUE_TOPICS if is_of_queue else topic.name, []).append(use)
+            is_of_queue = view.purpose_of(topic) == QUEUE_PURPOSE
+            uses.setdefault(STORED_QUEUES_LABEL if is_of_queue else topic.name, []).append(use)
             if (kept_ms := topic.config.effective_retention_ms) != UNLIMITED:
-                samples.number("streamlog_topic_retention_seconds", kept_ms / 1_000, topic.name)
+                samples.add_number("streamlog_topic_retention_seconds", kept_ms / 1_000, topic.name)
     for name, some in uses.items():
-        samples.number("streamlog_topic_disk_bytes", sum(use.size_bytes for use in some), name)
-        samples.number("streamlog_topic_segments", sum(use.segments for use in some), name)
-        samples.number("streamlog_topic_replicas", sum(use.replicas for use in some), name)
+        samples.add_number("streamlog_topic_disk_bytes", sum(use.size_bytes for use in some), name)
+        samples.add_number("streamlog_topic_segments", sum(use.segments for use in some), name)
+        samples.add_number("streamlog_topic_replicas", sum(use.replicas for use in some), name)
 
 
-def _sample_cleaning(samples: Samples, parts: NodeParts, survey: Survey) -> None:
+def _sample_cleaning(samples: MetricSamples, parts: NodeParts, survey: ReplicaSurvey) -> None:
     cleaner = parts.data.cleaner
-    samples.number("streamlog_cleaner_passes_total", cleaner.passes)
-    samples.number("streamlog_cleaner_read_bytes_total", cleaner.read_bytes)
-    samples.number("streamlog_cleaner_removed_records_total", cleaner.removed_records)
+    samples.add_number("streamlog_cleaner_passes_total", cleaner.passes)
+    samples.add_number("streamlog_cleaner_read_bytes_total", cleaner.read_bytes)
+    samples.add_number("streamlog_cleaner_removed_records_total", cleaner.removed_records)
     for topic_id, replicas in survey.cleaning_by_topic.items():
         if (topic := parts.cluster.view.topic_by_id(topic_id)) is None:
             continue
@@ -232,15 +244,15 @@ def _sample_cleaning(samples: Samples, parts: NodeParts, survey: Survey) -> None
             ("streamlog_cleaner_unreadable_replicas", sum(r.refuses_readers for r in replicas)),
             ("streamlog_cleaner_postponed_seconds", max(r.postponed_ms for r in replicas) / 1_000),
         ):
-            samples.number(name, value, topic.name)
+            samples.add_number(name, value, topic.name)
 
 
-def _sample_tiers(samples: Samples, parts: NodeParts, survey: Survey) -> None:
-    cache = parts.data.remote
-    samples.number("streamlog_tier_written_bytes_total", cache.store.written_bytes)
-    samples.number("streamlog_tier_read_bytes_total", cache.store.read_bytes)
-    samples.number("streamlog_tier_failed_requests_total", cache.store.failures)
-    samples.number("streamlog_tier_cache_bytes", cache.used_bytes)
+def _sample_tiers(samples: MetricSamples, parts: NodeParts, survey: ReplicaSurvey) -> None:
+    cache = parts.data.remote_cache
+    samples.add_number("streamlog_tier_written_bytes_total", cache.store.written_bytes)
+    samples.add_number("streamlog_tier_read_bytes_total", cache.store.read_bytes)
+    samples.add_number("streamlog_tier_failed_requests_total", cache.store.failures)
+    samples.add_number("streamlog_tier_cache_bytes", cache.used_bytes)
     for topic_id, replicas in survey.tiers_by_topic.items():
         if (topic := parts.cluster.view.topic_by_id(topic_id)) is None:
             continue
@@ -251,17 +263,17 @@ def _sample_tiers(samples: Samples, parts: NodeParts, survey: Survey) -> None:
             ("streamlog_tier_due_seconds", max((each.due_ms for each in led), default=0) / 1_000),
             ("streamlog_tier_failing_replicas", sum(bool(r.status.failure) for r in replicas)),
         ):
-            samples.number(name, value, topic.name)
+            samples.add_number(name, value, topic.name)
 
 
-def _sample_partitions(samples: Samples, parts: NodeParts, survey: Survey) -> None:
+def _sample_partitions(samples: MetricSamples, parts: NodeParts, survey: ReplicaSurvey) -> None:
     for state, count in (
         ("led", survey.led),
         ("followed", survey.followed),
         ("without_leader", survey.without_leader),
         ("failed", survey.failed),
     ):
-        samples.number("streamlog_partitions", count, state)
+        samples.add_number("streamlog_partitions", count, state)
     for reason, count in (
         ("behind", survey.behind),
         ("unheard", survey.unheard),
@@ -269,25 +281,25 @@ def _sample_partitions(samples: Samples, parts: NodeParts, survey: Survey) -> No
         ("missing", survey.missing),
         ("lost", len(parts.cluster.lost_replicas)),
     ):
-        samples.number("streamlog_partitions_not_caught_up", count, reason)
-    samples.number("streamlog_partitions_under_replicated", survey.under_replicated)
-    samples.number("streamlog_replication_own_lag_records", sum(survey.own_lag.values()))
-    for (topic_id, number), lag in worst(survey.lag_of_led):
+        samples.add_number("streamlog_partitions_not_caught_up", count, reason)
+    samples.add_number("streamlog_partitions_under_replicated", survey.under_replicated)
+    samples.add_number("streamlog_replication_own_lag_records", sum(survey.own_lag.values()))
+    for (topic_id, number), lag in most_lagging(survey.lag_of_led):
         topic = parts.cluster.view.topic_by_id(topic_id)
         if topic is not None:
-            samples.number(
+            samples.add_number(
                 "streamlog_replication_partition_lag_records", lag, topic.name, str(number)
             )
     for node_id in sorted(parts.raft.neighbours()):
         lag = survey.lag_by_node.get(node_id, 0)
-        samples.number("streamlog_replication_lag_records", lag, str(node_id))
+        samples.add_number("streamlog_replication_lag_records", lag, str(node_id))
 
 
-def _sample_replication(samples: Samples, parts: NodeParts) -> None:
+def _sample_replication(samples: MetricSamples, parts: NodeParts) -> None:
     groups = parts.raft
     for node_id, (connected, queued_bytes) in sorted(groups.peer_queues().items()):
-        samples.number("streamlog_replication_peer_connected", connected, str(node_id))
-        samples.number("streamlog_replication_queue_bytes", queued_bytes, str(node_id))
+        samples.add_number("streamlog_replication_peer_connected", connected, str(node_id))
+        samples.add_number("streamlog_replication_queue_bytes", queued_bytes, str(node_id))
     counters = groups.counters
     for name, value in (
         ("streamlog_elections_started_total", counters.elections_started),
@@ -297,22 +309,23 @@ def _sample_replication(samples: Samples, parts: NodeParts) -> None:
         ("streamlog_replication_copied_bytes_total", groups.copied_bytes),
         ("streamlog_replication_dropped_messages_total", groups.dropped_messages),
     ):
-        samples.number(name, value)
+        samples.add_number(name, value)
 
 
 def _sample_groups(
-    samples: Samples, parts: NodeParts, config: NodeConfig, monotonic_ms: float
+    samples: MetricSamples, parts: NodeParts, config: NodeConfig, monotonic_ms: float
 ) -> None:
     watch = parts.native.group_watch
-    counters, report = watch.counters, watch.latest
-    samples.number("streamlog_groups_commits_total", counters.commits)
-    samples.number("streamlog_groups_committed_positions_total", counters.committed_positions)
+    counters = watch.counters
+    report = watch.latest_report
+    samples.add_number("streamlog_groups_commits_total", counters.commits)
+    samples.add_number("streamlog_groups_committed_positions_total", counters.committed_offsets)
     for cause, count in counters.rebalances.items():
-        samples.number("streamlog_groups_rebalances_total", count, cause.name.lower())
+        samples.add_number("streamlog_groups_rebalances_total", count, cause.name.lower())
     if report is None or not config.groups_survey_ms:
         return  # Without surveys, the values would be stale.
     for phase, count in report.phases.items():
-        samples.number("streamlog_groups", count, phase.name.lower())
+        samples.add_number("streamlog_groups", count, phase.name.lower())
     for name, value in (
         ("streamlog_groups_members", report.members),
         ("streamlog_groups_members_stalled", report.members_stalled),
@@ -320,27 +333,29 @@ def _sample_groups(
         ("streamlog_groups_positions_unmeasured", report.unmeasured),
         ("streamlog_groups_survey_age_seconds", (monotonic_ms - report.taken_at_ms) / 1_000),
     ):
-        samples.number(name, value)
+        samples.add_number(name, value)
     for group in report.groups:
-        samples.number("streamlog_group_members", group.members, group.group)
-        samples.number("streamlog_group_total_lag_records", group.records, group.group)
-        samples.number("streamlog_group_longest_lag_seconds", group.lag_ms / 1_000, group.group)
+        samples.add_number("streamlog_group_members", group.members, group.group)
+        samples.add_number("streamlog_group_total_lag_records", group.records, group.group)
+        samples.add_number("streamlog_group_longest_lag_seconds", group.lag_ms / 1_000, group.group)
     for each in report.partitions:
         topic = parts.cluster.view.topic_by_id(each.partition.topic_id)
         if topic is not None:
             labels = (each.group, topic.name, str(each.partition.partition))
-            samples.number("streamlog_group_lag_records", each.records, *labels)
-            samples.number("streamlog_group_lag_seconds", each.lag_ms / 1_000, *labels)
+            samples.add_number("streamlog_group_lag_records", each.records, *labels)
+            samples.add_number("streamlog_group_lag_seconds", each.lag_ms / 1_000, *labels)
 
 
-def _sample_queues(samples: Samples, parts: NodeParts) -> None:
-    queues = parts.queues.coordinators.running()
-    samples.number("streamlog_queues", len(queues))
-    for queue in heapq.nlargest(QUEUES_SHOWN, queues, key=lambda each: each.open_count):
+def _sample_queues(samples: MetricSamples, parts: NodeParts) -> None:
+    queues = parts.queues.coordinators.running_queues()
+    samples.add_number("streamlog_queues", len(queues))
+    for queue in heapq.nlargest(QUEUES_SHOWN_MAX, queues, key=lambda each: each.open_count):
         status = queue.description().status
         sample_stored_queue(samples, parts.messaging, queue.name)
         for state in ("ready", "leased", "delayed", "dead"):
-            samples.number("streamlog_queue_messages", getattr(status, state), queue.name, state)
+            samples.add_number(
+                "streamlog_queue_messages", getattr(status, state), queue.name, state
+            )
         for name, value in (
             ("streamlog_queue_open_messages", queue.open_count),
             ("streamlog_queue_unread_records", status.unread),
@@ -359,57 +374,58 @@ def _sample_queues(samples: Samples, parts: NodeParts) -> None:
             ("streamlog_queue_deleted_total", status.totals.deleted),
             ("streamlog_queue_lost_total", status.totals.deleted - status.totals.cleaned),
         ):
-            samples.number(name, value, queue.name)
+            samples.add_number(name, value, queue.name)
 
 
-def _sample_transactions(samples: Samples, parts: NodeParts, survey: Survey) -> None:
+def _sample_transactions(samples: MetricSamples, parts: NodeParts, survey: ReplicaSurvey) -> None:
     counters = parts.transactions.counters
-    leading = [each for each in parts.transactions.coordinators() if each.leads]
-    ids = [sum(each.state.holdings.values()) for each in leading]
+    leading = [each for each in parts.transactions.coordinators() if each.is_leading]
+    ids = [sum(each.state.ids_per_user.values()) for each in leading]
     for name, value in (
         ("streamlog_transactions_committed_total", counters.committed),
         ("streamlog_transactions_aborted_total", counters.aborted),
         ("streamlog_transactions_timed_out_total", counters.timed_out),
-        ("streamlog_transactions_active", sum(len(each.active()) for each in leading)),
+        ("streamlog_transactions_active", sum(len(each.active_transactions()) for each in leading)),
         ("streamlog_transactional_ids", sum(ids)),
         ("streamlog_transactional_ids_used_ratio", max(ids, default=0) / machine.IDS_MAX),
     ):
-        samples.number(name, value)
+        samples.add_number(name, value)
     for topic_id, led in survey.transactions_by_topic.items():
         if (topic := parts.cluster.view.topic_by_id(topic_id)) is not None:
             open_s = max(each.oldest_open_ms for each in led) / 1_000
             used = max(each.aborted_count / each.aborted_limit for each in led)
-            samples.number("streamlog_transaction_oldest_open_seconds", open_s, topic.name)
-            samples.number("streamlog_transactions_aborted_used_ratio", used, topic.name)
+            samples.add_number("streamlog_transaction_oldest_open_seconds", open_s, topic.name)
+            samples.add_number("streamlog_transactions_aborted_used_ratio", used, topic.name)
 
 
-def _sample_registry(samples: Samples, parts: NodeParts) -> None:
+def _sample_registry(samples: MetricSamples, parts: NodeParts) -> None:
     for coordinator in parts.registry.coordinators():
-        if coordinator.leads:
+        if coordinator.is_leading:
             state = coordinator.state
-            used_bytes = sum(state.holdings.values())
-            samples.number("streamlog_registry_schemas", len(state.schemas))
-            samples.number("streamlog_registry_used_ratio", used_bytes / REGISTRY_BYTES_MAX)
+            used_bytes = sum(state.bytes_by_user.values())
+            samples.add_number("streamlog_registry_schemas", len(state.schemas))
+            samples.add_number("streamlog_registry_used_ratio", used_bytes / REGISTRY_BYTES_MAX)
 
 
-def _sample_cluster(samples: Samples, parts: NodeParts, node_id: NodeId) -> None:
-    view, metadata = parts.cluster.view, parts.raft.groups.get(METADATA_GROUP)
+def _sample_cluster(samples: MetricSamples, parts: NodeParts, node_id: NodeId) -> None:
+    view = parts.cluster.view
+    metadata = parts.raft.groups.get(METADATA_GROUP)
     live = parts.raft.live_nodes()
-    samples.number("streamlog_metadata_applied_offset", view.metadata_offset)
+    samples.add_number("streamlog_metadata_applied_offset", view.metadata_offset)
     if metadata is not None:
-        samples.number("streamlog_metadata_commit_offset", metadata.commit_end)
-        samples.number("streamlog_metadata_term", metadata.term)
-        samples.number("streamlog_metadata_leader", metadata.role is Role.LEADER)
-    samples.number("streamlog_cluster_nodes", len(view.nodes()))
+        samples.add_number("streamlog_metadata_commit_offset", metadata.commit_end)
+        samples.add_number("streamlog_metadata_term", metadata.term)
+        samples.add_number("streamlog_metadata_leader", metadata.role is Role.LEADER)
+    samples.add_number("streamlog_cluster_nodes", len(view.nodes()))
     known = {node_id: None, **dict.fromkeys(view.other_nodes())}
-    samples.number("streamlog_cluster_live_nodes", sum(node in live for node in known))
+    samples.add_number("streamlog_cluster_live_nodes", sum(node in live for node in known))
     conditions = [node.condition for node in view.nodes()]
     for condition in NodeCondition:
-        samples.number(
+        samples.add_number(
             "streamlog_cluster_node_conditions",
             conditions.count(condition),
             condition.name.lower(),
         )
     state = view.state
-    samples.number("streamlog_cluster_moving_partitions", len(state.moving) if state else 0)
-    samples.number("streamlog_cluster_topics", len(view.topics()))
+    samples.add_number("streamlog_cluster_moving_partitions", len(state.moving) if state else 0)
+    samples.add_number("streamlog_cluster_topics", len(view.topics()))

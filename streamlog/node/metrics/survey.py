@@ -16,20 +16,20 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from replication.multiraft.group import Group
+from replication.multiraft.group import RaftGroup
 from replication.multiraft.host import MultiRaft
 from replication.raft.effects import Role
 from replication.types import METADATA_GROUP, NodeId, Position
 from streamlog.cluster.cluster import Cluster
-from streamlog.cluster.membership_steps import LAG_MAX
+from streamlog.cluster.membership_steps import LAG_OFFSETS_MAX
 from streamlog.partitions.cleaning_status import CleaningStatus
 from streamlog.partitions.tiering.service import TierStatus
 from streamlog.partitions.transaction_status import TransactionStatus, transaction_status
 from streamlog.storage.group.group_log import GroupLog
 
-GROUPS_AT_ONCE: Final = 200
+GROUPS_PER_YIELD: Final = 200
 """The number of Raft groups to visit before yielding to the event loop."""
-WORST_SHOWN: Final = 50
+LAGGING_PARTITIONS_SHOWN_MAX: Final = 50
 """The most partitions whose lag is reported individually."""
 
 PartitionKey = tuple[int, int]
@@ -37,7 +37,7 @@ PartitionKey = tuple[int, int]
 
 
 @dataclass(slots=True)
-class Use:
+class DiskUsage:
     """The disk usage of one topic's replicas on this node."""
 
     replicas: int = 0
@@ -53,7 +53,7 @@ class ReplicaTierStatus(NamedTuple):
 
 
 @dataclass(slots=True)
-class Survey:
+class ReplicaSurvey:
     """Counts the partition replicas on this node by state. The counts exclude the metadata.
 
     Invariant: a replica is counted in exactly one of `led`, `followed`, `without_leader` and
@@ -84,8 +84,8 @@ class Survey:
     """The total lag of each other node in the partitions that this node leads."""
     lag_of_led: dict[PartitionKey, int] = field(default_factory=dict)
     """The lag of the slowest follower of each partition led here, if it is behind."""
-    use_by_topic: dict[int, Use] = field(default_factory=dict)
-    metadata_use: Use = field(default_factory=Use)
+    use_by_topic: dict[int, DiskUsage] = field(default_factory=dict)
+    metadata_use: DiskUsage = field(default_factory=DiskUsage)
     cleaning_by_topic: dict[int, list[CleaningStatus]] = field(default_factory=dict)
     """The cleaner's status for each replica, by topic id, for the topics that are cleaned."""
     tiers_by_topic: dict[int, list[ReplicaTierStatus]] = field(default_factory=dict)
@@ -99,26 +99,26 @@ class Survey:
         return self.led + self.followed + self.without_leader + self.failed
 
 
-async def take_survey(
+async def survey_replicas(
     groups: MultiRaft,
     cluster: Cluster,
     node_id: NodeId,
-    cleaning_of: Callable[[Group], CleaningStatus | None],
-    tier_of: Callable[[Group], TierStatus | None],
+    cleaning_of: Callable[[RaftGroup], CleaningStatus | None],
+    tier_of: Callable[[RaftGroup], TierStatus | None],
     wall_ms: int,
-) -> Survey:
+) -> ReplicaSurvey:
     """Survey every replica on this node."""
-    survey = Survey()
+    survey = ReplicaSurvey()
     lost = {partition.group_id: None for partition in cluster.lost_replicas}
     live = groups.live_nodes()
     for count, (group_id, group) in enumerate(list(groups.groups.items()), start=1):
-        if count % GROUPS_AT_ONCE == 0:
+        if count % GROUPS_PER_YIELD == 0:
             await asyncio.sleep(0)
             live = groups.live_nodes()
         if group_id == METADATA_GROUP:
-            _measure(group, survey.metadata_use)
+            _add_disk_usage(group, survey.metadata_use)
             continue
-        _measure(group, survey.use_by_topic.setdefault(group.creation.topic_id, Use()))
+        _add_disk_usage(group, survey.use_by_topic.setdefault(group.creation.topic_id, DiskUsage()))
         if (cleaning := cleaning_of(group)) is not None:
             survey.cleaning_by_topic.setdefault(group.creation.topic_id, []).append(cleaning)
         if (tier := tier_of(group)) is not None:
@@ -127,9 +127,9 @@ async def take_survey(
         if group.role is Role.LEADER and (status := transaction_status(group, wall_ms)):
             survey.transactions_by_topic.setdefault(group.creation.topic_id, []).append(status)
         if group_id not in lost:
-            _look_at(group, live, survey)
+            _count_replica_state(group, live, survey)
     for count, topic in enumerate(cluster.view.topics(), start=1):
-        if count % GROUPS_AT_ONCE == 0:
+        if count % GROUPS_PER_YIELD == 0:
             await asyncio.sleep(0)
         for partition in topic.partitions:
             if partition.group_id in groups.groups or partition.group_id in lost:
@@ -139,55 +139,61 @@ async def take_survey(
     return survey
 
 
-def worst(lags: dict[PartitionKey, int]) -> list[tuple[PartitionKey, int]]:
+def most_lagging(lags: dict[PartitionKey, int]) -> list[tuple[PartitionKey, int]]:
     """Return up to WORST_SHOWN partitions in descending order of lag."""
-    return heapq.nlargest(WORST_SHOWN, lags.items(), key=lambda item: (item[1], item[0]))
+    return heapq.nlargest(
+        LAGGING_PARTITIONS_SHOWN_MAX, lags.items(), key=lambda item: (item[1], item[0])
+    )
 
 
-def _look_at(group: Group, live: frozenset[NodeId], survey: Survey) -> None:
+def _count_replica_state(group: RaftGroup, live: frozenset[NodeId], survey: ReplicaSurvey) -> None:
     key = (group.creation.topic_id, group.creation.partition)
     if group.failed is not None:
         survey.failed += 1
-    elif group.role is Role.LEADER and group.established:
+    elif group.role is Role.LEADER and group.is_established_leader:
         survey.led += 1
-        _look_at_followers(group, key, live, survey)
+        _measure_follower_lag(group, key, live, survey)
     elif group.role is Role.LEADER or group.leader is None or group.leader not in live:
         survey.without_leader += 1
     else:
         survey.followed += 1
-        _look_at_own_lag(group, key, survey)
+        _measure_own_lag(group, key, survey)
 
 
-def _look_at_own_lag(group: Group, key: PartitionKey, survey: Survey) -> None:
-    if group.installing or group.log.needs_install:
+def _measure_own_lag(group: RaftGroup, key: PartitionKey, survey: ReplicaSurvey) -> None:
+    if group.is_installing or group.log.needs_install:
         survey.installing += 1
-    lag = lag_of(group)
+    lag = follower_lag(group)
     if lag is None:
         survey.unheard += 1
     elif lag:
         survey.own_lag[key] = lag
-        survey.behind += lag > LAG_MAX
+        survey.behind += lag > LAG_OFFSETS_MAX
 
 
-def lag_of(group: Group) -> int | None:
+def follower_lag(group: RaftGroup) -> int | None:
     """Return how many committed offsets a follower lacks, or None if it does not know yet."""
-    heard = group.heard_commit
-    if heard is None or heard[0] != group.term:
+    reported_commit = group.last_leader_commit
+    if reported_commit is None or reported_commit[0] != group.term:
         return None
-    return group.creation.offsets_between(group.log.end.end, heard[1])
+    return group.creation.offsets_between(group.log.end.end, reported_commit[1])
 
 
-def _look_at_followers(
-    group: Group, key: PartitionKey, live: frozenset[NodeId], survey: Survey
+def _measure_follower_lag(
+    group: RaftGroup, key: PartitionKey, live: frozenset[NodeId], survey: ReplicaSurvey
 ) -> None:
     progress = group.replica_progress()
-    commit_end, most, short = group.commit_end, 0, False
+    commit_end = group.commit_end
+    most = 0
+    short = False
     for replica in group.membership.replicas():
         if replica.replica_id == group.replica_id:
             continue
         match = progress.get(replica.replica_id, Position(0))
         lag = group.creation.offsets_between(match, commit_end)
-        short = short or replica.node_id not in live or lag > LAG_MAX or match == 0 < commit_end
+        short = (
+            short or replica.node_id not in live or lag > LAG_OFFSETS_MAX or match == 0 < commit_end
+        )
         if lag:
             most = max(most, lag)
             survey.lag_by_node[replica.node_id] = survey.lag_by_node.get(replica.node_id, 0) + lag
@@ -196,7 +202,7 @@ def _look_at_followers(
         survey.lag_of_led[key] = most
 
 
-def _measure(group: Group, use: Use) -> None:
+def _add_disk_usage(group: RaftGroup, use: DiskUsage) -> None:
     use.replicas += 1
     log = group.log
     if isinstance(log, GroupLog) and not log.needs_install:

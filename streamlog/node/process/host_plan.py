@@ -17,14 +17,14 @@ from streamlog.model.hosts import PORT_MAX
 from streamlog.model.settings.address import port_of
 from streamlog.model.settings.host import AUTO, NODE_ID_STEP, PROCESSES_MAX, default_node_ids
 from streamlog.model.settings.node import NODE_SETTINGS, NodeConfig
-from streamlog.model.settings.setting import field_of, refusal
+from streamlog.model.settings.setting import field_name_of, invalid_value_error
 
 CORES_PER_PROCESS: Final = 2
 """How many cores `processes = auto` allots to each node.
 
 A node's event loop uses one core. Its threads and the kernel's work need part of another.
 """
-BUDGETS: Final = (
+HOST_BUDGET_SETTINGS: Final = (
     "node.inflight.bytes",
     "fetch.buffer.bytes",
     "publish.buffer.bytes",
@@ -37,11 +37,11 @@ BUDGETS: Final = (
     "move.bytes.per.second",
 )
 """The settings that apply to the whole host, and of which each node gets an equal share."""
-SMALLEST_SHARE: Final = 8
+SHARE_DIVISOR_MAX: Final = 8
 """A node's share of a host budget is never cut below the setting's default divided by this number."""
 EXIT_REMOVED: Final = 4
 """The exit code with which a node notifies its supervisor that the cluster has removed it."""
-_IDENTITY: Final = "node.identity"
+_IDENTITY_FILE: Final = "node.identity"
 
 
 def plan_host(host: NodeConfig, data_directory: Path) -> list[NodeConfig]:
@@ -55,12 +55,12 @@ def plan_host(host: NodeConfig, data_directory: Path) -> list[NodeConfig]:
         ids = default_node_ids(host.node_id, PROCESSES_MAX)
         if kept := [index for index, node_id in enumerate(ids) if node_id in stored]:
             host = replace(host, processes=str(max(kept) + 1))
-    nodes = nodes_of(host)
+    nodes = derive_node_configs(host)
     ids = [node.node_id for node in nodes]
     for node_id, has_data in stored.items():
         if has_data and node_id not in ids:
             key = "process.node.ids" if host.process_node_ids else "processes"
-            raise refusal(
+            raise invalid_value_error(
                 key,
                 NODE_SETTINGS[key].format(host[key]),
                 f"node {node_id} has data on this host and would not run. Keep the previous"
@@ -69,7 +69,7 @@ def plan_host(host: NodeConfig, data_directory: Path) -> list[NodeConfig]:
             )
     for node in nodes[1:]:
         if node.is_controller and not stored.get(node.node_id):
-            raise refusal(
+            raise invalid_value_error(
                 "controllers",
                 NODE_SETTINGS["controllers"].format(host.controllers),
                 f"of the new nodes of a host, only the first ({host.node_id}) can be a controller",
@@ -77,26 +77,31 @@ def plan_host(host: NodeConfig, data_directory: Path) -> list[NodeConfig]:
     return nodes
 
 
-def nodes_of(host: NodeConfig) -> list[NodeConfig]:
+def derive_node_configs(host: NodeConfig) -> list[NodeConfig]:
     """Return the settings of each of the host's nodes. Raises StreamlogError(INVALID_CONFIG)."""
     ids = _node_ids(host)
     if len(ids) == 1:
         return [host]
     _check_ports(host, len(ids))
-    shares: dict[str, Any] = {field_of(key): _share(host, key, len(ids)) for key in BUDGETS}
+    shares: dict[str, Any] = {
+        field_name_of(key): _budget_share(host, key, len(ids)) for key in HOST_BUDGET_SETTINGS
+    }
     name = host.host_name or f"host-{host.node_id}"
     first = replace(host, host_name=name, processes="1", process_node_ids=(), **shares)
-    return [first, *(_additional(first, index, ids[index]) for index in range(1, len(ids)))]
+    return [
+        first,
+        *(_additional_node_config(first, index, ids[index]) for index in range(1, len(ids))),
+    ]
 
 
-def directory_of(data_directory: Path, index: int, node_id: int) -> Path:
+def node_data_directory(data_directory: Path, index: int, node_id: int) -> Path:
     """Return the data directory of the host's node with this index."""
     return data_directory / f"node-{node_id}" if index else data_directory
 
 
 def has_run(directory: Path) -> bool:
     """Return whether a node has ever started in this directory."""
-    return (directory / _IDENTITY).exists()
+    return (directory / _IDENTITY_FILE).exists()
 
 
 def _has_data(directory: Path) -> bool:
@@ -105,13 +110,14 @@ def _has_data(directory: Path) -> bool:
     A node that the cluster has refused leaves only those two files.
     """
     return has_run(directory) and any(
-        p.name not in (_IDENTITY, "lock") for p in directory.iterdir()
+        p.name not in (_IDENTITY_FILE, "lock") for p in directory.iterdir()
     )
 
 
 def usable_cores(root: Path = Path("/")) -> int:
     """Return the number of cores that this process's affinity and its cgroups (version 2) allow."""
-    cores, group = len(os.sched_getaffinity(0)), Path()
+    cores = len(os.sched_getaffinity(0))
+    group = Path()
     with suppress(OSError):
         group = Path((root / "proc/self/cgroup").read_text().partition("0::/")[2].strip())
     for each in (group, *group.parents):
@@ -124,7 +130,7 @@ def usable_cores(root: Path = Path("/")) -> int:
 def _node_ids(host: NodeConfig) -> list[int]:
     if listed := host.process_node_ids:
         if host.node_id in listed or host.processes not in {AUTO, str(len(listed) + 1)}:
-            raise refusal(
+            raise invalid_value_error(
                 "process.node.ids",
                 ",".join(map(str, listed)),
                 f"one id other than node.id for each process after the first (processes ="
@@ -137,12 +143,12 @@ def _node_ids(host: NodeConfig) -> list[int]:
         count = int(host.processes)
     if count > 1 and host.node_id >= NODE_ID_STEP:
         allowed = f"1 to {NODE_ID_STEP - 1} with several processes, unless process.node.ids is set"
-        raise refusal("node.id", host.node_id, allowed)
+        raise invalid_value_error("node.id", host.node_id, allowed)
     return default_node_ids(host.node_id, count)
 
 
-def _share(host: NodeConfig, key: str, count: int) -> int:
-    least = min(host[key], NODE_SETTINGS[key].default // SMALLEST_SHARE)
+def _budget_share(host: NodeConfig, key: str, count: int) -> int:
+    least = min(host[key], NODE_SETTINGS[key].default // SHARE_DIVISOR_MAX)
     return int(max(host[key] // count, least))
 
 
@@ -157,7 +163,7 @@ def _check_ports(host: NodeConfig, count: int) -> None:
             for port in range(first, first + count * step, step):
                 if port in taken or port > PORT_MAX:
                     why = "twice" if port in taken else f"although ports end at {PORT_MAX}"
-                    raise refusal(
+                    raise invalid_value_error(
                         "process.port.step",
                         step,
                         f"{count} processes would use port {port} {why}. Choose another step or"
@@ -166,7 +172,7 @@ def _check_ports(host: NodeConfig, count: int) -> None:
                 taken.add(port)
 
 
-def _additional(first: NodeConfig, index: int, node_id: int) -> NodeConfig:
+def _additional_node_config(first: NodeConfig, index: int, node_id: int) -> NodeConfig:
     """Return the settings of the host's node `index`, with its own id, ports and files."""
     shift = index * first.process_port_step
 

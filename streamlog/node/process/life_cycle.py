@@ -19,20 +19,20 @@ from replication.ports import CallFailed, Clock, Ports
 from streamlog.adapters.clock import RealClock
 from streamlog.adapters.defects import BackgroundDefect, defects_reported_to
 from streamlog.adapters.disk.disk import RealDisk
-from streamlog.adapters.garbage_collection import allow_for_replicas
+from streamlog.adapters.garbage_collection import set_replica_counter
 from streamlog.adapters.grpc.options import CONNECTIONS_MAX, MESSAGE_BYTES_MAX
 from streamlog.adapters.http.operations_server import OperationsServer
-from streamlog.adapters.identity.access import access_ports
+from streamlog.adapters.identity.access import open_access_ports
 from streamlog.adapters.network import NodeNetwork
 from streamlog.adapters.object_stores.location import open_store
 from streamlog.adapters.process import (
+    count_open_connections,
+    has_notify_socket,
+    notify_supervisor,
     on_reload_signal,
-    open_connections,
-    supervisor_listens,
-    tell_supervisor,
 )
-from streamlog.adapters.secret_file import unusable
-from streamlog.adapters.tls.certificates import Certificates
+from streamlog.adapters.secret_file import unusable_file_error
+from streamlog.adapters.tls.certificates import NodeCertificates
 from streamlog.adapters.worker import ThreadWorker
 from streamlog.model.command_failure import CommandFailed
 from streamlog.model.errors import Reason, StreamlogError
@@ -40,16 +40,16 @@ from streamlog.model.hosts import split_address
 from streamlog.model.object_store import ObjectStore
 from streamlog.model.settings.address import port_of
 from streamlog.model.settings.node import NodeConfig
-from streamlog.model.settings.security import missing_to_be_secured
-from streamlog.node.connection_watch import ConnectionWatch
-from streamlog.node.node import Node, build_node
+from streamlog.model.settings.security import missing_security_settings
+from streamlog.node.connection_watch import ConnectionMonitor
+from streamlog.node.node import StreamlogNode, build_node
 from streamlog.storage.identity import IdentityRefused
 
 if TYPE_CHECKING:
     from prometheus_client.registry import Collector
 
-READY_LOOK_S: Final = 0.5
-CONNECTIONS_LOOK_S: Final = (1.0, 10.0)
+READY_POLL_INTERVAL_S: Final = 0.5
+CONNECTION_COUNT_PAUSES_S: Final = (1.0, 10.0)
 """The shortest and the longest pause between two counts of the connections. Within these bounds,
 the pause adapts so that counting takes about 1% of the time.
 """
@@ -57,7 +57,7 @@ the pause adapts so that counting takes about 1% of the time.
 _LOG = logging.getLogger(__name__)
 
 
-class NodeEnded(Exception):
+class NodeFatalError(Exception):
     """The node could not start or continue. The message explains why to the operator."""
 
     @property
@@ -66,7 +66,7 @@ class NodeEnded(Exception):
         return isinstance(self.__cause__, StreamlogError) and "removed" in self.__cause__.metadata
 
 
-async def serve(
+async def serve_node(
     config: NodeConfig,
     data_directory: Path,
     stop: asyncio.Event,
@@ -81,13 +81,13 @@ async def serve(
     """
     while True:
         try:
-            await _serve(config, data_directory, stop, reread, connections_max, on_failure)
+            await _serve_once(config, data_directory, stop, reread, connections_max, on_failure)
         except DirectoryOutdated:
             continue  # The next start knows that the data is outdated, and has its replicas replaced.
         return
 
 
-async def _serve(
+async def _serve_once(
     config: NodeConfig,
     data_directory: Path,
     stop: asyncio.Event,
@@ -98,7 +98,7 @@ async def _serve(
     disk = RealDisk(data_directory)
     try:
         _check_audit_file(config.audit_file, data_directory)
-        object_store = _object_store(config.remote_storage_location, data_directory)
+        object_store = _open_object_store(config.remote_storage_location, data_directory)
         network = NodeNetwork(
             config,
             message_bytes_max=max(MESSAGE_BYTES_MAX, config.message_bytes),
@@ -107,39 +107,41 @@ async def _serve(
         certificates = network.certificates
         # The randomness must be secure, because nonces and keys are drawn from it too.
         ports = Ports(RealClock(), disk, network, random.SystemRandom(), ThreadWorker())
-        async with access_ports(config) as access:
+        async with open_access_ports(config) as access:
             node = build_node(config, ports, access, object_store)
-            allow_for_replicas(lambda: len(node.groups))
-            node.problems.security = certificates.describe
+            set_replica_counter(lambda: len(node.groups))
+            node.problems.get_security = certificates.describe
             network.trust.is_removed = partial(_is_removed, node)
             if reread is not None:
-                on_reload_signal(partial(_reload, node, certificates, reread))
+                on_reload_signal(partial(_reload_settings, node, certificates, reread))
 
             def on_defect(defect: BackgroundDefect) -> None:
                 node.fail(defect)
                 on_failure()  # The node may be stopping already, and then nobody waits for its end.
 
             with defects_reported_to(on_defect):
-                async with _operations(node, config, ports.clock, certificates):
-                    watch = ConnectionWatch(connections_max, node.counters, node.problems)
-                    await _run(
+                async with _serving_operations(node, config, ports.clock, certificates):
+                    watch = ConnectionMonitor(connections_max, node.counters, node.problems)
+                    await _run_until_stopped(
                         node,
                         stop,
-                        _end_of(node, disk),
+                        _wait_for_fatal_error(node, disk),
                         on_failure,
-                        readiness=_tell_when_ready(node),
-                        connections=_watch_connections(node, watch, disk, network),
-                        certificates=certificates.keep_current(network.trust.review),
+                        readiness=_notify_when_ready(node),
+                        connections=_count_connections_forever(node, watch, disk, network),
+                        certificates=certificates.keep_current(
+                            network.trust.close_untrusted_connections
+                        ),
                     )
     except DirectoryOutdated:
         raise
     except BackgroundDefect as error:
-        raise NodeEnded(f"{error}; the node's log has the traceback") from error
+        raise NodeFatalError(f"{error}; the node's log has the traceback") from error
     except (OSError, StreamlogError, ReplicationError, IdentityRefused, CallFailed) as error:
-        raise NodeEnded(reason_of(error, config, data_directory)) from error
+        raise NodeFatalError(explain_failure(error, config, data_directory)) from error
     except Exception as error:
         _LOG.exception("node_defect")
-        raise NodeEnded(f"a defect of the node, see its log: {error!r}") from error
+        raise NodeFatalError(f"a defect of the node, see its log: {error!r}") from error
     finally:
         await disk.close()
 
@@ -148,10 +150,10 @@ def _check_audit_file(path: str, data_directory: Path) -> None:
     """Refuse an audit file inside the data directory, because a new directory would then look used."""
     if path and Path(path).resolve().is_relative_to(data_directory.resolve()):
         why = f"is inside the data directory {data_directory}; choose a path outside it"
-        raise unusable("audit.file", path, why)
+        raise unusable_file_error("audit.file", path, why)
 
 
-def _object_store(location: str, data_directory: Path) -> ObjectStore | None:
+def _open_object_store(location: str, data_directory: Path) -> ObjectStore | None:
     """Open the object store of tiered topics, or return None if there is none.
 
     The store is not contacted, so that a node can start while the store is unavailable.
@@ -164,23 +166,23 @@ def _object_store(location: str, data_directory: Path) -> ObjectStore | None:
     except ValueError as error:
         raise StreamlogError(Reason.INVALID_CONFIG, f"{key}: {error}") from None
     if not location.startswith(("s3://", "/", "file:///")):
-        raise unusable(
+        raise unusable_file_error(
             key, location, "is a relative path; give an absolute one, or s3://BUCKET/PREFIX"
         )
     folder = Path(store.location)
     if folder.is_absolute() and folder.is_relative_to(data_directory.absolute()):
         why = f"is inside the data directory {data_directory}; choose a folder that all nodes share"
-        raise unusable(key, location, why)
+        raise unusable_file_error(key, location, why)
     return store
 
 
-def _is_removed(node: Node, node_id: int) -> bool:
+def _is_removed(node: StreamlogNode, node_id: int) -> bool:
     state = None if node.parts is None else node.parts.cluster.view.state
     return state is not None and node_id in state.removed_nodes
 
 
 def _warn_if_unsecured(config: NodeConfig) -> None:
-    if missing := missing_to_be_secured(config):
+    if missing := missing_security_settings(config):
         note = (
             "This node is unsecured, so anyone who can connect to it can read and change all data."
             " Run `streamlog cluster status` to see the next step in securing the cluster."
@@ -188,7 +190,9 @@ def _warn_if_unsecured(config: NodeConfig) -> None:
         _LOG.warning("node_is_open", extra={"lacks": ", ".join(missing), "note": note})
 
 
-def _reload(node: Node, certificates: Certificates, reread: Callable[[], NodeConfig]) -> None:
+def _reload_settings(
+    node: StreamlogNode, certificates: NodeCertificates, reread: Callable[[], NodeConfig]
+) -> None:
     """Reload the certificates and apply changed settings. If any setting is invalid, apply none."""
     certificates.reload_soon()
     try:
@@ -202,8 +206,8 @@ def _reload(node: Node, certificates: Certificates, reread: Callable[[], NodeCon
 
 
 @asynccontextmanager
-async def _operations(
-    node: Node, config: NodeConfig, clock: Clock, certificates: Certificates
+async def _serving_operations(
+    node: StreamlogNode, config: NodeConfig, clock: Clock, certificates: NodeCertificates
 ) -> AsyncIterator[None]:
     """Run the operations HTTP server, if it is configured, around the node's start and stop.
 
@@ -213,14 +217,14 @@ async def _operations(
     if address is None:
         yield
         return
-    from streamlog.node.operations import Operations  # It parses the catalog of metrics.
+    from streamlog.node.operations import OperationsHandler  # It parses the catalog of metrics.
 
-    operations = Operations(node, clock, _process_metrics)
+    operations = OperationsHandler(node, clock, _process_collectors)
     try:
         server = OperationsServer(
             address,
-            operations.answer,
-            tls=certificates.for_listeners if config.operations_tls else None,
+            operations.handle_request,
+            tls=certificates.listener_tls if config.operations_tls else None,
             handshake_timeout_ms=config.handshake_timeout_ms,
         )
     except OSError as error:
@@ -237,31 +241,35 @@ async def _operations(
         await operations.stop()
 
 
-def _process_metrics() -> list[Collector]:
+def _process_collectors() -> list[Collector]:
     from prometheus_client import ProcessCollector
 
     return [ProcessCollector(registry=None)]
 
 
-async def _watch_connections(
-    node: Node, watch: ConnectionWatch, disk: RealDisk, network: NodeNetwork
+async def _count_connections_forever(
+    node: StreamlogNode, watch: ConnectionMonitor, disk: RealDisk, network: NodeNetwork
 ) -> None:
     """Count the open connections periodically and pass the result to `watch`."""
     loop = asyncio.get_running_loop()
     while True:
-        began_s, connections = loop.time(), node.counters.connections
+        began_s = loop.time()
+        connections = node.counters.connections
         if ports := [port_of(address) for address in node.addresses.values()]:
             with suppress(OSError):  # The count needs a descriptor, and none may be left.
-                connections = await asyncio.to_thread(open_connections, ports)
-        watch.look(
-            connections, disk.descriptor_waits, network.unreachable_port, network.pool.fullest()
+                connections = await asyncio.to_thread(count_open_connections, ports)
+        watch.update(
+            connections,
+            disk.descriptor_waits,
+            network.unreachable_port,
+            network.pool.busiest_listener_usage(),
         )
-        least_s, longest_s = CONNECTIONS_LOOK_S
+        least_s, longest_s = CONNECTION_COUNT_PAUSES_S
         await asyncio.sleep(min(longest_s, max(least_s, 100 * (loop.time() - began_s))))
 
 
-async def _run(
-    node: Node,
+async def _run_until_stopped(
+    node: StreamlogNode,
     stop: asyncio.Event,
     end: Coroutine[Any, Any, Exception],
     on_failure: Callable[[], None],
@@ -279,12 +287,12 @@ async def _run(
         await asyncio.wait([starting, stopping, failing], return_when=asyncio.FIRST_COMPLETED)
         if starting.done():
             starting.result()
-            _warn_if_unsecured(node.settings.now)
+            _warn_if_unsecured(node.settings.current)
             _LOG.info("node_started", extra={"address": node.address, "listeners": node.addresses})
             await asyncio.wait([stopping, failing], return_when=asyncio.FIRST_COMPLETED)
     finally:
         if not isinstance(node.failure, DirectoryOutdated):
-            tell_supervisor("STOPPING=1")
+            notify_supervisor("STOPPING=1")
             start_error = starting.done() and not starting.cancelled() and starting.exception()
             if not (stop.is_set() or isinstance(start_error, DirectoryOutdated)):
                 on_failure()
@@ -300,9 +308,12 @@ async def _run(
     _LOG.info("node_stopped")
 
 
-async def _end_of(node: Node, disk: RealDisk) -> Exception:
+async def _wait_for_fatal_error(node: StreamlogNode, disk: RealDisk) -> Exception:
     """Wait until the node fails or loses its directory lock, and return the reason."""
-    ends = [asyncio.ensure_future(node.failed()), asyncio.ensure_future(disk.lost_lock())]
+    ends = [
+        asyncio.ensure_future(node.wait_for_failure()),
+        asyncio.ensure_future(disk.wait_for_lock_loss()),
+    ]
     try:
         done, _ = await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
         return next(iter(done)).result()
@@ -311,26 +322,26 @@ async def _end_of(node: Node, disk: RealDisk) -> Exception:
             end.cancel()
 
 
-async def _tell_when_ready(node: Node) -> None:
+async def _notify_when_ready(node: StreamlogNode) -> None:
     """Notify the service manager once the node is ready, so that dependent services can start."""
-    if supervisor_listens():
+    if has_notify_socket():
         from streamlog.node.operations import is_ready
 
         while not await is_ready(node):
-            await asyncio.sleep(READY_LOOK_S)
-        tell_supervisor("READY=1")
+            await asyncio.sleep(READY_POLL_INTERVAL_S)
+        notify_supervisor("READY=1")
 
 
-def reason_of(error: Exception, config: NodeConfig, data_directory: Path) -> str:
+def explain_failure(error: Exception, config: NodeConfig, data_directory: Path) -> str:
     """Return a message that explains the error to the operator."""
     if isinstance(error, StreamlogError):
         return error.message
     if not isinstance(error, OSError):
         return str(error)
     if error.errno == errno.EADDRINUSE:
-        return f"the address {_address(error, config)} is in use by another process"
+        return f"the address {_unbindable_address(error, config)} is in use by another process"
     if error.errno in {errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT}:
-        return f"the address {_address(error, config)} cannot be bound: {error.strerror}"
+        return f"the address {_unbindable_address(error, config)} cannot be bound: {error.strerror}"
     if error.errno == errno.EAGAIN:
         return f"the data directory {data_directory} is in use by another process"
     if error.errno in {errno.EACCES, errno.EPERM, errno.EROFS, errno.ENOTDIR, errno.EEXIST}:
@@ -339,7 +350,7 @@ def reason_of(error: Exception, config: NodeConfig, data_directory: Path) -> str
     return f"{error.strerror or error} ({error.filename or data_directory})"
 
 
-def _address(error: OSError, config: NodeConfig) -> str:
+def _unbindable_address(error: OSError, config: NodeConfig) -> str:
     """Return the address that could not be bound, with its setting unless that is `bind`."""
     if not isinstance(error.filename, str) or error.filename == config.bind:
         return config.bind

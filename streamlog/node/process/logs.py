@@ -22,12 +22,14 @@ from datetime import UTC, datetime
 from logging.handlers import QueueHandler, QueueListener
 from typing import Any, Final
 
-from streamlog.adapters.grpc.handshake_log import handshake_failures_logged
+from streamlog.adapters.grpc.handshake_log import logging_handshake_failures
 from streamlog.model.redaction import REDACTED, redact_urls
 
 EVENTS_WAITING_MAX = 10_000
 STOP_TIMEOUT_SECONDS = 5.0
-_NOT_VALUES: Final = frozenset({*vars(logging.makeLogRecord({})), "message", "asctime"})
+_STANDARD_RECORD_ATTRIBUTES: Final = frozenset(
+    {*vars(logging.makeLogRecord({})), "message", "asctime"}
+)
 """Attributes of a log record that did not come from `extra`."""
 _COLORS: Final = {"debug": 32, "info": 32, "warning": 33, "error": 31, "critical": 31}
 """The ANSI color code of each level."""
@@ -59,15 +61,15 @@ class _DroppingHandler(QueueHandler):
             self.dropped += 1
 
 
-class _PatientListener(QueueListener):
+class _DrainingListener(QueueListener):
     """A listener that can stop while the queue is full, provided that the output drains."""
 
     def __init__(self, waiting: queue.Queue[Any], output: logging.Handler) -> None:
         super().__init__(waiting, output)
-        self._waiting = waiting
+        self._record_queue = waiting
 
     def enqueue_sentinel(self) -> None:
-        self._waiting.put(None, timeout=STOP_TIMEOUT_SECONDS)
+        self._record_queue.put(None, timeout=STOP_TIMEOUT_SECONDS)
 
 
 class EventFormatter(logging.Formatter):
@@ -75,11 +77,18 @@ class EventFormatter(logging.Formatter):
 
     def __init__(self, node_id: int, *, as_json: bool, colored: bool = False) -> None:
         super().__init__()
-        self._node_id, self._as_json, self._colored = node_id, as_json, colored
+        self._node_id = node_id
+        self._as_json = as_json
+        self._colored = colored
 
     def format(self, record: logging.LogRecord) -> str:
-        event, level = redacted(record.getMessage()), record.levelname.lower()
-        values = {name: value for name, value in vars(record).items() if name not in _NOT_VALUES}
+        event = redacted(record.getMessage())
+        level = record.levelname.lower()
+        values = {
+            name: value
+            for name, value in vars(record).items()
+            if name not in _STANDARD_RECORD_ATTRIBUTES
+        }
         values = redacted(values)
         time = datetime.fromtimestamp(record.created, UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
         failure = record.exc_info if record.exc_info and record.exc_info[0] else None
@@ -89,12 +98,14 @@ class EventFormatter(logging.Formatter):
             if failure is not None:
                 content["exception"] = redacted(self.formatException(failure))
             return json.dumps(content, default=lambda value: redacted(str(value)))
-        told = sorted({**values, "node": self._node_id}.items())
+        fields = sorted({**values, "node": self._node_id}.items())
         color = bold = plain = ""
         if self._colored:
-            color, bold, plain = f"\x1b[{_COLORS.get(level, 0)}m", "\x1b[1m", "\x1b[0m"
+            color = f"\x1b[{_COLORS.get(level, 0)}m"
+            bold = "\x1b[1m"
+            plain = "\x1b[0m"
         line = f"{time} [{color}{level:<9}{plain}] {bold}{event:<30}{plain} [{record.name}] "
-        line += " ".join(f"{name}={_text(value)}" for name, value in told)
+        line += " ".join(f"{name}={_field_text(value)}" for name, value in fields)
         text = line if failure is None else f"{line}\n{self.formatException(failure)}"
         return _redacted_text(text)
 
@@ -121,13 +132,13 @@ def _redacted_text(text: str) -> str:
     return _SECRET_TEXT.sub(REDACTED, redact_urls(text))
 
 
-def _text(value: object) -> str:
+def _field_text(value: object) -> str:
     """Format a field's value, with quotes unless it is a single word."""
     plain = isinstance(value, str) and value.isprintable() and not set(value) & set(" =\"'")
     return str(value) if plain else repr(value)
 
 
-class Logs:
+class ProcessLogging:
     """Sets up the process's logging. Call `close` to flush it."""
 
     def __init__(self, format_: str, level: str, node_id: int, *, of_grpc: bool = False) -> None:
@@ -136,16 +147,16 @@ class Logs:
         `format_` is "text" or "json". With `of_grpc`, failed handshakes at gRPC's listeners are
         logged too.
         """
-        self._of_grpc = ExitStack()
+        self._grpc_log_capture = ExitStack()
         if of_grpc:
-            self._of_grpc.enter_context(handshake_failures_logged())
+            self._grpc_log_capture.enter_context(logging_handshake_failures())
         output = logging.StreamHandler(sys.stderr)
         output.setFormatter(
             EventFormatter(node_id, as_json=format_ == "json", colored=sys.stderr.isatty())
         )
         waiting: queue.Queue[Any] = queue.Queue(EVENTS_WAITING_MAX)
         self._handler = _DroppingHandler(waiting)
-        self._listener = _PatientListener(waiting, output)
+        self._listener = _DrainingListener(waiting, output)
         root = logging.getLogger()
         root.addHandler(self._handler)
         root.setLevel(level.upper())
@@ -153,7 +164,7 @@ class Logs:
 
     def close(self) -> None:
         """Write the queued events and stop the thread."""
-        self._of_grpc.close()
+        self._grpc_log_capture.close()
         root = logging.getLogger()
         if self._handler.dropped:
             logging.getLogger(__name__).warning(

@@ -13,7 +13,7 @@ from pathlib import Path
 from streamlog.adapters.secret_file import (
     check_pem,
     read_password_file,
-    unusable,
+    unusable_file_error,
 )
 from streamlog.files.small_files import password_warning
 from streamlog.model.errors import StreamlogError
@@ -35,10 +35,13 @@ def paths_in_use(config: NodeConfig) -> dict[str, str]:
 
 def check_files(paths: Mapping[str, str]) -> tuple[list[StreamlogError], list[str]]:
     """Return an error for each unusable path, and notes about files that are merely suspicious."""
-    errors, notes = [], []
+    errors = []
+    notes = []
     directory = paths.get("certs.dir")
     if directory and not os.path.isdir(directory):  # noqa: PTH112 - `Path` raises without access
-        errors.append(unusable("certs.dir", directory, "is not a directory that can be read"))
+        errors.append(
+            unusable_file_error("certs.dir", directory, "is not a directory that can be read")
+        )
         implied = {Path(directory, name) for name in CERTS_DIR_FILES.values()}
         paths = {key: path for key, path in paths.items() if Path(path) not in implied}
     for key, path in paths.items():
@@ -65,4 +68,4 @@ def _check_writable(key: str, path: str) -> None:
         why = "this user lacks the permission"
     else:
         return
-    raise unusable(key, path, f"can not be written: {why}")
+    raise unusable_file_error(key, path, f"can not be written: {why}")

@@ -11,7 +11,7 @@ and `streamlog config show` prints them. In the file, a table's name is a prefix
     [election.timeout]
     ms = 900
 
-Invariant: `resolve` depends only on its arguments and the content of the file.
+Invariant: `resolve_settings` depends only on its arguments and the content of the file.
 """
 
 from __future__ import annotations
@@ -28,18 +28,18 @@ from streamlog.files.toml_files import read_toml
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.node import NODE_SETTINGS, NodeConfig
-from streamlog.model.settings.setting import current_key, field_of, parse_settings
-from streamlog.node.process.host_plan import nodes_of
+from streamlog.model.settings.setting import current_key, field_name_of, parse_settings
+from streamlog.node.process.host_plan import derive_node_configs
 from streamlog.node.process.named_files import PATH_KEYS, check_files, paths_in_use
 from streamlog.node.process.setting_names import (
     ENVIRONMENT_PREFIX,
     FORMER_VARIABLES,
-    flag_of,
-    text_of,
-    variable_of,
+    setting_flag,
+    setting_text,
+    setting_variable,
 )
 
-OTHER_VARIABLES: Final = frozenset(
+NON_SETTING_VARIABLES: Final = frozenset(
     ENVIRONMENT_PREFIX + name
     for name in (
         "BOOTSTRAP",
@@ -63,7 +63,7 @@ OTHER_VARIABLES: Final = frozenset(
 """The command line's environment variables that are not settings of a node."""
 
 
-class Origin(NamedTuple):
+class SettingOrigin(NamedTuple):
     """Where a setting's value came from: an option, an environment variable, a file or the default."""
 
     kind: str
@@ -75,7 +75,7 @@ class Origin(NamedTuple):
         return f"{self.kind} {self.name}".rstrip()
 
 
-DEFAULT: Final = Origin("default")
+DEFAULT_ORIGIN: Final = SettingOrigin("default")
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,12 +85,12 @@ class ResolvedSetting:
     key: str
     value: str
     default: str
-    origin: Origin
+    origin: SettingOrigin
 
     @property
-    def changed(self) -> bool:
+    def is_changed(self) -> bool:
         """Whether the setting was explicitly given a value other than its default."""
-        return self.origin != DEFAULT and self.value != self.default
+        return self.origin != DEFAULT_ORIGIN and self.value != self.default
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,7 +105,7 @@ class ResolvedSettings:
     settings: Mapping[str, ResolvedSetting]
 
 
-def resolve(
+def resolve_settings(
     flags: Mapping[str, str], environment: Mapping[str, str], file: Path | None
 ) -> ResolvedSettings:
     """Read and merge the settings.
@@ -117,22 +117,22 @@ def resolve(
 
     Raises CommandFailed, which names the invalid value, the allowed values and the value's origin.
     """
-    texts, origins = _gather(flags, environment, file)
+    texts, origins = _gather_setting_texts(flags, environment, file)
     try:
         config = NodeConfig.from_text(texts)
     except StreamlogError as error:
-        raise CommandFailed(_told(error, origins), EXIT_USAGE) from error
+        raise CommandFailed(_message_with_origin(error, origins), EXIT_USAGE) from error
     settings: dict[str, ResolvedSetting] = {}
     for key, setting in NODE_SETTINGS.items():
         # An omitted setting may be derived from others. For example, `advertised` defaults to `bind`.
-        value = setting.format(getattr(config, field_of(key)))
+        value = setting.format(getattr(config, field_name_of(key)))
         settings[key] = ResolvedSetting(
-            key, value, setting.format(setting.default), origins.get(key, DEFAULT)
+            key, value, setting.format(setting.default), origins.get(key, DEFAULT_ORIGIN)
         )
     return ResolvedSettings(config, settings)
 
 
-class Findings(NamedTuple):
+class SettingsCheckResult(NamedTuple):
     """The result of `check_settings`."""
 
     problems: list[str]
@@ -143,31 +143,31 @@ class Findings(NamedTuple):
 
 def check_settings(
     flags: Mapping[str, str], environment: Mapping[str, str], file: Path
-) -> Findings:
+) -> SettingsCheckResult:
     """Check the settings, and the files that they name.
 
     Raises CommandFailed when the file of settings can not be read at all.
     """
-    written = read_file(file)
-    texts, origins = _gather(flags, environment, file, written)
+    written = read_settings_file(file)
+    texts, origins = _gather_setting_texts(flags, environment, file, written)
     of_files, notes = _file_problems(texts, origins)
     found = [*_setting_problems(texts, origins), *of_files]
-    return Findings(found, [*notes, *unknown_variables(environment)], len(written))
+    return SettingsCheckResult(found, [*notes, *unknown_variable_notes(environment)], len(written))
 
 
-def _setting_problems(texts: Mapping[str, str], origins: Mapping[str, Origin]) -> list[str]:
+def _setting_problems(texts: Mapping[str, str], origins: Mapping[str, SettingOrigin]) -> list[str]:
     found: list[str] = []
     for key, text in texts.items():
         try:
             parse_settings({key: text}, NODE_SETTINGS, "a node")
         except StreamlogError as error:
-            found.append(_told(error, origins))
+            found.append(_message_with_origin(error, origins))
     if not found:
         try:
             config = NodeConfig.from_text(texts)
-            nodes = nodes_of(config)
+            nodes = derive_node_configs(config)
         except StreamlogError as error:
-            found.append(_told(error, origins))
+            found.append(_message_with_origin(error, origins))
         else:
             from streamlog.adapters.tls.certificates import (
                 certificate_problems,  # Only this command needs `ssl`.
@@ -196,7 +196,7 @@ def additional_file_problems(nodes: Sequence[NodeConfig]) -> list[str]:
 
 
 def _file_problems(
-    texts: Mapping[str, str], origins: dict[str, Origin]
+    texts: Mapping[str, str], origins: dict[str, SettingOrigin]
 ) -> tuple[list[str], list[str]]:
     try:
         paths = paths_in_use(NodeConfig.from_text(texts))
@@ -209,21 +209,21 @@ def _file_problems(
     errors, notes = check_files(paths)
     if "certs.dir" in origins:
         origins = dict.fromkeys(paths, origins["certs.dir"]) | origins
-    return [_told(error, origins) for error in errors], notes
+    return [_message_with_origin(error, origins) for error in errors], notes
 
 
-def unknown_variables(environment: Mapping[str, str]) -> list[str]:
+def unknown_variable_notes(environment: Mapping[str, str]) -> list[str]:
     """Return notes about environment variables that look like settings but are not."""
-    known = [variable_of(key).removeprefix(ENVIRONMENT_PREFIX) for key in NODE_SETTINGS]
+    known = [setting_variable(key).removeprefix(ENVIRONMENT_PREFIX) for key in NODE_SETTINGS]
     notes = []
     if environment.get("STREAMLOG_BOOTSTRAP", "").lower() in {"true", "1", "yes", "on"}:
         notes.append(
             "STREAMLOG_BOOTSTRAP names the nodes that clients talk to; a new cluster is formed with"
-            f" {variable_of('new.cluster')}"
+            f" {setting_variable('new.cluster')}"
         )
     if environment.get("STREAMLOG_CONFIG") == "":
         notes.append("STREAMLOG_CONFIG is set but empty, so it names no file of settings")
-    others = OTHER_VARIABLES.union(FORMER_VARIABLES.values())
+    others = NON_SETTING_VARIABLES.union(FORMER_VARIABLES.values())
     for name in sorted(environment):
         if not name.startswith(ENVIRONMENT_PREFIX) or name in others:
             continue
@@ -235,34 +235,34 @@ def unknown_variables(environment: Mapping[str, str]) -> list[str]:
     return notes
 
 
-def _gather(
+def _gather_setting_texts(
     flags: Mapping[str, str],
     environment: Mapping[str, str],
     file: Path | None,
     content: Mapping[str, str] | None = None,
-) -> tuple[dict[str, str], dict[str, Origin]]:
+) -> tuple[dict[str, str], dict[str, SettingOrigin]]:
     """Return the text and the origin of each setting that was given. Raises CommandFailed.
 
     `content` is that of `file`, if the caller has read it already: a pipe can be read only once.
     """
     texts: dict[str, str] = {}
-    origins: dict[str, Origin] = {}
+    origins: dict[str, SettingOrigin] = {}
     if file is not None:
-        for written, text in (read_file(file) if content is None else content).items():
+        for written, text in (read_settings_file(file) if content is None else content).items():
             key = current_key(written)
-            texts[key], origins[key] = text, Origin("file", str(file))
+            texts[key], origins[key] = text, SettingOrigin("file", str(file))
     for key in NODE_SETTINGS:
-        for variable in (FORMER_VARIABLES.get(key, ""), variable_of(key)):
+        for variable in (FORMER_VARIABLES.get(key, ""), setting_variable(key)):
             # A file of variables that was saved on Windows leaves a carriage return on each value.
             if text := environment.get(variable, "").rstrip("\r\n"):
                 texts[key] = text
-                origins[key] = Origin("environment", variable)
+                origins[key] = SettingOrigin("environment", variable)
     for key, text in flags.items():
-        texts[key], origins[key] = text, Origin("flag", flag_of(key))
+        texts[key], origins[key] = text, SettingOrigin("flag", setting_flag(key))
     return texts, origins
 
 
-def _told(error: StreamlogError, origins: Mapping[str, Origin]) -> str:
+def _message_with_origin(error: StreamlogError, origins: Mapping[str, SettingOrigin]) -> str:
     """Return the error's message with the value's origin, or with the ways to set it."""
     key = error.metadata.get("key", "")
     if key == "data.dir":
@@ -270,27 +270,27 @@ def _told(error: StreamlogError, origins: Mapping[str, Origin]) -> str:
     if key in origins:
         return f"{error.message} (from {origins[key]})"
     if key in NODE_SETTINGS:
-        return f"{error.message} (option {flag_of(key)}, variable {variable_of(key)})"
+        return f"{error.message} (option {setting_flag(key)}, variable {setting_variable(key)})"
     return error.message
 
 
-def read_file(path: Path) -> dict[str, str]:
+def read_settings_file(path: Path) -> dict[str, str]:
     """Return the text of each setting in a TOML file. Raises CommandFailed."""
     try:
-        return _texts(path, read_toml(path))
+        return _settings_as_text(path, read_toml(path))
     except UnusableFile as error:
-        raise CommandFailed(error.about(f"the configuration {path}"), EXIT_USAGE) from error
+        raise CommandFailed(error.message_for(f"the configuration {path}"), EXIT_USAGE) from error
     except (ValueError, RecursionError) as error:  # A number with thousands of digits.
         raise CommandFailed(f"{path} is not TOML: {error}", EXIT_USAGE) from error
 
 
-def _texts(path: Path, tables: Mapping[str, Any]) -> dict[str, str]:
+def _settings_as_text(path: Path, tables: Mapping[str, Any]) -> dict[str, str]:
     texts: dict[str, str] = {}
-    for key, value in _entries(tables):
+    for key, value in _flatten_tables(tables):
         if isinstance(value, list) and all(isinstance(item, str) for item in value):
             text = ",".join(value)
         elif isinstance(value, bool | int | str):
-            text = text_of(value)
+            text = setting_text(value)
         else:
             raise CommandFailed(
                 f"{path}: {key} = {value!r} is not text, a whole number, true or false, or a list"
@@ -302,9 +302,9 @@ def _texts(path: Path, tables: Mapping[str, Any]) -> dict[str, str]:
     return texts
 
 
-def _entries(table: Mapping[str, Any], prefix: str = "") -> Iterator[tuple[str, Any]]:
+def _flatten_tables(table: Mapping[str, Any], prefix: str = "") -> Iterator[tuple[str, Any]]:
     for name, value in table.items():
         if isinstance(value, dict):
-            yield from _entries(value, f"{prefix}{name}.")
+            yield from _flatten_tables(value, f"{prefix}{name}.")
         else:
             yield f"{prefix}{name}", value

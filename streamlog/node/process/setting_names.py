@@ -7,16 +7,16 @@ the address for clients, which a node in the same shell must not read as a setti
 """
 
 
-def flag_of(key: str) -> str:
+def setting_flag(key: str) -> str:
     """Return the command-line option of a setting."""
     return "--" + key.replace(".", "-").replace("_", "-")
 
 
-def variable_of(key: str) -> str:
+def setting_variable(key: str) -> str:
     """Return the environment variable of a setting."""
     return ENVIRONMENT_PREFIX + key.replace(".", "_").replace("-", "_").upper()
 
 
-def text_of(value: bool | int | str) -> str:
+def setting_text(value: bool | int | str) -> str:
     """Format a value as the text of a setting."""
     return str(value).lower() if isinstance(value, bool) else str(value)

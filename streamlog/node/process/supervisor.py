@@ -25,7 +25,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from streamlog.adapters.process import tell_supervisor
+from streamlog.adapters.process import notify_supervisor
 from streamlog.model.command_failure import CommandFailed
 from streamlog.node.process.host_plan import EXIT_REMOVED
 
@@ -36,10 +36,10 @@ The pause doubles with each restart, and is reset if the node has run for the lo
 """
 STOP_MARGIN_S: Final = 45.0
 """How long a node may take to stop after its handover, before it is killed."""
-_CREDENTIALS: Final = struct.Struct("iII")
+_SENDER_CREDENTIALS: Final = struct.Struct("iII")
 """The process, user and group ids of a datagram's sender; see unix(7)."""
 _NOTIFICATION_BYTES_MAX: Final = 256
-_REMOVED: Final = (
+_REMOVED_NOTE: Final = (
     "The cluster has removed this node, so it stays stopped. Lower processes, or give the process an"
     " unused id in process.node.ids or node.id."
 )
@@ -48,7 +48,7 @@ _LOG = logging.getLogger(__name__)
 
 
 @dataclass(slots=True)
-class Child:
+class SupervisedNode:
     """A supervised node and its current process."""
 
     node_id: int
@@ -61,19 +61,23 @@ class Child:
     has_failed: bool = False
 
 
-class Supervisor:
+class NodeSupervisor:
     """Keeps the children running until `stop` is set. The first child is the host's first node."""
 
-    def __init__(self, children: Sequence[Child], stop: asyncio.Event, handover_ms: int) -> None:
-        self._children, self._stop, self._handover_ms = children, stop, handover_ms
+    def __init__(
+        self, children: Sequence[SupervisedNode], stop: asyncio.Event, handover_ms: int
+    ) -> None:
+        self._children = children
+        self._stop = stop
+        self._handover_ms = handover_ms
         self._first_is_ready = asyncio.Event()
         self._any_was_ready = False
-        self._failure = ""
+        self._failure_message = ""
 
     def reload(self, handover_ms: int) -> None:
         """Make each node reread its settings and certificates."""
         self._handover_ms = handover_ms
-        for process in self._running().values():
+        for process in self._running_processes().values():
             with suppress(ProcessLookupError):
                 process.send_signal(signal.SIGHUP)
 
@@ -84,20 +88,22 @@ class Supervisor:
             inbox.setsockopt(socket.SOL_SOCKET, socket.SO_PASSCRED, 1)
             inbox.bind("")  # The kernel chooses an abstract address, which needs no file.
             address = "@" + inbox.getsockname()[1:].decode()
-            loop.add_reader(inbox.fileno(), self._receive, inbox)
+            loop.add_reader(inbox.fileno(), self._receive_notification, inbox)
             try:
                 async with asyncio.TaskGroup() as tasks:
-                    keepers = [tasks.create_task(self._keep(c, address)) for c in self._children]
+                    keepers = [
+                        tasks.create_task(self._keep_running(c, address)) for c in self._children
+                    ]
                     await self._stop.wait()
                     for keeper in keepers:
                         keeper.cancel()
             finally:
                 await self._stop_all()
                 loop.remove_reader(inbox.fileno())
-        if self._failure:
-            raise CommandFailed(self._failure)
+        if self._failure_message:
+            raise CommandFailed(self._failure_message)
 
-    async def _keep(self, child: Child, notify_address: str) -> None:
+    async def _keep_running(self, child: SupervisedNode, notify_address: str) -> None:
         """Start the child, and restart it whenever it exits."""
         if child.is_new:
             await self._first_is_ready.wait()
@@ -107,17 +113,20 @@ class Supervisor:
         while not self._stop.is_set():
             started_s = loop.time()
             reason = await self._run_once(child, notify_address)
-            child.is_ready, child.has_failed = False, True
+            child.is_ready = False
+            child.has_failed = True
             if is_removed := child.process is not None and child.process.returncode == EXIT_REMOVED:
-                _LOG.warning("process_removed", extra={"child": child.node_id, "note": _REMOVED})
+                _LOG.warning(
+                    "process_removed", extra={"child": child.node_id, "note": _REMOVED_NOTE}
+                )
                 self._children = [each for each in self._children if each is not child]
             all_failed = all(each.has_failed or each.is_new for each in self._children)
             if not self._children or (all_failed and not self._any_was_ready):
-                self._failure = "no node of this host can run; the lines above say why"
+                self._failure_message = "no node of this host can run; the lines above say why"
                 self._stop.set()
                 return
             if is_removed:
-                self._report()
+                self._report_readiness()
                 return
             was_stable = loop.time() - started_s >= longest_s
             pause_s = shortest_s if was_stable else min(max(2 * pause_s, shortest_s), longest_s)
@@ -125,10 +134,10 @@ class Supervisor:
                 "process_exited",
                 extra={"child": child.node_id, "reason": reason, "restart_seconds": pause_s},
             )
-            self._report()
+            self._report_readiness()
             await asyncio.sleep(pause_s)
 
-    async def _run_once(self, child: Child, notify_address: str) -> str:
+    async def _run_once(self, child: SupervisedNode, notify_address: str) -> str:
         """Run the child's process to its end, and describe how it ended."""
         try:
             if child.is_new:
@@ -145,28 +154,28 @@ class Supervisor:
         code = await child.process.wait()
         return f"signal {-code}" if code < 0 else f"exit code {code}"
 
-    def _receive(self, inbox: socket.socket) -> None:
+    def _receive_notification(self, inbox: socket.socket) -> None:
         """Read one notification. Any process can send one, so only those of children count."""
         state, attached, _, _ = inbox.recvmsg(
-            _NOTIFICATION_BYTES_MAX, socket.CMSG_SPACE(_CREDENTIALS.size)
+            _NOTIFICATION_BYTES_MAX, socket.CMSG_SPACE(_SENDER_CREDENTIALS.size)
         )
-        sender, _, _ = _CREDENTIALS.unpack(attached[0][2])
+        sender, _, _ = _SENDER_CREDENTIALS.unpack(attached[0][2])
         for child in self._children:
             if child.process and child.process.pid == sender and not self._stop.is_set():
                 child.is_ready = state == b"READY=1"
                 self._any_was_ready |= child.is_ready
-                self._report()
+                self._report_readiness()
 
-    def _report(self) -> None:
+    def _report_readiness(self) -> None:
         if self._children[0].is_ready or (self._children[0].is_new and self._any_was_ready):
             self._first_is_ready.set()
         if waiting := [str(child.node_id) for child in self._children if not child.is_ready]:
-            tell_supervisor(f"STATUS=Nodes that are not ready: {', '.join(waiting)}")
+            notify_supervisor(f"STATUS=Nodes that are not ready: {', '.join(waiting)}")
         else:
-            tell_supervisor(f"READY=1\nSTATUS=All {len(self._children)} nodes are running")
+            notify_supervisor(f"READY=1\nSTATUS=All {len(self._children)} nodes are running")
             _LOG.info("host_ready", extra={"nodes": [child.node_id for child in self._children]})
 
-    def _running(self) -> dict[int, asyncio.subprocess.Process]:
+    def _running_processes(self) -> dict[int, asyncio.subprocess.Process]:
         return {
             child.node_id: child.process
             for child in self._children
@@ -175,8 +184,8 @@ class Supervisor:
 
     async def _stop_all(self) -> None:
         """Stop all nodes at once. They share no partition, so none hands over to another."""
-        tell_supervisor("STOPPING=1")
-        running = self._running()
+        notify_supervisor("STOPPING=1")
+        running = self._running_processes()
         for process in running.values():
             assert process.stdin is not None
             process.stdin.close()
@@ -184,11 +193,11 @@ class Supervisor:
             async with asyncio.timeout(self._handover_ms / 1_000 + STOP_MARGIN_S):
                 for process in running.values():
                     await process.wait()
-        for process in self._running().values():
+        for process in self._running_processes().values():
             with suppress(ProcessLookupError):
                 process.kill()
         for node_id, process in running.items():
-            if await process.wait() and not self._failure:
-                self._failure = (
+            if await process.wait() and not self._failure_message:
+                self._failure_message = (
                     f"node {node_id} did not stop gracefully; it recovers at its next start"
                 )

@@ -17,28 +17,28 @@ from functools import partial
 from typing import Final
 
 from replication.errors import NotLeader
-from replication.ports import Worker
+from replication.ports import ComputeWorker
 from replication.types import Offset, Position
-from streamlog.model.batch import read_place
+from streamlog.model.batch import read_size_and_offsets
 from streamlog.model.object_store import ObjectMissing, StoreFailed
-from streamlog.partitions.leader_calls import unavailable
-from streamlog.partitions.partition import Partition
-from streamlog.partitions.tiering.plan import Due
+from streamlog.partitions.leader_calls import leader_unavailable_error
+from streamlog.partitions.partition import LocalPartition
+from streamlog.partitions.tiering.plan import DueSegment
 from streamlog.storage.history.sieve import Rules
-from streamlog.storage.segments.orders import Order, Stamp, Tier, unerased_in_tier
+from streamlog.storage.segments.orders import CleaningOrder, Tier, TierStamp, pending_tier_erasures
 from streamlog.storage.segments.segment_index import NO_TIMESTAMP
 from streamlog.storage.tier import blocks, formats
 from streamlog.storage.tier.folder import ObjectDamaged, TierFolder
-from streamlog.storage.tier.formats import Catalog, Entry
+from streamlog.storage.tier.formats import TierCatalog, TierCatalogEntry
 
 OBJECT_BYTES: Final = 16 << 20
 """An object ends after the block that brings it to this size, or at the end of its segment."""
 BLOCKS_MAX: Final = 1_000
 INDEX_BYTES_MAX: Final = 32 << 10
 """The most bytes that are read for an object's index. It is enough for BLOCKS_MAX blocks."""
-STEP_OBJECTS: Final = 16
+OBJECTS_PER_CHANGE_MAX: Final = 16
 """One change uploads or erases from this many objects at most, so that partitions take turns."""
-EXPIRED_MAX: Final = 256
+EXPIRED_OBJECTS_MAX: Final = 256
 """One round of retention lets this many objects of a partition expire at most."""
 OBJECTS_MAX: Final = 250_000
 
@@ -50,20 +50,25 @@ class TierChange:
     """
 
     def __init__(
-        self, partition: Partition, folder: TierFolder, worker: Worker, attempt: int
+        self, partition: LocalPartition, folder: TierFolder, worker: ComputeWorker, attempt: int
     ) -> None:
         """The replica must be an established leader, and its newest tier must be committed."""
-        self._partition, self._folder, self._worker = partition, folder, worker
+        self._partition = partition
+        self._folder = folder
+        self._worker = worker
         self._records = records = partition.log.records
         self._identity = records.segments.directory.identity
-        self._before, self._start = records.last_order, partition.start
-        self._committed = [o for o in records.orders if o.position < partition.group.commit_end]
+        self._previous_order = records.last_order
+        self._start = partition.start
+        self._committed_orders = [
+            o for o in records.orders if o.position < partition.group.commit_end
+        ]
         self._transactions = records.transactions
-        old = self._before.tier
-        self.stamp = Stamp(partition.group.term, old.stamp.serial + 1 if old else 1, attempt)
+        old = self._previous_order.tier
+        self.stamp = TierStamp(partition.group.term, old.stamp.serial + 1 if old else 1, attempt)
         self._tier = replace(old, stamp=self.stamp) if old else Tier(self.stamp)
-        self._dropped = [formats.catalog_name(old.stamp)] if old else []
-        self.catalog = Catalog()
+        self._dropped_names = [formats.catalog_name(old.stamp)] if old else []
+        self.catalog = TierCatalog()
         self.is_rebuilt = False
         """Whether `open` has rebuilt the catalog. Such a change does nothing else."""
         self.leaves_garbage = False
@@ -71,21 +76,25 @@ class TierChange:
 
     async def open(self) -> None:
         """Load the catalog, or rebuild it if it is lost, and drop the objects below the start."""
-        if (old := self._before.tier) is None:
-            await self._folder.mark()
+        if (old := self._previous_order.tier) is None:
+            await self._folder.write_marker()
             return
         try:
-            catalog = await self._folder.catalog(old.stamp)
+            catalog = await self._folder.read_catalog(old.stamp)
         except (ObjectMissing, ObjectDamaged):
-            catalog, self.is_rebuilt = await self._rebuilt(), True
-        expired = catalog.number_at(self._start)
-        self._dropped += (each.name for each in catalog.part(0, min(expired, EXPIRED_MAX)))
-        self.leaves_garbage = self.is_rebuilt or expired > EXPIRED_MAX
-        self.catalog = catalog.part(expired, len(catalog))
+            catalog = await self._rebuild_catalog()
+            self.is_rebuilt = True
+        expired = catalog.index_of_offset(self._start)
+        self._dropped_names += (
+            each.name for each in catalog.entries_between(0, min(expired, EXPIRED_OBJECTS_MAX))
+        )
+        self.leaves_garbage = self.is_rebuilt or expired > EXPIRED_OBJECTS_MAX
+        self.catalog = catalog.entries_between(expired, len(catalog))
 
-    async def upload(self, due: Sequence[Due]) -> None:
+    async def upload(self, due: Sequence[DueSegment]) -> None:
         """Upload the first records of these segments, in which no transaction may be open."""
-        creation, entries = self._partition.creation, list[Entry]()
+        creation = self._partition.creation
+        entries = list[TierCatalogEntry]()
         offset = max(self._tier.end, self._start)
         if len(self.catalog) >= OBJECTS_MAX:
             raise StoreFailed(
@@ -94,17 +103,26 @@ class TierChange:
         if not self.catalog and offset < creation.offset_at(due[-1].end):
             # A batch that a trim has split stays whole, so that it keeps its producer.
             offset = Offset(
-                read_place(await self._records.read_local(offset, due[-1].end, 1), 0)[1]
+                read_size_and_offsets(await self._records.read_local(offset, due[-1].end, 1), 0)[1]
             )
         for segment in due:
-            while offset < creation.offset_at(segment.end) and len(entries) < STEP_OBJECTS:
-                entry = Entry(*self.stamp, offset, segment.newest_ms, segment.closed_at_ms)
-                entries.append(await self._put(entry, await self._read(offset, segment.end)))
+            while (
+                offset < creation.offset_at(segment.end) and len(entries) < OBJECTS_PER_CHANGE_MAX
+            ):
+                entry = TierCatalogEntry(
+                    *self.stamp, offset, segment.newest_ms, segment.closed_at_ms
+                )
+                entries.append(
+                    await self._upload_object(
+                        entry, await self._read_object_blocks(offset, segment.end)
+                    )
+                )
                 offset = entries[-1].end
-        count, holes_end = len(self.catalog), self._tier.holes_end
+        count = len(self.catalog)
+        holes_end = self._tier.holes_end
         if self._transactions is not None:
             holes_end = max(holes_end, creation.offset_at(self._transactions.aborted_end))
-        self.catalog = self.catalog.spliced(count, count, entries)
+        self.catalog = self.catalog.with_replaced_entries(count, count, entries)
         self._tier = replace(self._tier, end=offset, holes_end=holes_end)
 
     async def erase(self) -> int:
@@ -112,25 +130,26 @@ class TierChange:
 
         A pass over all objects takes many changes. Erasures that arrive during it wait for the next.
         """
-        tier, catalog, creation = self._tier, self.catalog, self._partition.creation
-        orders = unerased_in_tier(self._committed)
-        through, rules = (
-            tier.erasing_through or orders[-1].position,
-            blocks.rules_of(orders, creation),
-        )
-        first = catalog.number_at(tier.erasing_from)
-        last = min(len(catalog), catalog.number_at(creation.offset_at(through) - 1) + 1)
-        entries = list(catalog.part(first, min(last, first + STEP_OBJECTS)))
+        tier = self._tier
+        catalog = self.catalog
+        creation = self._partition.creation
+        orders = pending_tier_erasures(self._committed_orders)
+        through = tier.erasing_through or orders[-1].position
+        rules = blocks.erasure_rules(orders, creation)
+        first = catalog.index_of_offset(tier.erasing_from)
+        last = min(len(catalog), catalog.index_of_offset(creation.offset_at(through) - 1) + 1)
+        entries = list(catalog.entries_between(first, min(last, first + OBJECTS_PER_CHANGE_MAX)))
         read_bytes = sum(each.size_bytes for each in entries)
         for number, entry in enumerate(entries):
-            stored, is_changed = await self._blocks_of(entry), False
+            stored = await self._download_blocks(entry)
+            is_changed = False
             for at, frames in enumerate(stored):
-                stored[at] = await self._sieved(frames, rules)
+                stored[at] = await self._filter_block(frames, rules)
                 is_changed |= stored[at] is not frames
             if is_changed:
-                entries[number] = await self._put(entry.restamped(self.stamp), stored)
-                self._dropped.append(entry.name)
-        self.catalog = catalog.spliced(first, first + len(entries), entries)
+                entries[number] = await self._upload_object(entry.with_stamp(self.stamp), stored)
+                self._dropped_names.append(entry.name)
+        self.catalog = catalog.with_replaced_entries(first, first + len(entries), entries)
         if first + len(entries) < last:
             self._tier = replace(tier, erasing_through=through, erasing_from=entries[-1].end)
         else:
@@ -141,19 +160,19 @@ class TierChange:
 
     async def commit(self) -> None:
         """Write the new catalog, and commit a cleaning order that names it."""
-        tier = await self._worker.run(self._summed_up)
+        tier = await self._worker.run(self._tier_with_totals)
         content = await self._worker.run(partial(self.catalog.encode, self.stamp))
         await self._folder.put(formats.catalog_name(self.stamp), content)
 
-        def plan(last: Order) -> Order:
+        def plan(last: CleaningOrder) -> CleaningOrder:
             self._check_current()
             return replace(last, tier=replace(tier, created_at=tier.created_at or last.position))
 
-        await self._partition.orders.give(plan)
+        await self._partition.orders.issue_order(plan)
 
     async def delete_dropped(self) -> None:
         """Delete the old catalog and the objects that the committed change has dropped."""
-        for name in self._dropped:
+        for name in self._dropped_names:
             await self._folder.delete(name)
 
     def _check_current(self) -> None:
@@ -161,9 +180,11 @@ class TierChange:
 
         A compaction that was ordered meanwhile could remove the tombstone of an uploaded record.
         """
-        group, last, before = self._partition.group, self._records.last_order, self._before
+        group = self._partition.group
+        last = self._records.last_order
+        before = self._previous_order
         if (
-            not self._partition.leads
+            not self._partition.is_leader
             or group.term != self.stamp.term
             or last.tier != before.tier
             or last.compact_below != before.compact_below
@@ -171,8 +192,9 @@ class TierChange:
         ):
             raise NotLeader(group.creation.group_id, group.term, group.leader)
 
-    def _summed_up(self) -> Tier:
-        size_bytes, latest_ms = 0, NO_TIMESTAMP
+    def _tier_with_totals(self) -> Tier:
+        size_bytes = 0
+        latest_ms = NO_TIMESTAMP
         for entry in self.catalog:
             size_bytes += entry.size_bytes
             latest_ms = max(latest_ms, entry.max_timestamp_ms, entry.newest_ms)
@@ -181,32 +203,37 @@ class TierChange:
             self._tier, size_bytes=size_bytes, object_count=count, max_timestamp_ms=latest_ms
         )
 
-    async def _read(self, offset: Offset, end: Position) -> list[bytes]:
+    async def _read_object_blocks(self, offset: Offset, end: Position) -> list[bytes]:
         """Return the blocks of one object, without aborted or erased records.
 
         If the cleaner has merged a batch across the offset, only its remainder is taken.
         """
-        records, creation = self._records, self._partition.creation
-        uncleaned = [o for o in self._committed if o.position > records.history.manifest.end]
+        records = self._records
+        creation = self._partition.creation
+        uncleaned = [o for o in self._committed_orders if o.position > records.history.manifest.end]
         found: list[bytes] = []
         room_bytes = OBJECT_BYTES
         while offset < creation.offset_at(end) and room_bytes > 0 and len(found) < BLOCKS_MAX:
             frames = await records.read_local(offset, end, blocks.BLOCK_BYTES, self._transactions)
-            found.append(await self._sieved(frames, blocks.rules_of(uncleaned, creation, offset)))
+            found.append(
+                await self._filter_block(frames, blocks.erasure_rules(uncleaned, creation, offset))
+            )
             room_bytes -= len(found[-1])
             offset = await self._worker.run(partial(blocks.end_of, frames))
         if offset > creation.offset_at(end):
             # The object would get the age of the segment, so its later records would expire early.
-            raise unavailable("the cleaner has joined the segment to a later one")
+            raise leader_unavailable_error("the cleaner has joined the segment to a later one")
         return found
 
-    async def _sieved(self, frames: bytes, rules: Rules) -> bytes:
-        return await self._worker.run(partial(blocks.sieved, frames, rules, self._identity))
+    async def _filter_block(self, frames: bytes, rules: Rules) -> bytes:
+        return await self._worker.run(partial(blocks.filter_block, frames, rules, self._identity))
 
-    async def _blocks_of(self, entry: Entry) -> list[bytes]:
+    async def _download_blocks(self, entry: TierCatalogEntry) -> list[bytes]:
         return await self._folder.get(entry.name, partial(formats.decode_blocks, entry.name))
 
-    async def _put(self, entry: Entry, frames: list[bytes]) -> Entry:
+    async def _upload_object(
+        self, entry: TierCatalogEntry, frames: list[bytes]
+    ) -> TierCatalogEntry:
         """Write an object. This empties `frames`, to free their memory before the wait."""
         entry, content = await self._worker.run(partial(formats.encode_object, entry, frames))
         frames.clear()
@@ -214,13 +241,16 @@ class TierChange:
         await self._folder.put(entry.name, content)
         return entry
 
-    async def _rebuilt(self) -> Catalog:
+    async def _rebuild_catalog(self) -> TierCatalog:
         """Rebuild a lost catalog from the objects, from the tier's end back to the partition's start.
 
         A forced recovery needs this, because a survivor may know only a catalog that was replaced.
         """
-        by_end = await self._worker.run(partial(_by_end, await self._folder.sizes()))
-        entries, end = [], self._tier.end
+        by_end = await self._worker.run(
+            partial(_names_by_end_offset, await self._folder.list_object_sizes())
+        )
+        entries = []
+        end = self._tier.end
         while end > self._start:
             if end not in by_end:
                 raise StoreFailed(
@@ -232,15 +262,19 @@ class TierChange:
             decode = partial(formats.decode_index, name)
             entry, _ = await self._folder.get(name, decode, 0, INDEX_BYTES_MAX)
             if len(by_end[end]) > 1:  # It may be garbage that another node is about to delete.
-                entry = await self._put(entry.restamped(self.stamp), await self._blocks_of(entry))
+                entry = await self._upload_object(
+                    entry.with_stamp(self.stamp), await self._download_blocks(entry)
+                )
             entries.append(entry)
             end = entry.base
-        await self._folder.mark()
-        return await self._worker.run(partial(Catalog().spliced, 0, 0, reversed(entries)))
+        await self._folder.write_marker()
+        return await self._worker.run(
+            partial(TierCatalog().with_replaced_entries, 0, 0, reversed(entries))
+        )
 
 
-def _by_end(names: Iterable[str]) -> dict[int | None, list[tuple[Stamp, str]]]:
-    found: dict[int | None, list[tuple[Stamp, str]]] = {}
+def _names_by_end_offset(names: Iterable[str]) -> dict[int | None, list[tuple[TierStamp, str]]]:
+    found: dict[int | None, list[tuple[TierStamp, str]]] = {}
     for name in names:
         if (parsed := formats.parse_name(name)) is not None:
             found.setdefault(parsed.end, []).append((parsed.stamp, name))

@@ -10,16 +10,16 @@ from collections.abc import Mapping
 from typing import Final
 
 from streamlog.cluster.metadata.state import MetadataState
-from streamlog.storage.segments.orders import Stamp
+from streamlog.storage.segments.orders import TierStamp
 from streamlog.storage.tier.folder import TierFolder, TierStore
-from streamlog.storage.tier.formats import Catalog, catalog_name, parse_name
+from streamlog.storage.tier.formats import TierCatalog, catalog_name, parse_name
 
-SWEEP_MS: Final = 3_600_000
+SWEEP_INTERVAL_MS: Final = 3_600_000
 """How often folders are listed routinely, to find lost objects and writes that arrived late."""
 
 
-def unlisted(
-    sizes: Mapping[str, int], catalog: Catalog, stamp: Stamp, decided: tuple[int, int]
+def find_garbage_names(
+    sizes: Mapping[str, int], catalog: TierCatalog, stamp: TierStamp, decided: tuple[int, int]
 ) -> list[str]:
     """Return the names in a folder that are garbage.
 
@@ -32,7 +32,7 @@ def unlisted(
     return [name for name, written in stamps if (written.term, written.serial) <= decided]
 
 
-def loss_in(sizes: Mapping[str, int], catalog: Catalog, location: str) -> str:
+def describe_lost_objects(sizes: Mapping[str, int], catalog: TierCatalog, location: str) -> str:
     """Describe the listed objects that are missing or have the wrong size, or return ""."""
     if not (lost := [each for each in catalog if sizes.get(each.name) != each.size_bytes]):
         return ""
@@ -43,16 +43,17 @@ def loss_in(sizes: Mapping[str, int], catalog: Catalog, location: str) -> str:
     )
 
 
-class DeletedTopics:
+class DeletedTopicSweeper:
     """Deletes the objects of deleted topics. The metadata leader does this for the whole cluster."""
 
     def __init__(self, store: TierStore) -> None:
         self._store = store
-        self._deleted_count, self._due_ms = 0, 0.0
+        self._deleted_count = 0
+        self._due_ms = 0.0
         self._emptied_ms: dict[tuple[int, int], float] = {}
         """When each folder was emptied. Its marker stays for a second sweep, which finds late writes."""
 
-    async def round(self, state: MetadataState, now_ms: float) -> None:
+    async def sweep_if_due(self, state: MetadataState, now_ms: float) -> None:
         """Empty the folders of deleted topics, if a topic was deleted or a sweep is due.
 
         Raises StoreFailed.
@@ -60,18 +61,19 @@ class DeletedTopics:
         deleted_count = state.next_topic_id - len(state.topics)
         if deleted_count == self._deleted_count and now_ms < self._due_ms:
             return
-        for place in await self._store.partitions():
+        for place in await self._store.list_partitions():
             if place[0] in state.topics or place[0] >= state.next_topic_id:
                 continue
             emptied_ms = self._emptied_ms.get(place)
-            if emptied_ms is not None and now_ms < emptied_ms + SWEEP_MS:
+            if emptied_ms is not None and now_ms < emptied_ms + SWEEP_INTERVAL_MS:
                 continue
             folder = TierFolder(self._store, *place)
-            for name in filter(parse_name, await folder.sizes()):
+            for name in filter(parse_name, await folder.list_object_sizes()):
                 await folder.delete(name)
             if emptied_ms is None:
                 self._emptied_ms[place] = now_ms
             else:
-                await folder.unmark()
+                await folder.delete_marker()
                 del self._emptied_ms[place]
-        self._deleted_count, self._due_ms = deleted_count, now_ms + SWEEP_MS
+        self._deleted_count = deleted_count
+        self._due_ms = now_ms + SWEEP_INTERVAL_MS

@@ -9,12 +9,16 @@ from typing import NamedTuple
 from replication.types import GroupCreation, Offset, Position
 from streamlog.model.settings.topic import UNLIMITED, TopicConfig
 from streamlog.storage.segments.orders import Tier
-from streamlog.storage.segments.retention import RetentionPolicy, SegmentExtent, retained_from
+from streamlog.storage.segments.retention import (
+    RetentionPolicy,
+    SegmentExtent,
+    first_retained_offset,
+)
 from streamlog.storage.segments.segment_index import NO_TIMESTAMP
-from streamlog.storage.tier.formats import Catalog
+from streamlog.storage.tier.formats import TierCatalog
 
 
-class Due(NamedTuple):
+class DueSegment(NamedTuple):
     """A closed segment, or a file of the history, that is due to move to the object store."""
 
     end: Position
@@ -31,29 +35,35 @@ def local_policy(config: TopicConfig, *, is_time_certain: bool) -> RetentionPoli
 
 def due_segments(
     extents: Sequence[SegmentExtent], config: TopicConfig, now_ms: int, *, is_time_certain: bool
-) -> list[Due]:
+) -> list[DueSegment]:
     """Return the local files that are beyond the local retention, oldest first."""
-    end = retained_from(extents, 0, local_policy(config, is_time_certain=is_time_certain), now_ms)
+    end = first_retained_offset(
+        extents, 0, local_policy(config, is_time_certain=is_time_certain), now_ms
+    )
     if window_ms := config.deduplication_window_ms:
         # A new leader reads the ids before it accepts any, and must not need the store for that.
         window = RetentionPolicy(window_ms if is_time_certain else UNLIMITED, UNLIMITED)
-        end = min(end, retained_from(extents, 0, window, now_ms))
+        end = min(end, first_retained_offset(extents, 0, window, now_ms))
     return [
-        Due(Position(each.end), each.size_bytes, each.max_timestamp_ms, following.created_at_ms)
+        DueSegment(
+            Position(each.end), each.size_bytes, each.max_timestamp_ms, following.created_at_ms
+        )
         for each, following in pairwise(extents)
         if each.end <= end
     ]
 
 
 def remote_extents(
-    tier: Tier, oldest: Catalog, start: Offset, creation: GroupCreation, now_ms: int
+    tier: Tier, oldest: TierCatalog, start: Offset, creation: GroupCreation, now_ms: int
 ) -> list[SegmentExtent]:
     """Describe the retained part of a tier as if its objects were segments.
 
     `oldest` has the first entries of its catalog, or none. All other objects count as one segment,
     so retention never waits for the store, and deletes nothing early while that is away.
     """
-    extents, rest_bytes, position = [], tier.size_bytes, creation.first_position
+    extents = []
+    rest_bytes = tier.size_bytes
+    position = creation.first_position
     for entry in oldest:
         rest_bytes -= entry.size_bytes
         is_plausible = NO_TIMESTAMP != entry.newest_ms <= now_ms

@@ -28,18 +28,23 @@ from streamlog.model.object_store import ObjectMissing, StoreFailed
 from streamlog.model.record_set import MalformedPayload
 from streamlog.model.settings.live import LiveSettings
 from streamlog.model.settings.topic import TopicConfig
-from streamlog.partitions.partition import Partition
+from streamlog.partitions.partition import LocalPartition
 from streamlog.partitions.tiering import garbage
-from streamlog.partitions.tiering.change import EXPIRED_MAX, TierChange
-from streamlog.partitions.tiering.plan import Due, due_segments, local_policy
+from streamlog.partitions.tiering.change import EXPIRED_OBJECTS_MAX, TierChange
+from streamlog.partitions.tiering.plan import DueSegment, due_segments, local_policy
 from streamlog.storage.group.cleaning import is_compaction_due
-from streamlog.storage.segments.orders import Order, Stamp, committed_order, unerased_in_tier
+from streamlog.storage.segments.orders import (
+    CleaningOrder,
+    TierStamp,
+    committed_order,
+    pending_tier_erasures,
+)
 from streamlog.storage.tier.folder import ObjectDamaged, TierFolder, TierStore
-from streamlog.storage.tier.formats import Catalog, catalog_name
+from streamlog.storage.tier.formats import TierCatalog, catalog_name
 
-CHANGES_MAX: Final = 2
+CONCURRENT_CHANGES_MAX: Final = 2
 """The number of changes that a node makes at a time. Each has up to three objects' worth of memory."""
-LOOKS_MAX: Final = 4
+CONCURRENT_CHECKS_MAX: Final = 4
 """The number of folders that a node checks or sweeps at a time."""
 FOLLOWER_WAIT_MS: Final = 30_000
 """The longest time for which a leader keeps moved entries for a follower that lacks them."""
@@ -48,15 +53,19 @@ _LOG = logging.getLogger(__name__)
 
 
 @dataclass(slots=True)
-class Shared:
+class TieringResources:
     """The object store, settings and concurrency limits that a node's tiered replicas share."""
 
     store: TierStore
     settings: LiveSettings
     clock: ClusterClock
     random: Random
-    changes: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(CHANGES_MAX))
-    looks: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(LOOKS_MAX))
+    change_slots: asyncio.Semaphore = field(
+        default_factory=lambda: asyncio.Semaphore(CONCURRENT_CHANGES_MAX)
+    )
+    check_slots: asyncio.Semaphore = field(
+        default_factory=lambda: asyncio.Semaphore(CONCURRENT_CHECKS_MAX)
+    )
     attempts: Iterator[int] = field(default_factory=count)
     erase_at_ms: float = 0.0
     """The time before which erasing would exceed the cleaner's rate."""
@@ -65,8 +74,8 @@ class Shared:
 class OldestTierObjects(NamedTuple):
     """The first entries of a tier's catalog, which retention needs, and that catalog's stamp."""
 
-    stamp: Stamp | None
-    entries: Catalog
+    stamp: TierStamp | None
+    entries: TierCatalog
 
 
 class TieredReplica:
@@ -75,48 +84,60 @@ class TieredReplica:
     Times are monotonic milliseconds.
     """
 
-    def __init__(self, partition: Partition, shared: Shared) -> None:
-        self.partition, self._group, self._log = partition, partition.group, partition.log
-        self._shared, self._now_ms = shared, shared.clock.monotonic_ms
+    def __init__(self, partition: LocalPartition, shared: TieringResources) -> None:
+        self.partition = partition
+        self._group = partition.group
+        self._log = partition.log
+        self._resources = shared
+        self._now_ms = shared.clock.monotonic_ms
         self._folder = TierFolder(shared.store, partition.topic_id, partition.number)
-        self.failure, self.failing_since_ms = "", 0.0
+        self.failure = ""
+        self.failing_since_ms = 0.0
         self.due_bytes, self.due_since_ms = 0, 0.0
         """The size of the segments that wait for their upload, and when the wait began."""
         self.is_unfinished = False
         """Whether there is work left that needs no new entry in the log."""
-        self.oldest = OldestTierObjects(None, Catalog())
+        self.oldest_objects = OldestTierObjects(None, TierCatalog())
         """The first entries of the catalog that this replica last saw as the leader."""
-        self.found: Stamp | None = None
+        self.verified_catalog: TierStamp | None = None
         """The last catalog that this replica has found in the store."""
-        self.wanted_purge = self.purged_through = Position(0)
+        self.requested_purge = self.purged_through = Position(0)
         """The erasure whose status report waits for a sweep, and the last erasure that was swept."""
-        self._term, self._swept_term, self._swept_ms = 0, 0, 0.0
-        self._is_catalog_lost, self._loss, self._failures = False, "", list[str]()
+        self._term = 0
+        self._swept_term = 0
+        self._swept_ms = 0.0
+        self._is_catalog_lost = False
+        self._lost_objects_message = ""
+        self._failures = list[str]()
         self._held_since_ms: float | None = None
 
-    async def attend(self, topic: Topic) -> bool:
+    async def do_next_work(self, topic: Topic) -> bool:
         """Do the next piece of each kind of work, and return whether the tier has changed."""
-        before, self._failures, self.is_unfinished = self._order.tier, [], False
+        before = self._committed_order.tier
+        self._failures = []
+        self.is_unfinished = False
         self._term = self._group.term
         # Each kind fails by itself. A damaged object stops an erasure, for example, but no upload.
-        with self._noting_failure():
-            await self._sweep()
-        with self._noting_failure():
-            await self._upload(topic.config)
-        with self._noting_failure():
-            await self._erase()
-        with self._noting_failure():
-            await self._release()
-        failure = next(iter(self._failures), self._loss if self._leads else "")
+        with self._recording_failure():
+            await self._sweep_garbage()
+        with self._recording_failure():
+            await self._upload_or_expire(topic.config)
+        with self._recording_failure():
+            await self._erase_if_due()
+        with self._recording_failure():
+            await self._release_local_copies()
+        failure = next(
+            iter(self._failures), self._lost_objects_message if self._may_change_tier else ""
+        )
         if failure and not self.failure:
             self.failing_since_ms = self._now_ms()
             names = {"topic": topic.name, "partition": self.partition.number}
             _LOG.warning("tiering_failed", extra={**names, "reason": failure})
         self.failure = failure
-        return self._order.tier != before
+        return self._committed_order.tier != before
 
     @contextmanager
-    def _noting_failure(self) -> Iterator[None]:
+    def _recording_failure(self) -> Iterator[None]:
         try:
             yield
         except (StoreFailed, MalformedPayload, OSError) as error:
@@ -124,85 +145,93 @@ class TieredReplica:
             self._swept_term = 0
         except (ReplicationError, StreamlogError):
             # The leader or the start has moved, or the log is damaged. Other code reports that.
-            self.is_unfinished, self._swept_term = True, 0
+            self.is_unfinished = True
+            self._swept_term = 0
 
     @property
-    def _order(self) -> Order:
+    def _committed_order(self) -> CleaningOrder:
         return committed_order(self._log.orders, self._group.commit_end)
 
     @property
-    def _leads(self) -> bool:
+    def _may_change_tier(self) -> bool:
         """Whether this replica may begin a change."""
-        is_leader = self.partition.leads and self._group.established
-        return is_leader and self._order.tier == self._log.records.last_order.tier
+        is_leader = self.partition.is_leader and self._group.is_established_leader
+        return is_leader and self._committed_order.tier == self._log.records.last_order.tier
 
     # Changing the tier.
 
-    async def _upload(self, config: TopicConfig) -> None:
+    async def _upload_or_expire(self, config: TopicConfig) -> None:
         """Create the tier, add the segments that are due, or drop the expired objects."""
-        due, oldest = await self._due(config), self.oldest.entries
+        due = await self._find_due_segments(config)
+        oldest = self.oldest_objects.entries
         if not self.due_bytes:
             self.due_since_ms = self._now_ms()
         self.due_bytes = sum(each.size_bytes for each in due)
-        is_new = config.remote_storage_enable and self._order.tier is None
+        is_new = config.remote_storage_enable and self._committed_order.tier is None
         has_expired = len(oldest) > 0 and oldest[0].end <= self.partition.start
-        if not self._leads or not (due or is_new or has_expired or self._is_catalog_lost):
+        if not self._may_change_tier or not (due or is_new or has_expired or self._is_catalog_lost):
             return
-        async with self._shared.changes:
+        async with self._resources.change_slots:
             # The tier exists before its first object does, so that every erasure looks at the store.
-            if (change := await self._begin()) is not None:
+            if (change := await self._begin_change()) is not None:
                 if due and not is_new and not change.is_rebuilt:
                     await change.upload(due)
-                await self._commit(change)
+                await self._commit_change(change)
 
-    async def _due(self, config: TopicConfig) -> list[Due]:
+    async def _find_due_segments(self, config: TopicConfig) -> list[DueSegment]:
         if not config.remote_storage_enable:
             return []
-        clock, records = self._shared.clock, self._log.records
+        clock = self._resources.clock
+        records = self._log.records
         certain_ms = clock.deletion_time_ms()
-        now_ms, is_certain = certain_ms or clock.wall_ms(), certain_ms is not None
+        now_ms = certain_ms or clock.wall_ms()
+        is_certain = certain_ms is not None
         # This also closes a stale segment, which followers must do too.
         extents = await records.extents(local_policy(config, is_time_certain=is_certain), now_ms)
-        if not self._leads or is_compaction_due(records, records.last_order):
+        if not self._may_change_tier or is_compaction_due(records, records.last_order):
             return []
-        first = max(self._order.tier_end, self.partition.start)
-        stable, offset_at = records.stable_end(self._group.commit_end), records.creation.offset_at
+        first = max(self._committed_order.tier_end, self.partition.start)
+        stable = records.stable_end(self._group.commit_end)
+        offset_at = records.creation.offset_at
         due = due_segments(extents, config, now_ms, is_time_certain=is_certain)
         return [each for each in due if first < offset_at(each.end) and each.end <= stable]
 
-    async def _erase(self) -> None:
-        shared = self._shared
+    async def _erase_if_due(self) -> None:
+        shared = self._resources
 
         def is_due() -> bool:
-            orders = unerased_in_tier(self._log.orders) if self._leads else ()
+            orders = pending_tier_erasures(self._log.orders) if self._may_change_tier else ()
             self.is_unfinished |= bool(orders)
             is_committed = any(each.position < self._group.commit_end for each in orders)
             return is_committed and self._now_ms() >= shared.erase_at_ms
 
         if not is_due():
             return
-        async with shared.changes:
+        async with shared.change_slots:
             began_ms = self._now_ms()
-            if is_due() and (change := await self._begin()) is not None:
+            if is_due() and (change := await self._begin_change()) is not None:
                 read_bytes = 0 if change.is_rebuilt else await change.erase()
-                due_ms = 1_000 * read_bytes / shared.settings.now.cleaner_bytes_per_second
+                due_ms = 1_000 * read_bytes / shared.settings.current.cleaner_bytes_per_second
                 shared.erase_at_ms = max(shared.erase_at_ms, began_ms) + due_ms
-                await self._commit(change)
+                await self._commit_change(change)
 
-    async def _begin(self) -> TierChange | None:
+    async def _begin_change(self) -> TierChange | None:
         """Begin a change, unless the leadership was lost while the replica waited for its turn."""
-        shared = self._shared
-        if not self._leads or self._group.term != self._term:
+        shared = self._resources
+        if not self._may_change_tier or self._group.term != self._term:
             return None
         attempt = next(shared.attempts) % (1 << 32) << 32 | shared.random.getrandbits(32)
         change = TierChange(self.partition, self._folder, shared.store.worker, attempt)
         await change.open()
         return change
 
-    async def _commit(self, change: TierChange) -> None:
+    async def _commit_change(self, change: TierChange) -> None:
         await change.commit()
-        self.found, self._is_catalog_lost = change.stamp, False
-        self.oldest = OldestTierObjects(change.stamp, change.catalog.part(0, EXPIRED_MAX))
+        self.verified_catalog = change.stamp
+        self._is_catalog_lost = False
+        self.oldest_objects = OldestTierObjects(
+            change.stamp, change.catalog.entries_between(0, EXPIRED_OBJECTS_MAX)
+        )
         if change.is_rebuilt:
             _LOG.warning("tier_catalog_rebuilt", extra={"folder": self._folder.location})
         if change.leaves_garbage:
@@ -211,58 +240,72 @@ class TieredReplica:
 
     # Deleting.
 
-    async def _sweep(self) -> None:
+    async def _sweep_garbage(self) -> None:
         """Compare the folder with the committed catalog, and delete the garbage."""
-        tier, leads, run = self._order.tier, self._leads, self._shared.store.worker.run
+        tier = self._committed_order.tier
+        leads = self._may_change_tier
+        run = self._resources.store.worker.run
         if tier is None or (term := self._log.term_at(self._group.commit_end)) is None:
             return
-        has_doubts = self._loss or self._log.records.remote.failure
-        pause_ms = self._shared.settings.now.retention_check_ms if has_doubts else garbage.SWEEP_MS
+        has_doubts = self._lost_objects_message or self._log.records.tier_reader.failure
+        pause_ms = (
+            self._resources.settings.current.retention_check_ms
+            if has_doubts
+            else garbage.SWEEP_INTERVAL_MS
+        )
         is_due = term != self._swept_term or self._now_ms() >= self._swept_ms + pause_ms
-        is_wanted = self.purged_through < self.wanted_purge <= tier.erased_through
+        is_wanted = self.purged_through < self.requested_purge <= tier.erased_through
         if not (is_wanted or (leads and is_due)):
             return
         # Only the leader knows that none of its own changes is under way.
         decided = term, tier.stamp.serial + leads
-        async with self._shared.looks:
+        async with self._resources.check_slots:
             try:
-                catalog = await self._folder.catalog(tier.stamp)
+                catalog = await self._folder.read_catalog(tier.stamp)
             except (ObjectMissing, ObjectDamaged):
                 if not leads:
                     raise
                 self._is_catalog_lost = True
                 return
             if leads:
-                self.oldest = OldestTierObjects(tier.stamp, catalog.part(0, EXPIRED_MAX))
-            sizes = await self._folder.sizes()
-            self._loss = await run(partial(garbage.loss_in, sizes, catalog, self._folder.location))
-            for name in await run(partial(garbage.unlisted, sizes, catalog, tier.stamp, decided)):
+                self.oldest_objects = OldestTierObjects(
+                    tier.stamp, catalog.entries_between(0, EXPIRED_OBJECTS_MAX)
+                )
+            sizes = await self._folder.list_object_sizes()
+            self._lost_objects_message = await run(
+                partial(garbage.describe_lost_objects, sizes, catalog, self._folder.location)
+            )
+            for name in await run(
+                partial(garbage.find_garbage_names, sizes, catalog, tier.stamp, decided)
+            ):
                 await self._folder.delete(name)
         self.purged_through = tier.erased_through
         self._swept_term, self._swept_ms = term, self._now_ms()
 
-    async def _release(self) -> None:
+    async def _release_local_copies(self) -> None:
         """Drop the local copies of the records that the committed tier has."""
-        order, records = self._order, self._log.records
+        order = self._committed_order
+        records = self._log.records
         if (tier := order.tier) is None:
             return
-        if self.found != tier.stamp:
+        if self.verified_catalog != tier.stamp:
             try:
-                async with self._shared.looks:
+                async with self._resources.check_slots:
                     await self._folder.get(catalog_name(tier.stamp), len, 0, 1)
             except ObjectMissing:
                 if records.last_order.tier == tier:
                     raise
                 return  # The leader has replaced it.
-            self.found = tier.stamp
-        if records is self._log.records and records.released < tier.end:
+            self.verified_catalog = tier.stamp
+        if records is self._log.records and records.released_below < tier.end:
             await self._log.release_tiered(order, self._unneeded_below(tier.end))
-            self.is_unfinished |= records.released < tier.end
+            self.is_unfinished |= records.released_below < tier.end
 
     def _unneeded_below(self, end: Offset) -> Offset:
         """Return `end`, or a lower offset from which a follower is still being sent entries."""
-        log, offset_at = self._log, self.partition.creation.offset_at
-        if log.records.history.copies:
+        log = self._log
+        offset_at = self.partition.creation.offset_at
+        if log.records.history.outgoing_copies:
             self._held_since_ms = None
             return Offset(0)
         reached = self._group.replica_progress().values()

@@ -13,24 +13,24 @@ from dataclasses import dataclass
 from typing import Final, cast
 
 from replication.group import GroupHost, ReplicatedGroup
-from replication.intervals import run_rounds
+from replication.intervals import run_periodically
 from replication.tasks import TaskOwner
 from replication.types import METADATA_GROUP, GroupId, Position
 from streamlog.cluster.view import ClusterView
 from streamlog.model.errors import StreamlogError
 from streamlog.model.object_store import StoreFailed
 from streamlog.partitions.orders import start_offset
-from streamlog.partitions.partitions import Partitions
-from streamlog.partitions.tiering.garbage import DeletedTopics
+from streamlog.partitions.partitions import LocalPartitions
+from streamlog.partitions.tiering.garbage import DeletedTopicSweeper
 from streamlog.partitions.tiering.plan import remote_extents
-from streamlog.partitions.tiering.replica import Shared, TieredReplica
+from streamlog.partitions.tiering.replica import TieredReplica, TieringResources
 from streamlog.storage.group.group_log import GroupLog
-from streamlog.storage.segments.orders import Tier, unerased_in_tier
+from streamlog.storage.segments.orders import Tier, pending_tier_erasures
 from streamlog.storage.segments.retention import SegmentExtent
-from streamlog.storage.tier.folder import NO_STORE
-from streamlog.storage.tier.formats import Catalog
+from streamlog.storage.tier.folder import NO_STORE_MESSAGE
+from streamlog.storage.tier.formats import TierCatalog
 
-ROUND_MS: Final = 1_000
+ACTIVE_CHECK_INTERVAL_MS: Final = 1_000
 """How often a replica is checked while its log grows. Idle ones wait for `retention.check.ms`."""
 GROUPS_AT_ONCE: Final = 100
 
@@ -57,7 +57,7 @@ class TierStatus:
 
 
 @dataclass(slots=True)
-class _Scheduled:
+class _ScheduledReplica:
     replica: TieredReplica
     task: asyncio.Task[None] | None = None
     commit_end: int = -1
@@ -65,40 +65,51 @@ class _Scheduled:
     retry_at_ms: float = 0.0
 
 
-class Tiering:
+class TieringScheduler:
     """Runs tiered storage on one node."""
 
     def __init__(
         self,
-        shared: Shared,
+        shared: TieringResources,
         view: ClusterView,
         host: GroupHost,
-        partitions: Partitions,
+        partitions: LocalPartitions,
         tasks: TaskOwner,
     ) -> None:
-        self._shared, self._view, self._host = shared, view, host
-        self._partitions, self._tasks = partitions, tasks
+        self._resources = shared
+        self._view = view
+        self._host = host
+        self._partitions = partitions
+        self._tasks = tasks
         self._now_ms = shared.clock.monotonic_ms
         self._started_ms = self._now_ms()
-        self._scheduled: dict[GroupId, _Scheduled] = {}
-        self._deleted = DeletedTopics(shared.store)
-        self._known, self._full_at_ms, self._full_rounds = (0, 0), 0.0, 0
+        self._scheduled: dict[GroupId, _ScheduledReplica] = {}
+        self._deleted_topics = DeletedTopicSweeper(shared.store)
+        self._last_metadata_seen = (0, 0)
+        self._next_full_round_ms = 0.0
+        self._full_rounds = 0
 
     def start(self) -> None:
         """Start the background work, if the node has a store."""
-        if self._shared.store.location:
-            rounds = run_rounds(self._round, lambda: min(ROUND_MS, self._check_ms()))
+        if self._resources.store.location:
+            rounds = run_periodically(
+                self._schedule_replicas,
+                lambda: min(ACTIVE_CHECK_INTERVAL_MS, self._check_interval_ms()),
+            )
             self._tasks.start(rounds, "tiering")
-            self._tasks.start(run_rounds(self._empty_deleted, self._check_ms), "deleted tiers")
+            self._tasks.start(
+                run_periodically(self._sweep_deleted_topics, self._check_interval_ms),
+                "deleted tiers",
+            )
 
     def extents(self, group: ReplicatedGroup, now_ms: int) -> list[SegmentExtent]:
         """Describe the objects that come before `StoredRecords.extents`, without asking the store."""
         if (tier := _tier_of(group)) is None:
             return []
         replica = self._replica(group.creation.group_id)
-        oldest = Catalog()
-        if replica and replica.oldest.stamp == tier.stamp:
-            oldest = replica.oldest.entries
+        oldest = TierCatalog()
+        if replica and replica.oldest_objects.stamp == tier.stamp:
+            oldest = replica.oldest_objects.entries
         return remote_extents(tier, oldest, start_offset(group), group.creation, now_ms)
 
     def has_erased(self, log: GroupLog, position: Position) -> bool:
@@ -107,39 +118,47 @@ class Tiering:
         Each replica makes sure by a sweep of its own. That sweep follows any upload that the replica
         began as a leader, even one that it finished after it was deposed.
         """
-        tier, replica = log.records.last_order.tier, self._replica(log.creation.group_id)
+        tier = log.records.last_order.tier
+        replica = self._replica(log.creation.group_id)
         if tier is None or position < tier.created_at:
             return True
         return replica is not None and replica.purged_through >= position
 
-    def sweep_after(self, log: GroupLog, position: Position) -> asyncio.Task[None] | None:
+    def request_erasure_sweep(self, log: GroupLog, position: Position) -> asyncio.Task[None] | None:
         """Request the sweep for `has_erased` if nothing else is missing, and return its task."""
         if (scheduled := self._scheduled.get(log.creation.group_id)) is None:
             return None
-        replica, tier = scheduled.replica, _tier_of(scheduled.replica.partition.group)
+        replica = scheduled.replica
+        tier = _tier_of(scheduled.replica.partition.group)
         if tier is None or not replica.purged_through < position <= tier.erased_through:
             return None
-        replica.wanted_purge = position
-        self._begin(scheduled)
+        replica.requested_purge = position
+        self._start_replica_task(scheduled)
         return scheduled.task
 
     def status(self, group: ReplicatedGroup) -> TierStatus | None:
         """Describe a replica's tiered storage, or return None if it has no objects and will get none."""
-        log, tier = cast("GroupLog", group.log), _tier_of(group)
-        erasures = len(unerased_in_tier(log.orders))
+        log = cast("GroupLog", group.log)
+        tier = _tier_of(group)
+        erasures = len(pending_tier_erasures(log.orders))
         is_tiered = self._is_enabled(group) or (tier and tier.object_count) or erasures
         if not is_tiered or log.needs_install:
             return None
-        replica, now_ms = self._replica(group.creation.group_id), self._now_ms()
-        failure, since_ms = "", now_ms
-        if not self._shared.store.location:
-            failure, since_ms = NO_STORE, self._started_ms
+        replica = self._replica(group.creation.group_id)
+        now_ms = self._now_ms()
+        failure = ""
+        since_ms = now_ms
+        if not self._resources.store.location:
+            failure = NO_STORE_MESSAGE
+            since_ms = self._started_ms
         elif replica and replica.failure:
-            failure, since_ms = replica.failure, replica.failing_since_ms
-        elif tier and (read := log.records.remote.failure) and read.last_ms > read.since_ms:
+            failure = replica.failure
+            since_ms = replica.failing_since_ms
+        elif tier and (read := log.records.tier_reader.failure) and read.last_ms > read.since_ms:
             # The time after the last attempt does not count, because the reader may have left.
-            failure, since_ms = read.why, now_ms - (read.last_ms - read.since_ms)
-        due_bytes = replica.due_bytes if replica and group.established else 0
+            failure = read.reason
+            since_ms = now_ms - (read.last_ms - read.since_ms)
+        due_bytes = replica.due_bytes if replica and group.is_established_leader else 0
         return TierStatus(
             local_start_offset=max(start_offset(group), log.records.remote_end),
             remote_end_offset=tier.end if tier else 0,
@@ -150,11 +169,11 @@ class Tiering:
             pending_erasures=erasures,
             failure=failure,
             failing_ms=round(now_ms - since_ms),
-            slow_request_ms=self._shared.store.slow_request_ms(),
+            slow_request_ms=self._resources.store.slow_request_ms(),
         )
 
-    def _check_ms(self) -> int:
-        return self._shared.settings.now.retention_check_ms
+    def _check_interval_ms(self) -> int:
+        return self._resources.settings.current.retention_check_ms
 
     def _replica(self, group_id: GroupId) -> TieredReplica | None:
         scheduled = self._scheduled.get(group_id)
@@ -164,21 +183,27 @@ class Tiering:
         topic = self._view.topic_by_id(group.creation.topic_id)
         return topic is not None and topic.config.remote_storage_enable
 
-    async def _round(self) -> None:
+    async def _schedule_replicas(self) -> None:
         known = self._view.metadata_offset, len(self._host.groups)
-        if is_full := known != self._known or self._now_ms() >= self._full_at_ms:
-            self._known, self._full_at_ms = known, self._now_ms() + self._check_ms()
+        if (
+            is_full := known != self._last_metadata_seen
+            or self._now_ms() >= self._next_full_round_ms
+        ):
+            self._last_metadata_seen, self._next_full_round_ms = (
+                known,
+                self._now_ms() + self._check_interval_ms(),
+            )
             await self._find_replicas()
         everything = list(self._scheduled.values())
         if is_full and everything:
             # One replica looks for its catalog again, so that an idle node notices an outage too.
             self._full_rounds += 1
-            everything[self._full_rounds % len(everything)].replica.found = None
+            everything[self._full_rounds % len(everything)].replica.verified_catalog = None
         for count, scheduled in enumerate(everything, start=1):
             replica = scheduled.replica
             has_grown = scheduled.commit_end != replica.partition.group.commit_end
             if is_full or has_grown or replica.is_unfinished or replica.failure:
-                self._begin(scheduled)
+                self._start_replica_task(scheduled)
             if count % GROUPS_AT_ONCE == 0:
                 await asyncio.sleep(0)
 
@@ -193,30 +218,38 @@ class Tiering:
             if is_new and (self._is_enabled(group) or _tier_of(group)):
                 with suppress(StreamlogError):  # The replica was removed just now.
                     found = self._partitions.find(group.creation.topic_id, group.creation.partition)
-                    self._scheduled[group_id] = _Scheduled(TieredReplica(found, self._shared))
+                    self._scheduled[group_id] = _ScheduledReplica(
+                        TieredReplica(found, self._resources)
+                    )
             if count % GROUPS_AT_ONCE == 0:
                 await asyncio.sleep(0)
 
-    def _begin(self, scheduled: _Scheduled) -> None:
+    def _start_replica_task(self, scheduled: _ScheduledReplica) -> None:
         if scheduled.task is None and self._now_ms() >= scheduled.retry_at_ms:
-            scheduled.task = self._tasks.start(self._attend(scheduled), "tier a partition")
+            scheduled.task = self._tasks.start(self._work_on_replica(scheduled), "tier a partition")
 
-    async def _attend(self, scheduled: _Scheduled) -> None:
-        replica, partition = scheduled.replica, scheduled.replica.partition
+    async def _work_on_replica(self, scheduled: _ScheduledReplica) -> None:
+        replica = scheduled.replica
+        partition = scheduled.replica.partition
         while (topic := self._view.topic_by_id(partition.topic_id)) is not None:
             scheduled.commit_end = partition.group.commit_end
-            if partition.removed or partition.log.needs_install or not await replica.attend(topic):
+            if (
+                partition.removed
+                or partition.log.needs_install
+                or not await replica.do_next_work(topic)
+            ):
                 break
         if replica.failure:
             pause_ms = (self._now_ms() - replica.failing_since_ms) / 4
-            scheduled.retry_at_ms = self._now_ms() + min(pause_ms, self._check_ms())
+            scheduled.retry_at_ms = self._now_ms() + min(pause_ms, self._check_interval_ms())
         scheduled.task = None
 
-    async def _empty_deleted(self) -> None:
-        metadata, state = self._host.groups.get(METADATA_GROUP), self._view.state
-        if state is not None and metadata is not None and metadata.established:
+    async def _sweep_deleted_topics(self) -> None:
+        metadata = self._host.groups.get(METADATA_GROUP)
+        state = self._view.state
+        if state is not None and metadata is not None and metadata.is_established_leader:
             try:
-                await self._deleted.round(state, self._now_ms())
+                await self._deleted_topics.sweep_if_due(state, self._now_ms())
             except StoreFailed as error:
                 _LOG.warning("tier_cleanup_failed", extra={"reason": str(error)})
 

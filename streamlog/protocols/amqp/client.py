@@ -4,26 +4,26 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from streamlog.messaging.session import Session
-from streamlog.protocols.amqp.handshake import Terms
-from streamlog.protocols.amqp.methods import method_frame
-from streamlog.protocols.amqp.shared import Shared
-from streamlog.protocols.messaging.output import Output
-from streamlog.protocols.messaging.resources import Holding
+from streamlog.messaging.session import MessagingSession
+from streamlog.protocols.amqp.handshake import NegotiatedSettings
+from streamlog.protocols.amqp.methods import encode_method_frame
+from streamlog.protocols.amqp.shared import AmqpNodeState
+from streamlog.protocols.messaging.output import ConnectionOutput
+from streamlog.protocols.messaging.resources import ConnectionMemory
 
 
 @dataclass(frozen=True, slots=True)
-class Client:
+class AmqpConnectionContext:
     """The parts of an open connection that its channels use."""
 
-    shared: Shared
-    session: Session
-    terms: Terms
-    output: Output
-    holding: Holding
+    shared: AmqpNodeState
+    session: MessagingSession
+    negotiated: NegotiatedSettings
+    output: ConnectionOutput
+    held_memory: ConnectionMemory
     user: str
     """The logged-in user. A message's property `user_id`, if set, must have this name."""
 
-    def send(self, channel: int, name: str, *arguments: object) -> None:
+    def send_method(self, channel: int, name: str, *arguments: object) -> None:
         """Send the frame of an AMQP method on a channel."""
-        self.output.add(method_frame(channel, name, *arguments))
+        self.output.add(encode_method_frame(channel, name, *arguments))

@@ -8,75 +8,95 @@ from typing import Final
 
 from replication.ports import ByteStream, Service
 from streamlog.model.errors import StreamlogError
-from streamlog.protocols.amqp.client import Client
-from streamlog.protocols.amqp.dispatch import Dispatcher
-from streamlog.protocols.amqp.errors import AmqpError, Code
-from streamlog.protocols.amqp.handshake import shake_hands
-from streamlog.protocols.amqp.methods import FRAME_START, HEARTBEAT, frame, method_frame
-from streamlog.protocols.amqp.shared import Shared
+from streamlog.protocols.amqp.client import AmqpConnectionContext
+from streamlog.protocols.amqp.dispatch import AmqpFrameDispatcher
+from streamlog.protocols.amqp.errors import AmqpError, AmqpReplyCode
+from streamlog.protocols.amqp.handshake import run_handshake
+from streamlog.protocols.amqp.methods import (
+    FRAME_START,
+    HEARTBEAT,
+    encode_frame,
+    encode_method_frame,
+)
+from streamlog.protocols.amqp.shared import AmqpNodeState
 from streamlog.protocols.amqp1.connection import Amqp1Connection
 from streamlog.protocols.amqp1.frames import AMQP_HEADER, SASL_HEADER
-from streamlog.protocols.connections import Connections
-from streamlog.protocols.messaging.connection import Connection
+from streamlog.protocols.connections import ConnectionTracker
+from streamlog.protocols.messaging.connection import BaseMessagingConnection
 from streamlog.protocols.messaging.errors import HangUp
-from streamlog.protocols.messaging.resources import Holding, Resources
-from streamlog.protocols.messaging.service import service_of
+from streamlog.protocols.messaging.resources import ConnectionMemory, MessagingResources
+from streamlog.protocols.messaging.service import create_connection_service
 
 SERVICE: Final = "AMQP"
-_HEARTBEAT: Final = frame(HEARTBEAT, 0, b"")
-_CLOSE_OK: Final = method_frame(0, "connection.close-ok")
+_HEARTBEAT: Final = encode_frame(HEARTBEAT, 0, b"")
+_CLOSE_OK: Final = encode_method_frame(0, "connection.close-ok")
 
 _LOG = logging.getLogger(__name__)
 
 
-def service(resources: Resources, connections: Connections) -> Service:
+def create_service(resources: MessagingResources, connections: ConnectionTracker) -> Service:
     """Return the service for a node's AMQP listeners."""
-    connect = partial(AmqpConnection, resources, Shared(resources.random, resources.refused))
-    return service_of(SERVICE, connect, resources, connections)
+    connect = partial(
+        AmqpConnection, resources, AmqpNodeState(resources.random, resources.count_refusal)
+    )
+    return create_connection_service(SERVICE, connect, resources, connections)
 
 
-class AmqpConnection(Connection[AmqpError]):
+class AmqpConnection(BaseMessagingConnection[AmqpError]):
     """One AMQP 0-9-1 connection. It hands a client of AMQP 1.0 over to that adapter."""
 
-    def __init__(self, resources: Resources, shared: Shared, stream: ByteStream) -> None:
+    def __init__(
+        self, resources: MessagingResources, shared: AmqpNodeState, stream: ByteStream
+    ) -> None:
         super().__init__(SERVICE, stream, resources)
         self._shared = shared
-        self._dispatcher: Dispatcher | None = None
+        self._dispatcher: AmqpFrameDispatcher | None = None
 
     async def _serve(self) -> None:
-        stream, login = self._stream, self._login
+        stream = self._stream
+        login = self._login
         if await stream.fill(8) and stream.buffer.startswith((AMQP_HEADER, SASL_HEADER)):
-            self.successor = partial(Amqp1Connection, self._resources)
+            self.create_successor = partial(Amqp1Connection, self._resources)
             return
-        terms = await shake_hands(stream, login)
-        details = {"protocol": "AMQP 0-9-1", "name": terms.name, "client": terms.software}
+        terms = await run_handshake(stream, login)
+        details = {
+            "protocol": "AMQP 0-9-1",
+            "name": terms.connection_name,
+            "client": terms.client_software,
+        }
         session = await self._open_session(terms.virtual_host, details)
-        holding = Holding(self._resources.held, login.session.user)
-        client = Client(self._shared, session, terms, self._output, holding, login.user)
-        client.send(0, "connection.open-ok")
-        self._dispatcher, wanted = Dispatcher(stream, client, login), FRAME_START.size
-        while await self._fill(wanted):
+        holding = ConnectionMemory(self._resources.held_bytes_by_user, login.session.user)
+        client = AmqpConnectionContext(
+            self._shared, session, terms, self._output, holding, login.user
+        )
+        client.send_method(0, "connection.open-ok")
+        self._dispatcher = AmqpFrameDispatcher(stream, client, login)
+        wanted = FRAME_START.size
+        while await self._wait_for_bytes(wanted):
             try:
-                wanted = await self._dispatcher.take_all(bytes(stream.buffer))
+                wanted = await self._dispatcher.handle_frames(bytes(stream.buffer))
             except HangUp:
                 # Some clients report an error if the socket ends right after `close-ok`.
-                self._lingers = True
+                self._should_linger = True
                 raise
 
-    def _refusal_of(self, error: StreamlogError) -> AmqpError:
-        return AmqpError.of(error)
+    def _to_protocol_error(self, error: StreamlogError) -> AmqpError:
+        return AmqpError.from_error(error)
 
     def close(self, why: StreamlogError) -> None:
-        self.end(AmqpError(Code.CONNECTION_FORCED, why.message))
+        self.end(AmqpError(AmqpReplyCode.CONNECTION_FORCED, why.message))
 
-    def _send_refusal(self, refusal: AmqpError) -> None:
+    def _send_close_error(self, refusal: AmqpError) -> None:
         method_id = self._dispatcher.failed_method_id if self._dispatcher else 0
-        self._output.add(method_frame(0, "connection.close", *refusal.close_arguments(method_id)))
+        self._output.add(
+            encode_method_frame(0, "connection.close", *refusal.close_arguments(method_id))
+        )
 
-    def _release(self) -> None:
-        dispatcher, self._dispatcher = self._dispatcher, None
+    def _release_adapter_state(self) -> None:
+        dispatcher = self._dispatcher
+        self._dispatcher = None
         if dispatcher is not None:
-            dispatcher.release()
+            dispatcher.release_channels()
 
     async def _discard_input(self) -> None:
         """Search for `close-ok`, because the boundaries of frames are unknown after a frame error."""
@@ -86,13 +106,13 @@ class AmqpConnection(Connection[AmqpError]):
             if not await self._stream.fill(len(buffer) + 1):
                 return
 
-    def _check_silence(self, client_ms: float, node_ms: float) -> None:
+    def _check_heartbeats(self, client_ms: float, node_ms: float) -> None:
         if (dispatcher := self._dispatcher) is None:
             if self._stream.is_closed:  # Its login would only delay those of other clients.
                 self.end(HangUp())
             return
-        dispatcher.tell_if_blocked()
-        if timeout_s := dispatcher.client.terms.heartbeat_s:
+        dispatcher.notify_if_blocked()
+        if timeout_s := dispatcher.client.negotiated.heartbeat_s:
             if node_ms >= 500 * timeout_s:
                 self._output.add(_HEARTBEAT)
             if client_ms > 2_000 * timeout_s:

@@ -9,29 +9,33 @@ from struct import Struct
 from typing import Final
 
 from streamlog.messaging import session
-from streamlog.messaging.session import Got, Outcome
+from streamlog.messaging.session import FetchedMessage, SettleOutcome
 from streamlog.model.messaging.envelope import Envelope
-from streamlog.protocols.amqp.client import Client
-from streamlog.protocols.amqp.content import content_frames, encode_properties
-from streamlog.protocols.amqp.errors import AmqpError, Code
+from streamlog.protocols.amqp.client import AmqpConnectionContext
+from streamlog.protocols.amqp.content import encode_content_frames, encode_properties
+from streamlog.protocols.amqp.errors import AmqpError, AmqpReplyCode
 from streamlog.protocols.amqp.fields import encode_field
-from streamlog.protocols.amqp.methods import FRAME_START, METHOD, METHODS, method_frame
+from streamlog.protocols.amqp.methods import FRAME_START, METHOD, METHODS, encode_method_frame
 from streamlog.v1.record_pb2 import Record
 
-_DELIVER: Final = METHODS["basic.deliver"].id.to_bytes(4)
-_TAG_AND_FLAG: Final = Struct(">Q?")
+_DELIVER_METHOD_ID: Final = METHODS["basic.deliver"].id.to_bytes(4)
+_TAG_AND_REDELIVERED: Final = Struct(">Q?")
 
 
-class Consuming:
+class ChannelDeliverer:
     """Sends the deliveries of one channel, and collects their acknowledgements and rejections."""
 
-    def __init__(self, number: int, client: Client, core: session.Channel) -> None:
-        self._number, self._client, self._core = number, client, core
+    def __init__(
+        self, number: int, client: AmqpConnectionContext, core: session.MessagingChannel
+    ) -> None:
+        self._channel_number = number
+        self._client = client
+        self._core_channel = core
         self._loop = asyncio.get_running_loop()
         self.is_transactional = False
-        self._outcomes: dict[int, Outcome] = {}
+        self._outcomes: dict[int, SettleOutcome] = {}
         """Outcomes by delivery tag, kept until the end of this event loop turn or of the transaction."""
-        self._settled_through = 0
+        self._settled_through_tag = 0
         """The client has settled every delivery up to and including this delivery tag."""
 
     def deliver(
@@ -41,81 +45,96 @@ class Consuming:
 
         This clears each record's value and times, so that the rest can serve as a cache key.
         """
-        channel, frame_bytes = self._number, self._client.terms.frame_bytes_max
-        cache, start = self._client.shared.deliveries, _DELIVER + encode_field("s", consumer_tag)
-        size, parts = len(start) + _TAG_AND_FLAG.size, list[bytes]()
+        channel = self._channel_number
+        frame_bytes = self._client.negotiated.frame_bytes_max
+        cache = self._client.shared.delivery_cache
+        start = _DELIVER_METHOD_ID + encode_field("s", consumer_tag)
+        size = len(start) + _TAG_AND_REDELIVERED.size
+        parts = list[bytes]()
         for tag, record in enumerate(records, first):
             body = record.value
             record.ClearField("value")
             record.ClearField("expires_at_ms")
             record.offset_delta = record.timestamp_delta_ms = 0
             key = record.SerializeToString()
-            address, properties = cache.get(key) or cache.keep(key, _encoded(record), len(key))
+            address, properties = cache.get(key) or cache.put_if_small(
+                key, _encode_routing_and_properties(record), len(key)
+            )
             parts += (
                 FRAME_START.pack(METHOD, channel, size + len(address)),
                 start,
-                _TAG_AND_FLAG.pack(tag, redelivered),
+                _TAG_AND_REDELIVERED.pack(tag, redelivered),
                 address,
                 b"\xce",
-                content_frames(channel, properties, body, frame_bytes),
+                encode_content_frames(channel, properties, body, frame_bytes),
             )
         self._client.output.add(b"".join(parts))
 
-    def send_single(self, got: Got) -> None:
+    def send_get_ok(self, delivery: FetchedMessage) -> None:
         """Send `basic.get-ok`."""
-        envelope, frame_bytes = Envelope.of(got.record), self._client.terms.frame_bytes_max
-        arguments = got.number, got.redelivered, envelope.exchange, envelope.routing_key
+        envelope = Envelope.from_record(delivery.record)
+        frame_bytes = self._client.negotiated.frame_bytes_max
+        arguments = delivery.number, delivery.redelivered, envelope.exchange, envelope.routing_key
         properties = encode_properties(envelope)
         self._client.output.add(
-            method_frame(self._number, "basic.get-ok", *arguments, got.messages_left)
-            + content_frames(self._number, properties, got.record.value, frame_bytes)
+            encode_method_frame(
+                self._channel_number, "basic.get-ok", *arguments, delivery.messages_left
+            )
+            + encode_content_frames(
+                self._channel_number, properties, delivery.record.value, frame_bytes
+            )
         )
 
-    def settle(self, tag: int, outcome: Outcome, *, multiple: bool) -> None:
+    def settle(self, tag: int, outcome: SettleOutcome, *, multiple: bool) -> None:
         """Record the client's ack, nack or reject of a delivery tag. Raises AmqpError.
 
         With `multiple` it covers the earlier deliveries too, and the tag 0 means all deliveries.
         """
-        outcomes, unsettled = self._outcomes, self._core.unsettled
+        outcomes = self._outcomes
+        unsettled = self._core_channel.unsettled
         if multiple and not tag:
             tag = next(reversed(unsettled), 0)
         elif tag not in unsettled or tag in outcomes:
-            raise AmqpError(Code.PRECONDITION_FAILED, f"unknown delivery tag {tag}")
+            raise AmqpError(AmqpReplyCode.PRECONDITION_FAILED, f"unknown delivery tag {tag}")
         if not (outcomes or self.is_transactional):
-            self._loop.call_soon(self.flush)
+            self._loop.call_soon(self.flush_outcomes)
         if not multiple:
             outcomes[tag] = outcome
             return
-        numbers: Iterable[int] = range(self._settled_through + 1, tag + 1)
-        if tag - self._settled_through > len(unsettled):
-            numbers = self._core.numbers_through(tag)
+        numbers: Iterable[int] = range(self._settled_through_tag + 1, tag + 1)
+        if tag - self._settled_through_tag > len(unsettled):
+            numbers = self._core_channel.unsettled_up_to(tag)
         for number in numbers:
             outcomes.setdefault(number, outcome)
-        self._settled_through = max(tag, self._settled_through)
+        self._settled_through_tag = max(tag, self._settled_through_tag)
 
-    def flush(self) -> None:
+    def flush_outcomes(self) -> None:
         """Pass the collected outcomes to the messaging core, unless they belong to a transaction."""
         if self.is_transactional:
             return
-        outcomes, self._outcomes = self._outcomes, {}
+        outcomes = self._outcomes
+        self._outcomes = {}
         for outcome, numbers in groupby(outcomes, outcomes.__getitem__):
-            self._core.settle(filter(self._core.unsettled.__contains__, numbers), outcome)
+            self._core_channel.settle(
+                filter(self._core_channel.unsettled.__contains__, numbers), outcome
+            )
 
-    def end_transaction(self, *, commits: bool) -> dict[int, Outcome]:
+    def end_transaction(self, *, commits: bool) -> dict[int, SettleOutcome]:
         """Return and forget the outcomes. After a rollback, their deliveries are unsettled again."""
-        outcomes, self._outcomes = self._outcomes, {}
+        outcomes = self._outcomes
+        self._outcomes = {}
         if not commits:
-            self._settled_through = 0
+            self._settled_through_tag = 0
         return outcomes
 
-    def recover(self) -> None:
+    def requeue_unsettled(self) -> None:
         """Return all unsettled deliveries to their queues."""
-        numbers = [each for each in self._core.unsettled if each not in self._outcomes]
-        self._core.settle(numbers, "returned")
+        numbers = [each for each in self._core_channel.unsettled if each not in self._outcomes]
+        self._core_channel.settle(numbers, "returned")
 
 
-def _encoded(record: Record) -> tuple[bytes, bytes]:
+def _encode_routing_and_properties(record: Record) -> tuple[bytes, bytes]:
     """Return a record's encoded exchange and routing key, and its encoded properties."""
-    envelope = Envelope.of(record)
+    envelope = Envelope.from_record(record)
     address = encode_field("s", envelope.exchange) + encode_field("s", envelope.routing_key)
     return address, encode_properties(envelope)

@@ -15,22 +15,22 @@ from struct import Struct
 from typing import Final
 
 from streamlog.model.messaging.envelope import Envelope
-from streamlog.protocols.amqp.errors import AmqpError, Code
-from streamlog.protocols.amqp.fields import Reader, encode_field
+from streamlog.protocols.amqp.errors import AmqpError, AmqpReplyCode
+from streamlog.protocols.amqp.fields import AmqpFieldReader, encode_field
 from streamlog.protocols.amqp.methods import (
     BODY,
     FRAME_BYTES_MAX,
     FRAME_OVERHEAD,
     FRAME_START,
     HEADER,
-    frame,
+    encode_frame,
 )
 
-BASIC: Final = 60
+BASIC_CLASS_ID: Final = 60
 HEADER_START: Final = Struct(">H2xQ")
 _HEADER_FRAME_START: Final = Struct(">BHIH2xQ")
-OMITTED_HEADER: Final = "x-omitted-headers"
-_KINDS: Final = {
+OMITTED_COUNT_HEADER: Final = "x-omitted-headers"
+_PROPERTY_KINDS: Final = {
     "content_type": "s",
     "content_encoding": "s",
     "headers": "F",
@@ -46,15 +46,19 @@ _KINDS: Final = {
     "app_id": "s",
     "cluster_id": "s",
 }
-_PROPERTIES: Final = [(0x8000 >> index, *each) for index, each in enumerate(_KINDS.items())]
+_PROPERTIES: Final = [
+    (0x8000 >> index, *each) for index, each in enumerate(_PROPERTY_KINDS.items())
+]
 
 
 def decode_envelope(exchange: str, routing_key: str, data: bytes) -> Envelope:
     """Decode the flags and the properties of a header frame. Raises AmqpError."""
-    reader = Reader(data)
-    if (flags := reader.field("H")) & 0b11:
-        raise AmqpError(Code.FRAME_ERROR, f"the flags {flags:#06x} name an unknown property")
-    properties = {name: reader.field(kind) for flag, name, kind in _PROPERTIES if flags & flag}
+    reader = AmqpFieldReader(data)
+    if (flags := reader.read_field("H")) & 0b11:
+        raise AmqpError(
+            AmqpReplyCode.FRAME_ERROR, f"the flags {flags:#06x} name an unknown property"
+        )
+    properties = {name: reader.read_field(kind) for flag, name, kind in _PROPERTIES if flags & flag}
     reader.check_end()
     headers = properties.pop("headers", None)
     return Envelope(exchange, routing_key, properties, headers)
@@ -66,22 +70,26 @@ def encode_properties(envelope: Envelope) -> bytes:
     A topic's record can have more headers than fit in a frame, and clients would disconnect at each
     delivery of it. So the largest headers are left out, and OMITTED_HEADER counts them.
     """
-    data = _encoded(envelope)
+    data = _encode_all_properties(envelope)
     if (excess := FRAME_OVERHEAD + HEADER_START.size + len(data) - FRAME_BYTES_MAX) <= 0:
         return data
     kept = dict(envelope.headers or {})
     sizes = sorted((len(encode_field("F", {name: kept[name]})) - 4, name) for name in kept)
-    excess, count = excess + len(encode_field("F", {OMITTED_HEADER: 0})), len(kept)
+    excess = excess + len(encode_field("F", {OMITTED_COUNT_HEADER: 0}))
+    count = len(kept)
     while excess > 0:
         size, name = sizes.pop()
         excess -= size
         del kept[name]
-    return _encoded(replace(envelope, headers={**kept, OMITTED_HEADER: count - len(kept)}))
+    return _encode_all_properties(
+        replace(envelope, headers={**kept, OMITTED_COUNT_HEADER: count - len(kept)})
+    )
 
 
-def _encoded(envelope: Envelope) -> bytes:
+def _encode_all_properties(envelope: Envelope) -> bytes:
     values = {**envelope.properties, "headers": envelope.headers}
-    flags, data = 0, b""
+    flags = 0
+    data = b""
     for flag, name, kind in _PROPERTIES:
         if (value := values.get(name)) is not None:
             flags |= flag
@@ -89,12 +97,15 @@ def _encoded(envelope: Envelope) -> bytes:
     return flags.to_bytes(2) + data
 
 
-def content_frames(channel: int, properties: bytes, body: bytes, frame_bytes: int) -> bytes:
+def encode_content_frames(channel: int, properties: bytes, body: bytes, frame_bytes: int) -> bytes:
     """Return the header frame and the body frames, each of which has at most `frame_bytes`."""
-    size, piece_bytes = len(body), frame_bytes - FRAME_OVERHEAD
-    start = _HEADER_FRAME_START.pack(HEADER, channel, 12 + len(properties), BASIC, size)
+    size = len(body)
+    piece_bytes = frame_bytes - FRAME_OVERHEAD
+    start = _HEADER_FRAME_START.pack(HEADER, channel, 12 + len(properties), BASIC_CLASS_ID, size)
     if 0 < size <= piece_bytes:
         body_start = FRAME_START.pack(BODY, channel, size)
         return b"".join((start, properties, b"\xce", body_start, body, b"\xce"))
-    pieces = (frame(BODY, channel, body[n : n + piece_bytes]) for n in range(0, size, piece_bytes))
+    pieces = (
+        encode_frame(BODY, channel, body[n : n + piece_bytes]) for n in range(0, size, piece_bytes)
+    )
     return b"".join((start, properties, b"\xce", *pieces))

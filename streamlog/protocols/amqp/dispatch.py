@@ -11,9 +11,9 @@ from typing import Any, Final
 
 from replication.ports import ByteStream
 from streamlog.model.errors import StreamlogError
-from streamlog.protocols.amqp.channel import Channel
-from streamlog.protocols.amqp.client import Client
-from streamlog.protocols.amqp.errors import AmqpError, Code
+from streamlog.protocols.amqp.channel import AmqpChannel
+from streamlog.protocols.amqp.client import AmqpConnectionContext
+from streamlog.protocols.amqp.errors import AmqpError, AmqpReplyCode
 from streamlog.protocols.amqp.login import update_secret
 from streamlog.protocols.amqp.methods import (
     BODY,
@@ -28,147 +28,178 @@ from streamlog.protocols.amqp.methods import (
     decode_method,
 )
 from streamlog.protocols.messaging.errors import HangUp
-from streamlog.protocols.messaging.login import Login
+from streamlog.protocols.messaging.login import MessagingLogin
 
 WORK_PER_TURN: Final = 64 << 10
 """A connection yields to the event loop after this much work, which is about 250 small messages.
 
 Each frame counts as FRAME_WORK, plus its bytes if they must be decoded.
 """
-FRAME_WORK: Final = 64
+WORK_PER_FRAME: Final = 64
 
 
-class Dispatcher:
+class AmqpFrameDispatcher:
     """Reads the frames of an open connection, and opens and closes its channels."""
 
-    def __init__(self, stream: ByteStream, client: Client, login: Login) -> None:
-        self._stream, self.client, self._login = stream, client, login
-        self._channels: dict[int, Channel] = {}
+    def __init__(
+        self, stream: ByteStream, client: AmqpConnectionContext, login: MessagingLogin
+    ) -> None:
+        self._stream = stream
+        self.client = client
+        self._login = login
+        self._channels: dict[int, AmqpChannel] = {}
         self._blocked_sweeps: int | None = None
         """How many periodic connection checks a blocked publish has waited through, or None."""
-        self._has_told_blocked = False
+        self._has_sent_blocked = False
         self.failed_method_id = 0
 
-    def release(self) -> None:
+    def release_channels(self) -> None:
         """Release all channels."""
         for number in list(self._channels):
-            self._remove(number)
+            self._remove_channel(number)
 
-    def tell_if_blocked(self) -> None:
+    def notify_if_blocked(self) -> None:
         """Send `connection.blocked` if a publish has waited for about a second.
 
         The periodic sweep over all connections calls this.
         """
         if self._blocked_sweeps is not None:
             self._blocked_sweeps += 1
-            if self._blocked_sweeps == 3 and self.client.terms.takes_blocked:
-                self._has_told_blocked = True
+            if self._blocked_sweeps == 3 and self.client.negotiated.supports_blocked_notify:
+                self._has_sent_blocked = True
                 why = self.client.session.flow.why_blocked()
-                self.client.send(0, "connection.blocked", why)
+                self.client.send_method(0, "connection.blocked", why)
 
-    async def take_all(self, data: bytes) -> int:
+    async def handle_frames(self, data: bytes) -> int:
         """Handle all complete frames in the data, and return how many bytes the next frame needs."""
-        channels, size_max = self._channels, self.client.terms.frame_bytes_max
-        unpack, end, wanted = FRAME_START.unpack_from, len(data), FRAME_START.size
-        at, work, may_publish = 0, 0, False
+        channels = self._channels
+        size_max = self.client.negotiated.frame_bytes_max
+        unpack = FRAME_START.unpack_from
+        end = len(data)
+        needed_bytes = FRAME_START.size
+        at = 0
+        work = 0
+        may_publish = False
         while (start := at + 7) <= end:
             kind, number, size = unpack(data, at)
             if size > size_max or kind not in FRAME_NAMES:
-                raise _bad_start(kind, size, size_max)
+                raise _bad_frame_header_error(kind, size, size_max)
             if (stop := start + size) >= end:
-                wanted = size + FRAME_OVERHEAD
+                needed_bytes = size + FRAME_OVERHEAD
                 break
             if data[stop] != FRAME_END:
-                raise AmqpError(Code.FRAME_ERROR, "a frame does not end with 0xCE")
-            payload, at, channel = data[start:stop], stop + 1, channels.get(number)
+                raise AmqpError(AmqpReplyCode.FRAME_ERROR, "a frame does not end with 0xCE")
+            payload = data[start:stop]
+            at = stop + 1
+            channel = channels.get(number)
             try:
                 if not may_publish and kind in (HEADER, BODY):
                     if not self.client.session.flow.may_publish:
-                        await self._until_unblocked()
+                        await self._wait_until_unblocked()
                     may_publish = True
-                if channel is None or not channel.take(kind, payload):
-                    await self._handle(kind, number, payload)
-                    work, may_publish = work + 8 * FRAME_WORK, False
+                if channel is None or not channel.try_handle_frame(kind, payload):
+                    await self._handle_frame(kind, number, payload)
+                    work = work + 8 * WORK_PER_FRAME
+                    may_publish = False
             except (AmqpError, StreamlogError) as error:
-                self._refuse(channel, AmqpError.of(error), kind, payload)
-            work += FRAME_WORK if kind == BODY else FRAME_WORK + size
+                self._close_channel_or_raise(channel, AmqpError.from_error(error), kind, payload)
+            work += WORK_PER_FRAME if kind == BODY else WORK_PER_FRAME + size
             if work >= WORK_PER_TURN:
                 await asyncio.sleep(0)
-                work, may_publish = 0, False
+                work = 0
+                may_publish = False
         del self._stream.buffer[:at]
-        return wanted
+        return needed_bytes
 
-    def _refuse(self, channel: Channel | None, error: AmqpError, kind: int, payload: bytes) -> None:
+    def _close_channel_or_raise(
+        self, channel: AmqpChannel | None, error: AmqpError, kind: int, payload: bytes
+    ) -> None:
         """Close the channel for an error, or raise the error if it must close the whole connection."""
         method_id = int.from_bytes(payload[:4]) if kind == METHOD else METHODS["basic.publish"].id
         if channel is None or not error.closes_only_channel:
             self.failed_method_id = method_id
             raise error
-        channel.refuse(error, method_id)
+        channel.close_with_error(error, method_id)
 
-    async def _until_unblocked(self) -> None:
+    async def _wait_until_unblocked(self) -> None:
         self._blocked_sweeps = 0
-        await self.client.session.flow.until_may_publish()
-        if self._has_told_blocked:
-            self.client.send(0, "connection.unblocked")
-        self._blocked_sweeps, self._has_told_blocked = None, False
+        await self.client.session.flow.wait_until_may_publish()
+        if self._has_sent_blocked:
+            self.client.send_method(0, "connection.unblocked")
+        self._blocked_sweeps = None
+        self._has_sent_blocked = False
 
-    async def _handle(self, kind: int, number: int, payload: bytes) -> None:
+    async def _handle_frame(self, kind: int, number: int, payload: bytes) -> None:
         if kind == HEARTBEAT and not number:
             return
         if kind != METHOD:
-            raise AmqpError(Code.UNEXPECTED_FRAME, f"got {FRAME_NAMES[kind]} on channel {number}")
-        method, given = decode_method(payload)
+            raise AmqpError(
+                AmqpReplyCode.UNEXPECTED_FRAME, f"got {FRAME_NAMES[kind]} on channel {number}"
+            )
+        method, arguments = decode_method(payload)
         if not number:
-            await self._handle_own(method, given)
+            await self._handle_connection_method(method, arguments)
         elif (channel := self._channels.get(number)) is None:
-            self._open(number, method)
+            self._open_channel(number, method)
         elif method == "channel.close":
-            await channel.finish()
-            self.client.send(number, "channel.close-ok")
-            self._remove(number)
+            await channel.flush_and_release()
+            self.client.send_method(number, "channel.close-ok")
+            self._remove_channel(number)
         elif method == "channel.open":
-            raise AmqpError(Code.CHANNEL_ERROR, f"second 'channel.open' seen on channel {number}")
+            raise AmqpError(
+                AmqpReplyCode.CHANNEL_ERROR, f"second 'channel.open' seen on channel {number}"
+            )
         elif not channel.is_closing:
-            await channel.handle(method, given)
+            await channel.handle_method(method, arguments)
         elif method == "channel.close-ok":
-            self._remove(number)
-            await channel.finish()
+            self._remove_channel(number)
+            await channel.flush_and_release()
 
-    async def _handle_own(self, method: str, given: dict[str, Any]) -> None:
+    async def _handle_connection_method(self, method: str, arguments: dict[str, Any]) -> None:
         if method == "connection.close":
             for channel in self._channels.values():
-                await channel.finish()
+                await channel.flush_and_release()
             await self.client.session.close_and_wait()
-            self.client.send(0, "connection.close-ok")
+            self.client.send_method(0, "connection.close-ok")
             raise HangUp
         if method != "connection.update-secret":
-            code = Code.COMMAND_INVALID if method.startswith("connection.") else Code.CHANNEL_ERROR
+            code = (
+                AmqpReplyCode.COMMAND_INVALID
+                if method.startswith("connection.")
+                else AmqpReplyCode.CHANNEL_ERROR
+            )
             raise AmqpError(code, f"channel 0 of an open connection does not accept {method}")
-        await update_secret(self._login, given["new_secret"])
-        self.client.send(0, "connection.update-secret-ok")
+        await update_secret(self._login, arguments["new_secret"])
+        self.client.send_method(0, "connection.update-secret-ok")
 
-    def _open(self, number: int, method: str) -> None:
+    def _open_channel(self, number: int, method: str) -> None:
         if method == "channel.close-ok":  # Both sides have closed the channel at the same time.
             return
-        shares, user = self.client.shared.channels, self._login.session.user
+        shares = self.client.shared.channel_counts
+        user = self._login.session.user
         if method != "channel.open":
-            raise AmqpError(Code.CHANNEL_ERROR, f"expected 'channel.open', but got {method}")
-        if number > (highest := self.client.terms.channels_max):
-            raise AmqpError(Code.NOT_ALLOWED, f"channel {number} is above channel_max ({highest})")
-        if not shares.fits(user):
+            raise AmqpError(
+                AmqpReplyCode.CHANNEL_ERROR, f"expected 'channel.open', but got {method}"
+            )
+        if number > (highest := self.client.negotiated.channels_max):
+            raise AmqpError(
+                AmqpReplyCode.NOT_ALLOWED, f"channel {number} is above channel_max ({highest})"
+            )
+        if not shares.may_take(user):
             why = f"the node has reached its limit of {shares.limit:,} channels"
-            raise AmqpError(Code.NOT_ALLOWED, why + shares.explain(user))
-        self._channels[number] = Channel(number, self.client)
+            raise AmqpError(AmqpReplyCode.NOT_ALLOWED, why + shares.explain_refusal(user))
+        self._channels[number] = AmqpChannel(number, self.client)
         shares.take(user)
-        self.client.send(number, "channel.open-ok")
+        self.client.send_method(number, "channel.open-ok")
 
-    def _remove(self, number: int) -> None:
-        self.client.shared.channels.give(self._login.session.user)
+    def _remove_channel(self, number: int) -> None:
+        self.client.shared.channel_counts.release(self._login.session.user)
         self._channels.pop(number).release()
 
 
-def _bad_start(kind: int, size: int, size_max: int) -> AmqpError:
+def _bad_frame_header_error(kind: int, size: int, size_max: int) -> AmqpError:
     if kind not in FRAME_NAMES:
-        return AmqpError(Code.FRAME_ERROR, f"a frame has the unknown type {kind}")
-    return AmqpError(Code.FRAME_ERROR, f"a frame of {size} bytes is above frame_max ({size_max})")
+        return AmqpError(AmqpReplyCode.FRAME_ERROR, f"a frame has the unknown type {kind}")
+    return AmqpError(
+        AmqpReplyCode.FRAME_ERROR, f"a frame of {size} bytes is above frame_max ({size_max})"
+    )

@@ -7,10 +7,14 @@ from typing import Final
 
 from streamlog.model import errors
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.protocols.messaging.errors import MemoryExceeded, Refusal, TooManyConnections
+from streamlog.protocols.messaging.errors import (
+    MemoryExceeded,
+    MessagingProtocolError,
+    TooManyConnections,
+)
 
 
-class Code(IntEnum):
+class AmqpReplyCode(IntEnum):
     """A reply code. Those from 403 to 406 close only the channel, if they concern one."""
 
     NO_ROUTE = 312
@@ -29,35 +33,35 @@ class Code(IntEnum):
     INTERNAL_ERROR = 541
 
 
-_BY_TYPE: Final[dict[type, Code]] = {
-    MemoryExceeded: Code.RESOURCE_ERROR,
-    TooManyConnections: Code.NOT_ALLOWED,
+_CODE_BY_ERROR_TYPE: Final[dict[type, AmqpReplyCode]] = {
+    MemoryExceeded: AmqpReplyCode.RESOURCE_ERROR,
+    TooManyConnections: AmqpReplyCode.NOT_ALLOWED,
 }
-_BY_REASON: Final = {
-    Reason.UNKNOWN_VIRTUAL_HOST: Code.NOT_ALLOWED,
-    Reason.UNSUPPORTED_VERSION: Code.NOT_ALLOWED,
-    Reason.QUEUE_LOCKED: Code.RESOURCE_LOCKED,
-    Reason.RESOURCE_RESERVED: Code.ACCESS_REFUSED,
-    Reason.INTERNAL_ERROR: Code.INTERNAL_ERROR,
+_CODE_BY_REASON: Final = {
+    Reason.UNKNOWN_VIRTUAL_HOST: AmqpReplyCode.NOT_ALLOWED,
+    Reason.UNSUPPORTED_VERSION: AmqpReplyCode.NOT_ALLOWED,
+    Reason.QUEUE_LOCKED: AmqpReplyCode.RESOURCE_LOCKED,
+    Reason.RESOURCE_RESERVED: AmqpReplyCode.ACCESS_REFUSED,
+    Reason.INTERNAL_ERROR: AmqpReplyCode.INTERNAL_ERROR,
 }
-_BY_STATUS: Final = {
-    errors.NOT_FOUND: Code.NOT_FOUND,
-    errors.PERMISSION_DENIED: Code.ACCESS_REFUSED,
-    errors.UNAUTHENTICATED: Code.CONNECTION_FORCED,
+_CODE_BY_STATUS: Final = {
+    errors.NOT_FOUND: AmqpReplyCode.NOT_FOUND,
+    errors.PERMISSION_DENIED: AmqpReplyCode.ACCESS_REFUSED,
+    errors.UNAUTHENTICATED: AmqpReplyCode.CONNECTION_FORCED,
 }
 
 
-class AmqpError(Refusal):
+class AmqpError(MessagingProtocolError):
     """A reason to close a channel or a connection."""
 
-    code: Code
+    code: AmqpReplyCode
 
-    def __init__(self, code: Code, text: str) -> None:
+    def __init__(self, code: AmqpReplyCode, text: str) -> None:
         super().__init__(f"{code.name} - {text}")
         self.code = code
 
     @classmethod
-    def of(cls, error: AmqpError | StreamlogError) -> AmqpError:
+    def from_error(cls, error: AmqpError | StreamlogError) -> AmqpError:
         """Convert an error of the messaging core to an AmqpError.
 
         A temporary failure closes the connection with 320, because clients reconnect after that
@@ -65,20 +69,23 @@ class AmqpError(Refusal):
         """
         if isinstance(error, AmqpError):
             return error
-        if code := _BY_TYPE.get(type(error)):
+        if code := _CODE_BY_ERROR_TYPE.get(type(error)):
             return cls(code, error.message)
         info = error.reason.info
         other = (
-            Code.CONNECTION_FORCED
+            AmqpReplyCode.CONNECTION_FORCED
             if info.retriable or info.indefinite
-            else Code.PRECONDITION_FAILED
+            else AmqpReplyCode.PRECONDITION_FAILED
         )
-        return cls(_BY_REASON.get(error.reason) or _BY_STATUS.get(info.code, other), error.message)
+        return cls(
+            _CODE_BY_REASON.get(error.reason) or _CODE_BY_STATUS.get(info.code, other),
+            error.message,
+        )
 
     @property
     def closes_only_channel(self) -> bool:
         """Whether the connection stays open if a channel has this error."""
-        return Code.ACCESS_REFUSED <= self.code <= Code.PRECONDITION_FAILED
+        return AmqpReplyCode.ACCESS_REFUSED <= self.code <= AmqpReplyCode.PRECONDITION_FAILED
 
     def close_arguments(self, method_id: int) -> tuple[int, str, int, int]:
         """Return the arguments of a `close` method, given the id of the method that failed or 0."""

@@ -17,14 +17,14 @@ from struct import Struct
 from typing import Any, Final
 
 from streamlog.model.messaging.values import Scalar, Table, Value, to_text
-from streamlog.protocols.amqp.errors import AmqpError, Code
+from streamlog.protocols.amqp.errors import AmqpError, AmqpReplyCode
 
 NESTING_MAX: Final = 32
 """The most levels of tables and arrays, counting the outermost table."""
-_KEEP_INVALID: Final = "surrogateescape"
-_TEXT, _NULL = ord("S"), ord("V")
-_WIDTHS: Final = {"B": 1, "H": 2, "I": 4, "Q": 8}
-_NUMBERS: Final[dict[bytes, tuple[str | type, Struct]]] = {
+_KEEP_INVALID_UTF8: Final = "surrogateescape"
+_TEXT_LETTER, _NULL_LETTER = ord("S"), ord("V")
+_INTEGER_WIDTHS: Final = {"B": 1, "H": 2, "I": 4, "Q": 8}
+_NUMBER_TYPE_BY_LETTER: Final[dict[bytes, tuple[str | type, Struct]]] = {
     b"t": (bool, Struct(">?")),
     b"b": ("int8", Struct(">b")),
     b"B": ("uint8", Struct(">B")),
@@ -39,101 +39,115 @@ _NUMBERS: Final[dict[bytes, tuple[str | type, Struct]]] = {
     b"D": ("decimal", Struct(">BI")),
     b"T": ("timestamp", Struct(">Q")),
 }
-_LETTERS: Final = {kind: (letter, form) for letter, (kind, form) in _NUMBERS.items()}
+_LETTER_BY_NUMBER_TYPE: Final = {
+    kind: (letter, form) for letter, (kind, form) in _NUMBER_TYPE_BY_LETTER.items()
+}
 
 
-class Reader:
+class AmqpFieldReader:
     """Decodes consecutive fields. Its methods raise AmqpError for malformed data."""
 
-    __slots__ = ("_at", "_data", "_depth")
+    __slots__ = ("_data", "_depth", "_position")
 
     def __init__(self, data: bytes, depth: int = 0) -> None:
-        self._data, self._at, self._depth = data, 0, depth
+        self._data = data
+        self._position = 0
+        self._depth = depth
 
-    def field(self, kind: str) -> Any:
+    def read_field(self, kind: str) -> Any:
         """Decode the next field. The module's docstring lists the kinds."""
         if kind == "s":
-            return self._take(self._take(1)[0]).decode("utf-8", _KEEP_INVALID)
+            return self._read_bytes(self._read_bytes(1)[0]).decode("utf-8", _KEEP_INVALID_UTF8)
         if kind == "S":
-            return self._sized()
+            return self._read_size_prefixed()
         if kind == "F":
-            return self._inner().table()
-        return int.from_bytes(self._take(_WIDTHS[kind]))
+            return self._nested_reader().read_table()
+        return int.from_bytes(self._read_bytes(_INTEGER_WIDTHS[kind]))
 
-    def table(self) -> Table:
+    def read_table(self) -> Table:
         """Decode the rest of the data as the name-value pairs of a field table.
 
         Most headers have text or null as their value, so these two are decoded without further calls.
         """
         table: Table = {}
-        data, at, end = self._data, self._at, len(self._data)
+        data = self._data
+        at = self._position
+        end = len(self._data)
         while at < end:
             if (letter_at := at + 1 + data[at]) >= end:
-                raise _too_long()
-            name = data[at + 1 : letter_at].decode("utf-8", _KEEP_INVALID)
+                raise _field_too_long_error()
+            name = data[at + 1 : letter_at].decode("utf-8", _KEEP_INVALID_UTF8)
             value: Value
-            if (letter := data[letter_at]) == _TEXT:
+            if (letter := data[letter_at]) == _TEXT_LETTER:
                 start = letter_at + 5
                 if (at := start + int.from_bytes(data[letter_at + 1 : start])) > end:
-                    raise _too_long()
-                value = data[start:at].decode("utf-8", _KEEP_INVALID)
-            elif letter == _NULL:
-                value, at = None, letter_at + 1
+                    raise _field_too_long_error()
+                value = data[start:at].decode("utf-8", _KEEP_INVALID_UTF8)
+            elif letter == _NULL_LETTER:
+                value = None
+                at = letter_at + 1
             else:
-                self._at = letter_at
-                value, at = self._value(), self._at
+                self._position = letter_at
+                value = self._read_value()
+                at = self._position
             table.setdefault(name, value)
-        self._at = at
+        self._position = at
         return table
 
-    def array(self) -> list[Value]:
+    def read_array(self) -> list[Value]:
         """Return the rest of the data as the values of an array."""
         values = []
-        while self._at < len(self._data):
-            values.append(self._value())
+        while self._position < len(self._data):
+            values.append(self._read_value())
         return values
 
     def check_end(self) -> None:
         """Check that all the data was read."""
-        if left := len(self._data) - self._at:
-            raise AmqpError(Code.FRAME_ERROR, f"a frame has {left} bytes after its last field")
+        if left := len(self._data) - self._position:
+            raise AmqpError(
+                AmqpReplyCode.FRAME_ERROR, f"a frame has {left} bytes after its last field"
+            )
 
-    def _value(self) -> Value:
-        if (letter := self._take(1)) == b"S":
-            return to_text(self._sized())
+    def _read_value(self) -> Value:
+        if (letter := self._read_bytes(1)) == b"S":
+            return to_text(self._read_size_prefixed())
         if letter == b"V":
             return None
-        if letter in _NUMBERS:
-            kind, form = _NUMBERS[letter]
-            numbers = form.unpack(self._take(form.size))
+        if letter in _NUMBER_TYPE_BY_LETTER:
+            kind, form = _NUMBER_TYPE_BY_LETTER[letter]
+            numbers = form.unpack(self._read_bytes(form.size))
             number: Any = numbers if kind == "decimal" else numbers[0]
             return Scalar(kind, number) if isinstance(kind, str) else number
         if letter == b"F":
-            return self._inner().table()
+            return self._nested_reader().read_table()
         if letter == b"A":
-            return self._inner().array()
+            return self._nested_reader().read_array()
         if letter == b"x":
-            return self._sized()
-        raise AmqpError(Code.FRAME_ERROR, f"a table has a value of the unknown type {letter!r}")
+            return self._read_size_prefixed()
+        raise AmqpError(
+            AmqpReplyCode.FRAME_ERROR, f"a table has a value of the unknown type {letter!r}"
+        )
 
-    def _inner(self) -> Reader:
+    def _nested_reader(self) -> AmqpFieldReader:
         if self._depth >= NESTING_MAX:
-            raise AmqpError(Code.FRAME_ERROR, f"a table has more than {NESTING_MAX} levels")
-        return Reader(self._sized(), self._depth + 1)
+            raise AmqpError(
+                AmqpReplyCode.FRAME_ERROR, f"a table has more than {NESTING_MAX} levels"
+            )
+        return AmqpFieldReader(self._read_size_prefixed(), self._depth + 1)
 
-    def _sized(self) -> bytes:
-        return self._take(int.from_bytes(self._take(4)))
+    def _read_size_prefixed(self) -> bytes:
+        return self._read_bytes(int.from_bytes(self._read_bytes(4)))
 
-    def _take(self, size: int) -> bytes:
-        start = self._at
-        self._at = stop = start + size
+    def _read_bytes(self, size: int) -> bytes:
+        start = self._position
+        self._position = stop = start + size
         if stop > len(self._data):
-            raise _too_long()
+            raise _field_too_long_error()
         return self._data[start:stop]
 
 
-def _too_long() -> AmqpError:
-    return AmqpError(Code.FRAME_ERROR, "a field is longer than its frame or its table")
+def _field_too_long_error() -> AmqpError:
+    return AmqpError(AmqpReplyCode.FRAME_ERROR, "a field is longer than its frame or its table")
 
 
 def encode_field(kind: str, value: Any) -> bytes:
@@ -142,34 +156,34 @@ def encode_field(kind: str, value: Any) -> bytes:
     A short string is cut off at 255 bytes. Only a message from another protocol can have a longer one.
     """
     if kind == "s":
-        data = value.encode("utf-8", _KEEP_INVALID)[:255]
+        data = value.encode("utf-8", _KEEP_INVALID_UTF8)[:255]
         return b"%c%b" % (len(data), data)
     if kind == "F":
         parts: list[bytes] = []
         for name, each in value.items():
-            data = name.encode("utf-8", _KEEP_INVALID)[:255]
+            data = name.encode("utf-8", _KEEP_INVALID_UTF8)[:255]
             parts += len(data).to_bytes(), data, b"V" if each is None else _encode_value(each)
-        return _sized(b"".join(parts))
-    return _sized(value) if kind == "S" else int.to_bytes(value, _WIDTHS[kind])
+        return _with_size_prefix(b"".join(parts))
+    return _with_size_prefix(value) if kind == "S" else int.to_bytes(value, _INTEGER_WIDTHS[kind])
 
 
 def _encode_value(value: Value) -> bytes:
     if isinstance(value, str):
-        return b"S" + _sized(value.encode("utf-8", _KEEP_INVALID))
+        return b"S" + _with_size_prefix(value.encode("utf-8", _KEEP_INVALID_UTF8))
     if value is None:
         return b"V"
     if isinstance(value, dict):
         return b"F" + encode_field("F", value)
     if isinstance(value, list):
-        return b"A" + _sized(b"".join(map(_encode_value, value)))
+        return b"A" + _with_size_prefix(b"".join(map(_encode_value, value)))
     if isinstance(value, bytes):
-        return b"x" + _sized(value)
+        return b"x" + _with_size_prefix(value)
     if isinstance(value, Scalar):
-        letter, form = _LETTERS[int if value.kind == "int64" else value.kind]
+        letter, form = _LETTER_BY_NUMBER_TYPE[int if value.kind == "int64" else value.kind]
         return letter + form.pack(*(value.value if value.kind == "decimal" else [value.value]))
-    letter, form = _LETTERS[type(value)]
+    letter, form = _LETTER_BY_NUMBER_TYPE[type(value)]
     return letter + form.pack(value)
 
 
-def _sized(data: bytes) -> bytes:
+def _with_size_prefix(data: bytes) -> bytes:
     return len(data).to_bytes(4) + data

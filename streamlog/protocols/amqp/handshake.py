@@ -8,8 +8,8 @@ from typing import Any, Final
 from replication.ports import ByteStream
 from streamlog.model.messaging.values import Table
 from streamlog.model.version import VERSION
-from streamlog.protocols.amqp.errors import AmqpError, Code
-from streamlog.protocols.amqp.login import log_in, mechanisms_of
+from streamlog.protocols.amqp.errors import AmqpError, AmqpReplyCode
+from streamlog.protocols.amqp.login import log_in, offered_mechanisms
 from streamlog.protocols.amqp.methods import (
     FRAME_BYTES_MAX,
     FRAME_END,
@@ -19,10 +19,10 @@ from streamlog.protocols.amqp.methods import (
     METHOD,
     PROTOCOL_HEADER,
     decode_method,
-    method_frame,
+    encode_method_frame,
 )
 from streamlog.protocols.messaging.errors import HangUp
-from streamlog.protocols.messaging.login import Login
+from streamlog.protocols.messaging.login import MessagingLogin
 
 CHANNELS_MAX: Final = 2_047
 FRAME_BYTES_MIN: Final = 4 << 10
@@ -40,7 +40,7 @@ _CAPABILITIES: Final = (
     "per_consumer_qos",
     "direct_reply_to",
 )
-_SERVER: Final[Table] = {
+_SERVER_PROPERTIES: Final[Table] = {
     "product": "streamlog",
     "version": VERSION,
     "platform": "Python",
@@ -55,7 +55,7 @@ _OTHER_PROTOCOLS: Final = {
 
 
 @dataclass(frozen=True, slots=True)
-class Terms:
+class NegotiatedSettings:
     """The result of the handshake: the negotiated limits, and the client's name and capabilities."""
 
     channels_max: int
@@ -63,78 +63,85 @@ class Terms:
     heartbeat_s: int
     """The heartbeat timeout. Each side sends something twice in this time. 0 turns heartbeats off."""
     virtual_host: str
-    name: str
-    software: str
-    takes_cancel: bool
+    connection_name: str
+    client_software: str
+    supports_cancel_notify: bool
     """Whether the client has the capability `consumer_cancel_notify`."""
-    takes_blocked: bool
+    supports_blocked_notify: bool
     """Whether the client has the capability `connection.blocked`."""
 
 
-async def shake_hands(stream: ByteStream, login: Login) -> Terms:
+async def run_handshake(stream: ByteStream, login: MessagingLogin) -> NegotiatedSettings:
     """Run the handshake until the client waits for `open-ok`. Raises AmqpError and HangUp."""
-    await _fill(stream, len(PROTOCOL_HEADER))
+    await _fill_or_hang_up(stream, len(PROTOCOL_HEADER))
     if not stream.buffer.startswith(PROTOCOL_HEADER):
         stream.write(PROTOCOL_HEADER)
         other = _OTHER_PROTOCOLS.get(bytes(stream.buffer[:2]), "another protocol")
         raise HangUp(f"the client speaks {other}, and this listener speaks AMQP 0-9-1 and 1.0")
     del stream.buffer[: len(PROTOCOL_HEADER)]
-    mechanisms = " ".join(mechanisms_of(stream.call)).encode()
-    stream.write(method_frame(0, "connection.start", 0, 9, _SERVER, mechanisms, b"en_US"))
-    start = await _expect(stream, "connection.start-ok")
+    mechanisms = " ".join(offered_mechanisms(stream.call)).encode()
+    stream.write(
+        encode_method_frame(0, "connection.start", 0, 9, _SERVER_PROPERTIES, mechanisms, b"en_US")
+    )
+    start = await _read_expected_method(stream, "connection.start-ok")
     await log_in(login, stream.call, start["mechanism"], start["response"])
-    stream.write(method_frame(0, "connection.tune", CHANNELS_MAX, FRAME_BYTES_MAX, HEARTBEAT_S))
-    tune = await _expect(stream, "connection.tune-ok")
+    stream.write(
+        encode_method_frame(0, "connection.tune", CHANNELS_MAX, FRAME_BYTES_MAX, HEARTBEAT_S)
+    )
+    tune = await _read_expected_method(stream, "connection.tune-ok")
     client = start["client_properties"]
-    able = found if isinstance(found := client.get("capabilities"), dict) else {}
-    return Terms(
-        _chosen(tune, "channel_max", 1, CHANNELS_MAX),
-        _chosen(tune, "frame_max", FRAME_BYTES_MIN, FRAME_BYTES_MAX),
+    capabilities = found if isinstance(found := client.get("capabilities"), dict) else {}
+    return NegotiatedSettings(
+        _negotiated_limit(tune, "channel_max", 1, CHANNELS_MAX),
+        _negotiated_limit(tune, "frame_max", FRAME_BYTES_MIN, FRAME_BYTES_MAX),
         tune["heartbeat"],
-        (await _expect(stream, "connection.open"))["virtual_host"],
-        _text(client, "connection_name"),
-        f"{_text(client, 'product')} {_text(client, 'version')}".strip(),
-        able.get("consumer_cancel_notify") is True,
-        able.get("connection.blocked") is True,
+        (await _read_expected_method(stream, "connection.open"))["virtual_host"],
+        _client_property_text(client, "connection_name"),
+        f"{_client_property_text(client, 'product')} {_client_property_text(client, 'version')}".strip(),
+        capabilities.get("consumer_cancel_notify") is True,
+        capabilities.get("connection.blocked") is True,
     )
 
 
-def _text(client: Table, key: str) -> str:
+def _client_property_text(client: Table, key: str) -> str:
     name = client.get(key)
     return name[:200].encode(errors="replace").decode() if isinstance(name, str) else ""
 
 
-def _chosen(tune: dict[str, int], name: str, low: int, high: int) -> int:
+def _negotiated_limit(tune: dict[str, int], name: str, low: int, high: int) -> int:
     """Return a limit that the client chose in `tune-ok`, where 0 means `high`. Raises AmqpError."""
     if not low <= (value := tune[name] or high) <= high:
-        raise AmqpError(Code.NOT_ALLOWED, f"{name} is {value}, and must be from {low} to {high}")
+        raise AmqpError(
+            AmqpReplyCode.NOT_ALLOWED, f"{name} is {value}, and must be from {low} to {high}"
+        )
     return value
 
 
-async def _expect(stream: ByteStream, expected: str) -> dict[str, Any]:
-    buffer, kind = stream.buffer, HEARTBEAT
+async def _read_expected_method(stream: ByteStream, expected: str) -> dict[str, Any]:
+    buffer = stream.buffer
+    kind = HEARTBEAT
     while kind == HEARTBEAT:
-        await _fill(stream, FRAME_START.size)
+        await _fill_or_hang_up(stream, FRAME_START.size)
         kind, channel, size = FRAME_START.unpack_from(buffer)
         if stream.received_bytes - len(buffer) + size > HANDSHAKE_BYTES_MAX:
             why = f"the handshake is larger than {HANDSHAKE_BYTES_MAX} bytes"
-            raise AmqpError(Code.FRAME_ERROR, why)
-        await _fill(stream, stop := size + FRAME_OVERHEAD)
+            raise AmqpError(AmqpReplyCode.FRAME_ERROR, why)
+        await _fill_or_hang_up(stream, stop := size + FRAME_OVERHEAD)
         if buffer[stop - 1] != FRAME_END:
-            raise AmqpError(Code.FRAME_ERROR, "a frame does not end with 0xCE")
+            raise AmqpError(AmqpReplyCode.FRAME_ERROR, "a frame does not end with 0xCE")
         payload = bytes(buffer[FRAME_START.size : stop - 1])
         del buffer[:stop]
     if kind != METHOD or channel:
-        raise AmqpError(Code.UNEXPECTED_FRAME, f"expected {expected} on channel 0")
+        raise AmqpError(AmqpReplyCode.UNEXPECTED_FRAME, f"expected {expected} on channel 0")
     name, arguments = decode_method(payload)
     if name == "connection.close":
-        stream.write(method_frame(0, "connection.close-ok"))
+        stream.write(encode_method_frame(0, "connection.close-ok"))
         raise HangUp
     if name != expected:
-        raise AmqpError(Code.COMMAND_INVALID, f"expected {expected}, but got {name}")
+        raise AmqpError(AmqpReplyCode.COMMAND_INVALID, f"expected {expected}, but got {name}")
     return arguments
 
 
-async def _fill(stream: ByteStream, size: int) -> None:
+async def _fill_or_hang_up(stream: ByteStream, size: int) -> None:
     if not await stream.fill(size):
         raise HangUp

@@ -12,46 +12,50 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from replication.ports import Call
+from replication.ports import IncomingCall
 from streamlog.access.authenticator import has_credentials
 from streamlog.model.errors import UNAUTHENTICATED, StreamlogError
 from streamlog.model.messaging.values import to_bytes
-from streamlog.protocols.amqp.errors import AmqpError, Code
-from streamlog.protocols.amqp.fields import Reader
-from streamlog.protocols.messaging.login import Login, plain_credentials
+from streamlog.protocols.amqp.errors import AmqpError, AmqpReplyCode
+from streamlog.protocols.amqp.fields import AmqpFieldReader
+from streamlog.protocols.messaging.login import MessagingLogin, parse_plain_credentials
 
 
-def mechanisms_of(call: Call) -> tuple[str, ...]:
+def offered_mechanisms(call: IncomingCall) -> tuple[str, ...]:
     """Return the mechanisms that a connection may use."""
     if has_credentials(call):
         return "PLAIN", "AMQPLAIN", "EXTERNAL"
     return "PLAIN", "AMQPLAIN"
 
 
-async def log_in(login: Login, call: Call, mechanism: str, response: bytes) -> None:
+async def log_in(
+    login: MessagingLogin, call: IncomingCall, mechanism: str, response: bytes
+) -> None:
     """Log in with the arguments of `connection.start-ok`. A refusal is raised as AmqpError."""
-    if mechanism not in (offered := mechanisms_of(call)):
+    if mechanism not in (offered := offered_mechanisms(call)):
         why = f"the mechanism {mechanism[:20]!r} is none of {', '.join(offered)}"
-        raise AmqpError(Code.ACCESS_REFUSED, why)
-    with _refusing(Code.ACCESS_REFUSED):
+        raise AmqpError(AmqpReplyCode.ACCESS_REFUSED, why)
+    with _login_failure_as(AmqpReplyCode.ACCESS_REFUSED):
         if mechanism == "EXTERNAL":
-            await login.start(call.principal.name, None)
+            await login.log_in(call.principal.name, None)
         else:
-            await login.start(*_credentials(mechanism, response))
+            await login.log_in(*_parse_credentials(mechanism, response))
 
 
-async def update_secret(login: Login, secret: bytes) -> None:
+async def update_secret(login: MessagingLogin, secret: bytes) -> None:
     """Replace the connection's token or password with a newer one of the same user."""
     roles = login.roles
     if login.session.user:
-        with _refusing(Code.NOT_ALLOWED):
-            await login.prove(secret.decode(errors="replace"))
+        with _login_failure_as(AmqpReplyCode.NOT_ALLOWED):
+            await login.authenticate(secret.decode(errors="replace"))
     if login.roles != roles:  # The core's session keeps the roles with which it was opened.
-        raise AmqpError(Code.CONNECTION_FORCED, "the new token has other roles; connect again")
+        raise AmqpError(
+            AmqpReplyCode.CONNECTION_FORCED, "the new token has other roles; connect again"
+        )
 
 
 @contextmanager
-def _refusing(code: Code) -> Iterator[None]:
+def _login_failure_as(code: AmqpReplyCode) -> Iterator[None]:
     try:
         yield
     except StreamlogError as error:
@@ -60,10 +64,10 @@ def _refusing(code: Code) -> Iterator[None]:
         raise AmqpError(code, error.message) from error
 
 
-def _credentials(mechanism: str, response: bytes) -> tuple[str, str]:
+def _parse_credentials(mechanism: str, response: bytes) -> tuple[str, str]:
     if mechanism == "PLAIN":
-        return plain_credentials(response)
-    match Reader(response).table():
+        return parse_plain_credentials(response)
+    match AmqpFieldReader(response).read_table():
         case {"LOGIN": str(user), "PASSWORD": str(secret)}:
-            return plain_credentials(to_bytes(f"\0{user}\0{secret}"))
-    raise AmqpError(Code.ACCESS_REFUSED, "the response is not one of AMQPLAIN")
+            return parse_plain_credentials(to_bytes(f"\0{user}\0{secret}"))
+    raise AmqpError(AmqpReplyCode.ACCESS_REFUSED, "the response is not one of AMQPLAIN")

@@ -17,11 +17,14 @@ import struct
 from dataclasses import dataclass
 from typing import Any, Final
 
-from streamlog.protocols.amqp.errors import AmqpError, Code
-from streamlog.protocols.amqp.fields import Reader, encode_field
+from streamlog.protocols.amqp.errors import AmqpError, AmqpReplyCode
+from streamlog.protocols.amqp.fields import AmqpFieldReader, encode_field
 
 PROTOCOL_HEADER: Final = b"AMQP\x00\x00\x09\x01"
-METHOD, HEADER, BODY, HEARTBEAT = 1, 2, 3, 8
+METHOD = 1
+HEADER = 2
+BODY = 3
+HEARTBEAT = 8
 FRAME_NAMES: Final = {
     METHOD: "a method",
     HEADER: "a content header",
@@ -33,18 +36,18 @@ FRAME_BYTES_MAX: Final = 128 << 10
 FRAME_END: Final = 0xCE
 FRAME_OVERHEAD: Final = FRAME_START.size + 1
 
-_TUNE: Final = "channel_max:H frame_max:I heartbeat:H"
-_CLOSE: Final = "reply_code:H reply_text:s class_id:H method_id:H"
-_EXCHANGE_BINDING: Final = "_:H destination:s source:s routing_key:s nowait arguments:F"
+_TUNE_ARGUMENTS: Final = "channel_max:H frame_max:I heartbeat:H"
+_CLOSE_ARGUMENTS: Final = "reply_code:H reply_text:s class_id:H method_id:H"
+_EXCHANGE_BIND_ARGUMENTS: Final = "_:H destination:s source:s routing_key:s nowait arguments:F"
 # fmt: off
-_TABLE: Final = (
+_METHOD_TABLE: Final = (
     (10, 10, "connection.start", "version_major:B version_minor:B server_properties:F mechanisms:S locales:S"),
     (10, 11, "connection.start-ok", "client_properties:F mechanism:s response:S locale:s"),
-    (10, 30, "connection.tune", _TUNE),
-    (10, 31, "connection.tune-ok", _TUNE),
+    (10, 30, "connection.tune", _TUNE_ARGUMENTS),
+    (10, 31, "connection.tune-ok", _TUNE_ARGUMENTS),
     (10, 40, "connection.open", "virtual_host:s _:s _"),
     (10, 41, "connection.open-ok", "_:s"),
-    (10, 50, "connection.close", _CLOSE),
+    (10, 50, "connection.close", _CLOSE_ARGUMENTS),
     (10, 51, "connection.close-ok", ""),
     (10, 60, "connection.blocked", "reason:s"),
     (10, 61, "connection.unblocked", ""),
@@ -54,15 +57,15 @@ _TABLE: Final = (
     (20, 11, "channel.open-ok", "_:S"),
     (20, 20, "channel.flow", "active"),
     (20, 21, "channel.flow-ok", "active"),
-    (20, 40, "channel.close", _CLOSE),
+    (20, 40, "channel.close", _CLOSE_ARGUMENTS),
     (20, 41, "channel.close-ok", ""),
     (40, 10, "exchange.declare", "_:H exchange:s exchange_type:s passive durable auto_delete internal nowait arguments:F"),
     (40, 11, "exchange.declare-ok", ""),
     (40, 20, "exchange.delete", "_:H exchange:s if_unused nowait"),
     (40, 21, "exchange.delete-ok", ""),
-    (40, 30, "exchange.bind", _EXCHANGE_BINDING),
+    (40, 30, "exchange.bind", _EXCHANGE_BIND_ARGUMENTS),
     (40, 31, "exchange.bind-ok", ""),
-    (40, 40, "exchange.unbind", _EXCHANGE_BINDING),
+    (40, 40, "exchange.unbind", _EXCHANGE_BIND_ARGUMENTS),
     (40, 51, "exchange.unbind-ok", ""),
     (50, 10, "queue.declare", "_:H queue:s passive durable exclusive auto_delete nowait arguments:F"),
     (50, 11, "queue.declare-ok", "queue:s message_count:I consumer_count:I"),
@@ -107,11 +110,11 @@ An argument is NAME:KIND, with the kinds that the module `fields` lists, or only
 The name `_` marks a reserved argument.
 """
 # fmt: on
-_RESERVED: Final = {"H": 0, "s": "", "S": b"", "": False}
+_RESERVED_FIELD_VALUES: Final = {"H": 0, "s": "", "S": b"", "": False}
 
 
 @dataclass(frozen=True, slots=True)
-class Method:
+class AmqpMethodDefinition:
     """The definition of one AMQP method, such as `basic.publish`."""
 
     name: str
@@ -122,36 +125,43 @@ class Method:
 
 
 METHODS: Final = {
-    name: Method(name, group << 16 | number, tuple(f.partition(":")[::2] for f in fields.split()))
-    for group, number, name, fields in _TABLE
+    name: AmqpMethodDefinition(
+        name, group << 16 | number, tuple(f.partition(":")[::2] for f in fields.split())
+    )
+    for group, number, name, fields in _METHOD_TABLE
 }
-_BY_ID: Final = {method.id: method for method in METHODS.values()}
+_METHODS_BY_ID: Final = {method.id: method for method in METHODS.values()}
 
 
 def decode_method(payload: bytes) -> tuple[str, dict[str, Any]]:
     """Return the name of a method and its arguments by name. Raises AmqpError."""
-    reader = Reader(payload)
-    if (method := _BY_ID.get(number := reader.field("I"))) is None:
-        raise AmqpError(Code.FRAME_ERROR, f"class {number >> 16} has no method {number & 0xFFFF}")
+    reader = AmqpFieldReader(payload)
+    if (method := _METHODS_BY_ID.get(number := reader.read_field("I"))) is None:
+        raise AmqpError(
+            AmqpReplyCode.FRAME_ERROR, f"class {number >> 16} has no method {number & 0xFFFF}"
+        )
     arguments: dict[str, Any] = {}
     bits = mask = 0
     for name, kind in method.fields:
         if kind:
-            arguments[name], mask = reader.field(kind), 0
+            arguments[name] = reader.read_field(kind)
+            mask = 0
         else:
-            bits, mask = (bits, mask << 1) if mask else (reader.field("B"), 1)
+            bits, mask = (bits, mask << 1) if mask else (reader.read_field("B"), 1)
             arguments[name] = bool(bits & mask)
     reader.check_end()
     arguments.pop("_", None)
     return method.name, arguments
 
 
-def method_frame(channel: int, name: str, *arguments: object) -> bytes:
+def encode_method_frame(channel: int, name: str, *arguments: object) -> bytes:
     """Return the frame of a method. The arguments are in order, without the reserved ones."""
-    method, given = METHODS[name], iter(arguments)
-    payload, mask = bytearray(method.id.to_bytes(4)), 0
+    method = METHODS[name]
+    values = iter(arguments)
+    payload = bytearray(method.id.to_bytes(4))
+    mask = 0
     for field, kind in method.fields:
-        value = _RESERVED[kind] if field == "_" else next(given)
+        value = _RESERVED_FIELD_VALUES[kind] if field == "_" else next(values)
         mask = 0 if kind else mask << 1 or 1
         if kind:
             payload += encode_field(kind, value)
@@ -159,9 +169,9 @@ def method_frame(channel: int, name: str, *arguments: object) -> bytes:
             payload.append(bool(value))
         elif value:
             payload[-1] |= mask
-    return frame(METHOD, channel, bytes(payload))
+    return encode_frame(METHOD, channel, bytes(payload))
 
 
-def frame(kind: int, channel: int, payload: bytes) -> bytes:
+def encode_frame(kind: int, channel: int, payload: bytes) -> bytes:
     """Return a frame of any type."""
     return b"%b%b\xce" % (FRAME_START.pack(kind, channel, len(payload)), payload)

@@ -8,13 +8,13 @@ from typing import Final, NamedTuple
 
 from replication.ports import Random
 from streamlog.model.messaging.envelope import Envelope
-from streamlog.model.shares import Shares
-from streamlog.protocols.messaging.resources import Cache
+from streamlog.model.shares import SharedLimit
+from streamlog.protocols.messaging.resources import SmallValueCache
 
 NODE_CHANNELS_MAX: Final = 100_000
 
 
-class Target(NamedTuple):
+class PublishTarget(NamedTuple):
     """The arguments of `basic.publish`, which say where a message goes."""
 
     exchange: str
@@ -24,14 +24,18 @@ class Target(NamedTuple):
 
 
 @dataclass(slots=True)
-class Shared:
+class AmqpNodeState:
     """The state that all AMQP connections of a node share."""
 
     random: Random
-    refused: Callable[[str, str], None]
+    count_refusal: Callable[[str, str], None]
     """Counts a refusal for the metrics, by its method and reason."""
-    targets: Cache[bytes, Target] = field(default_factory=Cache)
-    envelopes: Cache[tuple[Target, bytes], Envelope] = field(default_factory=Cache)
-    deliveries: Cache[bytes, tuple[bytes, bytes]] = field(default_factory=Cache)
+    target_cache: SmallValueCache[bytes, PublishTarget] = field(default_factory=SmallValueCache)
+    envelope_cache: SmallValueCache[tuple[PublishTarget, bytes], Envelope] = field(
+        default_factory=SmallValueCache
+    )
+    delivery_cache: SmallValueCache[bytes, tuple[bytes, bytes]] = field(
+        default_factory=SmallValueCache
+    )
     """Maps a serialized record without its value to its encoded routing fields and properties."""
-    channels: Shares = field(default_factory=lambda: Shares(NODE_CHANNELS_MAX))
+    channel_counts: SharedLimit = field(default_factory=lambda: SharedLimit(NODE_CHANNELS_MAX))

@@ -12,109 +12,127 @@ from collections.abc import Sequence
 from typing import Any, Final, Literal, NamedTuple
 from urllib.parse import quote
 
-from streamlog.messaging.session import Interest, Outcome, Subscription
+from streamlog.messaging.session import ChannelConsumer, SettleOutcome, SubscriptionOptions
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.arguments import CONSUMER_TIMEOUT_MS, TTL_MS_MAX
 from streamlog.model.messaging.envelope import Envelope, expiration_ms
 from streamlog.model.messaging.names import TEMPORARY_PREFIX, check_name
-from streamlog.protocols.amqp1.errors import Amqp1Error, Condition, exceeded, malformed, unsupported
-from streamlog.protocols.amqp1.frames import Composite, compose
-from streamlog.protocols.amqp1.links import Link, NoListener
-from streamlog.protocols.amqp1.messages import message_of
-from streamlog.protocols.amqp1.values import Described
-from streamlog.protocols.amqp1.window import FRAME_WORK, Window
+from streamlog.protocols.amqp1.errors import (
+    Amqp1Condition,
+    Amqp1Error,
+    limit_exceeded_error,
+    malformed_error,
+    unsupported_error,
+)
+from streamlog.protocols.amqp1.frames import Composite, build_composite
+from streamlog.protocols.amqp1.links import Amqp1Link, NullChannelListener
+from streamlog.protocols.amqp1.messages import encode_message
+from streamlog.protocols.amqp1.values import DescribedValue
+from streamlog.protocols.amqp1.window import WORK_PER_FRAME, SessionWindow
 from streamlog.v1.record_pb2 import Record
 
 WAITING_BYTES_MAX: Final = 1 << 20
 """A link takes no more messages from its queue while this many bytes wait to be written."""
 UNDELIVERABLE_MAX: Final = 1_000
-_SELECTOR: Final = (0x468C_0000_0004, "apache.org:selector-filter:string")
-_NO_LOCAL: Final = (0x468C_0000_0003, "apache.org:no-local-filter:list")
+_SELECTOR_FILTER: Final = (0x468C_0000_0004, "apache.org:selector-filter:string")
+_NO_LOCAL_FILTER: Final = (0x468C_0000_0003, "apache.org:no-local-filter:list")
 
-Verdict = Outcome | Literal["undeliverable"]
-_VERDICTS: Final[dict[str, Verdict]] = {
+DeliveryOutcome = SettleOutcome | Literal["undeliverable"]
+_OUTCOME_BY_STATE: Final[dict[str, DeliveryOutcome]] = {
     "accepted": "acknowledged", "rejected": "rejected", "released": "unseen",
 }  # fmt: skip
 
 
-def verdict_of(state: Composite | None) -> Verdict | None:
+def outcome_of_state(state: Composite | None) -> DeliveryOutcome | None:
     """Translate a delivery state into the core's outcome. Return None if it is not an outcome."""
     if state is None or state.kind != "modified":
-        return _VERDICTS.get(state.kind) if state else None
+        return _OUTCOME_BY_STATE.get(state.kind) if state else None
     if state.undeliverable_here:
         return "undeliverable"
     return "requeued" if state.delivery_failed else "unseen"
 
 
-class Sent(NamedTuple):
+class UnsettledDelivery(NamedTuple):
     """A delivery that the client has not settled, with its number in the link's channel."""
 
-    link: Consumer
+    link: ConsumerLink
     delivery_id: int
     number: int
     expires_at_ms: int | None
 
 
-class Consumer(Link):
+class ConsumerLink(Amqp1Link):
     """A link on which the node sends messages to the client. It listens to its own core channel."""
 
     tag: bytes | None = None
 
-    def __init__(self, window: Window, handle: int, unsettled: dict[int, Sent]) -> None:
+    def __init__(
+        self, window: SessionWindow, handle: int, unsettled: dict[int, UnsettledDelivery]
+    ) -> None:
         super().__init__(window, handle)
-        self.channel, self.unsettled = self.client.session.channel(self), unsettled
+        self.channel, self.unsettled = self.client.session.open_channel(self), unsettled
         """The unsettled deliveries of the whole session, by their ids."""
-        self.transacted: set[int] = set()
+        self.numbers_in_transactions: set[int] = set()
         """The numbers of the deliveries settled in open transactions. They keep the channel open."""
-        self._ids: dict[int, int] = {}
-        self._consumer: Subscription | None = None
-        self._interest = Interest()
-        self._default: Verdict = "unseen"
-        self._waiting: deque[tuple[int, Record, int, int]] = deque()
+        self._delivery_id_by_number: dict[int, int] = {}
+        self._consumer: ChannelConsumer | None = None
+        self._interest = SubscriptionOptions()
+        self._default_outcome: DeliveryOutcome = "unseen"
+        self._unsent_messages: deque[tuple[int, Record, int, int]] = deque()
         """The number, record, count of failed deliveries and size of each unsent message."""
-        self._waiting_bytes = self._bytes_max = self._undeliverable = self._last_number = 0
-        self.is_presettled = self._is_draining = self._has_dead_letters = self._is_lookup = False
+        self._unsent_bytes = self._message_bytes_max = self._undeliverable_count = (
+            self._last_number
+        ) = 0
+        self.is_presettled = self._is_draining = self._has_dead_letters = (
+            self._is_subscription_lookup
+        ) = False
 
-    async def _open(self, attach: Composite) -> dict[str, Any]:
+    async def _open_terminus(self, attach: Composite) -> dict[str, Any]:
         if (source := attach.source) is None:
-            return {"source": await self._look_up(attach)}
+            return {"source": await self._find_durable_subscription(attach)}
         if source.kind != "source":
-            raise malformed(f"the source of a link cannot be a {source.kind}")
-        address, interest = await self._address_of(source), self._filters_of(source)
+            raise malformed_error(f"the source of a link cannot be a {source.kind}")
+        address = await self._resolve_address(source)
+        interest = self._parse_filters(source)
         if "::" in address.key and address.exchange:
-            raise unsupported(
+            raise unsupported_error(
                 f"ADDRESS::QUEUE is not supported, as in {address.key!a}; use a shared subscription"
             )
         if address.exchange:
-            self._interest = interest = self._named(interest, attach.name, source)
+            self._interest = interest = self._with_subscription_name(interest, attach.name, source)
             if address.key.startswith(TEMPORARY_PREFIX):
-                await self.client.session.find(address.key, "take from")
+                await self.client.session.find_queue(address.key, "take from")
         elif source.distribution_mode == "copy":
-            raise unsupported("browsing a queue is not supported; receive with a consumer instead")
+            raise unsupported_error(
+                "browsing a queue is not supported; receive with a consumer instead"
+            )
         self._consumer = consumer = await self.client.endpoints.consume(
             self.channel, address, attach.name[:200], interest
         )
         if consumer.timeout_ms == CONSUMER_TIMEOUT_MS:  # JMS may keep its prefetch for any time.
             consumer.timeout_ms = TTL_MS_MAX
         self._has_dead_letters = consumer.link.options.dead_letter_exchange is not None
-        self.is_presettled, self._bytes_max = attach.snd_settle_mode == 1, attach.max_message_size
-        self._default = verdict_of(source.default_outcome) or "unseen"
+        self.is_presettled = attach.snd_settle_mode == 1
+        self._message_bytes_max = attach.max_message_size
+        self._default_outcome = outcome_of_state(source.default_outcome) or "unseen"
         return {"source": source}
 
-    def _filters_of(self, source: Composite) -> Interest:
-        interest = Interest()
+    def _parse_filters(self, source: Composite) -> SubscriptionOptions:
+        interest = SubscriptionOptions()
         for name, each in (source.filter or {}).items():
             match each:
-                case Described(descriptor, str(text)) if descriptor in _SELECTOR:
+                case DescribedValue(descriptor, str(text)) if descriptor in _SELECTOR_FILTER:
                     interest = interest._replace(selector=str(text))
-                case Described(descriptor, _) if descriptor in _NO_LOCAL:
+                case DescribedValue(descriptor, _) if descriptor in _NO_LOCAL_FILTER:
                     interest = interest._replace(not_from=self.client.container_id)
                 case _:
                     why = f"the filter {name!a:.60} is not supported; use a selector or no-local"
-                    raise unsupported(why)
+                    raise unsupported_error(why)
         return interest
 
-    def _named(self, interest: Interest, link_name: str, source: Composite) -> Interest:
+    def _with_subscription_name(
+        self, interest: SubscriptionOptions, link_name: str, source: Composite
+    ) -> SubscriptionOptions:
         """Name a durable or shared subscription after its link.
 
         Links that share a subscription add a suffix after "|", which is not part of the name.
@@ -127,159 +145,180 @@ class Consumer(Link):
             name=name, client_id=scope, is_durable=bool(source.durable), is_shared=is_shared
         )
 
-    async def _look_up(self, attach: Composite) -> Described:
+    async def _find_durable_subscription(self, attach: Composite) -> DescribedValue:
         """Find the durable subscription that a client wants to delete."""
         wanted = Composite(durable=True, capabilities=attach.desired)
-        interest = self._named(Interest(), attach.name, wanted)
-        if (found := await self.client.endpoints.describe(interest)) is None:
+        interest = self._with_subscription_name(SubscriptionOptions(), attach.name, wanted)
+        if (found := await self.client.endpoints.describe_subscription(interest)) is None:
             why = f"there is no durable subscription named {interest.name!a}"
-            raise Amqp1Error(Condition.NOT_FOUND, why)
-        self._interest, self._is_lookup = interest, True
+            raise Amqp1Error(Amqp1Condition.NOT_FOUND, why)
+        self._interest = interest
+        self._is_subscription_lookup = True
         bound_to, _ = found
         address = f"/exchanges/{quote(bound_to.exchange, safe='')}/{quote(bound_to.key, safe='')}"
-        return compose("source", address=address, durable=2, expiry_policy="never")
+        return build_composite("source", address=address, durable=2, expiry_policy="never")
 
-    async def flow(self, frame: Composite) -> None:
+    async def handle_flow(self, frame: Composite) -> None:
         if frame.properties and "txn-id" in frame.properties:
-            raise unsupported("transactional acquisition is not supported; settle in a transaction")
-        self._take_credit(frame)
+            raise unsupported_error(
+                "transactional acquisition is not supported; settle in a transaction"
+            )
+        self._update_credit(frame)
         if (consumer := self._consumer) is None:
             if self._credit:
-                raise unsupported("a link without a source can only delete its subscription")
+                raise unsupported_error("a link without a source can only delete its subscription")
             return
         self._is_draining = False
-        self._return_waiting(self._credit)
-        consumer.allow(self._credit - len(self._waiting))
+        self._requeue_unsent(self._credit)
+        consumer.grant_credit(self._credit - len(self._unsent_messages))
         if frame.drain:
             await consumer.drain()
             self._is_draining = not self.is_ended
         elif frame.echo:
             self._send_flow()
-        self._continue()
+        self._resume_if_all_sent()
 
-    def _continue(self) -> None:
+    def _resume_if_all_sent(self) -> None:
         """Resume the consumer, and answer a drain, once no message waits any more."""
-        if self._consumer and not (self._waiting or self.window.sender is self):
+        if self._consumer and not (self._unsent_messages or self.window.current_sender is self):
             self._consumer.set_paused(is_paused=False)
             if self._is_draining:
                 self._delivery_count += self._credit
-                self._credit, self._is_draining = 0, False
+                self._credit = 0
+                self._is_draining = False
                 self._send_flow(drain=True)
 
-    def _return_waiting(self, kept: int) -> None:
-        """Return the newest unsent messages to their queue, so that at most `kept` remain."""
-        returned = [self._waiting.pop() for _ in range(len(self._waiting) - kept)]
-        self._count_waiting(-sum(size for _, _, _, size in returned))
-        self._settle([number for number, _, _, _ in reversed(returned)], "unseen")
+    def _requeue_unsent(self, keep_count: int) -> None:
+        """Return the newest unsent messages to their queue, so that at most `keep_count` remain."""
+        returned = [
+            self._unsent_messages.pop() for _ in range(len(self._unsent_messages) - keep_count)
+        ]
+        self._add_unsent_bytes(-sum(size for _, _, _, size in returned))
+        self._settle_in_channel([number for number, _, _, _ in reversed(returned)], "unseen")
 
-    def _count_waiting(self, size: int) -> None:
-        self._waiting_bytes += size
+    def _add_unsent_bytes(self, size: int) -> None:
+        self._unsent_bytes += size
         self.window.waiting_bytes += size
 
     # The window calls these methods.
 
-    def take(self, delivery_id: int) -> bytes | None:
-        if not self._waiting:
+    def take_next_message(self, delivery_id: int) -> bytes | None:
+        if not self._unsent_messages:
             return None
-        number, record, failures, size = self._waiting[0]
-        data, expires_at_ms = self._encode(number, record, failures)
-        if self._bytes_max and len(data) > self._bytes_max:
-            why = f"a message has {len(data)} bytes, and your max-message-size is {self._bytes_max}"
-            self.failed(Amqp1Error(Condition.MESSAGE_SIZE_EXCEEDED, why))
+        number, record, failures, size = self._unsent_messages[0]
+        data, expires_at_ms = self._encode_message(number, record, failures)
+        if self._message_bytes_max and len(data) > self._message_bytes_max:
+            why = f"a message has {len(data)} bytes, and your max-message-size is {self._message_bytes_max}"
+            self.on_failed(Amqp1Error(Amqp1Condition.MESSAGE_SIZE_EXCEEDED, why))
             return None
-        self._waiting.popleft()
-        self._count_waiting(-size)
+        self._unsent_messages.popleft()
+        self._add_unsent_bytes(-size)
         if expires_at_ms and expiration_ms(record) == 0 and self._consumer:
             # It expired before it reached the queue, which passes it to a waiting consumer anyway.
-            self._settle([number], "rejected")
+            self._settle_in_channel([number], "rejected")
             replacements = 0 if self._is_draining else 1
-            self._consumer.allow(self._consumer.allowance + replacements)
-            self.window.offer(self)
-            self._continue()
+            self._consumer.grant_credit(self._consumer.remaining_credit + replacements)
+            self.window.schedule_sender(self)
+            self._resume_if_all_sent()
             return None
         self._delivery_count += 1
-        self._credit, self._last_number = self._credit - 1, number
+        self._credit = self._credit - 1
+        self._last_number = number
         if not self.is_presettled:
-            self.expect(Sent(self, delivery_id, number, expires_at_ms))
+            self.track_unsettled(UnsettledDelivery(self, delivery_id, number, expires_at_ms))
         return data
 
-    def _encode(self, number: int, record: Record, failures: int) -> tuple[bytes, int | None]:
+    def _encode_message(
+        self, number: int, record: Record, failures: int
+    ) -> tuple[bytes, int | None]:
         del number
-        return message_of(Envelope.of(record), record.value, failures)
+        return encode_message(Envelope.from_record(record), record.value, failures)
 
-    def sent(self) -> None:
+    def on_message_sent(self) -> None:
         if self.is_presettled:
-            self._settle([self._last_number], "acknowledged")
-        self._continue()
+            self._settle_in_channel([self._last_number], "acknowledged")
+        self._resume_if_all_sent()
 
     # Settlements.
 
-    def expect(self, sent: Sent) -> None:
+    def track_unsettled(self, delivery: UnsettledDelivery) -> None:
         """Record a delivery as unsettled, until the client settles it."""
-        self.unsettled[sent.delivery_id], self._ids[sent.number] = sent, sent.delivery_id
+        self.unsettled[delivery.delivery_id], self._delivery_id_by_number[delivery.number] = (
+            delivery,
+            delivery.delivery_id,
+        )
 
-    def settle(self, deliveries: list[Sent], verdict: Verdict | None) -> None:
+    def settle(self, deliveries: list[UnsettledDelivery], outcome: DeliveryOutcome | None) -> None:
         """Apply an outcome, or the link's default, to deliveries that have left `unsettled`.
 
         The queue would give an undeliverable message straight back. So unless the message has
         expired or can become a dead letter, it stays with the link until the link ends.
         """
         for each in deliveries:
-            self._ids.pop(each.number, None)
+            self._delivery_id_by_number.pop(each.number, None)
         consumer = self._consumer
-        if verdict == "unseen" and consumer and self.channel.accepts_returns(consumer.link):
-            verdict = "returned"  # The queue may delay what a client releases.
-        if (verdict := verdict or self._default) == "undeliverable":
+        if outcome == "unseen" and consumer and self.channel.supports_returned(consumer.link):
+            outcome = "returned"  # The queue may delay what a client releases.
+        if (outcome := outcome or self._default_outcome) == "undeliverable":
             if not self._has_dead_letters:
-                now_ms, count = self.client.session.core.clock.wall_ms(), len(deliveries)
+                now_ms = self.client.session.core.clock.wall_ms()
+                count = len(deliveries)
                 deliveries = [e for e in deliveries if 0 < (e.expires_at_ms or 0) <= now_ms]
-                self._undeliverable += count - len(deliveries)
-            verdict = "rejected"
-        self._settle([each.number for each in deliveries], verdict)
-        if self._undeliverable > UNDELIVERABLE_MAX:
-            self.failed(exceeded(UNDELIVERABLE_MAX, "undeliverable messages for a link"))
-        self._close_if_done()
+                self._undeliverable_count += count - len(deliveries)
+            outcome = "rejected"
+        self._settle_in_channel([each.number for each in deliveries], outcome)
+        if self._undeliverable_count > UNDELIVERABLE_MAX:
+            self.on_failed(
+                limit_exceeded_error(UNDELIVERABLE_MAX, "undeliverable messages for a link")
+            )
+        self._close_channel_if_done()
 
-    def _settle(self, numbers: list[int], outcome: Outcome) -> None:
+    def _settle_in_channel(self, numbers: list[int], outcome: SettleOutcome) -> None:
         if numbers and not self.channel.is_closed:
             self.channel.settle(numbers, outcome)
 
-    def release(self, outcome: Outcome) -> None:
+    def release(self, outcome: SettleOutcome) -> None:
         super().release(outcome)
-        consumer, self._consumer = self._consumer, None
+        consumer = self._consumer
+        self._consumer = None
         if consumer in self.channel.consumers:
-            self.channel.forget(consumer)
-        self._settle(
-            [n for n, each in self._ids.items() if self.unsettled.pop(each, None)], outcome
+            self.channel.remove_consumer(consumer)
+        self._settle_in_channel(
+            [
+                n
+                for n, each in self._delivery_id_by_number.items()
+                if self.unsettled.pop(each, None)
+            ],
+            outcome,
         )
-        self._ids.clear()
-        self._return_waiting(0)
-        self.window.withdraw(self)
-        self._close_if_done()
+        self._delivery_id_by_number.clear()
+        self._requeue_unsent(0)
+        self.window.remove_sender(self)
+        self._close_channel_if_done()
 
-    def _close_if_done(self) -> None:
-        if self.is_ended and not self.transacted:
+    def _close_channel_if_done(self) -> None:
+        if self.is_ended and not self.numbers_in_transactions:
             self.channel.close()
-            self.channel.listener = NoListener()  # This breaks a reference cycle.
+            self.channel.listener = NullChannelListener()  # This breaks a reference cycle.
 
-    async def finish(self, *, is_closed: bool) -> None:
+    async def finish_detach(self, *, is_closed: bool) -> None:
         await self.channel.flush()
-        await super().finish(is_closed=is_closed)
+        await super().finish_detach(is_closed=is_closed)
         if is_closed and self._interest.is_durable:
             try:
                 await self.client.endpoints.unsubscribe(self._interest)
             except StreamlogError as error:
                 if error.reason is not Reason.DECLARATION_CONFLICT:
                     raise
-                if self._is_lookup:
+                if self._is_subscription_lookup:
                     why = f"the subscription {self._interest.name!a} still has a consumer"
-                    raise Amqp1Error(Condition.RESOURCE_LOCKED, why) from None
+                    raise Amqp1Error(Amqp1Condition.RESOURCE_LOCKED, why) from None
 
-    # The core calls these methods, and `failed`.
+    # The core calls these methods, and `on_failed`.
 
     def deliver(
         self,
-        consumer: Subscription,
+        consumer: ChannelConsumer,
         first: int,
         records: Sequence[Record],
         *,
@@ -287,13 +326,13 @@ class Consumer(Link):
         failures: int,
     ) -> None:
         for number, record in enumerate(records, first):
-            self._count_waiting(size := FRAME_WORK + record.ByteSize())
-            self._waiting.append((number, record, failures, size))
-        consumer.set_paused(is_paused=self._waiting_bytes >= WAITING_BYTES_MAX)
-        self.window.offer(self)
+            self._add_unsent_bytes(size := WORK_PER_FRAME + record.ByteSize())
+            self._unsent_messages.append((number, record, failures, size))
+        consumer.set_paused(is_paused=self._unsent_bytes >= WAITING_BYTES_MAX)
+        self.window.schedule_sender(self)
 
-    def cancelled(self, consumer: Subscription) -> None:
-        self.failed(Amqp1Error(Condition.RESOURCE_DELETED, consumer.why_cancelled))
+    def on_cancelled(self, consumer: ChannelConsumer) -> None:
+        self.on_failed(Amqp1Error(Amqp1Condition.RESOURCE_DELETED, consumer.cancellation_reason))
 
-    def confirmed(self, numbers: range, refusal: StreamlogError | None) -> None:
+    def on_confirmed(self, numbers: range, refusal: StreamlogError | None) -> None:
         """Do nothing, because this channel does not publish."""

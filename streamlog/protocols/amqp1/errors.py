@@ -7,10 +7,10 @@ from typing import Final
 
 from streamlog.model import errors
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.protocols.messaging.errors import Refusal
+from streamlog.protocols.messaging.errors import MessagingProtocolError
 
 
-class Condition(Enum):
+class Amqp1Condition(Enum):
     """An error condition (AMQP 1.0, sections 2.8.15 to 2.8.18 and 4.5.8)."""
 
     INTERNAL_ERROR = "amqp:internal-error"
@@ -44,55 +44,61 @@ class Condition(Enum):
     TIMEOUT = "com.microsoft:timeout"
 
 
-_BY_REASON: Final = {
-    Reason.INVALID_REQUEST: Condition.INVALID_FIELD,
-    Reason.QUEUE_LOCKED: Condition.RESOURCE_LOCKED,
-    Reason.QUEUE_FULL: Condition.RESOURCE_LIMIT_EXCEEDED,
-    Reason.QUOTA_EXCEEDED: Condition.RESOURCE_LIMIT_EXCEEDED,
-    Reason.UNSUPPORTED_VERSION: Condition.NOT_IMPLEMENTED,
-    Reason.INTERNAL_ERROR: Condition.INTERNAL_ERROR,
+_CONDITION_BY_REASON: Final = {
+    Reason.INVALID_REQUEST: Amqp1Condition.INVALID_FIELD,
+    Reason.QUEUE_LOCKED: Amqp1Condition.RESOURCE_LOCKED,
+    Reason.QUEUE_FULL: Amqp1Condition.RESOURCE_LIMIT_EXCEEDED,
+    Reason.QUOTA_EXCEEDED: Amqp1Condition.RESOURCE_LIMIT_EXCEEDED,
+    Reason.UNSUPPORTED_VERSION: Amqp1Condition.NOT_IMPLEMENTED,
+    Reason.INTERNAL_ERROR: Amqp1Condition.INTERNAL_ERROR,
 }
-_BY_STATUS: Final = {
-    errors.NOT_FOUND: Condition.NOT_FOUND,
-    errors.PERMISSION_DENIED: Condition.UNAUTHORIZED_ACCESS,
-    errors.UNAUTHENTICATED: Condition.UNAUTHORIZED_ACCESS,
-    errors.RESOURCE_EXHAUSTED: Condition.RESOURCE_LIMIT_EXCEEDED,
+_CONDITION_BY_STATUS: Final = {
+    errors.NOT_FOUND: Amqp1Condition.NOT_FOUND,
+    errors.PERMISSION_DENIED: Amqp1Condition.UNAUTHORIZED_ACCESS,
+    errors.UNAUTHENTICATED: Amqp1Condition.UNAUTHORIZED_ACCESS,
+    errors.RESOURCE_EXHAUSTED: Amqp1Condition.RESOURCE_LIMIT_EXCEEDED,
 }
 
 
-class Amqp1Error(Refusal):
+class Amqp1Error(MessagingProtocolError):
     """A reason to reject a message, or to end a link or a connection."""
 
-    code: Condition
+    code: Amqp1Condition
 
-    def __init__(self, code: Condition, text: str, field: str = "") -> None:
+    def __init__(self, code: Amqp1Condition, text: str, field: str = "") -> None:
         super().__init__(text)
-        self.code, self.field = code, field
+        self.code = code
+        self.field = field
 
     @classmethod
-    def of(cls, error: Amqp1Error | StreamlogError) -> Amqp1Error:
+    def from_error(cls, error: Amqp1Error | StreamlogError) -> Amqp1Error:
         """Convert an error to a new Amqp1Error. The result has no traceback, so it is cheap to keep."""
         if isinstance(error, Amqp1Error):
             return cls(error.code, str(error), error.field)
         info = error.reason.info
         is_temporary = info.retriable or info.indefinite
-        other = Condition.CONNECTION_FORCED if is_temporary else Condition.PRECONDITION_FAILED
-        return cls(_BY_REASON.get(error.reason) or _BY_STATUS.get(info.code, other), error.message)
+        other = (
+            Amqp1Condition.CONNECTION_FORCED if is_temporary else Amqp1Condition.PRECONDITION_FAILED
+        )
+        return cls(
+            _CONDITION_BY_REASON.get(error.reason) or _CONDITION_BY_STATUS.get(info.code, other),
+            error.message,
+        )
 
 
-REFUSALS: Final = (Amqp1Error, StreamlogError)
+REFUSAL_ERRORS: Final = (Amqp1Error, StreamlogError)
 
 
-def malformed(why: str) -> Amqp1Error:
+def malformed_error(why: str) -> Amqp1Error:
     """Return the error for bytes that cannot be decoded."""
-    return Amqp1Error(Condition.DECODE_ERROR, why)
+    return Amqp1Error(Amqp1Condition.DECODE_ERROR, why)
 
 
-def unsupported(why: str) -> Amqp1Error:
+def unsupported_error(why: str) -> Amqp1Error:
     """Return the error for a feature that nodes do not have."""
-    return Amqp1Error(Condition.NOT_IMPLEMENTED, why)
+    return Amqp1Error(Amqp1Condition.NOT_IMPLEMENTED, why)
 
 
-def exceeded(limit: int, things: str) -> Amqp1Error:
+def limit_exceeded_error(limit: int, things: str) -> Amqp1Error:
     """Return the error for an exceeded limit. `things` names what the limit counts."""
-    return Amqp1Error(Condition.RESOURCE_LIMIT_EXCEEDED, f"the limit is {limit:,} {things}")
+    return Amqp1Error(Amqp1Condition.RESOURCE_LIMIT_EXCEEDED, f"the limit is {limit:,} {things}")

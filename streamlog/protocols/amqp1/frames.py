@@ -15,15 +15,15 @@ from struct import Struct
 from types import SimpleNamespace
 from typing import Any, Final
 
-from streamlog.protocols.amqp1.errors import Amqp1Error, Condition, malformed
+from streamlog.protocols.amqp1.errors import Amqp1Condition, Amqp1Error, malformed_error
 from streamlog.protocols.amqp1.values import (
-    NUMBERS,
+    NUMBER_CLASSES,
+    Amqp1ValueReader,
     Array,
-    Described,
-    Reader,
+    DescribedValue,
     Symbol,
     encode,
-    symbols,
+    symbol_array,
 )
 
 AMQP_HEADER: Final = b"AMQP\x00\x01\x00\x00"
@@ -35,25 +35,27 @@ FRAME_BYTES_MAX: Final = 128 << 10
 SERIAL_MASK: Final = (1 << 32) - 1
 """Delivery ids and counts wrap around at 32 bits."""
 
-_TYPES: Final[dict[str, type]] = {
-    "B": NUMBERS["uint8"], "H": NUMBERS["uint16"], "I": NUMBERS["uint32"], "Q": NUMBERS["uint64"],
-    "T": NUMBERS["timestamp"], "?": bool, "s": str, "y": Symbol, "b": bytes, "m": dict,
-    "Y": Array, "C": Described, "*": object,
+_TYPE_BY_LETTER: Final[dict[str, type]] = {
+    "B": NUMBER_CLASSES["uint8"], "H": NUMBER_CLASSES["uint16"], "I": NUMBER_CLASSES["uint32"], "Q": NUMBER_CLASSES["uint64"],
+    "T": NUMBER_CLASSES["timestamp"], "?": bool, "s": str, "y": Symbol, "b": bytes, "m": dict,
+    "Y": Array, "C": DescribedValue, "*": object,
 }  # fmt: skip
 """The Python type for each letter in `_COMPOSITES`.
 
 Y stands for any number of symbols, and C for a composite. A trailing ! marks a mandatory field.
 """
-_TERMINUS: Final = "address:s durable:I expiry_policy:y timeout:I dynamic:? node_properties:m"
-_OFFERS: Final = "offered:Y desired:Y properties:m"
+_TERMINUS_FIELDS: Final = (
+    "address:s durable:I expiry_policy:y timeout:I dynamic:? node_properties:m"
+)
+_CAPABILITY_FIELDS: Final = "offered:Y desired:Y properties:m"
 _COMPOSITES: Final = {
     0x10: "open container_id:s! hostname:s max_frame_size:I channel_max:H idle_time_out:I"
-    f" outgoing_locales:Y incoming_locales:Y {_OFFERS}",
+    f" outgoing_locales:Y incoming_locales:Y {_CAPABILITY_FIELDS}",
     0x11: "begin remote_channel:H next_outgoing_id:I! incoming_window:I! outgoing_window:I!"
-    f" handle_max:I {_OFFERS}",
+    f" handle_max:I {_CAPABILITY_FIELDS}",
     0x12: "attach name:s! handle:I! is_receiver:?! snd_settle_mode:B rcv_settle_mode:B source:C"
     " target:C unsettled:m incomplete_unsettled:? initial_delivery_count:I max_message_size:Q"
-    f" {_OFFERS}",
+    f" {_CAPABILITY_FIELDS}",
     0x13: "flow next_incoming_id:I incoming_window:I! next_outgoing_id:I! outgoing_window:I!"
     " handle:I delivery_count:I link_credit:I available:I drain:? echo:? properties:m",
     0x14: "transfer handle:I! delivery_id:I delivery_tag:b message_format:I settled:? more:?"
@@ -68,9 +70,9 @@ _COMPOSITES: Final = {
     0x25: "rejected error:C",
     0x26: "released",
     0x27: "modified delivery_failed:? undeliverable_here:? annotations:m",
-    0x28: f"source {_TERMINUS} distribution_mode:y filter:m default_outcome:C outcomes:Y"
+    0x28: f"source {_TERMINUS_FIELDS} distribution_mode:y filter:m default_outcome:C outcomes:Y"
     " capabilities:Y",
-    0x29: f"target {_TERMINUS} capabilities:Y",
+    0x29: f"target {_TERMINUS_FIELDS} capabilities:Y",
     0x30: "coordinator capabilities:Y",
     0x31: "declare global_id:*",
     0x32: "discharge txn_id:b! fail:?",
@@ -97,31 +99,35 @@ class Composite(SimpleNamespace):
     kind: str
 
 
-class _Layout:
+class _CompositeLayout:
     """The descriptor code, name and fields of one composite type, parsed from `_COMPOSITES`."""
 
     def __init__(self, code: int, text: str) -> None:
         self.code, (self.kind, *words) = code, text.split()
-        given = dict(each.split(":") for each in words)
-        self.fields = [(name, _TYPES[form[0]]) for name, form in given.items()]
-        self.mandatory = [name for name, form in given.items() if "!" in form]
-        absent = {name: () if form == "Y" else None for name, form in given.items()}
-        self.new: type[Composite] = type(self.kind, (Composite,), {**absent, "kind": self.kind})
+        forms = dict(each.split(":") for each in words)
+        self.fields = [(name, _TYPE_BY_LETTER[form[0]]) for name, form in forms.items()]
+        self.mandatory_fields = [name for name, form in forms.items() if "!" in form]
+        absent = {name: () if form == "Y" else None for name, form in forms.items()}
+        self.composite_class: type[Composite] = type(
+            self.kind, (Composite,), {**absent, "kind": self.kind}
+        )
 
 
-_BY_KIND: Final = {each.kind: each for each in map(_Layout, _COMPOSITES, _COMPOSITES.values())}
-_BY_DESCRIPTOR: Final = {
-    key: each for each in _BY_KIND.values() for key in (each.code, f"amqp:{each.kind}:list")
+_LAYOUT_BY_KIND: Final = {
+    each.kind: each for each in map(_CompositeLayout, _COMPOSITES, _COMPOSITES.values())
+}
+_LAYOUT_BY_DESCRIPTOR: Final = {
+    key: each for each in _LAYOUT_BY_KIND.values() for key in (each.code, f"amqp:{each.kind}:list")
 }
 
 
-def parse(value: Any) -> Composite:
+def parse_composite(value: Any) -> Composite:
     """Convert a decoded described list to a `Composite`, and check its fields. Raises Amqp1Error."""
-    is_described = type(value) is Described and isinstance(value.descriptor, (int, str))
-    layout = _BY_DESCRIPTOR.get(value.descriptor) if is_described else None
+    is_described = type(value) is DescribedValue and isinstance(value.descriptor, (int, str))
+    layout = _LAYOUT_BY_DESCRIPTOR.get(value.descriptor) if is_described else None
     if layout is None or type(value.value) is not list:
-        raise malformed(f"{value!a:.80} is not a composite of a known type")
-    found = vars(composite := layout.new())
+        raise malformed_error(f"{value!a:.80} is not a composite of a known type")
+    found = vars(composite := layout.composite_class())
     for (name, kind), each in zip(layout.fields, value.value, strict=False):
         if each is None:
             continue
@@ -129,57 +135,66 @@ def parse(value: Any) -> Composite:
             found[name] = each.elements if type(each) is Array else [each]
             is_valid = all(isinstance(one, str) for one in found[name])
         else:
-            found[name] = parse(each) if kind is Described else each
+            found[name] = parse_composite(each) if kind is DescribedValue else each
             is_valid = isinstance(each, kind)
         if not is_valid:
-            raise malformed(f"{name} of {layout.kind} is {each!a:.60}, which is no {kind.__name__}")
-    for name in layout.mandatory:
+            raise malformed_error(
+                f"{name} of {layout.kind} is {each!a:.60}, which is no {kind.__name__}"
+            )
+    for name in layout.mandatory_fields:
         if name not in found:
-            raise malformed(f"{layout.kind} lacks the mandatory field {name}")
+            raise malformed_error(f"{layout.kind} lacks the mandatory field {name}")
     return composite
 
 
-def compose(kind: str, /, **given: Any) -> Described:
+def build_composite(kind: str, /, **fields: Any) -> DescribedValue:
     """Build a composite that `encode` accepts. Each field is converted to its AMQP type."""
-    layout, values = _BY_KIND[kind], list[Any]()
+    layout = _LAYOUT_BY_KIND[kind]
+    values = list[Any]()
     for name, form in layout.fields:
-        if not given:
+        if not fields:
             break
-        if isinstance(value := given.pop(name, None), Composite):
-            value = compose(value.kind, **vars(value))
+        if isinstance(value := fields.pop(name, None), Composite):
+            value = build_composite(value.kind, **vars(value))
         elif not (value is None or isinstance(value, form)):
-            value = symbols(value) if form is Array else form(value)
+            value = symbol_array(value) if form is Array else form(value)
         values.append(value)
-    assert not given, given
-    return Described(layout.code, values)
+    assert not fields, fields
+    return DescribedValue(layout.code, values)
 
 
-def compose_error(error: Amqp1Error) -> Described:
+def build_error_composite(error: Amqp1Error) -> DescribedValue:
     """Build an `error` composite, with a description short enough to fit into the smallest frame."""
     text = str(error).encode(errors="replace")[:380].decode(errors="ignore")
     info = {Symbol("invalid-field"): Symbol(error.field)} if error.field else None
-    return compose("error", condition=error.code.value, description=text, info=info)
+    return build_composite("error", condition=error.code.value, description=text, info=info)
 
 
 def encode_frame(channel: int, kind: str, payload: bytes = b"", /, **fields: Any) -> bytes:
     """Return the frame of a performative."""
-    body = encode(compose(kind, **fields)) + payload
+    body = encode(build_composite(kind, **fields)) + payload
     return FRAME_START.pack(8 + len(body), 2, kind.startswith("sasl"), channel) + body
 
 
 def encode_full_frame(channel: int, kind: str, payload: bytes = b"", /, **fields: Any) -> bytes:
     """Encode a frame including its trailing null fields, which some clients require."""
-    return encode_frame(channel, kind, payload, **{_BY_KIND[kind].fields[-1][0]: None} | fields)
+    return encode_frame(
+        channel, kind, payload, **{_LAYOUT_BY_KIND[kind].fields[-1][0]: None} | fields
+    )
 
 
 def decode_frame(data: bytes) -> tuple[int, Composite | None, bytes]:
     """Return the channel, performative and payload of a whole frame. Raises Amqp1Error."""
     size, offset, frame_type, channel = FRAME_START.unpack_from(data)
     if not 8 <= 4 * offset <= size:
-        raise Amqp1Error(Condition.FRAMING_ERROR, f"the data offset {offset} is outside its frame")
+        raise Amqp1Error(
+            Amqp1Condition.FRAMING_ERROR, f"the data offset {offset} is outside its frame"
+        )
     if 4 * offset == size:
         return channel, None, b""
-    frame = parse((reader := Reader(data, 4 * offset)).value())
+    frame = parse_composite((reader := Amqp1ValueReader(data, 4 * offset)).read_value())
     if frame_type != frame.kind.startswith("sasl"):
-        raise Amqp1Error(Condition.FRAMING_ERROR, f"{frame.kind} has the frame type {frame_type}")
-    return channel, frame, data[reader.at :]
+        raise Amqp1Error(
+            Amqp1Condition.FRAMING_ERROR, f"{frame.kind} has the frame type {frame_type}"
+        )
+    return channel, frame, data[reader.position :]

@@ -8,98 +8,112 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from typing import Any, Final
 
-from streamlog.messaging.session import Outcome
+from streamlog.messaging.session import SettleOutcome
 from streamlog.model.errors import StreamlogError
 from streamlog.model.messaging.addresses import Address, parse_address
 from streamlog.model.messaging.envelope import BODY_BYTES_MAX
-from streamlog.protocols.amqp1.errors import REFUSALS, Amqp1Error, Condition, malformed, unsupported
-from streamlog.protocols.amqp1.frames import SERIAL_MASK, Composite, compose, compose_error
-from streamlog.protocols.amqp1.values import Described
-from streamlog.protocols.amqp1.window import Window
+from streamlog.protocols.amqp1.errors import (
+    REFUSAL_ERRORS,
+    Amqp1Condition,
+    Amqp1Error,
+    malformed_error,
+    unsupported_error,
+)
+from streamlog.protocols.amqp1.frames import (
+    SERIAL_MASK,
+    Composite,
+    build_composite,
+    build_error_composite,
+)
+from streamlog.protocols.amqp1.values import DescribedValue
+from streamlog.protocols.amqp1.window import SessionWindow
 
-CREDIT: Final = 1_000
-ACCEPTED: Final = compose("accepted")
-_NO_RECOVERY: Final = "link recovery is not supported; attach without unsettled deliveries"
+LINK_CREDIT: Final = 1_000
+ACCEPTED: Final = build_composite("accepted")
+_NO_RECOVERY_MESSAGE: Final = "link recovery is not supported; attach without unsettled deliveries"
 
 
-class NoListener:
+class NullChannelListener:
     """Ignores the events of a channel."""
 
-    def confirmed(self, numbers: range, refusal: StreamlogError | None) -> None:
+    def on_confirmed(self, numbers: range, refusal: StreamlogError | None) -> None:
         """Ignore confirms."""
 
     def deliver(self, *_: Any, **__: Any) -> None:
         """Ignore the events of consumers."""
 
-    cancelled = failed = deliver
+    on_cancelled = on_failed = deliver
 
 
-class Link(ABC):
+class Amqp1Link(ABC):
     """The base class of AMQP 1.0 links.
 
     Its coroutines raise Amqp1Error and StreamlogError, which end only the link.
     """
 
-    def __init__(self, window: Window, handle: int) -> None:
-        self.window, self.client, self.handle = window, window.client, handle
-        self.is_ended, self._temporary = False, ""
+    def __init__(self, window: SessionWindow, handle: int) -> None:
+        self.window = window
+        self.client = window.client
+        self.handle = handle
+        self.is_ended = False
+        self._temporary_queue = ""
         self._delivery_count = self._credit = 0
 
-    async def attach(self, frame: Composite) -> None:
+    async def handle_attach(self, frame: Composite) -> None:
         """Answer the client's attach. The answer of a refused link lacks the node's terminus."""
         echoed = "name", "handle", "snd_settle_mode", "rcv_settle_mode"
-        theirs = "target" if frame.is_receiver else "source"
-        answer = {name: getattr(frame, name) for name in (*echoed, theirs)}
+        client_terminus = "target" if frame.is_receiver else "source"
+        answer = {name: getattr(frame, name) for name in (*echoed, client_terminus)}
         answer["initial_delivery_count"] = 0 if frame.is_receiver else None
         try:
             if frame.unsettled or frame.incomplete_unsettled:
-                raise unsupported(_NO_RECOVERY)
-            answer |= await self._open(frame)
-        except REFUSALS as error:
-            if Amqp1Error.of(error).code is not Condition.CONNECTION_FORCED:
-                self.window.send("attach", is_receiver=not frame.is_receiver, **answer)
+                raise unsupported_error(_NO_RECOVERY_MESSAGE)
+            answer |= await self._open_terminus(frame)
+        except REFUSAL_ERRORS as error:
+            if Amqp1Error.from_error(error).code is not Amqp1Condition.CONNECTION_FORCED:
+                self.window.send_frame("attach", is_receiver=not frame.is_receiver, **answer)
             raise
-        self.window.send("attach", is_receiver=not frame.is_receiver, **answer)
+        self.window.send_frame("attach", is_receiver=not frame.is_receiver, **answer)
 
     @abstractmethod
-    async def _open(self, attach: Composite) -> dict[str, Any]:
+    async def _open_terminus(self, attach: Composite) -> dict[str, Any]:
         """Resolve the link's address, and return the fields of the node's `attach` that describe it."""
 
     @abstractmethod
-    async def flow(self, frame: Composite) -> None:
+    async def handle_flow(self, frame: Composite) -> None:
         """Handle a flow frame that names this link."""
 
-    def release(self, outcome: Outcome) -> None:
+    def release(self, outcome: SettleOutcome) -> None:
         """End the link at once, and give its unsettled deliveries this outcome."""
         del outcome
         self.is_ended = True
 
-    async def finish(self, *, is_closed: bool) -> None:
+    async def finish_detach(self, *, is_closed: bool) -> None:
         """Wait until the released link's work is committed, and delete what must not outlive the link.
 
         That is its temporary queue or, if the client closed the link, its durable subscription.
         """
         del is_closed
-        if self._temporary:
-            await self.client.session.delete_queue(self._temporary)
+        if self._temporary_queue:
+            await self.client.session.delete_queue(self._temporary_queue)
 
-    def failed(self, error: Amqp1Error | StreamlogError) -> None:
+    def on_failed(self, error: Amqp1Error | StreamlogError) -> None:
         """End the link with an error. A temporary one ends the connection, so clients fail over."""
         if not self.is_ended:
             self.release("requeued")
-            if (refusal := Amqp1Error.of(error)).code is Condition.CONNECTION_FORCED:
-                self.client.end(refusal)
+            if (refusal := Amqp1Error.from_error(error)).code is Amqp1Condition.CONNECTION_FORCED:
+                self.client.end_connection(refusal)
             else:
                 self.send_detach(refusal, is_closed=True)
 
     def send_detach(self, error: Amqp1Error | None, *, is_closed: bool) -> None:
         """Send the node's detach."""
         if error:
-            self.client.refused(error.code.name)
-        why = compose_error(error) if error else None
-        self.window.send("detach", handle=self.handle, closed=is_closed, error=why)
+            self.client.count_refusal(error.code.name)
+        why = build_error_composite(error) if error else None
+        self.window.send_frame("detach", handle=self.handle, closed=is_closed, error=why)
 
-    def _take_credit(self, flow: Composite) -> None:
+    def _update_credit(self, flow: Composite) -> None:
         if flow.link_credit is not None:
             under_way = (self._delivery_count - (flow.delivery_count or 0)) & SERIAL_MASK
             self._credit = max(0, flow.link_credit - under_way)
@@ -110,119 +124,133 @@ class Link(ABC):
             handle=self.handle, delivery_count=count, link_credit=self._credit, drain=drain
         )
 
-    async def _address_of(self, terminus: Composite) -> Address:
+    async def _resolve_address(self, terminus: Composite) -> Address:
         """Return the meaning of a source or a target. A dynamic one gets its address here.
 
         A temporary topic is a key of `amq.topic`. A queue of the same name marks its owner.
         """
         is_topic = not {"topic", "temporary-topic"}.isdisjoint(terminus.capabilities)
         if terminus.dynamic:
-            self._temporary = await self.client.endpoints.temporary_queue()
-            terminus.address = f"topic://{self._temporary}" if is_topic else self._temporary
+            self._temporary_queue = await self.client.endpoints.create_temporary_queue()
+            terminus.address = (
+                f"topic://{self._temporary_queue}" if is_topic else self._temporary_queue
+            )
         return parse_address(terminus.address or "", is_topic=is_topic)
 
 
-class Incoming(Link):
+class IncomingLink(Amqp1Link):
     """A link on which the client sends. It assembles each message from its transfer frames."""
 
-    bytes_max = BODY_BYTES_MAX
+    message_bytes_max = BODY_BYTES_MAX
 
-    def __init__(self, window: Window, handle: int) -> None:
+    def __init__(self, window: SessionWindow, handle: int) -> None:
         super().__init__(window, handle)
-        self._first: Composite | None = None
+        self._first_transfer: Composite | None = None
         self._refusal: Amqp1Error | None = None
         """Why the pieces of the current message are being discarded."""
-        self._pieces, self._settles_first = bytearray(), True
+        self._pieces = bytearray()
+        self._settles_first = True
 
-    async def attach(self, frame: Composite) -> None:
-        await super().attach(frame)
-        self._delivery_count, self._credit = frame.initial_delivery_count or 0, CREDIT
+    async def handle_attach(self, frame: Composite) -> None:
+        await super().handle_attach(frame)
+        self._delivery_count = frame.initial_delivery_count or 0
+        self._credit = LINK_CREDIT
         self._settles_first = not frame.rcv_settle_mode
         self._send_flow()
 
-    async def flow(self, frame: Composite) -> None:
+    async def handle_flow(self, frame: Composite) -> None:
         if frame.echo:
             self._send_flow()
 
-    async def transfer(self, frame: Composite, payload: bytes) -> None:
+    async def handle_transfer(self, frame: Composite, payload: bytes) -> None:
         """Handle a transfer, which has a message or a piece of one."""
         if frame.resume:
-            raise unsupported(_NO_RECOVERY)
-        if (first := self._first or frame).delivery_id is None:
-            raise malformed("the first transfer of a message lacks its delivery-id")
+            raise unsupported_error(_NO_RECOVERY_MESSAGE)
+        if (first := self._first_transfer or frame).delivery_id is None:
+            raise malformed_error("the first transfer of a message lacks its delivery-id")
         if frame.delivery_id not in (None, first.delivery_id):
-            raise malformed(f"delivery {frame.delivery_id} began before the previous one ended")
+            raise malformed_error(
+                f"delivery {frame.delivery_id} began before the previous one ended"
+            )
         if first is not frame or frame.more:
-            self._keep(payload)
+            self._buffer_piece(payload)
             first.settled, first.state = first.settled or frame.settled, first.state or frame.state
-            self._first = _essentials(first)
+            self._first_transfer = _without_large_fields(first)
             if frame.more and not frame.aborted:
                 return
             payload = bytes(self._pieces)
             self._drop_pieces()
         self._delivery_count += 1
         self._credit -= 1
-        if self._credit <= CREDIT // 2:
-            self._credit = CREDIT
+        if self._credit <= LINK_CREDIT // 2:
+            self._credit = LINK_CREDIT
             self._send_flow()
-        refusal, self._refusal = self._refusal, None
+        refusal = self._refusal
+        self._refusal = None
         if refusal and not frame.aborted:
-            self._refuse(first, refusal)
+            self._refuse_transfer(first, refusal)
         elif not frame.aborted:
             try:
-                await self._receive(first, payload)
-            except REFUSALS as error:
-                self._refuse(first, Amqp1Error.of(error))
+                await self._handle_message(first, payload)
+            except REFUSAL_ERRORS as error:
+                self._refuse_transfer(first, Amqp1Error.from_error(error))
 
-    def _keep(self, piece: bytes) -> None:
+    def _buffer_piece(self, piece: bytes) -> None:
         """Buffer a piece of a message. If the message is too large, refuse it and drop its pieces."""
         if self._refusal:
             return
         try:
-            self.client.holding.take(len(piece))
+            self.client.held_memory.reserve(len(piece))
             self._pieces += piece
         except StreamlogError as error:
-            self._refusal = Amqp1Error.of(error)
-        if len(self._pieces) > self.bytes_max:
-            why = f"a message may have at most {self.bytes_max:,} bytes"
-            self._refusal = Amqp1Error(Condition.MESSAGE_SIZE_EXCEEDED, why)
+            self._refusal = Amqp1Error.from_error(error)
+        if len(self._pieces) > self.message_bytes_max:
+            why = f"a message may have at most {self.message_bytes_max:,} bytes"
+            self._refusal = Amqp1Error(Amqp1Condition.MESSAGE_SIZE_EXCEEDED, why)
         if self._refusal:
             self._drop_pieces()
 
-    def _refuse(self, transfer: Composite, error: Amqp1Error) -> None:
+    def _refuse_transfer(self, transfer: Composite, error: Amqp1Error) -> None:
         self.reject(None if transfer.settled else transfer.delivery_id, error)
 
     @abstractmethod
-    async def _receive(self, transfer: Composite, data: bytes) -> None:
+    async def _handle_message(self, transfer: Composite, data: bytes) -> None:
         """Handle a completely received message. If this raises an error, the message is rejected."""
 
-    def answer(self, first: int, last: int, state: Described) -> None:
+    def send_disposition(self, first: int, last: int, state: DescribedValue) -> None:
         """Send a disposition with the outcome of the deliveries from `first` to `last`, inclusive."""
         if not self.is_ended:
             fields = {"first": first, "last": last, "settled": self._settles_first, "state": state}
-            self.window.send("disposition", is_receiver=True, **fields)
+            self.window.send_frame("disposition", is_receiver=True, **fields)
 
     def reject(self, delivery_id: int | None, error: Amqp1Error | StreamlogError) -> None:
         """Reject a delivery. For a pre-settled one, end the link, which is the only way to report it."""
-        refusal = Amqp1Error.of(error)
-        if delivery_id is None or refusal.code is Condition.CONNECTION_FORCED:
-            self.failed(refusal)
+        refusal = Amqp1Error.from_error(error)
+        if delivery_id is None or refusal.code is Amqp1Condition.CONNECTION_FORCED:
+            self.on_failed(refusal)
         else:
-            self.client.refused(refusal.code.name)
-            self.answer(delivery_id, delivery_id, compose("rejected", error=compose_error(refusal)))
+            self.client.count_refusal(refusal.code.name)
+            self.send_disposition(
+                delivery_id,
+                delivery_id,
+                build_composite("rejected", error=build_error_composite(refusal)),
+            )
 
-    def release(self, outcome: Outcome) -> None:
+    def release(self, outcome: SettleOutcome) -> None:
         super().release(outcome)
-        if self._first:
-            self._refuse(self._first, malformed("its link ended in the middle of it"))
+        if self._first_transfer:
+            self._refuse_transfer(
+                self._first_transfer, malformed_error("its link ended in the middle of it")
+            )
         self._drop_pieces()
 
     def _drop_pieces(self) -> None:
-        self.client.holding.give(len(self._pieces))
-        self._first, self._pieces = None, bytearray()
+        self.client.held_memory.release(len(self._pieces))
+        self._first_transfer = None
+        self._pieces = bytearray()
 
 
-def _essentials(transfer: Composite) -> Composite:
+def _without_large_fields(transfer: Composite) -> Composite:
     """Drop the possibly large fields of a first transfer, which is kept until its message is complete."""
     txn_id = getattr(transfer.state, "txn_id", None)
     transfer.delivery_tag = None

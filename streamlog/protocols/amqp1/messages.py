@@ -15,95 +15,132 @@ from uuid import UUID
 
 from streamlog.model.messaging.addresses import Address
 from streamlog.model.messaging.arguments import TTL_MS_MAX
-from streamlog.model.messaging.envelope import EXPIRED, TEXT_BYTES_MAX, Envelope
+from streamlog.model.messaging.envelope import ALREADY_EXPIRED, TEXT_BYTES_MAX, Envelope
 from streamlog.model.messaging.names import TOPIC_EXCHANGE, check_name
-from streamlog.model.messaging.values import INTEGER_RANGES, Scalar, Table, Value, as_text, to_bytes
-from streamlog.protocols.amqp1.errors import Amqp1Error, Condition, malformed, unsupported
-from streamlog.protocols.amqp1.frames import SERIAL_MASK, compose
-from streamlog.protocols.amqp1.sections import ANNOTATIONS, APPLICATION, DATA, VALUE, Sections
+from streamlog.model.messaging.values import (
+    INTEGER_RANGES,
+    Scalar,
+    Table,
+    Value,
+    header_text,
+    to_bytes,
+)
+from streamlog.protocols.amqp1.errors import (
+    Amqp1Condition,
+    Amqp1Error,
+    malformed_error,
+    unsupported_error,
+)
+from streamlog.protocols.amqp1.frames import SERIAL_MASK, build_composite
+from streamlog.protocols.amqp1.sections import (
+    ANNOTATIONS,
+    APPLICATION_PROPERTIES,
+    DATA,
+    VALUE,
+    MessageSections,
+)
 from streamlog.protocols.amqp1.values import (
-    BINARY,
-    NUMBERS,
-    STRING,
-    Described,
-    Reader,
+    BINARY_CODES,
+    NUMBER_CLASSES,
+    STRING_CODES,
+    Amqp1ValueReader,
+    DescribedValue,
     Symbol,
     encode,
 )
 from streamlog.protocols.messaging.replies import (
-    correlation_data,
-    correlation_id,
-    reply_address,
-    reply_target,
+    parse_reply_address,
+    to_correlation_data,
+    to_correlation_id,
+    to_reply_address,
 )
 
-ORIGINAL: Final = b"amqp1:"
-TEXT: Final = b"text:"
+ORIGINAL_PREFIX: Final = b"amqp1:"
+TEXT_BODY_PREFIX: Final = b"text:"
 DESTINATION_TYPE, _REPLY_TYPE = Symbol("x-opt-jms-dest"), Symbol("x-opt-jms-reply-to")
 TOPIC_TYPES: Final = (1, 3)
 """The values of the JMS destination type annotations that mean a topic or a temporary topic."""
-_CORRELATION: Final = "x-correlation-id"
-_RESERVED: Final = ("CC", "BCC", "x-delay")
-_SCHEDULES: Final = ("AMQ_SCHEDULED_CRON", "AMQ_SCHEDULED_REPEAT")
+_CORRELATION_ID_HEADER: Final = "x-correlation-id"
+_RESERVED_HEADERS: Final = ("CC", "BCC", "x-delay")
+_UNSUPPORTED_SCHEDULE_PROPERTIES: Final = ("AMQ_SCHEDULED_CRON", "AMQ_SCHEDULED_REPEAT")
 DEFAULT_PRIORITY: Final = 4
-_TEXTS: Final = {
+_TEXT_PROPERTY_NAMES: Final = {
     "subject": "type",
     **{name: name for name in ("message_id", "correlation_id", "user_id", "group_id")},
     **{name: name for name in ("content_type", "content_encoding")},
 }
 
 
-def stored_form(data: bytes, message: Sections, to: Address, now_ms: int) -> tuple[Envelope, bytes]:
+def to_envelope_and_body(
+    data: bytes, message: MessageSections, address: Address, now_ms: int
+) -> tuple[Envelope, bytes]:
     """Convert a message to the core's envelope and record value. Raises Amqp1Error and StreamlogError."""
-    given, properties = message.properties, _times_of(message, now_ms)
-    headers = headers_of(message.maps.get(APPLICATION, {}))
-    for field, value in vars(given).items():
-        if field in _TEXTS and (text := _short_text(value)) is not None:
-            properties[_TEXTS[field]] = text
-    check_name("group id", given.group_id or "")
-    if "correlation_id" not in properties and isinstance(given.correlation_id, bytes):
-        headers[_CORRELATION] = given.correlation_id
-    if given.reply_to:
-        is_topic = message.maps.get(ANNOTATIONS, {}).get(_REPLY_TYPE) in TOPIC_TYPES
-        properties["reply_to"] = reply_address(given.reply_to, is_topic=is_topic)
+    amqp_properties = message.properties
+    properties = _time_properties(message, now_ms)
+    headers = to_headers(message.map_sections.get(APPLICATION_PROPERTIES, {}))
+    for field, value in vars(amqp_properties).items():
+        if field in _TEXT_PROPERTY_NAMES and (text := _short_text(value)) is not None:
+            properties[_TEXT_PROPERTY_NAMES[field]] = text
+    check_name("group id", amqp_properties.group_id or "")
+    if "correlation_id" not in properties and isinstance(amqp_properties.correlation_id, bytes):
+        headers[_CORRELATION_ID_HEADER] = amqp_properties.correlation_id
+    if amqp_properties.reply_to:
+        is_topic = message.map_sections.get(ANNOTATIONS, {}).get(_REPLY_TYPE) in TOPIC_TYPES
+        properties["reply_to"] = to_reply_address(amqp_properties.reply_to, is_topic=is_topic)
     priority = message.header.priority
     properties["priority"] = DEFAULT_PRIORITY if priority is None else int(priority)
     properties["delivery_mode"] = 2 if message.header.durable else 1
-    original, body = _cut(data, message)
-    return Envelope(to.exchange, to.key, properties, headers or None, original=original), body
+    original, body = _split_off_body(data, message)
+    return Envelope(
+        address.exchange, address.key, properties, headers or None, protocol_details=original
+    ), body
 
 
-def headers_of(own: dict[Any, Any]) -> Table:
+def to_headers(application_properties: dict[Any, Any]) -> Table:
     """Return application properties as the core's headers. Raises Amqp1Error."""
-    return {_header_name(name): _header_value(each) for name, each in own.items()}
+    return {
+        _header_name(name): _header_value(each) for name, each in application_properties.items()
+    }
 
 
-def _times_of(message: Sections, now_ms: int) -> dict[str, Any]:
+def _time_properties(message: MessageSections, now_ms: int) -> dict[str, Any]:
     """Return the envelope properties for a message's delivery delay, expiration and creation time."""
-    given, found = message.properties, dict[str, Any]()
-    notes, own = message.maps.get(ANNOTATIONS, {}), message.maps.get(APPLICATION, {})
-    for name in filter(own.get, _SCHEDULES):
-        raise unsupported(f"the property {name} is not supported; use a delivery delay")
-    delay_ms = notes.get("x-opt-delivery-delay") or own.get("AMQ_SCHEDULED_DELAY") or 0
-    if due_ms := notes.get("x-opt-delivery-time"):
+    amqp_properties = message.properties
+    found = dict[str, Any]()
+    message_annotations = message.map_sections.get(ANNOTATIONS, {})
+    application_properties = message.map_sections.get(APPLICATION_PROPERTIES, {})
+    for name in filter(application_properties.get, _UNSUPPORTED_SCHEDULE_PROPERTIES):
+        raise unsupported_error(f"the property {name} is not supported; use a delivery delay")
+    delay_ms = (
+        message_annotations.get("x-opt-delivery-delay")
+        or application_properties.get("AMQ_SCHEDULED_DELAY")
+        or 0
+    )
+    if due_ms := message_annotations.get("x-opt-delivery-time"):
         delay_ms = due_ms - now_ms if isinstance(due_ms, int) else due_ms
     if not isinstance(delay_ms, int) or delay_ms > TTL_MS_MAX:
         why = (
             f"the delivery delay is {delay_ms!a:.40}, but must be an integer up to {TTL_MS_MAX} ms"
         )
-        raise Amqp1Error(Condition.INVALID_FIELD, why)
+        raise Amqp1Error(Amqp1Condition.INVALID_FIELD, why)
     if delay_ms > 0:
         found["delay_ms"] = int(delay_ms)
-    if message.header.ttl or given.absolute_expiry_time:  # The queue counts only after the delay.
-        ttl_ms = (message.header.ttl or given.absolute_expiry_time - now_ms) - max(0, delay_ms)
-        found["expiration"] = str(min(ttl_ms, TTL_MS_MAX)) if ttl_ms > 0 else EXPIRED
-    if (created_ms := int(given.creation_time or 0)) > 0:
+    if (
+        message.header.ttl or amqp_properties.absolute_expiry_time
+    ):  # The queue counts only after the delay.
+        ttl_ms = (message.header.ttl or amqp_properties.absolute_expiry_time - now_ms) - max(
+            0, delay_ms
+        )
+        found["expiration"] = str(min(ttl_ms, TTL_MS_MAX)) if ttl_ms > 0 else ALREADY_EXPIRED
+    if (created_ms := int(amqp_properties.creation_time or 0)) > 0:
         found["created_at_ms"], found["timestamp"] = created_ms, created_ms // 1_000
     return found
 
 
 def _short_text(value: Any) -> str | None:
-    text = correlation_id(value[: TEXT_BYTES_MAX + 1]) if isinstance(value, bytes) else str(value)
+    text = (
+        to_correlation_id(value[: TEXT_BYTES_MAX + 1]) if isinstance(value, bytes) else str(value)
+    )
     return text if len(text.encode()) <= TEXT_BYTES_MAX else None
 
 
@@ -113,8 +150,8 @@ def _header_name(name: Any) -> str:
     A name that the cluster would act on, or that is too long, gets the prefix `x-amqp1-`.
     """
     if not isinstance(name, str):
-        raise malformed(f"the name of the application property {name!a:.40} is not a string")
-    if name in _RESERVED or len(name.encode()) > TEXT_BYTES_MAX:
+        raise malformed_error(f"the name of the application property {name!a:.40} is not a string")
+    if name in _RESERVED_HEADERS or len(name.encode()) > TEXT_BYTES_MAX:
         return f"x-amqp1-{quote(name)}"[:TEXT_BYTES_MAX]
     return str(name)
 
@@ -133,129 +170,165 @@ def _header_value(value: Any) -> Any:
     return str(value) if isinstance(value, (str, int, UUID)) else encode(value)
 
 
-def _cut(data: bytes, message: Sections) -> tuple[bytes, bytes]:
+def _split_off_body(data: bytes, message: MessageSections) -> tuple[bytes, bytes]:
     """Split a message into the envelope's `original` and the content of its body.
 
     The original is the encoded message, with a length in place of each piece of content.
     """
-    pieces, contents, at, prefix = list[Any](), [], message.kept_at, ORIGINAL
+    pieces = list[Any]()
+    contents = []
+    at = message.forwarded_sections_at
+    prefix = ORIGINAL_PREFIX
     for start, value_at, content_at, end in message.body:
-        if (code := data[value_at]) in STRING:
-            prefix = TEXT + ORIGINAL
-        cut_at = content_at if code in BINARY or code in STRING or code == 0x40 else start
+        if (code := data[value_at]) in STRING_CODES:
+            prefix = TEXT_BODY_PREFIX + ORIGINAL_PREFIX
+        cut_at = (
+            content_at if code in BINARY_CODES or code in STRING_CODES or code == 0x40 else start
+        )
         pieces += data[at:cut_at], end - cut_at
         contents.append(data[cut_at : (at := end)])
     return prefix + encode([*pieces, data[at:]]), b"".join(contents)
 
 
-def _joined(original: bytes, body: bytes) -> bytes:
-    """Rebuild the encoded message from the two parts that `_cut` made. Raises Amqp1Error."""
-    pieces, at = Reader(original, len(ORIGINAL)).value(), 0
+def _rejoin_body(original: bytes, body: bytes) -> bytes:
+    """Rebuild the encoded message from the two parts that `_split_off_body` made. Raises Amqp1Error."""
+    pieces = Amqp1ValueReader(original, len(ORIGINAL_PREFIX)).read_value()
+    at = 0
     for index, each in enumerate(pieces if isinstance(pieces, list) else [None]):
         if isinstance(each, int) and each >= 0:
             pieces[index] = body[at : (at := at + each)]
         elif not isinstance(each, bytes):
-            raise malformed("the original is not a list of bytes and lengths")
+            raise malformed_error("the original is not a list of bytes and lengths")
     if at != len(body):
-        raise malformed("the original belongs to another value")
+        raise malformed_error("the original belongs to another value")
     return b"".join(pieces)
 
 
-def message_of(envelope: Envelope, body: bytes, failures: int) -> tuple[bytes, int | None]:
+def encode_message(envelope: Envelope, body: bytes, failures: int) -> tuple[bytes, int | None]:
     """Encode a stored message of any protocol for AMQP 1.0. Also return its absolute expiry time."""
     get = envelope.properties.get
-    header = _header(get("delivery_mode"), get("priority"), get("expiration", ""), failures)
-    if (original := original_of(envelope, body)) is None:
-        return header + _converted(envelope, body), None
+    header = _encode_header_section(
+        get("delivery_mode"), get("priority"), get("expiration", ""), failures
+    )
+    if (original := restore_original(envelope, body)) is None:
+        return header + _encode_foreign_message(envelope, body), None
     data, message = original
-    if envelope.has_died:
-        return header + _dead_letter(envelope, message) + data[message.body_at :], None
-    return header + data[message.kept_at :], message.properties.absolute_expiry_time
+    if envelope.is_dead_letter:
+        return header + _encode_dead_letter_head(envelope, message) + data[message.body_at :], None
+    return header + data[message.forwarded_sections_at :], message.properties.absolute_expiry_time
 
 
-def original_of(envelope: Envelope, body: bytes) -> tuple[bytes, Sections] | None:
+def restore_original(envelope: Envelope, body: bytes) -> tuple[bytes, MessageSections] | None:
     """Return a message as its sender encoded it, or None if it came through another protocol."""
-    if (original := envelope.original.removeprefix(TEXT)).startswith(ORIGINAL):
+    if (original := envelope.protocol_details.removeprefix(TEXT_BODY_PREFIX)).startswith(
+        ORIGINAL_PREFIX
+    ):
         with suppress(Amqp1Error):  # Any producer can write the original.
-            return (data := _joined(original, body)), Sections(data)
+            return (data := _rejoin_body(original, body)), MessageSections(data)
     return None
 
 
 @lru_cache(maxsize=256)
-def _header(mode: int | None, priority: int | None, expiration: str, failures: int) -> bytes:
+def _encode_header_section(
+    mode: int | None, priority: int | None, expiration: str, failures: int
+) -> bytes:
     ttl = int(expiration) if expiration.isdecimal() and 0 < int(expiration) <= SERIAL_MASK else None
     return encode(
-        compose("header", durable=mode == 2, priority=priority, ttl=ttl, delivery_count=failures)
+        build_composite(
+            "header", durable=mode == 2, priority=priority, ttl=ttl, delivery_count=failures
+        )
     )
 
 
-def _dead_letter(envelope: Envelope, message: Sections) -> bytes:
+def _encode_dead_letter_head(envelope: Envelope, message: MessageSections) -> bytes:
     """Encode the sections before the body of a dead-lettered message.
 
     This adds the cause of death, and removes the expiry time, or a client would drop the message.
     """
     causes = {
-        name: property_value(each)
+        name: to_property_value(each)
         for name, each in (envelope.headers or {}).items()
         if name.startswith(("x-first-death-", "x-last-death-"))
     }
     fields = vars(message.properties) | {"absolute_expiry_time": None}
-    return head_of(
-        message.maps.get(ANNOTATIONS), fields, message.maps.get(APPLICATION, {}) | causes
+    return encode_head_sections(
+        message.map_sections.get(ANNOTATIONS),
+        fields,
+        message.map_sections.get(APPLICATION_PROPERTIES, {}) | causes,
     )
 
 
-def converted_parts(envelope: Envelope) -> tuple[dict[Any, Any], dict[str, Any], dict[str, Any]]:
+def sections_from_envelope(
+    envelope: Envelope,
+) -> tuple[dict[Any, Any], dict[str, Any], dict[str, Any]]:
     """Return the annotations, properties and application properties for another protocol's message."""
-    properties, notes, byte = envelope.properties, {}, NUMBERS["int8"]
-    own = {name: property_value(each) for name, each in (envelope.headers or {}).items()}
-    fields = {field: properties[name] for field, name in _TEXTS.items() if name in properties}
+    properties = envelope.properties
+    message_annotations = {}
+    byte = NUMBER_CLASSES["int8"]
+    application_properties = {
+        name: to_property_value(each) for name, each in (envelope.headers or {}).items()
+    }
+    fields = {
+        field: properties[name]
+        for field, name in _TEXT_PROPERTY_NAMES.items()
+        if name in properties
+    }
     if "user_id" in fields:
         fields["user_id"] = fields["user_id"].encode(errors="replace")
     for name in fields.keys() & {"content_type", "content_encoding"}:  # Symbols are ASCII.
         fields[name] = fields[name].encode("ascii", "replace").decode()
-    if (text := fields.get("correlation_id")) and (data := correlation_data(text)) != to_bytes(
+    if (text := fields.get("correlation_id")) and (data := to_correlation_data(text)) != to_bytes(
         text
     ):
         fields["correlation_id"] = data
-    if isinstance(own.get(_CORRELATION), bytes):
-        fields["correlation_id"] = own.pop(_CORRELATION)
+    if isinstance(application_properties.get(_CORRELATION_ID_HEADER), bytes):
+        fields["correlation_id"] = application_properties.pop(_CORRELATION_ID_HEADER)
     created_ms = properties.get("created_at_ms") or 1_000 * properties.get("timestamp", 0)
     if 0 < created_ms < 1 << 63:
         fields["creation_time"] = created_ms
     if envelope.exchange == TOPIC_EXCHANGE:
-        fields["to"], notes[DESTINATION_TYPE] = envelope.routing_key, byte(1)
+        fields["to"], message_annotations[DESTINATION_TYPE] = envelope.routing_key, byte(1)
     if reply_to := properties.get("reply_to"):
-        exchange, key = reply_target(reply_to)
+        exchange, key = parse_reply_address(reply_to)
         fields["reply_to"] = f"topic://{key}" if exchange else key
-        notes[_REPLY_TYPE] = byte(bool(exchange))
-    return notes, fields, own
+        message_annotations[_REPLY_TYPE] = byte(bool(exchange))
+    return message_annotations, fields, application_properties
 
 
-def _converted(envelope: Envelope, body: bytes) -> bytes:
-    notes, fields, own = converted_parts(envelope)
-    section = Described(DATA, body)
-    if envelope.original.startswith(TEXT) or fields.get("content_type", "").startswith("text/"):
+def _encode_foreign_message(envelope: Envelope, body: bytes) -> bytes:
+    message_annotations, fields, application_properties = sections_from_envelope(envelope)
+    section = DescribedValue(DATA, body)
+    if envelope.protocol_details.startswith(TEXT_BODY_PREFIX) or fields.get(
+        "content_type", ""
+    ).startswith("text/"):
         with suppress(UnicodeDecodeError):
-            section = Described(VALUE, body.decode())
-    return head_of(notes, fields, own) + encode(section)
+            section = DescribedValue(VALUE, body.decode())
+    return encode_head_sections(message_annotations, fields, application_properties) + encode(
+        section
+    )
 
 
-def head_of(notes: dict[Any, Any] | None, fields: dict[str, Any], own: dict[str, Any]) -> bytes:
+def encode_head_sections(
+    message_annotations: dict[Any, Any] | None,
+    fields: dict[str, Any],
+    application_properties: dict[str, Any],
+) -> bytes:
     """Encode the annotations, the properties and the application properties of a message."""
     parts = (
-        Described(ANNOTATIONS, notes),
-        compose("properties", **fields),
-        Described(APPLICATION, own),
+        DescribedValue(ANNOTATIONS, message_annotations),
+        build_composite("properties", **fields),
+        DescribedValue(APPLICATION_PROPERTIES, application_properties),
     )
     return b"".join([encode(each) for each in parts if each.value])
 
 
-def property_value(value: Value) -> Any:
+def to_property_value(value: Value) -> Any:
     """Return a header as an application property, which cannot be a list or a map."""
     if not isinstance(value, Scalar):
-        return as_text(value) if isinstance(value, (list, dict)) else value
+        return header_text(value) if isinstance(value, (list, dict)) else value
     if value.kind == "decimal":
         return value.value[1] / 10 ** value.value[0]
     is_time = value.kind == "timestamp"
-    return NUMBERS[value.kind](min(1_000 * value.value, (1 << 63) - 1) if is_time else value.value)
+    return NUMBER_CLASSES[value.kind](
+        min(1_000 * value.value, (1 << 63) - 1) if is_time else value.value
+    )

@@ -11,31 +11,36 @@ from itertools import groupby
 from operator import itemgetter
 from typing import Any
 
-from streamlog.messaging.session import Channel
+from streamlog.messaging.session import MessagingChannel
 from streamlog.model.errors import StreamlogError
 from streamlog.model.messaging.addresses import Address, parse_address
 from streamlog.model.messaging.envelope import BODY_BYTES_MAX, Envelope
 from streamlog.model.messaging.names import TOPIC_EXCHANGE
-from streamlog.protocols.amqp1.errors import Amqp1Error, Condition, malformed, unsupported
-from streamlog.protocols.amqp1.frames import Composite, compose
-from streamlog.protocols.amqp1.links import ACCEPTED, Incoming, NoListener
-from streamlog.protocols.amqp1.messages import DESTINATION_TYPE, TOPIC_TYPES, stored_form
-from streamlog.protocols.amqp1.sections import ANNOTATIONS, Sections
-from streamlog.protocols.amqp1.transactions import Transactions
-from streamlog.protocols.amqp1.window import Window
+from streamlog.protocols.amqp1.errors import (
+    Amqp1Condition,
+    Amqp1Error,
+    malformed_error,
+    unsupported_error,
+)
+from streamlog.protocols.amqp1.frames import Composite, build_composite
+from streamlog.protocols.amqp1.links import ACCEPTED, IncomingLink, NullChannelListener
+from streamlog.protocols.amqp1.messages import DESTINATION_TYPE, TOPIC_TYPES, to_envelope_and_body
+from streamlog.protocols.amqp1.sections import ANNOTATIONS, MessageSections
+from streamlog.protocols.amqp1.transactions import Amqp1OpenTransactions
+from streamlog.protocols.amqp1.window import SessionWindow
 
 
-class Confirms(NoListener):
+class SessionConfirmListener(NullChannelListener):
     """Listens to the channel on which a session publishes, and accepts or rejects each message."""
 
     def __init__(self) -> None:
-        self.awaited: dict[int, tuple[Producer, int | None]] = {}
+        self.unconfirmed: dict[int, tuple[ProducerLink, int | None]] = {}
         """The link of each message that is not stored yet, and its delivery id if it needs an outcome."""
 
-    def confirmed(self, numbers: range, refusal: StreamlogError | None) -> None:
-        accepted: list[tuple[tuple[Producer, int], int]] = []
+    def on_confirmed(self, numbers: range, refusal: StreamlogError | None) -> None:
+        accepted: list[tuple[tuple[ProducerLink, int], int]] = []
         for number in numbers:
-            link, delivery_id = self.awaited.pop(number)
+            link, delivery_id = self.unconfirmed.pop(number)
             if refusal:
                 link.reject(delivery_id, refusal)
             elif delivery_id is not None:
@@ -44,10 +49,10 @@ class Confirms(NoListener):
                 accepted.append((run_key, delivery_id))
         for (link, _), group in groupby(accepted, itemgetter(0)):
             ids = [accepted_id for _, accepted_id in group]
-            link.answer(ids[0], ids[-1], ACCEPTED)
+            link.send_disposition(ids[0], ids[-1], ACCEPTED)
 
 
-class Producer(Incoming):
+class ProducerLink(IncomingLink):
     """A link on which the client publishes messages.
 
     If the link has no address, each message names its own destination.
@@ -55,71 +60,78 @@ class Producer(Incoming):
 
     def __init__(
         self,
-        window: Window,
+        window: SessionWindow,
         handle: int,
-        channel: Channel,
-        confirms: Confirms,
-        transactions: Transactions,
+        channel: MessagingChannel,
+        confirms: SessionConfirmListener,
+        transactions: Amqp1OpenTransactions,
     ) -> None:
         super().__init__(window, handle)
-        self._publisher, self._confirms = channel.publisher, confirms
+        self._publisher = channel.publisher
+        self._confirms = confirms
         self._transactions = transactions
         self._address: Address | None = None
 
-    async def _open(self, attach: Composite) -> dict[str, Any]:
+    async def _open_terminus(self, attach: Composite) -> dict[str, Any]:
         if (target := attach.target) is None or target.kind != "target":
-            raise malformed("a link on which the client sends needs a target")
+            raise malformed_error("a link on which the client sends needs a target")
         if target.address or target.dynamic:
-            self._address = await self._address_of(target)
+            self._address = await self._resolve_address(target)
             if not target.dynamic:
                 await self.client.endpoints.prepare(self._address)
         return {"target": target, "max_message_size": BODY_BYTES_MAX}
 
-    def _refuse(self, transfer: Composite, error: Amqp1Error) -> None:
-        self._transactions.spoil(transfer, str(error))
-        super()._refuse(transfer, error)
+    def _refuse_transfer(self, transfer: Composite, error: Amqp1Error) -> None:
+        self._transactions.mark_rollback_only(transfer, str(error))
+        super()._refuse_transfer(transfer, error)
 
-    async def _receive(self, transfer: Composite, data: bytes) -> None:
+    async def _handle_message(self, transfer: Composite, data: bytes) -> None:
         if transfer.message_format:
-            raise unsupported(f"the message format is {transfer.message_format:#x}, but must be 0")
-        endpoints, flow = self.client.endpoints, self.client.session.flow
+            raise unsupported_error(
+                f"the message format is {transfer.message_format:#x}, but must be 0"
+            )
+        endpoints = self.client.endpoints
+        flow = self.client.session.flow
         if not flow.may_publish:
-            await flow.until_may_publish()
-        address, envelope, body = self._read(data)
+            await flow.wait_until_may_publish()
+        address, envelope, body = self._parse_message(data)
         is_delayed = "delay_ms" in envelope.properties
         if not endpoints.is_ready(address, is_delayed=is_delayed):
             await endpoints.prepare(address, is_delayed=is_delayed)
-        endpoints.require(address)
+        endpoints.require_exists(address)
         delivery_id = None if transfer.settled else transfer.delivery_id
         if (txn_id := getattr(transfer.state, "txn_id", None)) is not None:
-            (work := self._transactions[txn_id]).messages.send(envelope, body)
+            (work := self._transactions[txn_id]).messages.add_message(envelope, body)
             work.addresses[address] = None
-            state = compose("transactional-state", txn_id=txn_id, outcome=ACCEPTED)
+            state = build_composite("transactional-state", txn_id=txn_id, outcome=ACCEPTED)
         else:
-            may_drop = address.exchange == TOPIC_EXCHANGE or address.is_for_replies
+            may_drop = address.exchange == TOPIC_EXCHANGE or address.is_reply_queue
             is_taken = self._publisher.publish(envelope, body) or may_drop
-            self._confirms.awaited[self._publisher.published] = (
+            self._confirms.unconfirmed[self._publisher.published_count] = (
                 self,
                 delivery_id if is_taken else None,
             )
             if is_taken:
                 return
-            state = compose("released")
+            state = build_composite("released")
         if delivery_id is not None:
-            self.answer(delivery_id, delivery_id, state)
+            self.send_disposition(delivery_id, delivery_id, state)
 
-    def _read(self, data: bytes) -> tuple[Address, Envelope, bytes]:
-        client, message = self.client, Sections(data)
+    def _parse_message(self, data: bytes) -> tuple[Address, Envelope, bytes]:
+        client = self.client
+        message = MessageSections(data)
         if (claimed := message.properties.user_id) and claimed != client.user.encode():
             why = f"user-id is {claimed!a:.60}, but the connection's user is {client.user!a}"
-            raise Amqp1Error(Condition.UNAUTHORIZED_ACCESS, why)
+            raise Amqp1Error(Amqp1Condition.UNAUTHORIZED_ACCESS, why)
         if (address := self._address) is None:
             if not message.properties.to:
                 why = "a message on a link without an address needs the property `to`"
-                raise Amqp1Error(Condition.INVALID_FIELD, why)
-            is_topic = message.maps.get(ANNOTATIONS, {}).get(DESTINATION_TYPE) in TOPIC_TYPES
+                raise Amqp1Error(Amqp1Condition.INVALID_FIELD, why)
+            is_topic = (
+                message.map_sections.get(ANNOTATIONS, {}).get(DESTINATION_TYPE) in TOPIC_TYPES
+            )
             address = parse_address(message.properties.to, is_topic=is_topic)
-        envelope, body = stored_form(
+        envelope, body = to_envelope_and_body(
             data, message, address, int(client.session.core.clock.wall_ms())
         )
         if address.exchange:

@@ -4,20 +4,35 @@ from __future__ import annotations
 
 from typing import Any, Final, NamedTuple
 
-from streamlog.protocols.amqp1.errors import exceeded, malformed
-from streamlog.protocols.amqp1.frames import compose, parse
-from streamlog.protocols.amqp1.values import BINARY, Described, Reader
+from streamlog.protocols.amqp1.errors import limit_exceeded_error, malformed_error
+from streamlog.protocols.amqp1.frames import build_composite, parse_composite
+from streamlog.protocols.amqp1.values import BINARY_CODES, Amqp1ValueReader, DescribedValue
 
 SECTIONS_MAX: Final = 1_000
 METADATA_BYTES_MAX: Final = 64 << 10
 """The most bytes of a message outside its body."""
-HEADER, HOP, ANNOTATIONS, PROPERTIES, APPLICATION, DATA, SEQUENCE, VALUE, FOOTER = range(0x70, 0x79)
-_NAMES: Final = (
+(
+    HEADER,
+    DELIVERY_ANNOTATIONS,
+    ANNOTATIONS,
+    PROPERTIES,
+    APPLICATION_PROPERTIES,
+    DATA,
+    SEQUENCE,
+    VALUE,
+    FOOTER,
+) = range(0x70, 0x79)
+_SECTION_NAMES: Final = (
     "header:list", "delivery-annotations:map", "message-annotations:map", "properties:list",
     "application-properties:map", "data:binary", "amqp-sequence:list", "amqp-value:*", "footer:map",
 )  # fmt: skip
-_CODES: Final = {key: n for n, name in enumerate(_NAMES, HEADER) for key in (n, f"amqp:{name}")}
-_NO_HEADER, _NO_PROPERTIES = parse(compose("header")), parse(compose("properties"))
+_SECTION_CODES: Final = {
+    key: n for n, name in enumerate(_SECTION_NAMES, HEADER) for key in (n, f"amqp:{name}")
+}
+_NO_HEADER, _NO_PROPERTIES = (
+    parse_composite(build_composite("header")),
+    parse_composite(build_composite("properties")),
+)
 
 
 class BodySection(NamedTuple):
@@ -32,7 +47,7 @@ class BodySection(NamedTuple):
     end: int
 
 
-class Sections:
+class MessageSections:
     """The parts of an encoded message. The constructor raises Amqp1Error."""
 
     def __init__(
@@ -41,48 +56,59 @@ class Sections:
         sections_max: int = SECTIONS_MAX,
         counted_as: str = "sections in the body of a message",
         *,
-        may_end_with_hop: bool = False,
+        may_end_with_annotations: bool = False,
     ) -> None:
-        self.header, self.properties = _NO_HEADER, _NO_PROPERTIES
-        self.maps: dict[int, dict[Any, Any]] = {}
+        self.header = _NO_HEADER
+        self.properties = _NO_PROPERTIES
+        self.map_sections: dict[int, dict[Any, Any]] = {}
         self.body: list[BodySection] = []
-        self.kept_at = self.body_at = 0
-        """`kept_at` is where the sections for consumers begin, and `body_at` is where the body begins."""
-        self.late_hop_at = 0
+        self.forwarded_sections_at = self.body_at = 0
+        """`forwarded_sections_at` is where the sections for consumers begin, and `body_at` is where the body begins."""
+        self.trailing_annotations_at = 0
         """Where the delivery annotations begin if they come last, or 0. They stay undecoded then."""
-        reader, last, metadata_bytes = Reader(data), 0, 0
-        while (start := reader.at) < len(data):
-            reader.at += 1
-            name = None if data[start] else reader.value()
-            code = _CODES.get(name, 0) if isinstance(name, (int, str)) else 0
-            if may_end_with_hop and code == HOP < last:
-                self.late_hop_at = start
+        reader = Amqp1ValueReader(data)
+        last = 0
+        metadata_bytes = 0
+        while (start := reader.position) < len(data):
+            reader.position += 1
+            name = None if data[start] else reader.read_value()
+            code = _SECTION_CODES.get(name, 0) if isinstance(name, (int, str)) else 0
+            if may_end_with_annotations and code == DELIVERY_ANNOTATIONS < last:
+                self.trailing_annotations_at = start
                 break
             is_repeated = code == last and code in (DATA, SEQUENCE)
             if not is_repeated and (code <= last or (self.body and code != FOOTER)):
-                raise malformed(f"the message's section at byte {start} is unknown or out of order")
+                raise malformed_error(
+                    f"the message's section at byte {start} is unknown or out of order"
+                )
             if DATA <= (last := code) <= VALUE:
-                self.body.append(BodySection(start, at := reader.at, reader.skip(), reader.at))
-                if code == DATA and data[at] not in BINARY:
-                    raise malformed("a data section must hold binary data")
+                self.body.append(
+                    BodySection(start, at := reader.position, reader.skip_value(), reader.position)
+                )
+                if code == DATA and data[at] not in BINARY_CODES:
+                    raise malformed_error("a data section must hold binary data")
                 if len(self.body) > sections_max:
-                    raise exceeded(sections_max, counted_as)
+                    raise limit_exceeded_error(sections_max, counted_as)
             else:
-                self._keep(code, reader.value(), reader.at)
-                metadata_bytes += reader.at - start
+                self._store_section(code, reader.read_value(), reader.position)
+                metadata_bytes += reader.position - start
         if metadata_bytes > METADATA_BYTES_MAX:
-            raise exceeded(METADATA_BYTES_MAX, "bytes of properties and annotations in a message")
+            raise limit_exceeded_error(
+                METADATA_BYTES_MAX, "bytes of properties and annotations in a message"
+            )
 
-    def _keep(self, code: int, value: Any, end: int) -> None:
+    def _store_section(self, code: int, value: Any, end: int) -> None:
         if code == HEADER:
-            self.header = parse(Described(code, value))
+            self.header = parse_composite(DescribedValue(code, value))
         elif code == PROPERTIES:
-            self.properties = parse(Described(code, value))
+            self.properties = parse_composite(DescribedValue(code, value))
         elif value is None or isinstance(value, dict):
-            self.maps[code] = value or {}
+            self.map_sections[code] = value or {}
         else:
-            raise malformed(f"the section {_NAMES[code - HEADER]} does not hold a map")
-        if code <= HOP:
-            self.kept_at = end
+            raise malformed_error(
+                f"the section {_SECTION_NAMES[code - HEADER]} does not hold a map"
+            )
+        if code <= DELIVERY_ANNOTATIONS:
+            self.forwarded_sections_at = end
         if code < DATA:
             self.body_at = end

@@ -9,19 +9,24 @@ from __future__ import annotations
 from itertools import groupby
 from typing import Final
 
-from streamlog.messaging.session import Channel, Outcome
-from streamlog.protocols.amqp1.consuming import Consumer, Sent, verdict_of
-from streamlog.protocols.amqp1.errors import REFUSALS, Amqp1Error, Condition, exceeded
+from streamlog.messaging.session import MessagingChannel, SettleOutcome
+from streamlog.protocols.amqp1.consuming import ConsumerLink, UnsettledDelivery, outcome_of_state
+from streamlog.protocols.amqp1.errors import (
+    REFUSAL_ERRORS,
+    Amqp1Condition,
+    Amqp1Error,
+    limit_exceeded_error,
+)
 from streamlog.protocols.amqp1.frames import SERIAL_MASK, Composite
-from streamlog.protocols.amqp1.links import Incoming, Link
-from streamlog.protocols.amqp1.publishing import Confirms, Producer
-from streamlog.protocols.amqp1.transactions import Coordinator, Transactions
-from streamlog.protocols.amqp1.window import WINDOW_FRAMES, Client, Window
+from streamlog.protocols.amqp1.links import Amqp1Link, IncomingLink
+from streamlog.protocols.amqp1.publishing import ProducerLink, SessionConfirmListener
+from streamlog.protocols.amqp1.transactions import Amqp1OpenTransactions, CoordinatorLink
+from streamlog.protocols.amqp1.window import WINDOW_FRAMES, Amqp1ConnectionContext, SessionWindow
 
 LINKS_MAX: Final = 4_096
 
 
-def outcome_after(frame: Composite) -> Outcome:
+def outcome_of_unsettled(frame: Composite) -> SettleOutcome:
     """Return the outcome of the deliveries that a detach, an end or a close leaves unsettled.
 
     A client that leaves gracefully has settled all that its application saw. The rest was only
@@ -34,17 +39,23 @@ class AmqpSession:
     """One AMQP 1.0 session with its links. An error that its methods raise ends the connection."""
 
     def __init__(
-        self, client: Client, transactions: Transactions, channel: int, begin: Composite
+        self,
+        client: Amqp1ConnectionContext,
+        transactions: Amqp1OpenTransactions,
+        channel: int,
+        begin: Composite,
     ) -> None:
-        self._client, self._transactions = client, transactions
-        self._window, self._confirms = Window(client, channel, begin), Confirms()
-        self._channel: Channel | None = None
-        self._links: dict[int, Link] = {}
-        self._unsettled: dict[int, Sent] = {}
-        self._unflushed: dict[Consumer, None] = {}
-        self.owed: list[Composite] = []
+        self._client = client
+        self._transactions = transactions
+        self._window = SessionWindow(client, channel, begin)
+        self._confirms = SessionConfirmListener()
+        self._channel: MessagingChannel | None = None
+        self._links: dict[int, Amqp1Link] = {}
+        self._unsettled: dict[int, UnsettledDelivery] = {}
+        self._links_to_flush: dict[ConsumerLink, None] = {}
+        self.unanswered_dispositions: list[Composite] = []
         """The client's unsettled dispositions. The node answers them once they are committed."""
-        self._window.send(
+        self._window.send_frame(
             "begin",
             remote_channel=channel,
             next_outgoing_id=0,
@@ -53,137 +64,151 @@ class AmqpSession:
             handle_max=LINKS_MAX - 1,
         )
 
-    async def handle(self, frame: Composite, payload: bytes) -> None:
+    async def handle_frame(self, frame: Composite, payload: bytes) -> None:
         """Handle any frame between the session's begin and its end."""
         match frame.kind:
             case "transfer":
                 self._window.next_incoming_id += 1
-                await self._pass_on(self._link(frame), frame, payload)
+                await self._pass_to_link(self._find_link(frame), frame, payload)
             case "disposition":
                 if frame.is_receiver:
-                    self._settle(frame)
+                    self._handle_disposition(frame)
             case "flow":
-                self._window.update(frame)
+                self._window.handle_flow(frame)
                 if frame.handle is not None:
-                    await self._pass_on(self._link(frame), frame, payload)
+                    await self._pass_to_link(self._find_link(frame), frame, payload)
                 elif frame.echo:
                     self._window.send_flow()
             case "attach":
-                link = self._links[frame.handle] = self._new_link(frame)
-                await self._pass_on(link, frame, payload)
+                link = self._links[frame.handle] = self._admit_link(frame)
+                await self._pass_to_link(link, frame, payload)
             case "detach":
-                await self._detach(self._link(frame), frame)
+                await self._handle_detach(self._find_link(frame), frame)
             case other:
                 raise Amqp1Error(
-                    Condition.ILLEGAL_STATE, f"{other} is not allowed in an open session"
+                    Amqp1Condition.ILLEGAL_STATE, f"{other} is not allowed in an open session"
                 )
 
-    async def _pass_on(self, link: Link, frame: Composite, payload: bytes) -> None:
+    async def _pass_to_link(self, link: Amqp1Link, frame: Composite, payload: bytes) -> None:
         try:
             if link.is_ended:
                 return
             if frame.kind == "flow":
-                await link.flow(frame)
+                await link.handle_flow(frame)
             elif frame.kind == "attach":
-                await link.attach(frame)
-            elif isinstance(link, Incoming):
-                await link.transfer(frame, payload)
+                await link.handle_attach(frame)
+            elif isinstance(link, IncomingLink):
+                await link.handle_transfer(frame, payload)
             else:
-                link.failed(Amqp1Error(Condition.ILLEGAL_STATE, "a receiver cannot send messages"))
-        except REFUSALS as error:
-            link.failed(error)
+                link.on_failed(
+                    Amqp1Error(Amqp1Condition.ILLEGAL_STATE, "a receiver cannot send messages")
+                )
+        except REFUSAL_ERRORS as error:
+            link.on_failed(error)
         finally:
             if link.is_ended and frame.kind == "transfer":
-                self._transactions.spoil(frame, "its link has ended")
+                self._transactions.mark_rollback_only(frame, "its link has ended")
 
-    def _link(self, frame: Composite) -> Link:
+    def _find_link(self, frame: Composite) -> Amqp1Link:
         if (link := self._links.get(frame.handle)) is None:
-            raise Amqp1Error(Condition.UNATTACHED_HANDLE, f"no link has the handle {frame.handle}")
+            raise Amqp1Error(
+                Amqp1Condition.UNATTACHED_HANDLE, f"no link has the handle {frame.handle}"
+            )
         return link
 
-    def _new_link(self, attach: Composite) -> Link:
+    def _admit_link(self, attach: Composite) -> Amqp1Link:
         if (handle := attach.handle) in self._links:
-            raise Amqp1Error(Condition.HANDLE_IN_USE, f"another link has the handle {handle}")
-        if max(handle, self._client.links) >= LINKS_MAX:
-            raise exceeded(LINKS_MAX, "links for a connection, with handles below that number")
-        self._client.links += 1
-        return self._link_for(handle, attach)
+            raise Amqp1Error(Amqp1Condition.HANDLE_IN_USE, f"another link has the handle {handle}")
+        if max(handle, self._client.link_count) >= LINKS_MAX:
+            raise limit_exceeded_error(
+                LINKS_MAX, "links for a connection, with handles below that number"
+            )
+        self._client.link_count += 1
+        return self._create_link(handle, attach)
 
-    def _link_for(self, handle: int, attach: Composite) -> Link:
+    def _create_link(self, handle: int, attach: Composite) -> Amqp1Link:
         if attach.is_receiver:
-            return Consumer(self._window, handle, self._unsettled)
-        self._channel = self._channel or self._client.session.channel(self._confirms)
+            return ConsumerLink(self._window, handle, self._unsettled)
+        self._channel = self._channel or self._client.session.open_channel(self._confirms)
         if attach.target and attach.target.kind == "coordinator":
-            return Coordinator(self._window, handle, self._channel, self._transactions)
-        return Producer(self._window, handle, self._channel, self._confirms, self._transactions)
+            return CoordinatorLink(self._window, handle, self._channel, self._transactions)
+        return ProducerLink(self._window, handle, self._channel, self._confirms, self._transactions)
 
-    async def _detach(self, link: Link, frame: Composite) -> None:
-        await self.until_answered()
-        is_owed, refusal = not link.is_ended, None
-        link.release(outcome_after(frame))
+    async def _handle_detach(self, link: Amqp1Link, frame: Composite) -> None:
+        await self.wait_for_dispositions()
+        must_answer = not link.is_ended
+        refusal = None
+        link.release(outcome_of_unsettled(frame))
         del self._links[link.handle]
-        self._client.links -= 1
+        self._client.link_count -= 1
         try:  # A link that has failed must not delete its durable subscription.
-            await link.finish(is_closed=is_owed and bool(frame.closed) and not frame.error)
-        except REFUSALS as error:
-            refusal = Amqp1Error.of(error)
-        if is_owed:
+            await link.finish_detach(
+                is_closed=must_answer and bool(frame.closed) and not frame.error
+            )
+        except REFUSAL_ERRORS as error:
+            refusal = Amqp1Error.from_error(error)
+        if must_answer:
             link.send_detach(refusal, is_closed=bool(frame.closed))
 
-    def _settle(self, frame: Composite) -> None:
-        state, work = frame.state, None
+    def _handle_disposition(self, frame: Composite) -> None:
+        state = frame.state
+        work = None
         if state and state.kind == "transactional-state":
             state, work = state.outcome, self._transactions[state.txn_id]
-        if (verdict := verdict_of(state)) is None and not frame.settled:
+        if (outcome := outcome_of_state(state)) is None and not frame.settled:
             return
-        taken = self._take(frame.first, frame.first if frame.last is None else frame.last)
+        taken = self._pop_unsettled(frame.first, frame.first if frame.last is None else frame.last)
         if work and not taken:
             work.failure = "an acknowledged message has already returned to its queue"
         for link, deliveries in groupby(taken, lambda each: each.link):
             if work:
-                work.settle(list(deliveries), verdict, is_settled=bool(frame.settled))
+                work.settle(list(deliveries), outcome, is_settled=bool(frame.settled))
             else:
-                link.settle(list(deliveries), verdict)
+                link.settle(list(deliveries), outcome)
                 if not frame.settled:
-                    self._unflushed[link] = None
+                    self._links_to_flush[link] = None
         if taken and not (work or frame.settled):
-            self.owed.append(frame)
+            self.unanswered_dispositions.append(frame)
 
-    def _take(self, first: int, last: int) -> list[Sent]:
+    def _pop_unsettled(self, first: int, last: int) -> list[UnsettledDelivery]:
         """Remove and return the unsettled deliveries with ids from `first` to `last`, inclusive."""
-        unsettled, span = self._unsettled, (last - first) & SERIAL_MASK
+        unsettled = self._unsettled
+        span = (last - first) & SERIAL_MASK
         if span > SERIAL_MASK // 2:
             raise Amqp1Error(
-                Condition.INVALID_FIELD, f"a disposition runs backward from {first} to {last}"
+                Amqp1Condition.INVALID_FIELD, f"a disposition runs backward from {first} to {last}"
             )
-        self._client.work += min(span, len(unsettled))
+        self._client.work_since_yield += min(span, len(unsettled))
         if span < len(unsettled):
             ids = [each & SERIAL_MASK for each in range(first, first + span + 1)]
         else:
             ids = [each for each in unsettled if (each - first) & SERIAL_MASK <= span]
         return [unsettled.pop(each) for each in ids if each in unsettled]
 
-    async def settle_owed(self) -> None:
-        """Wait until the outcomes in `owed` are committed, and settle their deliveries."""
-        while self._unflushed:
-            await self._unflushed.popitem()[0].channel.flush()
-        for each in self.owed:
-            self._window.send("disposition", **vars(each) | {"is_receiver": False, "settled": True})
-        self.owed.clear()
+    async def answer_dispositions(self) -> None:
+        """Wait until the outcomes in `unanswered_dispositions` are committed, and settle their deliveries."""
+        while self._links_to_flush:
+            await self._links_to_flush.popitem()[0].channel.flush()
+        for each in self.unanswered_dispositions:
+            self._window.send_frame(
+                "disposition", **vars(each) | {"is_receiver": False, "settled": True}
+            )
+        self.unanswered_dispositions.clear()
 
-    async def until_answered(self) -> None:
+    async def wait_for_dispositions(self) -> None:
         """Wait until the client has been sent every disposition that it expects."""
         if self._channel:
-            await self._channel.publisher.until_stored()
-        await self.settle_owed()
+            await self._channel.publisher.wait_until_stored()
+        await self.answer_dispositions()
 
-    def release(self, outcome: Outcome) -> list[Link]:
+    def release(self, outcome: SettleOutcome) -> list[Amqp1Link]:
         """End the session at once, and return its links."""
-        links, self._links = list(self._links.values()), {}
-        self._client.links -= len(links)
+        links = list(self._links.values())
+        self._links = {}
+        self._client.link_count -= len(links)
         for each in links:
             each.release(outcome)
         if self._channel:
             self._channel.close()
-        self._confirms.awaited.clear()
+        self._confirms.unconfirmed.clear()
         return links

@@ -8,23 +8,23 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from streamlog.messaging.session import Channel, Outcome, PartlyStored
+from streamlog.messaging.session import MessagingChannel, PartlyStored, SettleOutcome
 from streamlog.model.messaging.addresses import Address
-from streamlog.protocols.amqp1.consuming import Consumer, Sent, Verdict
+from streamlog.protocols.amqp1.consuming import ConsumerLink, DeliveryOutcome, UnsettledDelivery
 from streamlog.protocols.amqp1.errors import (
-    REFUSALS,
+    REFUSAL_ERRORS,
+    Amqp1Condition,
     Amqp1Error,
-    Condition,
-    exceeded,
-    malformed,
-    unsupported,
+    limit_exceeded_error,
+    malformed_error,
+    unsupported_error,
 )
-from streamlog.protocols.amqp1.frames import Composite, compose, parse
-from streamlog.protocols.amqp1.links import ACCEPTED, Incoming
-from streamlog.protocols.amqp1.sections import Sections
-from streamlog.protocols.amqp1.values import Reader
-from streamlog.protocols.amqp1.window import Client, Window
-from streamlog.protocols.messaging.transaction import Transaction
+from streamlog.protocols.amqp1.frames import Composite, build_composite, parse_composite
+from streamlog.protocols.amqp1.links import ACCEPTED, IncomingLink
+from streamlog.protocols.amqp1.sections import MessageSections
+from streamlog.protocols.amqp1.values import Amqp1ValueReader
+from streamlog.protocols.amqp1.window import Amqp1ConnectionContext, SessionWindow
+from streamlog.protocols.messaging.transaction import BufferedTransaction
 
 TRANSACTIONS_MAX: Final = 2_048
 _CAPABILITIES: Final = [
@@ -34,131 +34,159 @@ _CAPABILITIES: Final = [
 ]
 
 
-class Work:
+class Amqp1Transaction:
     """One open transaction: the messages that it sends, and the outcomes of the deliveries it settles."""
 
-    def __init__(self, client: Client, channel: Channel) -> None:
-        self._client, self.messages = client, Transaction(channel, client.holding)
+    def __init__(self, client: Amqp1ConnectionContext, channel: MessagingChannel) -> None:
+        self._client = client
+        self.messages = BufferedTransaction(channel, client.held_memory)
         self.addresses: dict[Address, None] = {}
         self.failure = ""
-        self._outcomes: dict[tuple[Consumer, Verdict | None, bool], list[Sent]] = {}
+        self._outcomes: dict[
+            tuple[ConsumerLink, DeliveryOutcome | None, bool], list[UnsettledDelivery]
+        ] = {}
 
-    def settle(self, deliveries: list[Sent], verdict: Verdict | None, *, is_settled: bool) -> None:
+    def settle(
+        self,
+        deliveries: list[UnsettledDelivery],
+        outcome: DeliveryOutcome | None,
+        *,
+        is_settled: bool,
+    ) -> None:
         """Add an outcome for deliveries of one link, which have left the session's `unsettled`."""
-        (link := deliveries[0].link).transacted.update(each.number for each in deliveries)
-        self._outcomes.setdefault((link, verdict, is_settled), []).extend(deliveries)
+        (link := deliveries[0].link).numbers_in_transactions.update(
+            each.number for each in deliveries
+        )
+        self._outcomes.setdefault((link, outcome, is_settled), []).extend(deliveries)
 
     async def commit(self) -> None:
         """Commit the transaction, and wait until it has taken effect. Raises Amqp1Error."""
         acknowledged = {link.channel: list[int]() for link, _, _ in self._outcomes}
-        for (link, verdict, _), deliveries in self._outcomes.items():
+        for (link, outcome, _), deliveries in self._outcomes.items():
             acknowledged[link.channel] += [
-                e.number for e in deliveries if verdict == "acknowledged"
+                e.number for e in deliveries if outcome == "acknowledged"
             ]
         try:
-            self._check()
-            is_covered = await self.messages.store(acknowledged)
+            self._check_may_commit()
+            is_covered = await self.messages.commit_with_acks(acknowledged)
         except PartlyStored as error:  # A rejection would claim a rollback.
-            raise Amqp1Error(Condition.CONNECTION_FORCED, error.message) from None
-        except REFUSALS as error:
-            raise Amqp1Error(Condition.ROLLBACK, str(Amqp1Error.of(error))) from None
-        outcomes, self._outcomes = self._outcomes, {}
+            raise Amqp1Error(Amqp1Condition.CONNECTION_FORCED, error.message) from None
+        except REFUSAL_ERRORS as error:
+            raise Amqp1Error(Amqp1Condition.ROLLBACK, str(Amqp1Error.from_error(error))) from None
+        outcomes = self._outcomes
+        self._outcomes = {}
         is_whole = not any(each.is_closed for each in acknowledged)
-        for (link, verdict, is_settled), deliveries in outcomes.items():
-            link.transacted.difference_update(each.number for each in deliveries)
-            link.settle(deliveries, verdict)
+        for (link, outcome, is_settled), deliveries in outcomes.items():
+            link.numbers_in_transactions.difference_update(each.number for each in deliveries)
+            link.settle(deliveries, outcome)
             for each in () if is_settled or link.is_ended else deliveries:
-                link.window.send(
+                link.window.send_frame(
                     "disposition", is_receiver=False, first=each.delivery_id, settled=True
                 )
-        if is_covered and all(verdict == "acknowledged" for _, verdict, _ in outcomes):
+        if is_covered and all(outcome == "acknowledged" for _, outcome, _ in outcomes):
             return
         try:
             for channel in acknowledged:
                 await channel.flush()
-        except REFUSALS:
+        except REFUSAL_ERRORS:
             is_whole = False
         if not is_whole:
             why = "the transaction's messages are stored, but its acknowledgements may be lost"
-            raise Amqp1Error(Condition.CONNECTION_FORCED, why)
+            raise Amqp1Error(Amqp1Condition.CONNECTION_FORCED, why)
 
-    def _check(self) -> None:
+    def _check_may_commit(self) -> None:
         if self.failure:
-            raise Amqp1Error(Condition.ROLLBACK, self.failure)
+            raise Amqp1Error(Amqp1Condition.ROLLBACK, self.failure)
         for each in self.addresses:
-            self._client.endpoints.require(each)
+            self._client.endpoints.require_exists(each)
 
     def roll_back(self) -> None:
         """Undo whatever is not committed. Deliveries that the client has not settled stay with it."""
         self.messages.discard()
-        outcomes, self._outcomes = self._outcomes, {}
+        outcomes = self._outcomes
+        self._outcomes = {}
         for (link, _, is_settled), deliveries in outcomes.items():
-            link.transacted.difference_update(each.number for each in deliveries)
+            link.numbers_in_transactions.difference_update(each.number for each in deliveries)
             if is_settled or link.is_ended:
                 link.settle(deliveries, "requeued")
             else:
                 for each in deliveries:
-                    link.expect(each)
+                    link.track_unsettled(each)
 
 
-class Transactions(dict[bytes, Work]):
+class Amqp1OpenTransactions(dict[bytes, Amqp1Transaction]):
     """The open transactions of a connection, by their ids."""
 
-    declared = 0
+    declared_count = 0
 
-    def __missing__(self, txn_id: bytes) -> Work:
-        raise Amqp1Error(Condition.UNKNOWN_TRANSACTION, f"transaction {txn_id!a:.60} is not open")
+    def __missing__(self, txn_id: bytes) -> Amqp1Transaction:
+        raise Amqp1Error(
+            Amqp1Condition.UNKNOWN_TRANSACTION, f"transaction {txn_id!a:.60} is not open"
+        )
 
-    def spoil(self, transfer: Composite, why: str) -> None:
+    def mark_rollback_only(self, transfer: Composite, why: str) -> None:
         """Mark the transaction of a refused message, if it has one, so that it can only roll back."""
         if work := self.get(getattr(transfer.state, "txn_id", b"")):
             work.failure = work.failure or f"a message of the transaction was refused: {why}"
 
 
-class Coordinator(Incoming):
+class CoordinatorLink(IncomingLink):
     """The link on which a client begins (declares) and ends (discharges) transactions.
 
     When the link ends, its open transactions are rolled back.
     """
 
     def __init__(
-        self, window: Window, handle: int, channel: Channel, transactions: Transactions
+        self,
+        window: SessionWindow,
+        handle: int,
+        channel: MessagingChannel,
+        transactions: Amqp1OpenTransactions,
     ) -> None:
         super().__init__(window, handle)
-        self._channel, self._transactions, self._own = channel, transactions, Transactions()
+        self._channel = channel
+        self._transactions = transactions
+        self._own_transactions = Amqp1OpenTransactions()
 
-    async def _open(self, attach: Composite) -> dict[str, Any]:
-        return {"target": compose("coordinator", capabilities=_CAPABILITIES)}
+    async def _open_terminus(self, attach: Composite) -> dict[str, Any]:
+        return {"target": build_composite("coordinator", capabilities=_CAPABILITIES)}
 
-    async def _receive(self, transfer: Composite, data: bytes) -> None:
-        if transfer.settled or not (body := Sections(data).body):
-            raise malformed("a message for the coordinator must be unsettled and have a body")
-        command, state = parse(Reader(data, body[0].value_at).value()), ACCEPTED
+    async def _handle_message(self, transfer: Composite, data: bytes) -> None:
+        if transfer.settled or not (body := MessageSections(data).body):
+            raise malformed_error("a message for the coordinator must be unsettled and have a body")
+        command = parse_composite(Amqp1ValueReader(data, body[0].value_at).read_value())
+        state = ACCEPTED
         if command.kind == "declare":
-            state = compose("declared", txn_id=self._declare(command))
+            state = build_composite("declared", txn_id=self._declare_transaction(command))
         elif command.kind == "discharge":
-            work = self._own[command.txn_id]
-            del self._own[command.txn_id], self._transactions[command.txn_id]
+            work = self._own_transactions[command.txn_id]
+            del self._own_transactions[command.txn_id], self._transactions[command.txn_id]
             try:
                 if not command.fail:
                     await work.commit()
             finally:
                 work.roll_back()
         else:
-            raise malformed(f"the coordinator takes declare and discharge, but not {command.kind}")
-        self.answer(transfer.delivery_id, transfer.delivery_id, state)
+            raise malformed_error(
+                f"the coordinator takes declare and discharge, but not {command.kind}"
+            )
+        self.send_disposition(transfer.delivery_id, transfer.delivery_id, state)
 
-    def _declare(self, command: Composite) -> bytes:
+    def _declare_transaction(self, command: Composite) -> bytes:
         if command.global_id is not None:
-            raise unsupported("distributed (XA) transactions are not supported; use a local one")
+            raise unsupported_error(
+                "distributed (XA) transactions are not supported; use a local one"
+            )
         if len(self._transactions) >= TRANSACTIONS_MAX:
-            raise exceeded(TRANSACTIONS_MAX, "open transactions for a connection")
-        self._transactions.declared += 1
-        txn_id = b"%d" % self._transactions.declared
-        self._own[txn_id] = self._transactions[txn_id] = Work(self.client, self._channel)
+            raise limit_exceeded_error(TRANSACTIONS_MAX, "open transactions for a connection")
+        self._transactions.declared_count += 1
+        txn_id = b"%d" % self._transactions.declared_count
+        self._own_transactions[txn_id] = self._transactions[txn_id] = Amqp1Transaction(
+            self.client, self._channel
+        )
         return txn_id
 
-    def release(self, outcome: Outcome) -> None:
+    def release(self, outcome: SettleOutcome) -> None:
         super().release(outcome)
-        while self._own:
-            self._transactions.pop(self._own.popitem()[0]).roll_back()
+        while self._own_transactions:
+            self._transactions.pop(self._own_transactions.popitem()[0]).roll_back()

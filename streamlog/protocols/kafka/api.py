@@ -13,21 +13,21 @@ from google.protobuf.message import Message as Protobuf
 
 from replication.cluster_clock import ClusterClock
 from replication.group import GroupHost
-from replication.ports import Call, CallFailed, Network, Random, UnaryHandler, Worker
+from replication.ports import CallFailed, ComputeWorker, IncomingCall, Network, Random, UnaryHandler
 from streamlog.cluster.calls import refusal_of
 from streamlog.cluster.cluster import Cluster
-from streamlog.groups.groups import Groups
+from streamlog.groups.groups import GroupCoordinators
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.live import LiveSettings
 from streamlog.partitions.counters import TrafficCounters
 from streamlog.partitions.data_plane import DataPlane
-from streamlog.partitions.racks import Redirects
+from streamlog.partitions.racks import ReaderRedirects
 from streamlog.protocols.kafka.codec import Message, MessageT
-from streamlog.protocols.kafka.groups.reset_audit import ResetAudit
+from streamlog.protocols.kafka.groups.reset_audit import OffsetResetAudit
 from streamlog.protocols.kafka.share.state import ShareConsumer
 from streamlog.protocols.native.api import NativeApi
-from streamlog.queues.queues import Queues
-from streamlog.transactions.transactions import Transactions
+from streamlog.queues.queues import QueueSubsystem
+from streamlog.transactions.transactions import TransactionCoordinators
 
 ProtobufT = TypeVar("ProtobufT", bound=Protobuf)
 
@@ -37,42 +37,42 @@ class CloseConnection(Exception):
 
 
 @dataclass(frozen=True, slots=True)
-class Parts:
+class KafkaNodeServices:
     """The components of a node that handlers use. All of them run while requests are served."""
 
     settings: LiveSettings
     cluster: Cluster
     raft: GroupHost
-    consumer_groups: Groups
+    consumer_groups: GroupCoordinators
     data: DataPlane
-    queues: Queues
-    transactions: Transactions
+    queues: QueueSubsystem
+    transactions: TransactionCoordinators
     native: NativeApi
     clock: ClusterClock
     random: Random
     network: Network
-    worker: Worker
+    worker: ComputeWorker
     counters: TrafficCounters
 
 
 @dataclass(slots=True)
-class Request(Generic[MessageT]):
+class KafkaRequest(Generic[MessageT]):
     """A decoded request, with the state of its connection."""
 
     body: MessageT
     version: int
-    call: Call
+    call: IncomingCall
     """The call, with the connection's user and the permit for this API's rule."""
-    software: str
+    client_software: str
     """The name that the client library reported, or an empty string."""
-    redirects: Redirects
+    redirects: ReaderRedirects
     """The connection's record of the Fetch requests that were redirected to followers."""
     share_consumer: ShareConsumer
     """The connection's share consumer, for the APIs of share groups."""
-    reset_audit: ResetAudit
+    reset_audit: OffsetResetAudit
     """The connection's audit of offset resets, for OffsetCommit."""
-    _methods: Mapping[str, tuple[str, UnaryHandler]]
-    over_quota: StreamlogError | None = None
+    _native_methods: Mapping[str, tuple[str, UnaryHandler]]
+    quota_error: StreamlogError | None = None
     """For Produce: the reason why none of its batches may be stored."""
     record_bytes_max: int | None = None
     """For Fetch and ShareFetch: the most record bytes that the quota allows. With 0, send no records."""
@@ -81,12 +81,14 @@ class Request(Generic[MessageT]):
     pause_ms: int = 0
     """How long the client should pause, because a quota refused one of the native calls."""
 
-    async def native(self, method: str, request: Protobuf, answer: type[ProtobufT]) -> ProtobufT:
+    async def call_native(
+        self, method: str, request: Protobuf, response_type: type[ProtobufT]
+    ) -> ProtobufT:
         """Call a unary method of this node's native API as the connection's user, with its access rule.
 
         Raises StreamlogError.
         """
-        path, handler = self._methods[method]
+        path, handler = self._native_methods[method]
         try:
             data = await handler(replace(self.call, method=path), request.SerializeToString())
         except CallFailed as failed:
@@ -94,10 +96,10 @@ class Request(Generic[MessageT]):
             if refusal is not None and refusal.reason is Reason.QUOTA_EXCEEDED:
                 self.pause_ms = refusal.retry_after_ms or 0
             raise refusal or failed from None
-        return answer.FromString(data)
+        return response_type.FromString(data)
 
 
-class Deferred(ABC):
+class DeferredResponse(ABC):
     """A response that is not known yet when its handler returns, so the next request may start.
 
     Only Produce has such responses.
@@ -111,7 +113,7 @@ class Deferred(ABC):
         self.is_complete = False
         self.on_complete: Callable[[], None] | None = None
 
-    def complete(self) -> None:
+    def mark_complete(self) -> None:
         """Tell the connection that the response is final."""
         self.is_complete = True
         if self.on_complete is not None:
@@ -123,22 +125,22 @@ class Deferred(ABC):
 
 
 @dataclass(frozen=True)
-class Api(Generic[MessageT]):
+class KafkaApi(Generic[MessageT]):
     """One Kafka API with its handler.
 
-    The `request` class defines its key and versions, and `KAFKA_RULES` has its access rule.
+    The `request_type` class defines its key and versions, and `KAFKA_RULES` has its access rule.
     """
 
-    request: type[MessageT]
-    handler: Callable[[Request[MessageT]], Awaitable[Message | Deferred | None]]
+    request_type: type[MessageT]
+    handler: Callable[[KafkaRequest[MessageT]], Awaitable[Message | DeferredResponse | None]]
     """Returns the response, or None if none is expected. It is cancelled when the connection closes."""
-    refused: Callable[[Request[MessageT], StreamlogError], Message] | None = None
+    error_response: Callable[[KafkaRequest[MessageT], StreamlogError], Message] | None = None
     """Builds the error response if the access check or the handler raises. None closes the connection."""
 
     @cached_property
     def name(self) -> str:
         """The API's name in Kafka's protocol."""
-        return self.request.__name__.removesuffix("Request")
+        return self.request_type.__name__.removesuffix("Request")
 
 
-AnyApi = Api[Any]
+AnyApi = KafkaApi[Any]

@@ -4,22 +4,23 @@ from __future__ import annotations
 
 from typing import Final
 
-from replication.ports import Call
+from replication.ports import IncomingCall
 from streamlog.access.permit import UserPermit
 from streamlog.cluster.view import ClusterView
-from streamlog.model.access.entries import ANY, OPERATIONS, Operation, ResourceType
+from streamlog.model.access.entries import ANY, OPERATIONS_BY_RESOURCE_TYPE, Operation, ResourceType
 
 DESCRIBE_CONFIGS: Final = 10
 """The number of a Kafka operation that is part of DESCRIBE here."""
 
 
 def authorized_operations(
-    view: ClusterView, call: Call, resource_type: ResourceType, name: str = ANY
+    view: ClusterView, call: IncomingCall, resource_type: ResourceType, name: str = ANY
 ) -> int:
     """Return the bit field. Operations have the same numbers in both protocols."""
-    allowed = list(OPERATIONS[resource_type])
+    allowed = list(OPERATIONS_BY_RESOURCE_TYPE[resource_type])
     if isinstance(call.permit, UserPermit):
-        policy, identity = view.policy, call.permit.identity
+        policy = view.policy
+        identity = call.permit.identity
         user = policy.principals_of(identity.user, identity.given_roles)
         allowed = [op for op in allowed if policy.decide(user, op, resource_type, name).allowed]
     bits = sum(1 << each for each in allowed)

@@ -30,8 +30,8 @@ from streamlog.model.varint import varint
 ELEMENTS_MAX: Final = 65_536
 """The limit on the total number of array elements and tagged fields in a message."""
 STRING_BYTES_MAX: Final = 2**15 - 1
-_NEVER: Final = 2**15
-_FORMATS: Final = {
+_NO_SUCH_VERSION: Final = 2**15
+_STRUCT_FORMATS: Final = {
     "int8": "b",
     "int16": "h",
     "uint16": "H",
@@ -43,7 +43,7 @@ _FORMATS: Final = {
 }
 _INT16: Final = struct.Struct(">h")
 _INT32: Final = struct.Struct(">i")
-_SHORT_LENGTHS: Final = tuple(varint(size + 1) for size in range(0x7F))
+_ONE_BYTE_LENGTH_PREFIXES: Final = tuple(varint(size + 1) for size in range(0x7F))
 
 
 class Malformed(Exception):
@@ -67,8 +67,8 @@ def wire(
     default: object,
     *,
     since: int = 0,
-    before: int = _NEVER,
-    null_since: int = _NEVER,
+    before: int = _NO_SUCH_VERSION,
+    null_since: int = _NO_SUCH_VERSION,
     after: str = "",
     tag: int | None = None,
 ) -> Any:
@@ -99,7 +99,7 @@ def encode(message: Message, version: int, header: bytes = b"") -> bytes:
     """
     parts = [header]
     kind: type = type(message)
-    _structure(kind, version, version in message.FLEXIBLE).write(parts.append, message)
+    _structure_codec(kind, version, version in message.FLEXIBLE).write(parts.append, message)
     return b"".join(parts)
 
 
@@ -107,87 +107,94 @@ def encode_item(item: object, message: type[Message], version: int) -> bytes:
     """Encode one structure of an array in `message`. The bytes can replace it in that array."""
     parts: list[bytes] = []
     kind: type = type(item)
-    _structure(kind, version, version in message.FLEXIBLE).write(parts.append, item)
+    _structure_codec(kind, version, version in message.FLEXIBLE).write(parts.append, item)
     return b"".join(parts)
 
 
 def decode(kind: type[MessageT], version: int, data: bytes, at: int = 0) -> MessageT:
     """Decode a message, and ignore trailing bytes as Kafka does. Raises Malformed."""
-    return Reader(data, at).message(kind, version)
+    return KafkaMessageReader(data, at).read_message(kind, version)
 
 
-class Reader:
+class KafkaMessageReader:
     """Reads values from bytes in sequence. Every method can raise Malformed."""
 
-    __slots__ = ("at", "data", "elements")
+    __slots__ = ("data", "element_count", "position")
 
     def __init__(self, data: bytes, at: int = 0) -> None:
-        self.data, self.at, self.elements = data, at, 0
+        self.data = data
+        self.position = at
+        self.element_count = 0
 
-    def message(self, kind: type[MessageT], version: int) -> MessageT:
+    def read_message(self, kind: type[MessageT], version: int) -> MessageT:
         structure: type = kind
-        message: MessageT = _structure(structure, version, version in kind.FLEXIBLE).read(self)
+        message: MessageT = _structure_codec(structure, version, version in kind.FLEXIBLE).read(
+            self
+        )
         return message
 
-    def take(self, size: int) -> bytes:
-        start, self.at = self.at, self.at + size
-        if self.at > len(self.data):
-            raise self.cut_short(size)
-        return self.data[start : self.at]
+    def read_bytes(self, size: int) -> bytes:
+        start = self.position
+        self.position = self.position + size
+        if self.position > len(self.data):
+            raise self.truncated_error(size)
+        return self.data[start : self.position]
 
-    def cut_short(self, size: int) -> Malformed:
+    def truncated_error(self, size: int) -> Malformed:
         """Return the error for a value of this size that ends at `at`, which is beyond the data."""
-        return Malformed(f"{size} bytes are expected at byte {self.at - size} of {len(self.data)}")
+        return Malformed(
+            f"{size} bytes are expected at byte {self.position - size} of {len(self.data)}"
+        )
 
-    def varint(self) -> int:
+    def read_varint(self) -> int:
         value = 0
         for shift in (0, 7, 14, 21, 28):
-            self.at += 1
+            self.position += 1
             try:
-                byte = self.data[self.at - 1]
+                byte = self.data[self.position - 1]
             except IndexError:
-                raise self.cut_short(1) from None
+                raise self.truncated_error(1) from None
             value |= (byte & 0x7F) << shift
             if byte < 0x80:
                 return value
-        raise Malformed(f"the varint before byte {self.at} has more than five bytes")
+        raise Malformed(f"the varint before byte {self.position} has more than five bytes")
 
-    def string(self, size: int) -> str:
+    def read_string(self, size: int) -> str:
         if size > STRING_BYTES_MAX:
             raise Malformed(f"a string of {size} bytes, at most {STRING_BYTES_MAX} are allowed")
         try:
-            return self.take(size).decode()
+            return self.read_bytes(size).decode()
         except UnicodeDecodeError:
-            raise Malformed(f"the string before byte {self.at} is not UTF-8") from None
+            raise Malformed(f"the string before byte {self.position} is not UTF-8") from None
 
-    def counted(self, count: int) -> range:
+    def count_elements(self, count: int) -> range:
         """Count elements against ELEMENTS_MAX, and return a range for iterating over them."""
-        self.elements += count
-        if self.elements > ELEMENTS_MAX:
-            raise Malformed(f"{self.elements} elements, at most {ELEMENTS_MAX} are allowed")
+        self.element_count += count
+        if self.element_count > ELEMENTS_MAX:
+            raise Malformed(f"{self.element_count} elements, at most {ELEMENTS_MAX} are allowed")
         return range(count)
 
     def skip_tagged_fields(self) -> None:
-        if self.at < len(self.data) and not self.data[self.at]:
-            self.at += 1
+        if self.position < len(self.data) and not self.data[self.position]:
+            self.position += 1
             return
-        for _ in self.counted(self.varint()):
-            self.varint()
-            self.take(self.varint())
+        for _ in self.count_elements(self.read_varint()):
+            self.read_varint()
+            self.read_bytes(self.read_varint())
 
 
-_Put = Callable[[bytes], None]
+_WriteBytes = Callable[[bytes], None]
 
 
 class _Codec(NamedTuple):
     """The functions that decode and encode one type of value in one version."""
 
-    read: Callable[[Reader], Any]
-    write: Callable[[_Put, Any], None]
+    read: Callable[[KafkaMessageReader], Any]
+    write: Callable[[_WriteBytes, Any], None]
 
 
 @cache
-def _structure(kind: type, version: int, flexible: bool) -> _Codec:
+def _structure_codec(kind: type, version: int, flexible: bool) -> _Codec:
     """Build the codec of a message or structure class for one version. The result is cached."""
     in_order = [each for each in fields(kind) if not each.metadata["after"]]
     for each in fields(kind):
@@ -199,41 +206,42 @@ def _structure(kind: type, version: int, flexible: bool) -> _Codec:
     # Consecutive fields of fixed size are one step, with one `struct` call.
     reads: list[tuple[Any, struct.Struct | None, Any]] = []
     writes: list[tuple[Callable[[object], Any], struct.Struct | None, Any]] = []
-    for is_fixed, run in groupby(present, lambda each: _is_fixed(each.metadata["kind"])):
+    for is_fixed, run in groupby(present, lambda each: _has_fixed_size(each.metadata["kind"])):
         if is_fixed:
             kinds = {each.name: each.metadata["kind"] for each in run}
-            form = struct.Struct(">" + "".join(_FORMATS[each] for each in kinds.values()))
+            form = struct.Struct(">" + "".join(_STRUCT_FORMATS[each] for each in kinds.values()))
             reads.append((tuple(kinds), form, None))
             writes.append((attrgetter(*kinds), form, len(kinds) > 1))
             continue
         for each in run:
             spec = each.metadata
-            codec = _codec(spec["kind"], version, flexible, version >= spec["null_since"])
+            codec = _field_codec(spec["kind"], version, flexible, version >= spec["null_since"])
             reads.append((each.name, None, codec.read))
             writes.append((attrgetter(each.name), None, codec.write))
     if not tagged:
         return _Codec(_structure_reader(kind, reads, flexible), _structure_writer(writes, flexible))
     untagged = _Codec(_structure_reader(kind, reads, False), _structure_writer(writes, False))
-    return _with_tagged(untagged, tagged, version)
+    return _with_tagged_fields(untagged, tagged, version)
 
 
-def _with_tagged(untagged: _Codec, tagged: list[Field[Any]], version: int) -> _Codec:
+def _with_tagged_fields(untagged: _Codec, tagged: list[Field[Any]], version: int) -> _Codec:
     """Extend a codec with the tagged fields that end a flexible structure, given in tag order."""
     known = {
-        each.metadata["tag"]: (each, _codec(each.metadata["kind"], version, True))
+        each.metadata["tag"]: (each, _field_codec(each.metadata["kind"], version, True))
         for each in tagged
     }
 
-    def read(reader: Reader) -> object:
+    def read(reader: KafkaMessageReader) -> object:
         value = untagged.read(reader)
-        for _ in reader.counted(reader.varint()):
-            tag, data = reader.varint(), reader.take(reader.varint())
+        for _ in reader.count_elements(reader.read_varint()):
+            tag = reader.read_varint()
+            data = reader.read_bytes(reader.read_varint())
             if tag in known:
                 each, codec = known[tag]
-                setattr(value, each.name, codec.read(Reader(data)))
+                setattr(value, each.name, codec.read(KafkaMessageReader(data)))
         return value
 
-    def write(put: _Put, value: object) -> None:
+    def write(put: _WriteBytes, value: object) -> None:
         untagged.write(put, value)
         sections = []
         for tag, (each, codec) in known.items():
@@ -246,28 +254,29 @@ def _with_tagged(untagged: _Codec, tagged: list[Field[Any]], version: int) -> _C
     return _Codec(read, write)
 
 
-def _is_fixed(kind: object) -> bool:
-    return isinstance(kind, str) and kind in _FORMATS
+def _has_fixed_size(kind: object) -> bool:
+    return isinstance(kind, str) and kind in _STRUCT_FORMATS
 
 
 def _structure_reader(
     kind: type, steps: list[tuple[Any, struct.Struct | None, Any]], flexible: bool
-) -> Callable[[Reader], Any]:
+) -> Callable[[KafkaMessageReader], Any]:
     """Return a function that decodes a structure.
 
     Each step is either a field's name with its reader, or several names with their struct format.
     """
 
-    def read(reader: Reader) -> object:
-        value, data = kind(), reader.data
+    def read(reader: KafkaMessageReader) -> object:
+        value = kind()
+        data = reader.data
         for names, form, read_field in steps:
             if form is None:
                 setattr(value, names, read_field(reader))
                 continue
-            at = reader.at
-            reader.at = at + form.size
-            if reader.at > len(data):
-                raise reader.cut_short(form.size)
+            at = reader.position
+            reader.position = at + form.size
+            if reader.position > len(data):
+                raise reader.truncated_error(form.size)
             for index, number in enumerate(form.unpack_from(data, at)):
                 setattr(value, names[index], number)
         if flexible:
@@ -279,14 +288,14 @@ def _structure_reader(
 
 def _structure_writer(
     steps: list[tuple[Callable[[object], Any], struct.Struct | None, Any]], flexible: bool
-) -> Callable[[_Put, Any], None]:
+) -> Callable[[_WriteBytes, Any], None]:
     """Return a function that encodes a structure.
 
     Each step has a getter. It is followed either by a field's writer, or by a struct format and
     whether the getter returns several values.
     """
 
-    def write(put: _Put, value: object) -> None:
+    def write(put: _WriteBytes, value: object) -> None:
         if type(value) is bytes:
             put(value)
             return
@@ -301,67 +310,74 @@ def _structure_writer(
     return write
 
 
-def _codec(kind: Any, version: int, flexible: bool, nullable: bool = False) -> _Codec:
+def _field_codec(kind: Any, version: int, flexible: bool, nullable: bool = False) -> _Codec:
     if isinstance(kind, type):
-        structure = _structure(kind, version, flexible)
-        return _or_null(structure) if nullable else structure
-    if not _is_fixed(kind):
-        item = _codec(kind[0], version, flexible) if isinstance(kind, list) else None
-        return _sized(kind == "string", item, flexible, nullable)
-    form = struct.Struct(">" + _FORMATS[kind])
-    pack, unpack, size = form.pack, form.unpack, form.size
-    return _Codec(lambda reader: unpack(reader.take(size))[0], lambda put, value: put(pack(value)))
+        structure = _structure_codec(kind, version, flexible)
+        return _nullable_codec(structure) if nullable else structure
+    if not _has_fixed_size(kind):
+        item = _field_codec(kind[0], version, flexible) if isinstance(kind, list) else None
+        return _length_prefixed_codec(kind == "string", item, flexible, nullable)
+    form = struct.Struct(">" + _STRUCT_FORMATS[kind])
+    pack = form.pack
+    unpack = form.unpack
+    size = form.size
+    return _Codec(
+        lambda reader: unpack(reader.read_bytes(size))[0], lambda put, value: put(pack(value))
+    )
 
 
-def _or_null(structure: _Codec) -> _Codec:
+def _nullable_codec(structure: _Codec) -> _Codec:
     read_structure, write_structure = structure
 
-    def write(put: _Put, value: object) -> None:
+    def write(put: _WriteBytes, value: object) -> None:
         put(b"\xff" if value is None else b"\1")
         if value is not None:
             write_structure(put, value)
 
     return _Codec(
-        lambda reader: read_structure(reader) if reader.take(1) < b"\x80" else None, write
+        lambda reader: read_structure(reader) if reader.read_bytes(1) < b"\x80" else None, write
     )
 
 
-def _sized(is_string: bool, item: _Codec | None, flexible: bool, nullable: bool) -> _Codec:
+def _length_prefixed_codec(
+    is_string: bool, item: _Codec | None, flexible: bool, nullable: bool
+) -> _Codec:
     """Return the codec of a length-prefixed value: a string, an array of items, or bytes."""
     length = _INT16 if is_string else _INT32
     read_item, write_item = item or (None, None)
     null = varint(0 if nullable else 1) if flexible else length.pack(-1 if nullable else 0)
 
-    def read(reader: Reader) -> object:
-        data, at = reader.data, reader.at
+    def read(reader: KafkaMessageReader) -> object:
+        data = reader.data
+        at = reader.position
         if not flexible:
-            (size,) = length.unpack(reader.take(length.size))
+            (size,) = length.unpack(reader.read_bytes(length.size))
         elif at < len(data) and (size := data[at] - 1) < 0x7F:
-            reader.at = at + 1
+            reader.position = at + 1
         else:
-            size = reader.varint() - 1
+            size = reader.read_varint() - 1
         if size < 0:
             if not nullable:
-                raise Malformed(f"the field before byte {reader.at} must not be null")
+                raise Malformed(f"the field before byte {reader.position} must not be null")
             return None
         if read_item is None:
-            return reader.string(size) if is_string else reader.take(size)
+            return reader.read_string(size) if is_string else reader.read_bytes(size)
         items = []
-        for _ in reader.counted(size):
+        for _ in reader.count_elements(size):
             items.append(read_item(reader))  # noqa: PERF401 - a comprehension is one more call
         return items
 
-    def write(put: _Put, value: Any) -> None:
+    def write(put: _WriteBytes, value: Any) -> None:
         if value is None:
             put(null)
             return
         if is_string:
-            value = _utf8(value)
+            value = _truncated_utf8(value)
         size = len(value)
         if not flexible:
             put(length.pack(size))
         else:
-            put(_SHORT_LENGTHS[size] if size < 0x7F else varint(size + 1))
+            put(_ONE_BYTE_LENGTH_PREFIXES[size] if size < 0x7F else varint(size + 1))
         if write_item is None:
             put(value)
         else:
@@ -371,7 +387,7 @@ def _sized(is_string: bool, item: _Codec | None, flexible: bool, nullable: bool)
     return _Codec(read, write)
 
 
-def _utf8(text: str) -> bytes:
+def _truncated_utf8(text: str) -> bytes:
     data = text.encode()
     if len(data) > STRING_BYTES_MAX:
         return data[:STRING_BYTES_MAX].decode(errors="ignore").encode()

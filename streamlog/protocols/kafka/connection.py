@@ -22,35 +22,35 @@ from typing import Any, Final
 from replication.ports import CallFailed, Clock, FramedStream, UnaryHandler
 from streamlog.access.permit import UserPermit
 from streamlog.access.quotas import KEEP_ALIVE_METHODS
-from streamlog.access.session import Session
-from streamlog.model.access.rules import KAFKA_RULES, Callers, Rule, Usage
+from streamlog.access.session import LoginSession
+from streamlog.model.access.rules import KAFKA_RULES, AccessRule, AllowedCallers, QuotaKind
 from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.live import LiveSettings
-from streamlog.partitions.racks import Redirects
-from streamlog.protocols.kafka.api import AnyApi, CloseConnection, Deferred, Request
+from streamlog.partitions.racks import ReaderRedirects
+from streamlog.protocols.kafka.api import AnyApi, CloseConnection, DeferredResponse, KafkaRequest
 from streamlog.protocols.kafka.codec import Malformed, Message
-from streamlog.protocols.kafka.frames import Frame
-from streamlog.protocols.kafka.groups.reset_audit import ResetAudit
-from streamlog.protocols.kafka.handshake import Handshake
-from streamlog.protocols.kafka.look_ahead import LookAhead
+from streamlog.protocols.kafka.frames import KafkaRequestFrame
+from streamlog.protocols.kafka.groups.reset_audit import OffsetResetAudit
+from streamlog.protocols.kafka.handshake import KafkaHandshake
+from streamlog.protocols.kafka.look_ahead import LookAheadReader
 from streamlog.protocols.kafka.open_requests import OpenRequests
 from streamlog.protocols.kafka.share.state import ShareConsumer
-from streamlog.protocols.kafka.throttle import Throttle
+from streamlog.protocols.kafka.throttle import KafkaThrottle
 from streamlog.serving.budget import ByteBudget
 from streamlog.serving.call_counters import CountedCall
 from streamlog.serving.error_mapping import to_streamlog_error
 
 SERVICE: Final = "Kafka"
-SMALL_BYTES: Final = 64 << 10
+SMALL_FRAME_BYTES: Final = 64 << 10
 """The largest frame of a login. Frames up to this size never wait for the node's budgets."""
 OPEN_REQUESTS_MAX: Final = 128
 ELEMENT_BYTES: Final = 200
 """The estimated memory for one decoded element and its part of the response."""
 ELEMENTS_PER_TURN: Final = 64
 """Produce requests yield to the event loop after this many topics and partitions."""
-IDLE_MS: Final = 600_000
+IDLE_TIMEOUT_MS: Final = 600_000
 """The idle timeout that clients expect of a Kafka broker. They disconnect a minute earlier."""
-HOLD_MS: Final = 10_000
+BUDGET_HOLD_MS_MAX: Final = 10_000
 """How long a connection may hold part of a node's memory budget while others are waiting for it."""
 _OTHER_PROTOCOLS: Final = {
     0x1603: "TLS",
@@ -61,65 +61,73 @@ _OTHER_PROTOCOLS: Final = {
 
 
 @dataclass(frozen=True, slots=True)
-class Shared:
+class KafkaNodeState:
     """The state that all Kafka connections of a node share."""
 
     settings: LiveSettings
     clock: Clock
-    methods: Mapping[str, tuple[str, UnaryHandler]]
+    native_methods: Mapping[str, tuple[str, UnaryHandler]]
     """The path and the access-checked handler of each native unary method."""
-    counted: Callable[[str], CountedCall]
-    requests: ByteBudget
+    count_call: Callable[[str], CountedCall]
+    request_budget: ByteBudget
     """The memory budget for large requests, held from before a frame is read until the next read.
 
     After that, the data plane's budget covers a Produce request.
     """
-    answers: ByteBudget
+    response_budget: ByteBudget
     """The memory budget for unread responses. No Fetch starts while it is overdrawn."""
     read_ahead_bytes: Counter[str] = field(default_factory=Counter)
     """The bytes that each user's throttled connections have read ahead."""
 
 
 @dataclass(slots=True)
-class _Admitted:
+class _AdmittedRequest:
     """A request whose API and size were accepted, with the limits that its user's quota sets."""
 
     api: AnyApi
-    rule: Rule
-    throttle: Throttle | None
+    rule: AccessRule
+    throttle: KafkaThrottle | None
     """The connection's throttle, or None if no quota applies to the request."""
-    over_quota: StreamlogError | None = None
+    quota_error: StreamlogError | None = None
     record_bytes_max: int | None = None
     pause_ms: int = 0
-    counted: CountedCall | None = None
+    counted_call: CountedCall | None = None
     """The request's entry in the call metrics. It is set while a deferred response is outstanding."""
 
 
-_OpenRequest = tuple[_Admitted, Frame]
+_OpenRequest = tuple[_AdmittedRequest, KafkaRequestFrame]
 
 
-class Connection:
+class KafkaServerConnection:
     """Reads, admits, handles and answers the requests of one Kafka connection."""
 
     def __init__(
-        self, stream: FramedStream, session: Session, handshake: Handshake, shared: Shared
+        self,
+        stream: FramedStream,
+        session: LoginSession,
+        handshake: KafkaHandshake,
+        shared: KafkaNodeState,
     ) -> None:
-        self.call, self.session = stream.call, session
-        self._redirects, self._share_consumer = Redirects(), ShareConsumer()
-        self._stream, self._handshake, self._shared = stream, handshake, shared
-        self._reset_audit = ResetAudit(session.audit_change, shared.clock)
-        self._frames = LookAhead(stream, shared.clock, shared.read_ahead_bytes)
-        self._throttle: Throttle | None = None
-        self._open_bytes_max = shared.settings.now.connection_inflight_bytes
+        self.call = stream.call
+        self.session = session
+        self._redirects = ReaderRedirects()
+        self._share_consumer = ShareConsumer()
+        self._stream = stream
+        self._handshake = handshake
+        self._shared = shared
+        self._reset_audit = OffsetResetAudit(session.audit_change, shared.clock)
+        self._frames = LookAheadReader(stream, shared.clock, shared.read_ahead_bytes)
+        self._throttle: KafkaThrottle | None = None
+        self._open_bytes_max = shared.settings.current.connection_inflight_bytes
         self._produce_requests = OpenRequests[_OpenRequest](self, shared.clock)
-        self._turn_elements = 0
-        self._opened_ms = self._active_ms = shared.clock.monotonic_ms()
+        self._elements_since_yield = 0
+        self._opened_ms = self._last_active_ms = shared.clock.monotonic_ms()
         self._is_handling = False
         self._user = ""
         """The user whose share of the node's limits this connection counts against."""
         self._held_since_ms: dict[ByteBudget, float] = {}
-        self._end: BaseException | None = None
-        self._running = asyncio.timeout(None)
+        self._close_reason: BaseException | None = None
+        self._run_interrupter = asyncio.timeout(None)
         """A timeout that `close` expires, to interrupt `run` wherever it is waiting."""
 
     async def run(self) -> str:
@@ -128,155 +136,172 @@ class Connection:
         The reason is empty if the client closed it or it was idle.
         """
         try:
-            async with self._running:
+            async with self._run_interrupter:
                 while (start := await self._frames.next_frame()) is not None:
-                    await self._take(start[0], self._handshake.key_of(start[1]))
+                    await self._serve_request(start[0], self._handshake.api_key_of(start[1]))
                     if not self._user and self.session.user:
-                        self._claim(self.session.user)
+                        self._count_against_user(self.session.user)
         except Exception as error:
-            self._end = self._end or error
+            self._close_reason = self._close_reason or error
         finally:
-            self._end = self._end or CloseConnection()
+            self._close_reason = self._close_reason or CloseConnection()
             self._frames.discard()
             await self._produce_requests.abandon()
-        if isinstance(self._end, CloseConnection):
-            return str(self._end)
-        return "" if isinstance(self._end, CallFailed) else to_streamlog_error(self._end).message
+        if isinstance(self._close_reason, CloseConnection):
+            return str(self._close_reason)
+        return (
+            ""
+            if isinstance(self._close_reason, CallFailed)
+            else to_streamlog_error(self._close_reason).message
+        )
 
     def close(self, why: BaseException) -> None:
         """Close the connection. Only the first reason is kept."""
-        if self._end is None:
-            self._end = why
-            self._running.reschedule(asyncio.get_running_loop().time())
+        if self._close_reason is None:
+            self._close_reason = why
+            self._run_interrupter.reschedule(asyncio.get_running_loop().time())
 
     @property
     def must_log_in(self) -> bool:
         """Whether the client has yet to complete a login that it needs."""
         return self.session.must_log_in
 
-    def verify(self) -> None:
+    def verify_login(self) -> None:
         """Raise StreamlogError if the login has expired or been revoked."""
         self.session.verify()
 
-    def check_time(self, now_ms: float) -> None:
+    def check_timeouts(self, now_ms: float) -> None:
         """Enforce the time limits on idleness and held memory."""
-        if now_ms - self._active_ms > IDLE_MS and not self._is_handling:
+        if now_ms - self._last_active_ms > IDLE_TIMEOUT_MS and not self._is_handling:
             self.close(CloseConnection())
         for budget, since_ms in self._held_since_ms.items():
-            if now_ms - since_ms > HOLD_MS and budget.has_waiters:
-                self.close(CloseConnection(f"it held memory that others need for {HOLD_MS} ms"))
+            if now_ms - since_ms > BUDGET_HOLD_MS_MAX and budget.has_waiters:
+                self.close(
+                    CloseConnection(f"it held memory that others need for {BUDGET_HOLD_MS_MAX} ms")
+                )
 
-    def _claim(self, user: str) -> None:
+    def _count_against_user(self, user: str) -> None:
         self._user = user
         if not self._stream.claim(user):
             raise CloseConnection(f"{user} has used up its share of open.connections")
 
-    async def _take(self, size: int, key: int) -> None:
+    async def _serve_request(self, size: int, key: int) -> None:
         """Read and handle one request, and return when the next one may be read."""
-        admitted = await self._admitted(size, key)
-        api, usage, throttle = admitted.api, admitted.rule.usage, admitted.throttle
-        requests, is_produce = self._shared.requests, usage is Usage.PRODUCE
+        admitted = await self._admit_request(size, key)
+        api = admitted.api
+        usage = admitted.rule.quota_kind
+        throttle = admitted.throttle
+        requests = self._shared.request_budget
+        is_produce = usage is QuotaKind.PRODUCE
         if is_produce:
             if throttle is not None:
                 self._is_handling = True
-                admitted.over_quota = await throttle.admit_produce(size)
+                admitted.quota_error = await throttle.admit_produce(size)
                 self._is_handling = False
             cost = max(size, self._open_bytes_max // OPEN_REQUESTS_MAX)
         # Any request but Produce runs alone, and so does one that exceeds the limit.
         allowed_bytes = max(self._open_bytes_max - cost, 0) if is_produce else 0
         while self._produce_requests.size_bytes > allowed_bytes:
-            await self._produce_requests.answered.wait()
-        if usage is Usage.FETCH:
-            await self._shared.answers.take(0, self._user)
-        if size > SMALL_BYTES:
+            await self._produce_requests.request_answered.wait()
+        if usage is QuotaKind.FETCH:
+            await self._shared.response_budget.take(0, self._user)
+        if size > SMALL_FRAME_BYTES:
             await requests.take(size, self._user)
             self._held_since_ms[requests] = self._shared.clock.monotonic_ms()
         try:
             try:
-                frame = self._handshake.decoded(api, await self._frames.receive())
+                frame = self._handshake.decode_frame(api, await self._frames.receive())
             except Malformed as error:
                 raise CloseConnection(f"malformed {api.name} request: {error}") from None
             if is_produce:
-                response = await self._handle(admitted, frame)
+                response = await self._run_handler(admitted, frame)
             else:
                 self._is_handling = True
                 if throttle is not None:
                     has_turn = await throttle.admit(usage, frame.body)
-                    rate = throttle.quotas.rate(Usage.FETCH)
+                    rate = throttle.quotas.rate(QuotaKind.FETCH)
                     admitted.record_bytes_max = (rate or None) if has_turn else 0
-                response = await self._handle(admitted, frame)
+                response = await self._run_handler(admitted, frame)
                 self._is_handling = False
         finally:
-            if size > SMALL_BYTES:
+            if size > SMALL_FRAME_BYTES:
                 del self._held_since_ms[requests]
-                requests.give(size, self._user)
+                requests.give_back(size, self._user)
         if is_produce:
-            deferred = response if isinstance(response, Deferred) else _Known(response)
-            cost += frame.elements * ELEMENT_BYTES
+            deferred = (
+                response if isinstance(response, DeferredResponse) else _CompletedResponse(response)
+            )
+            cost += frame.element_count * ELEMENT_BYTES
             self._produce_requests.add((admitted, frame), deferred, cost)
-            self._turn_elements += 1 + frame.elements
-            if self._turn_elements < ELEMENTS_PER_TURN:
+            self._elements_since_yield += 1 + frame.element_count
+            if self._elements_since_yield < ELEMENTS_PER_TURN:
                 return
-            self._turn_elements = 0
+            self._elements_since_yield = 0
         else:
-            assert not isinstance(response, Deferred)
-            answer = _encoded(admitted, frame, response)
+            assert not isinstance(response, DeferredResponse)
+            answer = _encode_response(admitted, frame, response)
             del frame, response  # A slow client must not make the node keep the records twice.
-            if usage is Usage.FETCH and answer is not None:
+            if usage is QuotaKind.FETCH and answer is not None:
                 self.session.verify()  # A long poll may outlast a token.
             await self.send(answer)
-            if self._handshake.refusal:
-                raise CloseConnection(self._handshake.refusal)
+            if self._handshake.close_reason:
+                raise CloseConnection(self._handshake.close_reason)
         await asyncio.sleep(0)  # Frames that have arrived already must not keep others waiting.
 
-    async def _admitted(self, size: int, key: int) -> _Admitted:
+    async def _admit_request(self, size: int, key: int) -> _AdmittedRequest:
         """Check a request's API, size and login before its frame is read. Raises CloseConnection."""
         if other := _OTHER_PROTOCOLS.get(size >> 16):
             raise CloseConnection(f"the client speaks {other}, and this listener does not")
         if (api := self._handshake.apis.get(key)) is None:
             raise CloseConnection(f"no API with the key {key} is served")
-        rule, size_max = KAFKA_RULES[api.name], SMALL_BYTES
-        if rule.callers is not Callers.ANYBODY:
+        rule = KAFKA_RULES[api.name]
+        size_max = SMALL_FRAME_BYTES
+        if rule.callers is not AllowedCallers.ANYBODY:
             if self._handshake.mechanism:
                 raise CloseConnection(f"{api.name} in the middle of a login")
-            await self.session.admit(f"/{SERVICE}/{api.name}")
-            size_max += self._shared.settings.now.message_bytes
+            await self.session.authenticate_if_needed(f"/{SERVICE}/{api.name}")
+            size_max += self._shared.settings.current.message_bytes
         if size > size_max:
-            setting = " (message.bytes)" if size_max > SMALL_BYTES else ""
+            setting = " (message.bytes)" if size_max > SMALL_FRAME_BYTES else ""
             raise CloseConnection(
                 f"{api.name} of {size} bytes, at most {size_max} are allowed{setting}"
             )
-        if rule.callers is Callers.ANYBODY or not self.session.has_quota:
-            return _Admitted(api, rule, None)
+        if rule.callers is AllowedCallers.ANYBODY or not self.session.has_quota:
+            return _AdmittedRequest(api, rule, None)
         if self._throttle is None:
-            keys = {key for key, each in self._handshake.apis.items() if _keeps_alive(each)}
-            self._throttle = Throttle(self.session.quotas(), self._frames, keys, self._shared.clock)
-        if _keeps_alive(api):
-            self._throttle.has_member = True
-            return _Admitted(api, rule, None)
-        return _Admitted(api, rule, self._throttle)
+            keys = {key for key, each in self._handshake.apis.items() if _is_keep_alive_api(each)}
+            self._throttle = KafkaThrottle(
+                self.session.quotas(), self._frames, keys, self._shared.clock
+            )
+        if _is_keep_alive_api(api):
+            self._throttle.has_seen_keep_alive = True
+            return _AdmittedRequest(api, rule, None)
+        return _AdmittedRequest(api, rule, self._throttle)
 
-    async def _handle(self, admitted: _Admitted, frame: Frame) -> Message | Deferred | None:
-        api, rule = admitted.api, admitted.rule
+    async def _run_handler(
+        self, admitted: _AdmittedRequest, frame: KafkaRequestFrame
+    ) -> Message | DeferredResponse | None:
+        api = admitted.api
+        rule = admitted.rule
         self._check_open()
-        if rule.callers is not Callers.ANYBODY:
+        if rule.callers is not AllowedCallers.ANYBODY:
             self.session.verify()
-        call = self.session.call(f"/{SERVICE}/{api.name}", rule, frame.client_id)
-        request = Request(
+        call = self.session.call_for_method(f"/{SERVICE}/{api.name}", rule, frame.client_id)
+        request = KafkaRequest(
             frame.body,
             frame.version,
             call,
-            self._handshake.software,
+            self._handshake.client_software,
             self._redirects,
             self._share_consumer,
             self._reset_audit,
-            self._shared.methods,
-            admitted.over_quota,
+            self._shared.native_methods,
+            admitted.quota_error,
             admitted.record_bytes_max,
             self._opened_ms,
         )
-        counted = self._shared.counted(call.method[1:])
-        response: Message | Deferred | None = None
+        counted = self._shared.count_call(call.method[1:])
+        response: Message | DeferredResponse | None = None
         refusal: StreamlogError | None = None
         try:
             if isinstance(call.permit, UserPermit):
@@ -286,12 +311,12 @@ class Connection:
             raise
         except Exception as error:
             refusal = to_streamlog_error(error)
-            if api.refused is None:
+            if api.error_response is None:
                 raise refusal from None
-            response = api.refused(request, refusal)
+            response = api.error_response(request, refusal)
         finally:
-            if isinstance(response, Deferred):
-                admitted.counted = counted
+            if isinstance(response, DeferredResponse):
+                admitted.counted_call = counted
             else:
                 counted.end(refusal)
         admitted.pause_ms = request.pause_ms
@@ -299,72 +324,80 @@ class Connection:
 
     # The steps of an answer. `OpenRequests` calls them for Produce.
 
-    def answer_of(self, request: _OpenRequest, deferred: Deferred) -> bytes | None:
+    def encode_deferred(self, request: _OpenRequest, deferred: DeferredResponse) -> bytes | None:
         """Encode a deferred response in its current state. Raises CloseConnection."""
-        return _encoded(*request, deferred.response())
+        return _encode_response(*request, deferred.response())
 
     def try_send(self, answer: bytes | None) -> bool:
         """Send an encoded response if that is possible without waiting. Return whether it was sent."""
         self._check_open()
-        self._active_ms = self._shared.clock.monotonic_ms()
-        return answer is None or (len(answer) <= SMALL_BYTES and self._stream.try_send(answer))
+        self._last_active_ms = self._shared.clock.monotonic_ms()
+        return answer is None or (
+            len(answer) <= SMALL_FRAME_BYTES and self._stream.try_send(answer)
+        )
 
     async def send(self, answer: bytes | None) -> None:
         """Send an encoded response, and wait until the client has room for more."""
-        self._active_ms = self._shared.clock.monotonic_ms()
+        self._last_active_ms = self._shared.clock.monotonic_ms()
         if answer is None:
             return
         self._check_open()
-        if len(answer) <= SMALL_BYTES:
+        if len(answer) <= SMALL_FRAME_BYTES:
             await self._stream.send(answer)
             return
-        answers, user = self._shared.answers, self._user
+        answers = self._shared.response_budget
+        user = self._user
         answers.overdraw(len(answer), user)
-        self._held_since_ms[answers] = self._active_ms
+        self._held_since_ms[answers] = self._last_active_ms
         try:
             await self._stream.send(answer)
         finally:
             del self._held_since_ms[answers]
-            answers.give(len(answer), user)
+            answers.give_back(len(answer), user)
 
-    def release(self, request: _OpenRequest) -> None:
+    def on_request_ended(self, request: _OpenRequest) -> None:
         """Record the end of a Produce request in the call metrics."""
         admitted, _ = request
-        if admitted.counted is not None:
-            admitted.counted.end()
+        if admitted.counted_call is not None:
+            admitted.counted_call.end()
 
     def _check_open(self) -> None:
-        if self._end is not None:
+        if self._close_reason is not None:
             raise CloseConnection
 
 
-class _Known(Deferred):
+class _CompletedResponse(DeferredResponse):
     """A Produce response that is already complete, and only waits for the earlier responses."""
 
     def __init__(self, response: Message | None) -> None:
         super().__init__()
-        self._response, self.is_complete = response, True
+        self._response = response
+        self.is_complete = True
 
     def response(self) -> Message | None:
         return self._response
 
 
-def _keeps_alive(api: AnyApi) -> bool:
+def _is_keep_alive_api(api: AnyApi) -> bool:
     return f"/{SERVICE}/{api.name}" in KEEP_ALIVE_METHODS
 
 
-def _encoded(admitted: _Admitted, frame: Frame, response: Message | None) -> bytes | None:
+def _encode_response(
+    admitted: _AdmittedRequest, frame: KafkaRequestFrame, response: Message | None
+) -> bytes | None:
     if admitted.throttle is not None:
-        _apply_quota(admitted.throttle, admitted.rule.usage, response, admitted.pause_ms)
-    return None if response is None else frame.answer(response)
+        _apply_quota(admitted.throttle, admitted.rule.quota_kind, response, admitted.pause_ms)
+    return None if response is None else frame.encode_response(response)
 
 
-def _apply_quota(throttle: Throttle, usage: Usage, response: Any, least_pause_ms: int) -> None:
+def _apply_quota(
+    throttle: KafkaThrottle, usage: QuotaKind, response: Any, least_pause_ms: int
+) -> None:
     """Charge a response's records to the user's quota, and set its `throttle_time_ms`."""
-    if usage is Usage.FETCH:
+    if usage is QuotaKind.FETCH:
         partitions = (each for topic in response.responses for each in topic.partitions)
         if size_bytes := sum(len(each.records or b"") for each in partitions):
             throttle.charge(usage, size_bytes)
-    pause_ms = max(throttle.pause_ms(usage), least_pause_ms)
+    pause_ms = max(throttle.start_pause(usage), least_pause_ms)
     if hasattr(response, "throttle_time_ms"):
         response.throttle_time_ms = pause_ms

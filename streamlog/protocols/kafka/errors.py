@@ -104,7 +104,7 @@ class ErrorCode(IntEnum):
     INVALID_REGULAR_EXPRESSION = 128
 
 
-_CODES: Final = {
+_CODE_BY_REASON: Final = {
     Reason.UNSUPPORTED_VERSION: ErrorCode.UNSUPPORTED_VERSION,
     Reason.INVALID_TOPIC_NAME: ErrorCode.INVALID_TOPIC_EXCEPTION,
     Reason.INVALID_CONFIG: ErrorCode.INVALID_CONFIG,
@@ -157,7 +157,7 @@ _CODES: Final = {
     Reason.INTERNAL_ERROR: ErrorCode.UNKNOWN_SERVER_ERROR,
 }
 """Kafka's code for each reason. Any other is REQUEST_TIMED_OUT if retriable, else INVALID_REQUEST."""
-_AT_COORDINATORS: Final = {
+_COORDINATOR_CODES: Final = {
     ErrorCode.NOT_LEADER_OR_FOLLOWER: ErrorCode.NOT_COORDINATOR,
     ErrorCode.KAFKA_STORAGE_ERROR: ErrorCode.NOT_COORDINATOR,
     ErrorCode.REQUEST_TIMED_OUT: ErrorCode.COORDINATOR_NOT_AVAILABLE,
@@ -166,11 +166,11 @@ _AT_COORDINATORS: Final = {
 }
 
 
-def code_of(error: StreamlogError, *, coordinator: bool = False) -> ErrorCode:
+def kafka_error_code(error: StreamlogError, *, coordinator: bool = False) -> ErrorCode:
     """Return the error's Kafka code. Set `coordinator` for requests sent to a coordinator."""
     reason = error.reason
     if reason is Reason.PERMISSION_DENIED:
         return ErrorCode[f"{error.metadata.get('resource_type', 'CLUSTER')}_AUTHORIZATION_FAILED"]
     other = ErrorCode.REQUEST_TIMED_OUT if reason.info.retriable else ErrorCode.INVALID_REQUEST
-    code = _CODES.get(reason, other)
-    return _AT_COORDINATORS.get(code, code) if coordinator else code
+    code = _CODE_BY_REASON.get(reason, other)
+    return _COORDINATOR_CODES.get(code, code) if coordinator else code

@@ -13,7 +13,7 @@ import struct
 from dataclasses import dataclass
 from typing import Final
 
-from streamlog.protocols.kafka.codec import Malformed, Message, Reader, encode
+from streamlog.protocols.kafka.codec import KafkaMessageReader, Malformed, Message, encode
 from streamlog.protocols.kafka.messages.api_versions import ApiVersionsRequest
 from streamlog.protocols.kafka.messages.produce import ProduceRequest
 from streamlog.protocols.kafka.messages.sasl_authenticate import SaslAuthenticateResponse
@@ -21,33 +21,33 @@ from streamlog.protocols.kafka.messages.sasl_authenticate import SaslAuthenticat
 CLIENT_ID_BYTES_MAX: Final = 255
 """A longer client id is truncated."""
 PRODUCE_START_BYTES: Final = 33 << 10
-"""How much of a Produce frame `produce_terms` needs, even with the longest client id."""
+"""How much of a Produce frame `peek_acks_and_timeout` needs, even with the longest client id."""
 _HEADER: Final = struct.Struct(">hhih")
-_TERMS: Final = struct.Struct(">hi")
+_ACKS_AND_TIMEOUT: Final = struct.Struct(">hi")
 _TRANSACTIONAL_ID_SINCE: Final = 3
 
 
 @dataclass(slots=True)
-class Frame:
+class KafkaRequestFrame:
     """A decoded request with its header."""
 
     version: int
     correlation_id: int
     client_id: str
     body: Message
-    elements: int
+    element_count: int
 
     @classmethod
-    def decoded(cls, kind: type[Message], data: bytes) -> Frame:
+    def decode(cls, kind: type[Message], data: bytes) -> KafkaRequestFrame:
         """Decode a request. Raises Malformed.
 
         Only ApiVersions may have a version that is not served (KIP-511).
         """
-        reader = Reader(data, _HEADER.size)
+        reader = KafkaMessageReader(data, _HEADER.size)
         if len(data) < _HEADER.size:
-            raise reader.cut_short(_HEADER.size)
+            raise reader.truncated_error(_HEADER.size)
         _, version, correlation_id, size = _HEADER.unpack_from(data)
-        client_id = reader.take(max(size, 0))[:CLIENT_ID_BYTES_MAX].decode(errors="replace")
+        client_id = reader.read_bytes(max(size, 0))[:CLIENT_ID_BYTES_MAX].decode(errors="replace")
         if version not in kind.VERSIONS:
             if kind is ApiVersionsRequest:
                 return cls(version, correlation_id, client_id, kind(), 0)
@@ -56,10 +56,10 @@ class Frame:
             )
         if version in kind.FLEXIBLE:
             reader.skip_tagged_fields()
-        body = reader.message(kind, version)
-        return cls(version, correlation_id, client_id, body, reader.elements)
+        body = reader.read_message(kind, version)
+        return cls(version, correlation_id, client_id, body, reader.element_count)
 
-    def answer(self, response: Message) -> bytes | None:
+    def encode_response(self, response: Message) -> bytes | None:
         """Encode the frame of this request's response."""
         version = self.version if self.version in response.VERSIONS else 0
         has_tags = version in response.FLEXIBLE and response.KEY != ApiVersionsRequest.KEY
@@ -69,32 +69,32 @@ class Frame:
         return encode(response, version, header)
 
 
-def produce_terms(start: bytes) -> tuple[int, int]:
+def peek_acks_and_timeout(start: bytes) -> tuple[int, int]:
     """Return `acks` and `timeout_ms` from the start of a Produce frame, or (-1, 0) if it has none."""
-    reader = Reader(start)
+    reader = KafkaMessageReader(start)
     try:
-        _, version, _, size = _HEADER.unpack(reader.take(_HEADER.size))
-        reader.take(max(size, 0))
+        _, version, _, size = _HEADER.unpack(reader.read_bytes(_HEADER.size))
+        reader.read_bytes(max(size, 0))
         if version in ProduceRequest.FLEXIBLE:
             reader.skip_tagged_fields()
-            id_size = reader.varint() - 1
+            id_size = reader.read_varint() - 1
         elif version < _TRANSACTIONAL_ID_SINCE:
             id_size = 0
         else:
-            id_size = int.from_bytes(reader.take(2), signed=True)
-        reader.take(max(id_size, 0))  # The transactional id.
-        acks, timeout_ms = _TERMS.unpack(reader.take(_TERMS.size))
+            id_size = int.from_bytes(reader.read_bytes(2), signed=True)
+        reader.read_bytes(max(id_size, 0))  # The transactional id.
+        acks, timeout_ms = _ACKS_AND_TIMEOUT.unpack(reader.read_bytes(_ACKS_AND_TIMEOUT.size))
     except Malformed:
         return -1, 0
     return acks, timeout_ms
 
 
-class BareToken(Frame):
+class BareSaslTokenFrame(KafkaRequestFrame):
     """A SASL token after SaslHandshake 0. Both sides send tokens as frames without any header."""
 
     __slots__ = ()
 
-    def answer(self, response: Message) -> bytes | None:
+    def encode_response(self, response: Message) -> bytes | None:
         """Return the node's next SASL token, or None for a refusal, which only closes the connection."""
         assert isinstance(response, SaslAuthenticateResponse)
         return None if response.error_code else response.auth_bytes

@@ -16,18 +16,18 @@ import re
 from collections.abc import Callable, Iterable
 from typing import Final
 
-from replication.ports import Call, Clock
-from streamlog.access.authenticator import Identity
-from streamlog.access.login import Challenge, Logins
-from streamlog.access.ports import Claims
-from streamlog.access.session import Session
+from replication.ports import Clock, IncomingCall
+from streamlog.access.authenticator import AuthenticatedUser
+from streamlog.access.login import LoginService, ScramChallenge
+from streamlog.access.ports import JwtClaims
+from streamlog.access.session import LoginSession
 from streamlog.model.access import scram
-from streamlog.model.access.entries import API_KEY
-from streamlog.model.cluster_version import TRANSACTIONS
+from streamlog.model.access.entries import API_KEY_PREFIX
+from streamlog.model.cluster_version import VERSION_WITH_TRANSACTIONS
 from streamlog.model.errors import UNAUTHENTICATED, Reason, StreamlogError
-from streamlog.protocols.kafka.api import AnyApi, Api, Request
+from streamlog.protocols.kafka.api import AnyApi, KafkaApi, KafkaRequest
 from streamlog.protocols.kafka.errors import ErrorCode
-from streamlog.protocols.kafka.frames import BareToken, Frame
+from streamlog.protocols.kafka.frames import BareSaslTokenFrame, KafkaRequestFrame
 from streamlog.protocols.kafka.messages.api_versions import (
     ApiVersion,
     ApiVersionsRequest,
@@ -46,7 +46,7 @@ from streamlog.protocols.kafka.messages.sasl_handshake import (
 
 PLAIN: Final = "PLAIN"
 OAUTHBEARER: Final = "OAUTHBEARER"
-_FORMS: Final = {
+_SASL_MESSAGE_PATTERNS: Final = {
     PLAIN: re.compile(r"(?:(?P<as>[^\0]+)\0(?=(?P=as)\0)|\0)(?P<user>[^\0]+)\0(?P<secret>[^\0]+)"),
     OAUTHBEARER: re.compile(
         r"[ny],[^,]*,\x01(?:[^\x01]+\x01)*?auth=(?i:bearer) +(?P<secret>[!-~]+)\x01(?s:.*)"
@@ -54,57 +54,66 @@ _FORMS: Final = {
 }
 
 
-class Handshake:
+class KafkaHandshake:
     """Tracks the version negotiation and the login of one connection."""
 
     def __init__(
         self,
         apis: Iterable[AnyApi],
-        session: Session,
-        logins: Logins,
+        session: LoginSession,
+        logins: LoginService,
         clock: Clock,
-        refused: Callable[[str, str], None],
+        count_refusal: Callable[[str, str], None],
         *,
         takes_passwords: bool,
         cluster_version: Callable[[], int],
     ) -> None:
         self._cluster_version = cluster_version
-        self._refused = refused
-        self._session, self._logins, self._clock = session, logins, clock
-        self._offered = [*scram.MECHANISMS, OAUTHBEARER, *([PLAIN] if takes_passwords else [])]
-        self._challenge: Challenge | None = None
-        own: list[AnyApi] = [
-            Api(ApiVersionsRequest, self._api_versions),
-            Api(SaslHandshakeRequest, self._choose),
-            Api(SaslAuthenticateRequest, self._authenticate),
+        self._count_refusal = count_refusal
+        self._session = session
+        self._logins = logins
+        self._clock = clock
+        self._offered_mechanisms = [
+            *scram.MECHANISMS,
+            OAUTHBEARER,
+            *([PLAIN] if takes_passwords else []),
         ]
-        self.apis = {api.request.KEY: api for api in (*apis, *own)}
-        self.software = ""
+        self._challenge: ScramChallenge | None = None
+        own: list[AnyApi] = [
+            KafkaApi(ApiVersionsRequest, self._handle_api_versions),
+            KafkaApi(SaslHandshakeRequest, self._handle_sasl_handshake),
+            KafkaApi(SaslAuthenticateRequest, self._handle_sasl_authenticate),
+        ]
+        self.apis = {api.request_type.KEY: api for api in (*apis, *own)}
+        self.client_software = ""
         self.mechanism = ""
         """The SASL mechanism of the login in progress, or an empty string."""
-        self.refusal = ""
+        self.close_reason = ""
         """If set, the reason to close the connection after the current response."""
         self._bare_client_id: str | None = None
         """The client id of SaslHandshake version 0, during its login. The bare tokens carry no id."""
 
-    def key_of(self, first_bytes: int) -> int:
+    def api_key_of(self, first_bytes: int) -> int:
         """Return the API key of the next frame, given the frame's first two bytes."""
         return first_bytes if self._bare_client_id is None else SaslAuthenticateRequest.KEY
 
-    def decoded(self, api: AnyApi, data: bytes) -> Frame:
+    def decode_frame(self, api: AnyApi, data: bytes) -> KafkaRequestFrame:
         """Decode the next frame. Raises Malformed."""
         if self._bare_client_id is None:
-            return Frame.decoded(api.request, data)
-        return BareToken(0, 0, self._bare_client_id, SaslAuthenticateRequest(data), 0)
+            return KafkaRequestFrame.decode(api.request_type, data)
+        return BareSaslTokenFrame(0, 0, self._bare_client_id, SaslAuthenticateRequest(data), 0)
 
-    async def _api_versions(self, request: Request[ApiVersionsRequest]) -> ApiVersionsResponse:
-        self.software = request.body.client_software_name
+    async def _handle_api_versions(
+        self, request: KafkaRequest[ApiVersionsRequest]
+    ) -> ApiVersionsResponse:
+        self.client_software = request.body.client_software_name
         response = ApiVersionsResponse(
-            api_keys=[_shown(self.apis[key]) for key in sorted(self.apis)]
+            api_keys=[_to_api_version(self.apis[key]) for key in sorted(self.apis)]
         )
-        if (version := self._cluster_version()) >= TRANSACTIONS:
+        if (version := self._cluster_version()) >= VERSION_WITH_TRANSACTIONS:
             # With this feature, clients use the flow of KIP-890 for their transactions.
-            name, level = "transaction.version", 2
+            name = "transaction.version"
+            level = 2
             response.supported_features = [SupportedFeatureKey(name, 1, level)]
             response.finalized_features = [FinalizedFeatureKey(name, level, level)]
             response.finalized_features_epoch = version
@@ -112,58 +121,69 @@ class Handshake:
             response.error_code = ErrorCode.UNSUPPORTED_VERSION
         return response
 
-    async def _choose(self, request: Request[SaslHandshakeRequest]) -> SaslHandshakeResponse:
-        code, wanted = ErrorCode.NONE, request.body.mechanism
+    async def _handle_sasl_handshake(
+        self, request: KafkaRequest[SaslHandshakeRequest]
+    ) -> SaslHandshakeResponse:
+        code = ErrorCode.NONE
+        wanted = request.body.mechanism
         if self.mechanism:
-            code, self.refusal = ErrorCode.ILLEGAL_SASL_STATE, "a login is under way already"
-        elif wanted not in self._offered:
+            code = ErrorCode.ILLEGAL_SASL_STATE
+            self.close_reason = "a login is under way already"
+        elif wanted not in self._offered_mechanisms:
             code = ErrorCode.UNSUPPORTED_SASL_MECHANISM
-            self.refusal = f"the mechanism {wanted[:20]!r} is none of {', '.join(self._offered)}"
-            self.refusal += ": it needs TLS, or loopback.passwords" if wanted == PLAIN else ""
+            self.close_reason = (
+                f"the mechanism {wanted[:20]!r} is none of {', '.join(self._offered_mechanisms)}"
+            )
+            self.close_reason += ": it needs TLS, or loopback.passwords" if wanted == PLAIN else ""
         self.mechanism = wanted
         self._bare_client_id = request.call.client_id if request.version == 0 else None
-        return SaslHandshakeResponse(code, self._offered)
+        return SaslHandshakeResponse(code, self._offered_mechanisms)
 
-    async def _authenticate(
-        self, request: Request[SaslAuthenticateRequest]
+    async def _handle_sasl_authenticate(
+        self, request: KafkaRequest[SaslAuthenticateRequest]
     ) -> SaslAuthenticateResponse:
-        call, message = request.call, request.body.auth_bytes
+        call = request.call
+        message = request.body.auth_bytes
         if not self.mechanism:
-            self.refusal = "SaslHandshake must come before SaslAuthenticate"
-            return SaslAuthenticateResponse(ErrorCode.ILLEGAL_SASL_STATE, self.refusal)
+            self.close_reason = "SaslHandshake must come before SaslAuthenticate"
+            return SaslAuthenticateResponse(ErrorCode.ILLEGAL_SASL_STATE, self.close_reason)
         try:
             if self.mechanism in scram.MECHANISMS and self._challenge is None:
-                self._challenge = self._logins.challenge(call, self.mechanism, message)
+                self._challenge = self._logins.start_scram(call, self.mechanism, message)
                 return SaslAuthenticateResponse(auth_bytes=self._challenge.message)
-            async with self._logins.queued(call):
-                identity, final = await self._proved(call, message)
-            self._session.logged_in(call, identity)
+            async with self._logins.wait_for_slot(call):
+                identity, final = await self._verify_credentials(call, message)
+            self._session.record_login(call, identity)
         except StreamlogError as error:
             if error.reason.info.code != UNAUTHENTICATED:
                 raise
-            self._refused("Kafka/SaslAuthenticate", error.reason.name)
-            self.refusal = error.message
-            return SaslAuthenticateResponse(ErrorCode.SASL_AUTHENTICATION_FAILED, self.refusal)
-        self.mechanism, self._challenge, self._bare_client_id = "", None, None
+            self._count_refusal("Kafka/SaslAuthenticate", error.reason.name)
+            self.close_reason = error.message
+            return SaslAuthenticateResponse(ErrorCode.SASL_AUTHENTICATION_FAILED, self.close_reason)
+        self.mechanism = ""
+        self._challenge = None
+        self._bare_client_id = None
         response = SaslAuthenticateResponse(auth_bytes=final)
-        if isinstance(claims := identity.proof, Claims):
+        if isinstance(claims := identity.credential, JwtClaims):
             left_ms = claims.expires_at_ms - self._clock.wall_ms()
             response.session_lifetime_ms = min(max(1, left_ms), 2**31 - 1)
         return response
 
-    async def _proved(self, call: Call, message: bytes) -> tuple[Identity, bytes]:
+    async def _verify_credentials(
+        self, call: IncomingCall, message: bytes
+    ) -> tuple[AuthenticatedUser, bytes]:
         """Check the client's credentials. Return its identity and the node's final SASL message."""
         if self._challenge is not None:
-            return await self._logins.by_proof(call, self._challenge, message)
-        parts = _FORMS[self.mechanism].fullmatch(message.decode(errors="replace"))
+            return await self._logins.finish_scram(call, self._challenge, message)
+        parts = _SASL_MESSAGE_PATTERNS[self.mechanism].fullmatch(message.decode(errors="replace"))
         if parts is None:
             why = f"the message is not one of {self.mechanism}, or asks to act as another user"
             raise StreamlogError(Reason.AUTHENTICATION_FAILED, why)
-        if self.mechanism == PLAIN and not parts["secret"].startswith(API_KEY):
-            return await self._logins.by_password(call, parts["user"], parts["secret"]), b""
-        return await self._logins.by_token(call, parts["secret"]), b""
+        if self.mechanism == PLAIN and not parts["secret"].startswith(API_KEY_PREFIX):
+            return await self._logins.log_in_by_password(call, parts["user"], parts["secret"]), b""
+        return await self._logins.log_in_by_token(call, parts["secret"]), b""
 
 
-def _shown(api: AnyApi) -> ApiVersion:
-    versions = api.request.VERSIONS
-    return ApiVersion(api.request.KEY, versions[0], versions[-1])
+def _to_api_version(api: AnyApi) -> ApiVersion:
+    versions = api.request_type.VERSIONS
+    return ApiVersion(api.request_type.KEY, versions[0], versions[-1])

@@ -18,15 +18,18 @@ USER_BYTES_MAX: Final = 32 << 20
 FRAME_OVERHEAD_BYTES: Final = 256
 
 
-class LookAhead:
-    """Reads the frames of one connection, and buffers the frames that `finds` has read ahead."""
+class LookAheadReader:
+    """Reads the frames of one connection, and buffers the frames that `read_ahead_until` has read ahead."""
 
     def __init__(self, stream: FramedStream, clock: Clock, bytes_by_user: Counter[str]) -> None:
         """Create the reader. `bytes_by_user` counts the read-ahead bytes of all connections of a node."""
-        self._stream, self._clock, self._bytes_by_user = stream, clock, bytes_by_user
+        self._stream = stream
+        self._clock = clock
+        self._bytes_by_user = bytes_by_user
         self._frames: deque[tuple[bytes, float]] = deque()
         """The frames that were read ahead, each with the time when it arrived."""
-        self._user, self._size_bytes = "", 0
+        self._user = ""
+        self._buffered_bytes = 0
         self.idle_ms = 0.0
         """How long `next_frame` last waited for the client."""
 
@@ -36,7 +39,7 @@ class LookAhead:
         return self._stream.is_closed
 
     @property
-    def arrived_ms(self) -> float:
+    def next_frame_arrived_ms(self) -> float:
         """The time at which the next frame was read ahead, or the current time if it was not."""
         return self._frames[0][1] if self._frames else self._clock.monotonic_ms()
 
@@ -59,10 +62,10 @@ class LookAhead:
         if not self._frames:
             return await self._stream.receive() or b""
         frame, _ = self._frames.popleft()
-        self._count(-len(frame) - FRAME_OVERHEAD_BYTES)
+        self._add_buffered_bytes(-len(frame) - FRAME_OVERHEAD_BYTES)
         return frame
 
-    async def finds(self, keys: Container[int], user: str) -> bool:
+    async def read_ahead_until(self, keys: Container[int], user: str) -> bool:
         """Read ahead until a frame has one of these API keys, and then return True.
 
         Returns False when there is no room for more, or the client has gone. Cancelling loses nothing.
@@ -73,15 +76,15 @@ class LookAhead:
                 return True  # It stays in the stream, so the next call finds it again.
             cost = start[0] + FRAME_OVERHEAD_BYTES
             if (
-                self._size_bytes + cost > CONNECTION_BYTES_MAX
+                self._buffered_bytes + cost > CONNECTION_BYTES_MAX
                 or self._bytes_by_user[user] + cost > USER_BYTES_MAX
             ):
                 return False
-            self._count(cost)
+            self._add_buffered_bytes(cost)
             try:
                 frame = await self._stream.receive() or b""
             except BaseException:
-                self._count(-cost)
+                self._add_buffered_bytes(-cost)
                 raise
             self._frames.append((frame, self._clock.monotonic_ms()))
         return False
@@ -89,10 +92,10 @@ class LookAhead:
     def discard(self) -> None:
         """Drop the frames that were read ahead, because the connection has ended."""
         self._frames.clear()
-        self._count(-self._size_bytes)
+        self._add_buffered_bytes(-self._buffered_bytes)
 
-    def _count(self, size_bytes: int) -> None:
-        self._size_bytes += size_bytes
+    def _add_buffered_bytes(self, size_bytes: int) -> None:
+        self._buffered_bytes += size_bytes
         self._bytes_by_user[self._user] += size_bytes
         if not self._bytes_by_user[self._user]:
             del self._bytes_by_user[self._user]

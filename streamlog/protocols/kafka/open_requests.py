@@ -18,16 +18,16 @@ from typing import Generic, Protocol, TypeVar
 from replication.ports import Clock
 from replication.tasks import TaskOwner
 from replication.wakeup import Wakeup
-from streamlog.protocols.kafka.api import Deferred
+from streamlog.protocols.kafka.api import DeferredResponse
 
 RequestT = TypeVar("RequestT")
 RequestT_contra = TypeVar("RequestT_contra", contravariant=True)
 
 
-class Answering(Protocol[RequestT_contra]):
+class ResponseSender(Protocol[RequestT_contra]):
     """The methods of a connection that `OpenRequests` uses to answer a request."""
 
-    def answer_of(self, request: RequestT_contra, deferred: Deferred) -> bytes | None:
+    def encode_deferred(self, request: RequestT_contra, deferred: DeferredResponse) -> bytes | None:
         """Encode the response in its current state, or return None if the client expects none."""
         ...
 
@@ -39,7 +39,7 @@ class Answering(Protocol[RequestT_contra]):
         """Send an encoded response, and wait until the client has room for more."""
         ...
 
-    def release(self, request: RequestT_contra) -> None:
+    def on_request_ended(self, request: RequestT_contra) -> None:
         """Record that the request was answered or abandoned."""
         ...
 
@@ -51,28 +51,28 @@ class Answering(Protocol[RequestT_contra]):
 class OpenRequests(Generic[RequestT]):
     """The requests of one connection that have started and are not answered yet."""
 
-    def __init__(self, connection: Answering[RequestT], clock: Clock) -> None:
+    def __init__(self, connection: ResponseSender[RequestT], clock: Clock) -> None:
         self._connection = connection
         self._now_ms: Callable[[], float] = clock.monotonic_ms
-        self._requests: deque[tuple[RequestT, Deferred, float, int]] = deque()
+        self._requests: deque[tuple[RequestT, DeferredResponse, float, int]] = deque()
         """Each request with its response, its deadline and its size, oldest first."""
         self._tasks = TaskOwner(connection.close, handles_defects=True)
         self._is_blocked = False
         """Whether a task is sending the oldest request's answer, or no more answers may be sent."""
         self._timer: asyncio.TimerHandle | None = None
-        self._timer_ms = math.inf
+        self._timer_deadline_ms = math.inf
         self.size_bytes = 0
         """The memory that the requests hold. It is 0 only if no request is open."""
-        self.answered = Wakeup()
+        self.request_answered = Wakeup()
         """Wakes the connection's task when a request was answered."""
 
-    def add(self, request: RequestT, deferred: Deferred, size_bytes: int) -> None:
+    def add(self, request: RequestT, deferred: DeferredResponse, size_bytes: int) -> None:
         """Answer the request after all earlier ones, once it is complete or has timed out."""
         self._requests.append((request, deferred, self._now_ms() + deferred.timeout_ms, size_bytes))
         self.size_bytes += size_bytes
-        deferred.on_complete = self._answer_due
+        deferred.on_complete = self._answer_due_requests
         if len(self._requests) == 1:
-            self._answer_due()
+            self._answer_due_requests()
 
     async def abandon(self) -> None:
         """Release all requests without answering them. Their batches may still be stored."""
@@ -83,17 +83,18 @@ class OpenRequests(Generic[RequestT]):
             self._release_oldest()
         await self._tasks.stop()
 
-    def _answer_due(self) -> None:
+    def _answer_due_requests(self) -> None:
         """Answer the oldest requests, up to the first that is neither complete nor timed out."""
-        requests, connection = self._requests, self._connection
+        requests = self._requests
+        connection = self._connection
         try:
             while requests and not self._is_blocked:
                 request, deferred, deadline_ms, _ = requests[0]
                 if not deferred.is_complete and (left_ms := deadline_ms - self._now_ms()) > 0:
-                    if deadline_ms < self._timer_ms:
+                    if deadline_ms < self._timer_deadline_ms:
                         self._set_timer(deadline_ms, left_ms)
                     return
-                answer = connection.answer_of(request, deferred)
+                answer = connection.encode_deferred(request, deferred)
                 if not connection.try_send(answer):
                     self._is_blocked = True
                     self._tasks.start(self._send_oldest(answer), "Produce")
@@ -106,21 +107,22 @@ class OpenRequests(Generic[RequestT]):
     def _release_oldest(self) -> None:
         request, _, _, size_bytes = self._requests.popleft()
         self.size_bytes -= size_bytes
-        self._connection.release(request)
-        self.answered.notify()
+        self._connection.on_request_ended(request)
+        self.request_answered.notify()
 
     async def _send_oldest(self, answer: bytes | None) -> None:
         await self._connection.send(answer)
         self._release_oldest()
         self._is_blocked = False
-        self._answer_due()
+        self._answer_due_requests()
 
     def _set_timer(self, deadline_ms: float, left_ms: float) -> None:
         if self._timer is not None:
             self._timer.cancel()
-        self._timer_ms = deadline_ms
-        self._timer = asyncio.get_running_loop().call_later(max(left_ms, 1) / 1_000, self._time_out)
+        self._timer_deadline_ms = deadline_ms
+        self._timer = asyncio.get_running_loop().call_later(max(left_ms, 1) / 1_000, self._on_timer)
 
-    def _time_out(self) -> None:
-        self._timer, self._timer_ms = None, math.inf
-        self._answer_due()
+    def _on_timer(self) -> None:
+        self._timer = None
+        self._timer_deadline_ms = math.inf
+        self._answer_due_requests()

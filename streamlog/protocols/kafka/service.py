@@ -10,22 +10,22 @@ from replication.errors import invariant
 from replication.ports import FramedStream, ServerStream, Service
 from streamlog.access.access import Access
 from streamlog.model.access.rules import KAFKA_RULES
-from streamlog.protocols.connections import Connections
+from streamlog.protocols.connections import ConnectionTracker
 from streamlog.protocols.kafka.admin.apis import apis as admin_apis
-from streamlog.protocols.kafka.api import Parts
-from streamlog.protocols.kafka.connection import SERVICE, Connection, Shared
+from streamlog.protocols.kafka.api import KafkaNodeServices
+from streamlog.protocols.kafka.connection import SERVICE, KafkaNodeState, KafkaServerConnection
 from streamlog.protocols.kafka.groups.apis import apis as group_apis
-from streamlog.protocols.kafka.handshake import Handshake
+from streamlog.protocols.kafka.handshake import KafkaHandshake
 from streamlog.protocols.kafka.records.apis import apis as record_apis
-from streamlog.protocols.kafka.share.administration import ShareGroups
+from streamlog.protocols.kafka.share.administration import ShareGroupAdmin
 from streamlog.protocols.kafka.share.apis import apis as share_apis
 from streamlog.protocols.kafka.transactions.apis import apis as transaction_apis
 from streamlog.serving.budget import ByteBudget
 from streamlog.serving.call_counters import CountedCall
 
 METHOD: Final = "Connection"
-ANSWER_BYTES_MAX: Final = 256 << 20
-WATCH_MS: Final = 1_000
+UNREAD_RESPONSE_BYTES_MAX: Final = 256 << 20
+SWEEP_INTERVAL_MS: Final = 1_000
 
 _LOG = logging.getLogger(__name__)
 
@@ -35,13 +35,15 @@ class KafkaService:
 
     def __init__(
         self,
-        parts: Parts,
+        parts: KafkaNodeServices,
         access: Access,
         counted: Callable[..., CountedCall],
     ) -> None:
         """Create the service. `counted` counts each connection and request as an open call."""
-        self._access, self._counted, self._view = access, counted, parts.cluster.view
-        share_groups = ShareGroups(parts)
+        self._access = access
+        self._count_call = counted
+        self._view = parts.cluster.view
+        share_groups = ShareGroupAdmin(parts)
         self._apis = [
             *record_apis(parts),
             *transaction_apis(parts),
@@ -49,52 +51,52 @@ class KafkaService:
             *share_apis(parts, share_groups),
             *admin_apis(parts, access),
         ]
-        self._refused = parts.counters.refuse
+        self._count_refusal = parts.counters.count_error
         for api in self._apis:
             invariant(api.name in KAFKA_RULES, "an API has no rule", api=api.name)
         methods = {
             name: (f"/{service.name}/{name}", handler)
             for service in parts.native.services
-            for name, handler in access.control.guarded(service).unary.items()
+            for name, handler in access.control.wrap_service(service).unary.items()
         }
         settings = parts.settings
-        requests, answers = (
-            ByteBudget(settings.now.node_inflight_bytes),
-            ByteBudget(ANSWER_BYTES_MAX),
-        )
-        self._shared = Shared(settings, parts.clock, methods, counted, requests, answers)
-        self._connections = Connections(settings, parts.clock, access.logins.is_queued)
+        requests = ByteBudget(settings.current.node_inflight_bytes)
+        answers = ByteBudget(UNREAD_RESPONSE_BYTES_MAX)
+        self._shared = KafkaNodeState(settings, parts.clock, methods, counted, requests, answers)
+        self._connections = ConnectionTracker(settings, parts.clock, access.logins.is_queued)
         settings.on_change(lambda now: requests.set_limit(now.node_inflight_bytes))
         parts.cluster.view.on_policy_changed(self._connections.close_revoked)
 
     def service(self) -> Service:
         """Return the service for the listeners. Each of its streams is one connection."""
-        return Service(SERVICE, {}, {METHOD: self._serve})
+        return Service(SERVICE, {}, {METHOD: self._serve_connection})
 
-    async def watch(self) -> None:
+    async def run_sweeps(self) -> None:
         """Close overdue connections periodically, until cancelled."""
-        await self._connections.watch(WATCH_MS)
+        await self._connections.run_sweeps(SWEEP_INTERVAL_MS)
 
     def _cluster_version(self) -> int:
         return 0 if self._view.state is None else self._view.state.cluster_version
 
-    async def _serve(self, stream: ServerStream) -> None:
-        call, access, shared = stream.call, self._access, self._shared
-        session = access.session(call)
-        handshake = Handshake(
+    async def _serve_connection(self, stream: ServerStream) -> None:
+        call = stream.call
+        access = self._access
+        shared = self._shared
+        session = access.create_session(call)
+        handshake = KafkaHandshake(
             self._apis,
             session,
             access.logins,
             shared.clock,
-            self._refused,
-            takes_passwords=shared.settings.now.takes_passwords(call.listener),
+            self._count_refusal,
+            takes_passwords=shared.settings.current.accepts_plain_passwords(call.listener),
             cluster_version=self._cluster_version,
         )
-        framed = stream if isinstance(stream, FramedStream) else _WholeFrames(stream)
-        connection = Connection(framed, session, handshake, shared)
+        framed = stream if isinstance(stream, FramedStream) else _MessageFramedStream(stream)
+        connection = KafkaServerConnection(framed, session, handshake, shared)
         with (
             self._connections.tracking(connection),
-            self._counted(f"{SERVICE}/{METHOD}", stream=True),
+            self._count_call(f"{SERVICE}/{METHOD}", stream=True),
         ):
             reason = await connection.run()
         if reason and self._connections.may_log(call, reason):
@@ -104,19 +106,25 @@ class KafkaService:
             )
 
 
-class _WholeFrames:
+class _MessageFramedStream:
     """Implements `FramedStream` on a network that carries whole messages, such as the simulator's."""
 
     def __init__(self, stream: ServerStream) -> None:
-        self._stream, self.call, self.send = stream, stream.call, stream.send
-        self._next: bytes | None = None
+        self._stream = stream
+        self.call = stream.call
+        self.send = stream.send
+        self._next_message: bytes | None = None
         self.is_closed = False
 
     async def peek(self, count: int) -> tuple[int, bytes] | None:
-        if self._next is None and not self.is_closed:
-            self._next = await self._stream.receive()
-            self.is_closed = self._next is None
-        return None if self._next is None else (len(self._next), self._next[:count])
+        if self._next_message is None and not self.is_closed:
+            self._next_message = await self._stream.receive()
+            self.is_closed = self._next_message is None
+        return (
+            None
+            if self._next_message is None
+            else (len(self._next_message), self._next_message[:count])
+        )
 
     def try_send(self, message: bytes) -> bool:
         del message  # Such a network does not tell whether a send would wait.
@@ -127,5 +135,6 @@ class _WholeFrames:
         return True
 
     async def receive(self) -> bytes | None:
-        message, self._next = self._next, None
+        message = self._next_message
+        self._next_message = None
         return message

@@ -24,15 +24,15 @@ from contextlib import suppress
 from typing import Final
 
 from replication.ports import Clock
-from streamlog.access.quotas import LOOK_MS, Place, UserQuotas
-from streamlog.model.access.rules import Usage
+from streamlog.access.quotas import QUOTA_RECHECK_MS, QuotaLinePosition, UserQuotas
+from streamlog.model.access.rules import QuotaKind
 from streamlog.model.errors import StreamlogError
 from streamlog.protocols.kafka.api import CloseConnection
 from streamlog.protocols.kafka.codec import Message
-from streamlog.protocols.kafka.frames import PRODUCE_START_BYTES, produce_terms
-from streamlog.protocols.kafka.look_ahead import LookAhead
+from streamlog.protocols.kafka.frames import PRODUCE_START_BYTES, peek_acks_and_timeout
+from streamlog.protocols.kafka.look_ahead import LookAheadReader
 from streamlog.protocols.kafka.messages.share_fetch import ShareFetchRequest
-from streamlog.protocols.kafka.share.state import CLOSE
+from streamlog.protocols.kafka.share.state import CLOSE_EPOCH
 
 SHORT_PAUSE_MS: Final = 1_000
 """The longest pause for any client but a producer.
@@ -41,7 +41,7 @@ Clients pause the whole connection, and some send their heartbeats on it.
 """
 PAUSE_MS_MAX: Final = 2**31 - 1
 PRODUCE_WAIT_MS_MAX: Final = 10_000
-EARLY_MS: Final = 5_000
+EARLY_SERVICE_MS_MAX: Final = 5_000
 """A Produce request that cannot wait any longer is still served if its turn is this near."""
 QUIET_MS: Final = 50
 """A client that was silent for this long after a refusal has no older requests under way."""
@@ -49,18 +49,24 @@ UNACKNOWLEDGED_DEBT_BYTES_MAX: Final = 16 << 20
 """How far over its quota a request with acks=0 may be served early, rather than lost or blocking."""
 
 
-class Throttle:
+class KafkaThrottle:
     """Tracks one connection's turn in each of its user's quotas, and delays its requests."""
 
     def __init__(
-        self, quotas: UserQuotas, frames: LookAhead, keep_alive_keys: Collection[int], clock: Clock
+        self,
+        quotas: UserQuotas,
+        frames: LookAheadReader,
+        keep_alive_keys: Collection[int],
+        clock: Clock,
     ) -> None:
-        self.quotas, self._frames, self._keys = quotas, frames, keep_alive_keys
+        self.quotas = quotas
+        self._frames = frames
+        self._keep_alive_keys = keep_alive_keys
         self._now_ms = clock.monotonic_ms
-        self._places: dict[Usage, Place] = {}
+        self._line_positions: dict[QuotaKind, QuotaLinePosition] = {}
         self._paused_until_ms = 0.0
         self._refusing_until_ms = 0.0
-        self.has_member = False
+        self.has_seen_keep_alive = False
         """Whether the connection has carried a request that keeps a member or a lease alive."""
 
     async def admit_produce(self, size_bytes: int) -> StreamlogError | None:
@@ -72,43 +78,47 @@ class Throttle:
             self._refusing_until_ms = 0
         # The requests behind a refused one are refused too, so that its retry is stored first.
         if self._now_ms() < self._refusing_until_ms:
-            return self.quotas.refusal(self._longest(Usage.PRODUCE)[1])
-        if self._longest(Usage.PRODUCE)[0]:
+            return self.quotas.exceeded_error(self._longest_wait(QuotaKind.PRODUCE)[1])
+        if self._longest_wait(QuotaKind.PRODUCE)[0]:
             _, start = await self._frames.peek(PRODUCE_START_BYTES) or (0, b"")
-            acks, timeout_ms = produce_terms(start)
+            acks, timeout_ms = peek_acks_and_timeout(start)
             if not acks:
-                await self._wait_unacknowledged()
+                await self._wait_for_turn_without_acks()
             else:
                 patience_ms = min(max(timeout_ms, 0) / 2 or math.inf, PRODUCE_WAIT_MS_MAX)
-                await self._wait(Usage.PRODUCE, self._frames.arrived_ms + patience_ms)
+                await self._wait_for_turn(
+                    QuotaKind.PRODUCE, self._frames.next_frame_arrived_ms + patience_ms
+                )
                 if self._frames.is_closed:
                     raise CloseConnection
-                wait_ms, usage = self._longest(Usage.PRODUCE)
-                if wait_ms > EARLY_MS:
-                    self._refusing_until_ms = self._now_ms() + EARLY_MS
-                    return self.quotas.refusal(usage)
-        self.charge(Usage.CALL, 1)
-        self.charge(Usage.PRODUCE, size_bytes)
+                wait_ms, usage = self._longest_wait(QuotaKind.PRODUCE)
+                if wait_ms > EARLY_SERVICE_MS_MAX:
+                    self._refusing_until_ms = self._now_ms() + EARLY_SERVICE_MS_MAX
+                    return self.quotas.exceeded_error(usage)
+        self.charge(QuotaKind.CALL, 1)
+        self.charge(QuotaKind.PRODUCE, size_bytes)
         return None
 
-    async def admit(self, usage: Usage, body: Message) -> bool:
+    async def admit(self, usage: QuotaKind, body: Message) -> bool:
         """Delay a request other than Produce for the rest of the pause. Return whether it is its turn."""
         if not _settles_leases(body):
-            await self._wait(usage, min(self._paused_until_ms, self._now_ms() + SHORT_PAUSE_MS))
-        if self._longest(usage)[0]:
+            await self._wait_for_turn(
+                usage, min(self._paused_until_ms, self._now_ms() + SHORT_PAUSE_MS)
+            )
+        if self._longest_wait(usage)[0]:
             return False
-        self.charge(Usage.CALL, 1)
+        self.charge(QuotaKind.CALL, 1)
         return True
 
-    def charge(self, usage: Usage, amount: int) -> None:
+    def charge(self, usage: QuotaKind, amount: int) -> None:
         """Charge an amount to the user's quota, and move the connection to the end of its line."""
         self.quotas.charge(usage, amount)
-        self._places[usage] = self.quotas.last_place(usage)
+        self._line_positions[usage] = self.quotas.end_of_line(usage)
 
-    def pause_ms(self, usage: Usage) -> int:
+    def start_pause(self, usage: QuotaKind) -> int:
         """Return the `throttle_time_ms` for a response that is about to be sent, and record the pause."""
-        wait_ms, cause = self._longest(usage)
-        is_producer = usage is Usage.PRODUCE and not self.has_member
+        wait_ms, cause = self._longest_wait(usage)
+        is_producer = usage is QuotaKind.PRODUCE and not self.has_seen_keep_alive
         pause_ms = min(wait_ms, PAUSE_MS_MAX if is_producer else SHORT_PAUSE_MS)
         now_ms = self._now_ms()
         if (added_ms := now_ms + pause_ms - max(now_ms, self._paused_until_ms)) > 0:
@@ -116,36 +126,36 @@ class Throttle:
             self._paused_until_ms = now_ms + pause_ms
         return pause_ms
 
-    def _longest(self, usage: Usage) -> tuple[int, Usage]:
+    def _longest_wait(self, usage: QuotaKind) -> tuple[int, QuotaKind]:
         """Return how long a request with this usage must wait, and the quota that causes the wait."""
-        waits = [(self._place(each).wait_ms(), each) for each in (usage, Usage.CALL)]
+        waits = [(self._line_position(each).wait_ms(), each) for each in (usage, QuotaKind.CALL)]
         return max(waits, key=lambda wait: wait[0])
 
-    def _place(self, usage: Usage) -> Place:
-        if usage not in self._places:
-            self._places[usage] = self.quotas.last_place(usage)
-        return self._places[usage]
+    def _line_position(self, usage: QuotaKind) -> QuotaLinePosition:
+        if usage not in self._line_positions:
+            self._line_positions[usage] = self.quotas.end_of_line(usage)
+        return self._line_positions[usage]
 
-    async def _wait_unacknowledged(self) -> None:
-        await self._wait(Usage.PRODUCE, math.inf)
-        while self._place(Usage.PRODUCE).owed() > UNACKNOWLEDGED_DEBT_BYTES_MAX:
-            await asyncio.sleep(LOOK_MS / 1_000)
+    async def _wait_for_turn_without_acks(self) -> None:
+        await self._wait_for_turn(QuotaKind.PRODUCE, math.inf)
+        while self._line_position(QuotaKind.PRODUCE).debt_ahead() > UNACKNOWLEDGED_DEBT_BYTES_MAX:
+            await asyncio.sleep(QUOTA_RECHECK_MS / 1_000)
 
-    async def _wait(self, usage: Usage, until_ms: float) -> None:
+    async def _wait_for_turn(self, usage: QuotaKind, until_ms: float) -> None:
         """Wait for the turn, but stop at `until_ms` or when the wait could delay a heartbeat."""
-        while (wait_ms := min(self._longest(usage)[0], until_ms - self._now_ms())) > 0:
+        while (wait_ms := min(self._longest_wait(usage)[0], until_ms - self._now_ms())) > 0:
             with suppress(TimeoutError):
-                async with asyncio.timeout(max(1, min(wait_ms, LOOK_MS)) / 1_000):
-                    if await self._frames.finds(self._keys, self.quotas.user):
-                        self.has_member = True
+                async with asyncio.timeout(max(1, min(wait_ms, QUOTA_RECHECK_MS)) / 1_000):
+                    if await self._frames.read_ahead_until(self._keep_alive_keys, self.quotas.user):
+                        self.has_seen_keep_alive = True
                     # Behind a member's frames that do not fit, there may be a heartbeat.
-                    if self.has_member or self._frames.is_closed:
+                    if self.has_seen_keep_alive or self._frames.is_closed:
                         return
                     await asyncio.Event().wait()
 
 
 def _settles_leases(body: Message) -> bool:
     return isinstance(body, ShareFetchRequest) and (
-        body.share_session_epoch == CLOSE
+        body.share_session_epoch == CLOSE_EPOCH
         or any(each.acknowledgement_batches for topic in body.topics for each in topic.partitions)
     )

@@ -11,18 +11,18 @@ from streamlog.model.kafka_ids import topic_uuid
 NO_UUID: Final = bytes(16)
 
 
-def uuid_of(view: ClusterView, topic_id: int) -> bytes:
+def kafka_topic_uuid(view: ClusterView, topic_id: int) -> bytes:
     """Return a topic's id in Kafka's form. This also works for a deleted topic."""
     return topic_uuid(view.cluster_id, topic_id)
 
 
-def topic_id_of(view: ClusterView, uuid: bytes) -> int | None:
+def native_topic_id(view: ClusterView, uuid: bytes) -> int | None:
     """Return the native topic id, or None if the UUID is not from this cluster."""
     topic_id = int.from_bytes(uuid[8:])
-    return topic_id if uuid == uuid_of(view, topic_id) else None
+    return topic_id if uuid == kafka_topic_uuid(view, topic_id) else None
 
 
-def topic_of(view: ClusterView, uuid: bytes) -> Topic | None:
+def topic_by_uuid(view: ClusterView, uuid: bytes) -> Topic | None:
     """Return the topic with this UUID, or None if this node does not know it."""
-    topic_id = topic_id_of(view, uuid)
+    topic_id = native_topic_id(view, uuid)
     return None if topic_id is None else view.topic_by_id(topic_id)

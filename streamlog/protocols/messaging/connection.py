@@ -15,50 +15,59 @@ from contextlib import suppress
 from typing import Any, Final, Generic, TypeVar, cast
 
 from replication.ports import ByteStream
-from streamlog.messaging.session import STOPPING, Session
+from streamlog.messaging.session import STOPPING_MESSAGE, MessagingSession
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.names import DEFAULT_VHOST
-from streamlog.protocols.messaging.errors import HangUp, MemoryExceeded, Refusal, TooManyConnections
-from streamlog.protocols.messaging.login import Login
-from streamlog.protocols.messaging.output import Output
-from streamlog.protocols.messaging.resources import Holding, Resources
+from streamlog.protocols.messaging.errors import (
+    HangUp,
+    MemoryExceeded,
+    MessagingProtocolError,
+    TooManyConnections,
+)
+from streamlog.protocols.messaging.login import MessagingLogin
+from streamlog.protocols.messaging.output import ConnectionOutput
+from streamlog.protocols.messaging.resources import ConnectionMemory, MessagingResources
 from streamlog.serving.error_mapping import to_streamlog_error
 
-SWEEP_MS: Final = 500
-"""How often to call `check_time`. It is half of the shortest timeout that a client can choose."""
+SWEEP_INTERVAL_MS: Final = 500
+"""How often to call `check_timeouts`. It is half of the shortest timeout that a client can choose."""
 LINGER_S: Final = 3.0
-QUIET_S: Final = 0.05
+LINGER_QUIET_S: Final = 0.05
 HOLD_STEP_BYTES: Final = 128 << 10
 UNREAD_BYTES_MAX: Final = 128 << 20
 NODE_UNREAD_BYTES_MAX: Final = 256 << 20
 """Above this total of unread output, a client that has been behind for BEHIND_MS is disconnected."""
-BEHIND_MS: Final = 10_000
+BEHIND_MS_MAX: Final = 10_000
 
-RefusalT = TypeVar("RefusalT", bound=Refusal)
+RefusalT = TypeVar("RefusalT", bound=MessagingProtocolError)
 
 
-class Connection(ABC, Generic[RefusalT]):
+class BaseMessagingConnection(ABC, Generic[RefusalT]):
     """The base class for a connection of any messaging protocol, such as AMQP, MQTT or Redis.
 
-    It implements `streamlog.protocols.connections.Tracked`.
+    It implements `streamlog.protocols.connections.TrackedConnection`.
     """
 
-    def __init__(self, protocol: str, stream: ByteStream, resources: Resources) -> None:
-        self.call, self.must_log_in = stream.call, True
-        self.method = f"{protocol}/Connection"
-        self.successor: Callable[[ByteStream], Connection[Any]] | None = None
+    def __init__(self, protocol: str, stream: ByteStream, resources: MessagingResources) -> None:
+        self.call = stream.call
+        self.must_log_in = True
+        self.metric_method = f"{protocol}/Connection"
+        self.create_successor: Callable[[ByteStream], BaseMessagingConnection[Any]] | None = None
         """Creates the connection that takes over if the client speaks another protocol."""
-        self._stream, self._resources = stream, resources
-        self._login = Login(protocol, resources.access, resources.settings.now, stream.call)
-        self._output = Output(stream, resources.writer, self._output_changed)
-        self._session: Session | None = None
-        self._end: RefusalT | HangUp | None = None
-        self._running: asyncio.Timeout | None = None
+        self._stream = stream
+        self._resources = resources
+        self._login = MessagingLogin(
+            protocol, resources.access, resources.settings.current, stream.call
+        )
+        self._output = ConnectionOutput(stream, resources.output_scheduler, self._on_output_changed)
+        self._session: MessagingSession | None = None
+        self._close_reason: RefusalT | HangUp | None = None
+        self._run_interrupter: asyncio.Timeout | None = None
         """A timeout that `end` expires, to interrupt `run` wherever it is waiting."""
-        self._is_reading = self._lingers = False
+        self._is_reading = self._should_linger = False
         self._received_bytes = -1  # The client's silence begins at the first sweep.
         self._written_bytes = self._unread_bytes = 0
-        self._received_ms = self._written_ms = 0.0
+        self._last_received_ms = self._last_written_ms = 0.0
         """The times of the sweeps that last saw the received and the written bytes change."""
         self._behind_since_ms: float | None = None
 
@@ -66,22 +75,22 @@ class Connection(ABC, Generic[RefusalT]):
 
     @abstractmethod
     async def _serve(self) -> None:
-        """Log in, call `_open_session`, and handle what `_fill` reads until the client leaves."""
+        """Log in, call `_open_session`, and handle what `_wait_for_bytes` reads until the client leaves."""
 
     @abstractmethod
-    def _refusal_of(self, error: StreamlogError) -> RefusalT:
+    def _to_protocol_error(self, error: StreamlogError) -> RefusalT:
         """Convert a StreamlogError to the protocol's own error."""
 
     @abstractmethod
-    def _send_refusal(self, refusal: RefusalT) -> None:
+    def _send_close_error(self, refusal: RefusalT) -> None:
         """Send the client the reason why the node closes the connection."""
 
     @abstractmethod
-    def _release(self) -> None:
+    def _release_adapter_state(self) -> None:
         """Release the adapter's own state. The output has ended, and the session is closed next."""
 
     @abstractmethod
-    def _check_silence(self, client_ms: float, node_ms: float) -> None:
+    def _check_heartbeats(self, client_ms: float, node_ms: float) -> None:
         """Send a heartbeat or end the connection, given how long each side has sent nothing."""
 
     @abstractmethod
@@ -97,8 +106,8 @@ class Connection(ABC, Generic[RefusalT]):
         that virtual host exists, or if nothing follows the colon.
         """
         vhost, _, user = name.rpartition(":")
-        await self._login.start(user, secret, client_id)
-        if vhost and user and not self._login.has_checked_name:
+        await self._login.log_in(user, secret, client_id)
+        if vhost and user and not self._login.has_verified_name:
             return await self._vhost_or_default(vhost)
         return vhost or DEFAULT_VHOST
 
@@ -107,79 +116,92 @@ class Connection(ABC, Generic[RefusalT]):
         is_known = name == DEFAULT_VHOST or await self._resources.sessions.has_vhost(name)
         return name if is_known else DEFAULT_VHOST
 
-    async def _open_session(self, vhost: str, details: Mapping[str, str]) -> Session:
-        """End the login, and open the session as `Sessions.open` does. Raises StreamlogError."""
+    async def _open_session(self, vhost: str, details: Mapping[str, str]) -> MessagingSession:
+        """End the login, and open the session as `Sessions.open_session` does. Raises StreamlogError."""
         if self.must_log_in and (user := self._login.session.user) and not self._stream.claim(user):
             raise TooManyConnections(user)
         self.must_log_in = False
         call = self._login.session_call(details["name"])
-        self._session = await self._resources.sessions.open(call, vhost, details, self.close)
+        self._session = await self._resources.sessions.open_session(
+            call, vhost, details, self.close
+        )
         return self._session
 
-    async def _fill(self, size: int) -> bool:
+    async def _wait_for_bytes(self, size: int) -> bool:
         """Wait until the buffer has `size` bytes. Return False if the client has disconnected.
 
         Only the time spent waiting here counts as the client's silence.
         """
         self._is_reading = True
         is_filled = await self._stream.fill(size)
-        self._is_reading, self._received_bytes = False, -1
+        self._is_reading = False
+        self._received_bytes = -1
         return is_filled
 
-    async def _fill_frame(self, size: int) -> None:
+    async def _wait_for_large_frame(self, size: int) -> None:
         """Wait for a frame that may be large, and count it against the memory limits meanwhile.
 
         Raises MemoryExceeded and HangUp.
         """
-        holding, held = Holding(self._resources.held, self._login.session.user), 0
+        holding = ConnectionMemory(self._resources.held_bytes_by_user, self._login.session.user)
+        held_bytes = 0
         try:
-            while await self._fill(min(size, held + HOLD_STEP_BYTES)):
+            while await self._wait_for_bytes(min(size, held_bytes + HOLD_STEP_BYTES)):
                 if len(self._stream.buffer) >= size:
                     return
-                holding.take(HOLD_STEP_BYTES)
-                held += HOLD_STEP_BYTES
+                holding.reserve(HOLD_STEP_BYTES)
+                held_bytes += HOLD_STEP_BYTES
         finally:
-            holding.give(held)
+            holding.release(held_bytes)
         raise HangUp
 
     def end(self, why: RefusalT | HangUp) -> None:
         """End the connection by interrupting `_serve`. Only the first reason is kept."""
-        if self._end is None and self._running is not None:
-            self._end = why
-            self._running.reschedule(asyncio.get_running_loop().time())
+        if self._close_reason is None and self._run_interrupter is not None:
+            self._close_reason = why
+            self._run_interrupter.reschedule(asyncio.get_running_loop().time())
 
     # The service and its sweeps call these methods.
 
     async def run(self) -> str:
         """Serve the connection, and return why the node closed it, or "" if the client did."""
         try:
-            async with asyncio.timeout(None) as self._running:
+            async with asyncio.timeout(None) as self._run_interrupter:
                 await self._serve()
                 raise HangUp
-        except (Refusal, HangUp) as error:
-            self._end = self._end or cast("RefusalT | HangUp", error)
+        except (MessagingProtocolError, HangUp) as error:
+            self._close_reason = self._close_reason or cast("RefusalT | HangUp", error)
         except Exception as error:
-            self._end = self._end or self._refusal_of(to_streamlog_error(error))
+            self._close_reason = self._close_reason or self._to_protocol_error(
+                to_streamlog_error(error)
+            )
         finally:
-            self._finish()
-        return str(self._end)
+            self._shut_down()
+        return str(self._close_reason)
 
-    def _finish(self) -> None:
-        if self._end is None:  # The task was cancelled.
-            stopping = StreamlogError(Reason.LEADER_NOT_AVAILABLE, STOPPING)
-            self._end = HangUp() if self._stream.is_closed else self._refusal_of(stopping)
-        end, session, self._session, self._running = self._end, self._session, None, None
+    def _shut_down(self) -> None:
+        if self._close_reason is None:  # The task was cancelled.
+            stopping = StreamlogError(Reason.LEADER_NOT_AVAILABLE, STOPPING_MESSAGE)
+            self._close_reason = (
+                HangUp() if self._stream.is_closed else self._to_protocol_error(stopping)
+            )
+        end = self._close_reason
+        session = self._session
+        self._session = None
+        self._run_interrupter = None
         end.__traceback__ = end.__context__ = end.__cause__ = None
-        self._count_unread(0)
+        self._set_unread_bytes(0)
         try:
             if not isinstance(end, HangUp):
                 before = self._output.added_bytes
-                self._send_refusal(end)
+                self._send_close_error(end)
                 # Some clients fail over only when the socket closes, so a stop must not delay that.
-                self._lingers = self._output.added_bytes > before or STOPPING not in str(end)
-                self._resources.refused(self.method, end.code.name)
+                self._should_linger = (
+                    self._output.added_bytes > before or STOPPING_MESSAGE not in str(end)
+                )
+                self._resources.count_refusal(self.metric_method, end.code.name)
             self._output.end()
-            self._release()
+            self._release_adapter_state()
         finally:
             if session is not None:
                 session.close()
@@ -189,7 +211,7 @@ class Connection(ABC, Generic[RefusalT]):
 
         Closing a socket with unread input resets it, and the client could then miss the reason.
         """
-        if self._lingers and not self.must_log_in:
+        if self._should_linger and not self.must_log_in:
             with suppress(TimeoutError):
                 async with asyncio.timeout(LINGER_S):
                     await self._discard_input()
@@ -198,51 +220,56 @@ class Connection(ABC, Generic[RefusalT]):
         """Read until the client pauses. A protocol whose clients answer a refusal overrides this."""
         while not self._stream.is_closed:
             self._stream.buffer.clear()
-            async with asyncio.timeout(QUIET_S):
+            async with asyncio.timeout(LINGER_QUIET_S):
                 await self._stream.fill(1)
 
-    def verify(self) -> None:
+    def verify_login(self) -> None:
         self._login.session.verify()
 
     def close(self, why: StreamlogError) -> None:
-        self.end(self._refusal_of(why))
+        self.end(self._to_protocol_error(why))
 
-    def check_time(self, now_ms: float) -> None:
+    def check_timeouts(self, now_ms: float) -> None:
         if self._stream.received_bytes != self._received_bytes or not self._is_reading:
-            self._received_bytes, self._received_ms = self._stream.received_bytes, now_ms
+            self._received_bytes = self._stream.received_bytes
+            self._last_received_ms = now_ms
         if self._output.written_bytes != self._written_bytes:
-            self._written_bytes, self._written_ms = self._output.written_bytes, now_ms - SWEEP_MS
-        self._check_silence(now_ms - self._received_ms, now_ms - self._written_ms)
+            self._written_bytes = self._output.written_bytes
+            self._last_written_ms = now_ms - SWEEP_INTERVAL_MS
+        self._check_heartbeats(now_ms - self._last_received_ms, now_ms - self._last_written_ms)
         if self._output.is_full:
-            self._check_behind(now_ms)
+            self._close_if_too_slow(now_ms)
         if self._login.can_expire:
             try:
-                self.verify()
+                self.verify_login()
             except StreamlogError as error:
                 self.close(error)
 
-    def _check_behind(self, now_ms: float) -> None:
+    def _close_if_too_slow(self, now_ms: float) -> None:
         """End the connection if the client has long been behind, and the node is short of memory."""
-        self._output_changed()
+        self._on_output_changed()
         self._behind_since_ms = self._behind_since_ms or now_ms
-        is_late = now_ms - self._behind_since_ms > BEHIND_MS
-        if is_late and self._resources.writer.unread_bytes > NODE_UNREAD_BYTES_MAX:
-            why = f"the client has been behind for {BEHIND_MS} ms, and the node needs the memory"
-            self.end(self._refusal_of(MemoryExceeded(why)))
+        is_late = now_ms - self._behind_since_ms > BEHIND_MS_MAX
+        if is_late and self._resources.output_scheduler.unread_bytes > NODE_UNREAD_BYTES_MAX:
+            why = (
+                f"the client has been behind for {BEHIND_MS_MAX} ms, and the node needs the memory"
+            )
+            self.end(self._to_protocol_error(MemoryExceeded(why)))
 
-    def _output_changed(self) -> None:
+    def _on_output_changed(self) -> None:
         """Pause or resume deliveries as the output fills or drains, and enforce UNREAD_BYTES_MAX."""
         if self._session is None:
             return
-        is_full, was_full = self._output.is_full, self._behind_since_ms is not None
-        self._count_unread(self._output.unread_bytes if is_full else 0)
+        is_full = self._output.is_full
+        was_full = self._behind_since_ms is not None
+        self._set_unread_bytes(self._output.unread_bytes if is_full else 0)
         if self._unread_bytes > UNREAD_BYTES_MAX:
             why = f"the client has not read its output, which exceeds {UNREAD_BYTES_MAX} bytes"
-            self.end(self._refusal_of(MemoryExceeded(why)))
+            self.end(self._to_protocol_error(MemoryExceeded(why)))
         if is_full != was_full:
             self._behind_since_ms = 0 if is_full else None  # The next sweep fills in the time.
             self._session.flow.set_writable(is_writable=not is_full)
 
-    def _count_unread(self, size: int) -> None:
-        self._resources.writer.unread_bytes += size - self._unread_bytes
+    def _set_unread_bytes(self, size: int) -> None:
+        self._resources.output_scheduler.unread_bytes += size - self._unread_bytes
         self._unread_bytes = size

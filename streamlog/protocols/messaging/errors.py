@@ -11,7 +11,7 @@ class HangUp(Exception):
     """Ends a connection without sending the client an error. Its text, if it has any, is logged."""
 
 
-class Refusal(Exception):
+class MessagingProtocolError(Exception):
     """The base class of each protocol's own error, which is sent to the client."""
 
     code: Enum

@@ -9,12 +9,12 @@ from streamlog.model.messaging.arguments import DELAY_HEADER
 from streamlog.model.messaging.envelope import TEXT_BYTES_MAX
 from streamlog.model.settings.queue import PRIORITY_HEADER
 
-_RESERVED: Final = ("", "CC", "BCC", DELAY_HEADER, PRIORITY_HEADER)
+_RESERVED_HEADERS: Final = ("", "CC", "BCC", DELAY_HEADER, PRIORITY_HEADER)
 
 
-def harmless_name(name: str, protocol: str) -> str:
+def safe_header_name(name: str, protocol: str) -> str:
     """Return a safe name for a header, by prefixing one that is reserved or invalid in a record."""
-    is_reserved = name in _RESERVED or name.startswith("streamlog.")
+    is_reserved = name in _RESERVED_HEADERS or name.startswith("streamlog.")
     if is_reserved or not name.isprintable() or len(name.encode()) > TEXT_BYTES_MAX:
         return f"x-{protocol}-{quote(name)}"[:TEXT_BYTES_MAX]
     return name

@@ -7,41 +7,47 @@ from contextlib import contextmanager
 from typing import TypeAlias
 
 from replication.wakeup import Wakeup
-from streamlog.messaging.session import LiveSubscription, Message, Session
+from streamlog.messaging.session import DecodedMessage, LiveSubscription, MessagingSession
 from streamlog.model.errors import StreamlogError
 
-Send: TypeAlias = Callable[[LiveSubscription, Message], bool]
-"""Writes a message with `Output.add_shared`, and returns that method's result."""
+SendMessage: TypeAlias = Callable[[LiveSubscription, DecodedMessage], bool]
+"""Writes a message with `ConnectionOutput.add_shared_body`, and returns that method's result."""
 
 
-class OnlyPublishing:
+class PublishOnlyListener:
     """The listener of a channel without consumers. It reports the numbers of refused messages."""
 
-    def __init__(self, refused: Callable[[range, StreamlogError], None]) -> None:
-        self._refused = refused
+    def __init__(self, on_refused: Callable[[range, StreamlogError], None]) -> None:
+        self._on_refused = on_refused
 
-    def confirmed(self, numbers: range, refusal: StreamlogError | None) -> None:
+    def on_confirmed(self, numbers: range, refusal: StreamlogError | None) -> None:
         if refusal is not None:
-            self._refused(numbers, refusal)
+            self._on_refused(numbers, refusal)
 
     def deliver(self, *_: object, **__: object) -> None:
         """Do nothing, because the channel has no consumers."""
 
-    cancelled = failed = deliver
+    on_cancelled = on_failed = deliver
 
 
-class LiveDeliveries:
+class LiveMessageSender:
     """Writes the messages of a connection's live subscriptions to its output, when that has room.
 
-    `pull` is `Output.pull` or a wrapper of it.
+    `pull` is `ConnectionOutput.call_when_writable` or a wrapper of it.
     """
 
     def __init__(
-        self, session: Session, pull: Callable[[Callable[[], None]], None], send: Send
+        self,
+        session: MessagingSession,
+        pull: Callable[[Callable[[], None]], None],
+        send: SendMessage,
     ) -> None:
-        self._pull, self._send = pull, send
-        self._is_paused, self._sent, self._progress = False, 0, Wakeup()
-        self.subscriber = session.subscriber(self._ready)
+        self._pull = pull
+        self._send = send
+        self._is_paused = False
+        self._sent_count = 0
+        self._progress = Wakeup()
+        self.subscriber = session.open_live_subscriber(self._schedule_sending)
 
     @contextmanager
     def paused(self) -> Iterator[None]:
@@ -51,21 +57,21 @@ class LiveDeliveries:
             yield
         finally:
             self._is_paused = False
-            self._ready()
+            self._schedule_sending()
 
-    async def until_sent(self) -> None:
+    async def wait_until_sent(self) -> None:
         """Wait until the messages that have arrived so far are in the output, ahead of later replies."""
-        goal = self._sent + self.subscriber.waiting
-        while self._sent < goal:
+        goal = self._sent_count + self.subscriber.waiting_count
+        while self._sent_count < goal:
             await self._progress.wait()
 
-    def _ready(self) -> None:
-        self._pull(self._send_some)
+    def _schedule_sending(self) -> None:
+        self._pull(self._send_while_room)
 
-    def _send_some(self) -> None:
+    def _send_while_room(self) -> None:
         while not self._is_paused and (delivery := self.subscriber.take()) is not None:
-            self._sent += 1
+            self._sent_count += 1
             if not self._send(*delivery):
-                self._ready()
+                self._schedule_sending()
                 break
         self._progress.notify()

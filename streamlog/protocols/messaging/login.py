@@ -11,25 +11,25 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
-from replication.ports import Call
+from replication.ports import IncomingCall
 from streamlog.access.access import Access
-from streamlog.model.access.entries import API_KEY
-from streamlog.model.access.rules import Rule
-from streamlog.model.access.signatures import Signature
+from streamlog.model.access.entries import API_KEY_PREFIX
+from streamlog.model.access.rules import AccessRule
+from streamlog.model.access.signatures import SharedAccessSignature
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.node import NodeConfig
 
 GUEST: Final = "guest"
-_NO_RULE: Final = Rule()
+_NO_RULE: Final = AccessRule()
 _JWT: Final = re.compile(r"e[wy][\w-]{14,}\.[\w-]{16,}\.[\w-]{16,}", re.ASCII)
 
 
 def is_token(secret: str) -> bool:
     """Return whether a secret has the form of an API key or a JWT."""
-    return secret.startswith(API_KEY) or _JWT.fullmatch(secret) is not None
+    return secret.startswith(API_KEY_PREFIX) or _JWT.fullmatch(secret) is not None
 
 
-def plain_credentials(response: bytes) -> tuple[str, str]:
+def parse_plain_credentials(response: bytes) -> tuple[str, str]:
     """Return the user and the secret of SASL PLAIN (RFC 4616). Raises StreamlogError."""
     with suppress(ValueError):
         acting_as, user, secret = response.decode().split("\0")
@@ -39,70 +39,72 @@ def plain_credentials(response: bytes) -> tuple[str, str]:
     raise StreamlogError(Reason.AUTHENTICATION_REQUIRED, why)
 
 
-class Login:
+class MessagingLogin:
     """The login of one connection.
 
     Wrong credentials raise a StreamlogError with the status UNAUTHENTICATED. Any other error is
     temporary, and an adapter must not report it as a refused login, after which clients give up.
     """
 
-    def __init__(self, protocol: str, access: Access, config: NodeConfig, call: Call) -> None:
-        self.session = access.session(call)
+    def __init__(
+        self, protocol: str, access: Access, config: NodeConfig, call: IncomingCall
+    ) -> None:
+        self.session = access.create_session(call)
         self.user = ""
         """The verified user, or else the name that the client gave."""
         self.can_expire = False
-        self.has_checked_name = False
+        self.has_verified_name = False
         """Whether a password has proved the name that the client gave."""
         self.roles: tuple[str, ...] = ()
         """The roles that the client's token grants, sorted."""
-        self._protocol, self._logins, self._config, self._call = (
-            protocol,
-            access.logins,
-            config,
-            call,
-        )
+        self._protocol = protocol
+        self._logins = access.logins
+        self._config = config
+        self._call = call
 
-    async def start(self, user: str, secret: str | None, client_id: str = "") -> None:
+    async def log_in(self, user: str, secret: str | None, client_id: str = "") -> None:
         """Log in if the node's settings require it. Without a secret, the certificate is used."""
-        self.user, authentication = user, self._config.authentication
-        self.has_checked_name = False
+        self.user = user
+        authentication = self._config.authentication
+        self.has_verified_name = False
         if authentication == "required" or (authentication == "optional" and user != GUEST):
-            await self.prove(secret, client_id)
+            await self.authenticate(secret, client_id)
 
-    async def prove(self, secret: str | None, client_id: str = "") -> None:
+    async def authenticate(self, secret: str | None, client_id: str = "") -> None:
         """Check a secret or the certificate. A later secret must belong to the same user."""
         call = replace(self._call, method=f"/{self._protocol}/Login", client_id=client_id)
         if secret is None:
-            await self.session.admit(call.method)
+            await self.session.authenticate_if_needed(call.method)
         else:
-            await self._prove_secret(call, secret)
+            await self._authenticate_secret(call, secret)
         self.user = self.session.user
 
-    async def prove_signature(self, signature: Signature) -> None:
+    async def authenticate_signature(self, signature: SharedAccessSignature) -> None:
         """Check a shared access signature. The caller must enforce its resource and its expiry."""
         call = replace(self._call, method=f"/{self._protocol}/Login")
-        async with self._logins.queued(call):
-            identity = self._logins.by_signature(call, signature)
-        self.session.logged_in(call, identity)
-        self.user, self.can_expire = identity.user, True
+        async with self._logins.wait_for_slot(call):
+            identity = self._logins.log_in_by_signature(call, signature)
+        self.session.record_login(call, identity)
+        self.user = identity.user
+        self.can_expire = True
 
-    def session_call(self, client_id: str) -> Call:
-        """Return the `Call` with the user's permit, against which the core checks each operation."""
-        return self.session.call(f"/{self._protocol}/Connection", _NO_RULE, client_id)
+    def session_call(self, client_id: str) -> IncomingCall:
+        """Return the `IncomingCall` with the user's permit, against which the core checks each operation."""
+        return self.session.call_for_method(f"/{self._protocol}/Connection", _NO_RULE, client_id)
 
-    async def _prove_secret(self, call: Call, secret: str) -> None:
+    async def _authenticate_secret(self, call: IncomingCall, secret: str) -> None:
         logins = self._logins
-        if not is_token(secret) and not self._config.takes_passwords(self._call.listener):
+        if not is_token(secret) and not self._config.accepts_plain_passwords(self._call.listener):
             raise StreamlogError(
                 Reason.AUTHENTICATION_REQUIRED,
                 "a password needs TLS. Connect to a listener with TLS, or set loopback.passwords"
                 " for a listener on loopback",
             )
-        async with logins.queued(call):
+        async with logins.wait_for_slot(call):
             if is_token(secret):
-                identity = await logins.by_token(call, secret)
+                identity = await logins.log_in_by_token(call, secret)
             else:
-                identity = await logins.by_password(call, self.user, secret)
-        self.session.logged_in(call, identity)
-        self.has_checked_name = not is_token(secret)
+                identity = await logins.log_in_by_password(call, self.user, secret)
+        self.session.record_login(call, identity)
+        self.has_verified_name = not is_token(secret)
         self.can_expire, self.roles = is_token(secret), tuple(sorted(identity.given_roles))

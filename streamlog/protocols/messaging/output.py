@@ -13,169 +13,179 @@ from typing import Final
 
 from replication.ports import ByteStream
 
-WRITE_BYTES: Final = 256 << 10
+FLUSH_THRESHOLD_BYTES: Final = 256 << 10
 """Once this many bytes of frames are buffered, they are written without waiting for the turn's end."""
 SLICE_BYTES: Final = 16 << 10
 WORK_PER_TURN: Final = 4 << 20
 """The writer yields after this many bytes. Each connection's turn counts as one more slice."""
 
 
-class Writer:
+class OutputScheduler:
     """Lets the outputs of all messaging connections of a node take turns at writing."""
 
     def __init__(self) -> None:
         self._call_soon = asyncio.get_running_loop().call_soon
-        self._due: deque[Output] = deque()
-        self._readers: Counter[int] = Counter()
+        self._scheduled_outputs: deque[ConnectionOutput] = deque()
+        self._reader_count_by_body: Counter[int] = Counter()
         self.unread_bytes = 0
         """The total size of the output that the node's clients have not read yet."""
 
-    def schedule(self, output: Output) -> None:
+    def schedule(self, output: ConnectionOutput) -> None:
         """Queue an output for its turn to write. It must not be queued already."""
-        if not self._due:
-            self._call_soon(self._write)
-        self._due.append(output)
-        output.is_due = True
+        if not self._scheduled_outputs:
+            self._call_soon(self._write_scheduled)
+        self._scheduled_outputs.append(output)
+        output.is_scheduled = True
 
-    def count_reader(self, body: bytes, change: int) -> None:
+    def count_body_reader(self, body: bytes, change: int) -> None:
         """Count one more (1) or one fewer (-1) recipient of a shared body, whose memory counts once."""
-        before = self._readers.pop(id(body), 0)
+        before = self._reader_count_by_body.pop(id(body), 0)
         if after := before + change:
-            self._readers[id(body)] = after
+            self._reader_count_by_body[id(body)] = after
         if after and not before:
             self.unread_bytes += len(body)
         elif before and not after:
             self.unread_bytes -= len(body)
 
-    def _write(self) -> None:
-        due, work = self._due, 0
+    def _write_scheduled(self) -> None:
+        due = self._scheduled_outputs
+        work = 0
         try:
             while due and work < WORK_PER_TURN:
                 try:
-                    work += SLICE_BYTES + due[0].take_turn()
+                    work += SLICE_BYTES + due[0].write_pending()
                 finally:
                     del due[0]  # Removing it earlier would let `schedule` start a second writer.
         finally:
             if due:
-                self._call_soon(self._write)
+                self._call_soon(self._write_scheduled)
 
 
-class Output:
+class ConnectionOutput:
     """Buffers the outgoing frames of one connection, and tracks whether the client keeps up."""
 
-    def __init__(self, stream: ByteStream, writer: Writer, on_change: Callable[[], None]) -> None:
+    def __init__(
+        self, stream: ByteStream, writer: OutputScheduler, on_change: Callable[[], None]
+    ) -> None:
         """Create an output for a stream.
 
         `on_change` is called after each write that must wait, and when the client catches up.
         """
-        self._stream, self._writer = stream, writer
+        self._stream = stream
+        self._scheduler = writer
         self._on_change: Callable[[], None] | None = on_change
         """The callback for changes of `is_full`, or None once the output has ended."""
-        self._source: Callable[[], None] | None = None
+        self._message_source: Callable[[], None] | None = None
         self._frames: list[bytes] = []
-        self._on_sent: list[Callable[[], None]] = []
-        self._body, self._body_at, self._after_body = b"", 0, bytearray()
-        self._size = self.written_bytes = 0
-        self.is_due = False
+        self._sent_callbacks: list[Callable[[], None]] = []
+        self._shared_body = b""
+        self._shared_body_position = 0
+        self._frames_after_body = bytearray()
+        self._buffered_bytes = self.written_bytes = 0
+        self.is_scheduled = False
         self.is_full = False
         """Whether the client has fallen behind, so that deliveries must pause."""
-        stream.on_writable = self._caught_up
+        stream.on_writable = self._on_writable
 
     @property
     def unread_bytes(self) -> int:
         """The size of the output that this client has not read, without any shared body."""
-        return self._stream.unsent_bytes + len(self._after_body)
+        return self._stream.unsent_bytes + len(self._frames_after_body)
 
     @property
     def added_bytes(self) -> int:
         """A number that grows with every frame that is added."""
-        return self.written_bytes + self._size + len(self._after_body)
+        return self.written_bytes + self._buffered_bytes + len(self._frames_after_body)
 
     def add(self, frames: bytes) -> None:
         """Queue complete frames for sending, after all frames that were added before."""
-        if not self.is_due:
-            self._writer.schedule(self)
+        if not self.is_scheduled:
+            self._scheduler.schedule(self)
         self._frames.append(frames)
-        self._size += len(frames)
-        if self._size >= WRITE_BYTES:
+        self._buffered_bytes += len(frames)
+        if self._buffered_bytes >= FLUSH_THRESHOLD_BYTES:
             self._write_frames()
 
-    def add_tracked(self, frames: bytes, on_sent: Callable[[], None]) -> None:
+    def add_with_callback(self, frames: bytes, on_sent: Callable[[], None]) -> None:
         """Write frames now, and call `on_sent` if and when the stream has accepted them."""
         self.add(frames)
         self._write_frames()
-        self._on_sent.append(on_sent)
+        self._sent_callbacks.append(on_sent)
         self._report_sent()
 
     def _report_sent(self) -> None:
-        if self._on_change and not (self.is_full or self._body or self._stream.is_closed):
-            while self._on_sent:
-                self._on_sent.pop()()
+        if self._on_change and not (self.is_full or self._shared_body or self._stream.is_closed):
+            while self._sent_callbacks:
+                self._sent_callbacks.pop()()
 
-    def write_apart(self, frames: Iterable[bytes]) -> None:
-        """Write each frame now, as a WebSocket message of its own. Do not mix this with `pull`."""
+    def write_separately(self, frames: Iterable[bytes]) -> None:
+        """Write each frame now, as a WebSocket message of its own. Do not mix this with `call_when_writable`."""
         self._write_frames()
         self._write(*frames)
 
-    def pull(self, source: Callable[[], None]) -> None:
-        """Call `source` once, as soon as the client has room. Only `source` may call `add_shared`."""
+    def call_when_writable(self, source: Callable[[], None]) -> None:
+        """Call `source` once, as soon as the client has room. Only `source` may call `add_shared_body`."""
         if self._on_change is not None:
-            self._source = source
-            if not (self.is_due or self.is_full):
-                self._writer.schedule(self)
+            self._message_source = source
+            if not (self.is_scheduled or self.is_full):
+                self._scheduler.schedule(self)
 
-    def add_shared(self, start: bytes, body: bytes) -> bool:
+    def add_shared_body(self, start: bytes, body: bytes) -> bool:
         """Send a frame whose body other clients get too. Return whether the source may add more."""
         if len(body) <= SLICE_BYTES:
             self.add(start + body)
-            return self._size < SLICE_BYTES and not self.is_full
+            return self._buffered_bytes < SLICE_BYTES and not self.is_full
         self.add(start)
         self._write_frames()
-        self._body, self._body_at = body, 0
-        self._writer.count_reader(body, 1)
+        self._shared_body = body
+        self._shared_body_position = 0
+        self._scheduler.count_body_reader(body, 1)
         return False
 
-    def take_turn(self) -> int:
-        """Write the buffered output, and return the number of bytes written. `Writer` calls this."""
+    def write_pending(self) -> int:
+        """Write the buffered output, and return the number of bytes written. `OutputScheduler` calls this."""
         before = self.written_bytes
-        if self._source is not None and not (self.is_full or self._body):
-            source, self._source = self._source, None
+        if self._message_source is not None and not (self.is_full or self._shared_body):
+            source = self._message_source
+            self._message_source = None
             source()
-        if self._body:
-            self._write_slices()
-        self.is_due = False
+        if self._shared_body:
+            self._write_body_slices()
+        self.is_scheduled = False
         self._write_frames()
-        if self._on_sent:
+        if self._sent_callbacks:
             self._report_sent()
-        if (self._source or self._body) and not (self.is_full or self.is_due):
-            self._writer.schedule(self)
+        if (self._message_source or self._shared_body) and not (self.is_full or self.is_scheduled):
+            self._scheduler.schedule(self)
         return self.written_bytes - before
 
     def end(self) -> None:
         """Write the buffered frames, unless a shared body is partly written, and drop all later ones."""
         self._write_frames()
-        self._on_change = self._source = self._stream.on_writable = None
-        if self._body:
-            self._end_body()
+        self._on_change = self._message_source = self._stream.on_writable = None
+        if self._shared_body:
+            self._end_shared_body()
 
-    def _write_slices(self) -> None:
-        stop = min(len(self._body), self._body_at + WRITE_BYTES)
-        while (at := self._body_at) < stop and not self.is_full:
-            self._body_at += SLICE_BYTES
-            self._write(self._body[at : self._body_at])
-        if at >= len(self._body):
-            self._end_body()
+    def _write_body_slices(self) -> None:
+        stop = min(len(self._shared_body), self._shared_body_position + FLUSH_THRESHOLD_BYTES)
+        while (at := self._shared_body_position) < stop and not self.is_full:
+            self._shared_body_position += SLICE_BYTES
+            self._write(self._shared_body[at : self._shared_body_position])
+        if at >= len(self._shared_body):
+            self._end_shared_body()
 
-    def _end_body(self) -> None:
-        self._writer.count_reader(self._body, -1)
-        self._frames.insert(0, bytes(self._after_body))
-        self._body = b""
-        self._after_body.clear()
+    def _end_shared_body(self) -> None:
+        self._scheduler.count_body_reader(self._shared_body, -1)
+        self._frames.insert(0, bytes(self._frames_after_body))
+        self._shared_body = b""
+        self._frames_after_body.clear()
 
     def _write_frames(self) -> None:
-        data, self._frames, self._size = b"".join(self._frames), [], 0
-        if self._body:
-            self._after_body += data
+        data = b"".join(self._frames)
+        self._frames = []
+        self._buffered_bytes = 0
+        if self._shared_body:
+            self._frames_after_body += data
         elif data:
             self._write(data)
 
@@ -188,9 +198,9 @@ class Output:
             self.is_full = True
             self._on_change()
 
-    def _caught_up(self) -> None:
+    def _on_writable(self) -> None:
         if self.is_full and self._on_change is not None:
             self.is_full = False
             self._on_change()
-            if not self.is_due:
-                self._writer.schedule(self)
+            if not self.is_scheduled:
+                self._scheduler.schedule(self)

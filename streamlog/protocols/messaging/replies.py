@@ -15,12 +15,12 @@ from streamlog.model.messaging.addresses import parse_address
 from streamlog.model.messaging.names import TOPIC_EXCHANGE, check_name
 from streamlog.model.messaging.values import to_bytes, to_text
 
-_BASE64: Final = "base64:"
-TOPIC_REPLY: Final = f"{TOPIC_EXCHANGE}."
+_BASE64_PREFIX: Final = "base64:"
+TOPIC_REPLY_PREFIX: Final = f"{TOPIC_EXCHANGE}."
 """The prefix of a reply address that names a topic. No queue can have it, because `amq.` is reserved."""
 
 
-def reply_address(text: str, *, is_topic: bool = False) -> str:
+def to_reply_address(text: str, *, is_topic: bool = False) -> str:
     """Convert a queue's or topic's address to the `reply_to` form that all protocols share.
 
     Any other text is returned unchanged.
@@ -28,27 +28,27 @@ def reply_address(text: str, *, is_topic: bool = False) -> str:
     with suppress(StreamlogError):
         exchange, key, _ = parse_address(text, is_topic=is_topic)
         if not key.startswith("/"):
-            text = {"": key, TOPIC_EXCHANGE: TOPIC_REPLY + key}.get(exchange, text)
+            text = {"": key, TOPIC_EXCHANGE: TOPIC_REPLY_PREFIX + key}.get(exchange, text)
     check_name("reply-to address", text)
     return text
 
 
-def reply_target(address: str) -> tuple[str, str]:
+def parse_reply_address(address: str) -> tuple[str, str]:
     """Return the exchange and the routing key of a message that is sent to a reply address."""
-    key = address.removeprefix(TOPIC_REPLY)
+    key = address.removeprefix(TOPIC_REPLY_PREFIX)
     return "" if key == address else TOPIC_EXCHANGE, key
 
 
-def correlation_id(data: bytes) -> str:
+def to_correlation_id(data: bytes) -> str:
     """Convert correlation data to text. Base64 is used if it is binary or would be read as Base64."""
-    is_plain = (text := to_text(data)).isprintable() and correlation_data(text) == data
-    return text if is_plain else _BASE64 + b64encode(data).decode()
+    is_plain = (text := to_text(data)).isprintable() and to_correlation_data(text) == data
+    return text if is_plain else _BASE64_PREFIX + b64encode(data).decode()
 
 
-def correlation_data(text: str) -> bytes:
-    """Convert a correlation id back to bytes. This is the inverse of `correlation_id`."""
-    if text.startswith(_BASE64):
+def to_correlation_data(text: str) -> bytes:
+    """Convert a correlation id back to bytes. This is the inverse of `to_correlation_id`."""
+    if text.startswith(_BASE64_PREFIX):
         with suppress(ValueError):
-            if correlation_id(data := b64decode(text.removeprefix(_BASE64))) == text:
+            if to_correlation_id(data := b64decode(text.removeprefix(_BASE64_PREFIX))) == text:
                 return data
     return to_bytes(text)

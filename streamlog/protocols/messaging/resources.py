@@ -8,11 +8,11 @@ from typing import Final, TypeVar
 
 from replication.ports import Random
 from streamlog.access.access import Access
-from streamlog.messaging.session import Sessions
+from streamlog.messaging.session import SessionFactory
 from streamlog.model.settings.live import LiveSettings
-from streamlog.model.shares import Shares
+from streamlog.model.shares import SharedLimit
 from streamlog.protocols.messaging.errors import MemoryExceeded
-from streamlog.protocols.messaging.output import Writer
+from streamlog.protocols.messaging.output import OutputScheduler
 from streamlog.serving.call_counters import CountedCall
 
 HELD_BYTES_MAX: Final = 64 << 20
@@ -24,28 +24,31 @@ ValueT = TypeVar("ValueT")
 
 
 @dataclass(frozen=True, slots=True)
-class Resources:
+class MessagingResources:
     """The node's components and limits that the adapters of all messaging protocols share."""
 
     settings: LiveSettings
     access: Access
-    sessions: Sessions
+    sessions: SessionFactory
     random: Random
-    counted: Callable[..., CountedCall]
+    count_call: Callable[..., CountedCall]
     """Counts a connection as an open call."""
-    refused: Callable[[str, str], None]
+    count_refusal: Callable[[str, str], None]
     """Counts a refusal for the metrics, by its method and reason."""
-    writer: Writer = field(default_factory=Writer)
-    held: Shares = field(default_factory=lambda: Shares(NODE_HELD_BYTES_MAX))
+    output_scheduler: OutputScheduler = field(default_factory=OutputScheduler)
+    held_bytes_by_user: SharedLimit = field(
+        default_factory=lambda: SharedLimit(NODE_HELD_BYTES_MAX)
+    )
 
 
-class Cache(dict[KeyT, ValueT]):
+class SmallValueCache(dict[KeyT, ValueT]):
     """A bounded cache of small values. It is emptied when it is full, so a hit needs no bookkeeping."""
 
     def __init__(self, entries_max: int = 1_024, bytes_max: int = 600) -> None:
-        self._entries_max, self._bytes_max = entries_max, bytes_max
+        self._entries_max = entries_max
+        self._bytes_max = bytes_max
 
-    def keep(self, key: KeyT, value: ValueT, size_bytes: int) -> ValueT:
+    def put_if_small(self, key: KeyT, value: ValueT, size_bytes: int) -> ValueT:
         """Return the value, and remember it unless its encoded size is large."""
         if size_bytes <= self._bytes_max:
             if len(self) >= self._entries_max:
@@ -54,37 +57,39 @@ class Cache(dict[KeyT, ValueT]):
         return value
 
 
-class Holding:
+class ConnectionMemory:
     """Counts the memory of one connection's partly received messages and open transactions.
 
     At a limit the connection is closed. Waiting would not help, because only further frames of the
     same connection can release that memory.
     """
 
-    def __init__(self, shares: Shares, user: str) -> None:
-        self._shares, self._user, self._size = shares, user, 0
+    def __init__(self, shares: SharedLimit, user: str) -> None:
+        self._shares = shares
+        self._user = user
+        self._held_bytes = 0
 
-    def take(self, size: int) -> None:
+    def reserve(self, size: int) -> None:
         """Count bytes as held. Raises MemoryExceeded."""
-        if self._size + size > HELD_BYTES_MAX:
+        if self._held_bytes + size > HELD_BYTES_MAX:
             full = f"the connection has reached its limit of {HELD_BYTES_MAX}"
-        elif not self._shares.fits(self._user, size):
+        elif not self._shares.may_take(self._user, size):
             full = f"the node has reached its limit of {self._shares.limit}"
         else:
-            self._size += size
+            self._held_bytes += size
             self._shares.take(self._user, size)
             return
         why = f"{full} bytes in partly received messages and open transactions"
         raise MemoryExceeded(why)
 
-    def assign_to(self, user: str) -> None:
+    def assign_to_user(self, user: str) -> None:
         """Count the held bytes, and all later ones, for the user who has just logged in."""
-        if self._size:
-            self._shares.give(self._user, self._size)
-            self._shares.take(user, self._size)
+        if self._held_bytes:
+            self._shares.release(self._user, self._held_bytes)
+            self._shares.take(user, self._held_bytes)
         self._user = user
 
-    def give(self, size: int) -> None:
-        """Stop counting bytes that `take` has counted."""
-        self._size -= size
-        self._shares.give(self._user, size)
+    def release(self, size: int) -> None:
+        """Stop counting bytes that `reserve` has counted."""
+        self._held_bytes -= size
+        self._shares.release(self._user, size)

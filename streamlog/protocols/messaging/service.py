@@ -7,30 +7,35 @@ from functools import partial
 from typing import Any, Final
 
 from replication.ports import ByteStream, Service
-from streamlog.protocols.byte_streams import serve_bytes
-from streamlog.protocols.connections import Connections
-from streamlog.protocols.messaging.connection import Connection
-from streamlog.protocols.messaging.resources import Resources
+from streamlog.protocols.byte_streams import serve_byte_stream
+from streamlog.protocols.connections import ConnectionTracker
+from streamlog.protocols.messaging.connection import BaseMessagingConnection
+from streamlog.protocols.messaging.resources import MessagingResources
 
 METHOD: Final = "Connection"
 
 
-def service_of(
+def create_connection_service(
     name: str,
-    connect: Callable[[ByteStream], Connection[Any]],
-    resources: Resources,
-    connections: Connections,
+    connect: Callable[[ByteStream], BaseMessagingConnection[Any]],
+    resources: MessagingResources,
+    connections: ConnectionTracker,
 ) -> Service:
     """Return a service in which each stream is one connection, which `connect` creates."""
 
-    async def serve(create: Callable[[ByteStream], Connection[Any]], stream: ByteStream) -> None:
+    async def serve(
+        create: Callable[[ByteStream], BaseMessagingConnection[Any]], stream: ByteStream
+    ) -> None:
         connection = create(stream)
-        with connections.tracking(connection), resources.counted(connection.method, stream=True):
+        with (
+            connections.tracking(connection),
+            resources.count_call(connection.metric_method, stream=True),
+        ):
             reason = await connection.run()
         if reason and connections.may_log(stream.call, reason):
             connection.log_closed(reason)
         await connection.linger()
-        if connection.successor is not None:
-            await serve(connection.successor, stream)
+        if connection.create_successor is not None:
+            await serve(connection.create_successor, stream)
 
-    return Service(name, {}, {METHOD: partial(serve_bytes, partial(serve, connect))})
+    return Service(name, {}, {METHOD: partial(serve_byte_stream, partial(serve, connect))})

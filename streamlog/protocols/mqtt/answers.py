@@ -7,35 +7,40 @@ from dataclasses import dataclass
 from typing import Final
 
 from replication.wakeup import Wakeup
-from streamlog.protocols.messaging.output import Output
+from streamlog.protocols.messaging.output import ConnectionOutput
 from streamlog.protocols.mqtt import packets
-from streamlog.protocols.mqtt.errors import Code, MqttError
-from streamlog.protocols.mqtt.packets import Properties, encode_properties, packet, sized
+from streamlog.protocols.mqtt.errors import MqttError, MqttReasonCode
+from streamlog.protocols.mqtt.packets import (
+    Properties,
+    encode_packet,
+    encode_properties,
+    with_size_prefix,
+)
 
-_OLD_CONNACK: Final = {
-    Code.UNSUPPORTED_PROTOCOL_VERSION: 1,
-    Code.CLIENT_IDENTIFIER_NOT_VALID: 2,
-    Code.BAD_USER_NAME_OR_PASSWORD: 4,
-    Code.NOT_AUTHORIZED: 5,
+_V3_CONNACK_CODES: Final = {
+    MqttReasonCode.UNSUPPORTED_PROTOCOL_VERSION: 1,
+    MqttReasonCode.CLIENT_IDENTIFIER_NOT_VALID: 2,
+    MqttReasonCode.BAD_USER_NAME_OR_PASSWORD: 4,
+    MqttReasonCode.NOT_AUTHORIZED: 5,
 }
-_OLD_UNAVAILABLE: Final = 3
-_IN_CONNACK: Final = {
-    Code.PAYLOAD_FORMAT_INVALID: Code.UNSPECIFIED_ERROR,
-    Code.MAXIMUM_CONNECT_TIME: Code.BAD_USER_NAME_OR_PASSWORD,
-    Code.SESSION_TAKEN_OVER: Code.SERVER_UNAVAILABLE,
-    Code.ADMINISTRATIVE_ACTION: Code.SERVER_UNAVAILABLE,
-    Code.SERVER_SHUTTING_DOWN: Code.SERVER_UNAVAILABLE,
+_V3_SERVER_UNAVAILABLE: Final = 3
+_CONNACK_SUBSTITUTE_CODES: Final = {
+    MqttReasonCode.PAYLOAD_FORMAT_INVALID: MqttReasonCode.UNSPECIFIED_ERROR,
+    MqttReasonCode.MAXIMUM_CONNECT_TIME: MqttReasonCode.BAD_USER_NAME_OR_PASSWORD,
+    MqttReasonCode.SESSION_TAKEN_OVER: MqttReasonCode.SERVER_UNAVAILABLE,
+    MqttReasonCode.ADMINISTRATIVE_ACTION: MqttReasonCode.SERVER_UNAVAILABLE,
+    MqttReasonCode.SERVER_SHUTTING_DOWN: MqttReasonCode.SERVER_UNAVAILABLE,
 }
-_IN_DISCONNECT: Final = {
-    Code.BAD_USER_NAME_OR_PASSWORD: Code.NOT_AUTHORIZED,
-    Code.SERVER_UNAVAILABLE: Code.SERVER_BUSY,
+_DISCONNECT_SUBSTITUTE_CODES: Final = {
+    MqttReasonCode.BAD_USER_NAME_OR_PASSWORD: MqttReasonCode.NOT_AUTHORIZED,
+    MqttReasonCode.SERVER_UNAVAILABLE: MqttReasonCode.SERVER_BUSY,
 }
-"""Substitutes for the reason codes that a DISCONNECT may not carry. `_IN_CONNACK` does so for CONNACK."""
-_IN_SUBACK: Final = b"\x00\x01\x02\x11\x83\x87\x8f\x97"
+"""Substitutes for the reason codes that a DISCONNECT may not carry. `_CONNACK_SUBSTITUTE_CODES` does so for CONNACK."""
+_SUBACK_CODES: Final = b"\x00\x01\x02\x11\x83\x87\x8f\x97"
 
 
 @dataclass(slots=True)
-class Answers:
+class MqttResponseEncoder:
     """Encodes response packets for one client's MQTT version and maximum packet size.
 
     A method returns b"" if nothing may be sent.
@@ -44,89 +49,117 @@ class Answers:
     version: int = 0
     """The protocol level, or 0 while it is unknown."""
     packet_bytes_max: int = 1 << 32
-    wants_reasons: bool = True
+    wants_reason_strings: bool = True
 
-    def accepted(self, properties: Properties, *, is_resumed: bool) -> bytes:
+    def encode_connack(self, properties: Properties, *, is_resumed: bool) -> bytes:
         """Encode the CONNACK that accepts a client. MQTT 3.1 has no flag for a resumed session."""
-        rest = sized(encode_properties(properties)) if self.version == 5 else b""
-        return self._fit(packets.CONNACK, bytes([is_resumed and self.version > 3, 0]) + rest)
+        rest = with_size_prefix(encode_properties(properties)) if self.version == 5 else b""
+        return self._encode_if_fits(
+            packets.CONNACK, bytes([is_resumed and self.version > 3, 0]) + rest
+        )
 
-    def refused(self, error: MqttError) -> bytes:
+    def encode_connack_error(self, error: MqttError) -> bytes:
         """Encode the CONNACK that refuses a client."""
-        code = _IN_CONNACK.get(error.code, error.code)
+        code = _CONNACK_SUBSTITUTE_CODES.get(error.code, error.code)
         if self.version == 5:
-            return self._explained(packets.CONNACK, bytes([0, code]), str(error))
-        if code in (Code.MALFORMED_PACKET, Code.PROTOCOL_ERROR, Code.PACKET_TOO_LARGE):
+            return self._encode_with_reason(packets.CONNACK, bytes([0, code]), str(error))
+        if code in (
+            MqttReasonCode.MALFORMED_PACKET,
+            MqttReasonCode.PROTOCOL_ERROR,
+            MqttReasonCode.PACKET_TOO_LARGE,
+        ):
             return b""
-        if not self.version and code != Code.UNSUPPORTED_PROTOCOL_VERSION:
+        if not self.version and code != MqttReasonCode.UNSUPPORTED_PROTOCOL_VERSION:
             return b""
-        return packet(packets.CONNACK, bytes([0, _OLD_CONNACK.get(code, _OLD_UNAVAILABLE)]))
+        return encode_packet(
+            packets.CONNACK, bytes([0, _V3_CONNACK_CODES.get(code, _V3_SERVER_UNAVAILABLE)])
+        )
 
-    def disconnect(self, error: MqttError) -> bytes:
+    def encode_disconnect(self, error: MqttError) -> bytes:
         """Return a DISCONNECT, which a server can send only in MQTT 5."""
-        code = _IN_DISCONNECT.get(error.code, error.code).to_bytes()
-        return self._explained(packets.DISCONNECT, code, str(error)) if self.version == 5 else b""
+        code = _DISCONNECT_SUBSTITUTE_CODES.get(error.code, error.code).to_bytes()
+        return (
+            self._encode_with_reason(packets.DISCONNECT, code, str(error))
+            if self.version == 5
+            else b""
+        )
 
-    def receipt(self, packet_type: int, packet_id: int, code: int, why: str = "") -> bytes:
+    def encode_ack(self, packet_type: int, packet_id: int, code: int, why: str = "") -> bytes:
         """Return a PUBACK, PUBREC, PUBREL or PUBCOMP. Before MQTT 5, it always means success."""
         first = 0x62 if packet_type == packets.PUBREL else packet_type << 4
         if not code or self.version < 5:
             return bytes((first, 2, packet_id >> 8, packet_id & 0xFF))
         fields = (packet_id << 8 | code).to_bytes(3)
-        if why and self.wants_reasons:
-            return self._explained(packet_type, fields, why)
+        if why and self.wants_reason_strings:
+            return self._encode_with_reason(packet_type, fields, why)
         return bytes((first, 3)) + fields
 
-    def outcomes(self, packet_type: int, packet_id: int, got: Sequence[int | MqttError]) -> bytes:
+    def encode_subscription_ack(
+        self, packet_type: int, packet_id: int, results: Sequence[int | MqttError]
+    ) -> bytes:
         """Return a SUBACK or an UNSUBACK, given the code or the error of each filter."""
-        start, codes = packet_id.to_bytes(2), [n if isinstance(n, int) else n.code for n in got]
-        allowed = _IN_SUBACK if self.version == 5 else b"\0\1\2"
-        rest = bytes(each if each in allowed else Code.UNSPECIFIED_ERROR for each in codes)
+        start = packet_id.to_bytes(2)
+        codes = [n if isinstance(n, int) else n.code for n in results]
+        allowed = _SUBACK_CODES if self.version == 5 else b"\0\1\2"
+        rest = bytes(
+            each if each in allowed else MqttReasonCode.UNSPECIFIED_ERROR for each in codes
+        )
         if self.version < 5:
-            return packet(packet_type, start + rest if packet_type == packets.SUBACK else start)
-        why = next((str(each) for each in got if isinstance(each, MqttError)), "")
-        return self._explained(packet_type, start, why if self.wants_reasons else "", rest)
+            return encode_packet(
+                packet_type, start + rest if packet_type == packets.SUBACK else start
+            )
+        why = next((str(each) for each in results if isinstance(each, MqttError)), "")
+        return self._encode_with_reason(
+            packet_type, start, why if self.wants_reason_strings else "", rest
+        )
 
-    def _explained(self, packet_type: int, start: bytes, why: str, rest: bytes = b"") -> bytes:
+    def _encode_with_reason(
+        self, packet_type: int, start: bytes, why: str, rest: bytes = b""
+    ) -> bytes:
         """Return a packet with a reason string, which is left out if it does not fit."""
         printable = "".join(each if each.isprintable() else "?" for each in why)
-        reason = sized(encode_properties({"reason_string": printable} if why else {}))
-        whole = self._fit(packet_type, start + reason + rest)
-        return whole or self._fit(packet_type, start + b"\0" + rest)
+        reason = with_size_prefix(encode_properties({"reason_string": printable} if why else {}))
+        whole = self._encode_if_fits(packet_type, start + reason + rest)
+        return whole or self._encode_if_fits(packet_type, start + b"\0" + rest)
 
-    def _fit(self, packet_type: int, fields: bytes) -> bytes:
-        return data if len(data := packet(packet_type, fields)) <= self.packet_bytes_max else b""
+    def _encode_if_fits(self, packet_type: int, fields: bytes) -> bytes:
+        return (
+            data
+            if len(data := encode_packet(packet_type, fields)) <= self.packet_bytes_max
+            else b""
+        )
 
 
-class InOrder:
+class ResponseSequencer:
     """Sends responses in the order of their requests, even if they become ready in another order.
 
     Section 4.6 of the specification requires this.
     """
 
-    __slots__ = ("_output", "_progress", "_ready", "asked", "sent")
+    __slots__ = ("_output", "_progress", "_ready_responses", "request_count", "response_count")
 
-    def __init__(self, output: Output) -> None:
-        self._output, self._ready = output, dict[int, bytes]()
+    def __init__(self, output: ConnectionOutput) -> None:
+        self._output = output
+        self._ready_responses = dict[int, bytes]()
         self._progress: Wakeup | None = None
-        self.asked = self.sent = 0
-        """`asked` counts the requests, and `sent` the responses.
+        self.request_count = self.response_count = 0
+        """`request_count` counts the requests, and `response_count` the responses.
 
-        The connection increments `asked` for each request, which gives the request its position.
+        The connection increments `request_count` for each request, which gives the request its position.
         """
 
-    def answer(self, place: int, data: bytes) -> None:
+    def send_in_order(self, position: int, data: bytes) -> None:
         """Send the response to the request at this position, once all earlier responses are sent."""
-        self._ready[place] = data
-        while self.sent + 1 in self._ready:
-            self.sent += 1
-            self._output.add(self._ready.pop(self.sent))
+        self._ready_responses[position] = data
+        while self.response_count + 1 in self._ready_responses:
+            self.response_count += 1
+            self._output.add(self._ready_responses.pop(self.response_count))
         if self._progress is not None:
             self._progress.notify()
 
-    async def until_at_most(self, count: int) -> None:
+    async def wait_for_unanswered_at_most(self, count: int) -> None:
         """Wait until no more than this many requests are unanswered."""
-        while self.asked - self.sent > count:
+        while self.request_count - self.response_count > count:
             self._progress = Wakeup()
             await self._progress.wait()
         self._progress = None

@@ -7,12 +7,12 @@ from __future__ import annotations
 
 from math import ceil
 
-from streamlog.messaging.session import Client, Delivery
+from streamlog.messaging.session import HubConnection, MqttDelivery
 from streamlog.model.messaging.mqtt_topics import topic_of_key
-from streamlog.protocols.messaging.output import Output
-from streamlog.protocols.mqtt.answers import Answers
-from streamlog.protocols.mqtt.errors import Code
-from streamlog.protocols.mqtt.messages import properties_of
+from streamlog.protocols.messaging.output import ConnectionOutput
+from streamlog.protocols.mqtt.answers import MqttResponseEncoder
+from streamlog.protocols.mqtt.errors import MqttReasonCode
+from streamlog.protocols.mqtt.messages import to_mqtt_properties
 from streamlog.protocols.mqtt.packets import (
     DUP,
     PUBLISH,
@@ -20,42 +20,54 @@ from streamlog.protocols.mqtt.packets import (
     Properties,
     encode_field,
     encode_properties,
-    varint,
+    encode_varint,
 )
 
 
-class Delivering:
+class MqttDeliverer:
     """Sends PUBLISH and PUBREL packets to one client, as fast as the client reads them."""
 
-    def __init__(self, client: Client, answers: Answers, output: Output, aliases_max: int) -> None:
-        self._client, self._answers, self._output = client, answers, output
-        self._aliases, self._aliases_max = dict[bytes, int](), aliases_max
+    def __init__(
+        self,
+        client: HubConnection,
+        encoder: MqttResponseEncoder,
+        output: ConnectionOutput,
+        aliases_max: int,
+    ) -> None:
+        self._client = client
+        self._encoder = encoder
+        self._output = output
+        self._topic_aliases = dict[bytes, int]()
+        self._aliases_max = aliases_max
         self.is_paused = False
 
-    def ready(self) -> None:
+    def schedule_sending(self) -> None:
         """Schedule the waiting messages to be sent as soon as the client has room."""
-        self._output.pull(self._send_some)
+        self._output.call_when_writable(self._send_while_room)
 
-    def release(self, packet_id: int, was_known: bool) -> None:
+    def send_pubrel(self, packet_id: int, was_known: bool) -> None:
         """Send a PUBREL."""
-        code = Code.SUCCESS if was_known else Code.PACKET_IDENTIFIER_NOT_FOUND
-        self._output.add(self._answers.receipt(PUBREL, packet_id, code))
+        code = MqttReasonCode.SUCCESS if was_known else MqttReasonCode.PACKET_IDENTIFIER_NOT_FOUND
+        self._output.add(self._encoder.encode_ack(PUBREL, packet_id, code))
 
-    def _send_some(self) -> None:
-        while not self.is_paused and (delivery := self._client.take()) is not None:
-            if not self._send(delivery):
-                self.ready()
+    def _send_while_room(self) -> None:
+        while not self.is_paused and (delivery := self._client.take_delivery()) is not None:
+            if not self._send_delivery(delivery):
+                self.schedule_sending()
                 return
 
-    def _send(self, delivery: Delivery) -> bool:
+    def _send_delivery(self, delivery: MqttDelivery) -> bool:
         """Send or discard a message, and return whether there is room for another."""
-        version, qos = self._answers.version, delivery.qos
+        version = self._encoder.version
+        qos = delivery.qos
         if (message := delivery.message) is None:
-            self.release(delivery.packet_id, was_known=True)
+            self.send_pubrel(delivery.packet_id, was_known=True)
             return True
         if (encoded := message.encoded.get(version)) is None:
             topic = encode_field("text", topic_of_key(message.envelope.routing_key))
-            common = encode_properties(properties_of(message.envelope)) if version == 5 else b""
+            common = (
+                encode_properties(to_mqtt_properties(message.envelope)) if version == 5 else b""
+            )
             encoded = message.encoded[version] = topic, len(common), common + message.body
         topic, common_bytes, rest = encoded
         first = PUBLISH << 4 | qos << 1 | delivery.retain
@@ -63,27 +75,33 @@ class Delivering:
             first |= DUP
         packet_id = delivery.packet_id.to_bytes(2) if qos else b""
         if version < 5:
-            return self._output.add_shared(_start(first, topic + packet_id, rest), rest)
+            return self._output.add_shared_body(
+                _encode_packet_head(first, topic + packet_id, rest), rest
+            )
         own: Properties = {}
-        if (remaining_s := message.remaining_s()) is not None:
+        if (remaining_s := message.remaining_ttl_s()) is not None:
             own["message_expiry"] = min(max(ceil(remaining_s), 0), 0xFFFFFFFF)
         if delivery.identifiers:
             own["subscription_identifier"] = list(delivery.identifiers)
         choices = [(topic, own)]  # A message may fit only without an alias.
-        if (alias := self._aliases.get(topic, len(self._aliases) + 1)) <= self._aliases_max:
-            name = b"\0\0" if topic in self._aliases else topic
+        if (
+            alias := self._topic_aliases.get(topic, len(self._topic_aliases) + 1)
+        ) <= self._aliases_max:
+            name = b"\0\0" if topic in self._topic_aliases else topic
             choices.insert(0, (name, {**own, "topic_alias": alias}))
         for name, properties in choices:
             data = encode_properties(properties) if properties else b""
-            start = _start(first, name + packet_id + varint(len(data) + common_bytes) + data, rest)
-            if len(start) + len(rest) <= self._answers.packet_bytes_max:
+            start = _encode_packet_head(
+                first, name + packet_id + encode_varint(len(data) + common_bytes) + data, rest
+            )
+            if len(start) + len(rest) <= self._encoder.packet_bytes_max:
                 if properties is not own:
-                    self._aliases[topic] = alias
-                return self._output.add_shared(start, rest)
+                    self._topic_aliases[topic] = alias
+                return self._output.add_shared_body(start, rest)
         if qos:
             self._client.discard(delivery.packet_id)
         return False
 
 
-def _start(first: int, fields: bytes, rest: bytes) -> bytes:
-    return first.to_bytes() + varint(len(fields) + len(rest)) + fields
+def _encode_packet_head(first: int, fields: bytes, rest: bytes) -> bytes:
+    return first.to_bytes() + encode_varint(len(fields) + len(rest)) + fields

@@ -5,13 +5,13 @@ from __future__ import annotations
 from enum import IntEnum
 from typing import Final
 
-from streamlog.messaging.session import CLOSED_BY_OPERATOR, STOPPING
+from streamlog.messaging.session import CLOSED_BY_OPERATOR, STOPPING_MESSAGE
 from streamlog.model import errors
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.protocols.messaging.errors import Refusal
+from streamlog.protocols.messaging.errors import MessagingProtocolError
 
 
-class Code(IntEnum):
+class MqttReasonCode(IntEnum):
     """A reason code of MQTT 5 (section 2.4). Those from 0x80 are failures."""
 
     SUCCESS = 0x00
@@ -43,54 +43,57 @@ class Code(IntEnum):
     MAXIMUM_CONNECT_TIME = 0xA0
 
 
-_BY_REASON: Final = {
-    Reason.AUTHENTICATION_FAILED: Code.BAD_USER_NAME_OR_PASSWORD,
-    Reason.SESSION_EXPIRED: Code.MAXIMUM_CONNECT_TIME,
-    Reason.SESSION_TAKEN_OVER: Code.SESSION_TAKEN_OVER,
-    Reason.UNKNOWN_VIRTUAL_HOST: Code.NOT_AUTHORIZED,
-    Reason.RESOURCE_RESERVED: Code.NOT_AUTHORIZED,
-    Reason.QUOTA_EXCEEDED: Code.QUOTA_EXCEEDED,
-    Reason.QUEUE_FULL: Code.QUOTA_EXCEEDED,
-    Reason.HUB_FULL: Code.QUOTA_EXCEEDED,
-    Reason.CATALOG_FULL: Code.QUOTA_EXCEEDED,
-    Reason.SCHEMA_VIOLATION: Code.PAYLOAD_FORMAT_INVALID,
-    Reason.OVERLOADED: Code.SERVER_BUSY,
-    Reason.INTERNAL_ERROR: Code.UNSPECIFIED_ERROR,
+_CODE_BY_REASON: Final = {
+    Reason.AUTHENTICATION_FAILED: MqttReasonCode.BAD_USER_NAME_OR_PASSWORD,
+    Reason.SESSION_EXPIRED: MqttReasonCode.MAXIMUM_CONNECT_TIME,
+    Reason.SESSION_TAKEN_OVER: MqttReasonCode.SESSION_TAKEN_OVER,
+    Reason.UNKNOWN_VIRTUAL_HOST: MqttReasonCode.NOT_AUTHORIZED,
+    Reason.RESOURCE_RESERVED: MqttReasonCode.NOT_AUTHORIZED,
+    Reason.QUOTA_EXCEEDED: MqttReasonCode.QUOTA_EXCEEDED,
+    Reason.QUEUE_FULL: MqttReasonCode.QUOTA_EXCEEDED,
+    Reason.HUB_FULL: MqttReasonCode.QUOTA_EXCEEDED,
+    Reason.CATALOG_FULL: MqttReasonCode.QUOTA_EXCEEDED,
+    Reason.SCHEMA_VIOLATION: MqttReasonCode.PAYLOAD_FORMAT_INVALID,
+    Reason.OVERLOADED: MqttReasonCode.SERVER_BUSY,
+    Reason.INTERNAL_ERROR: MqttReasonCode.UNSPECIFIED_ERROR,
 }
-_BY_TEXT: Final = {
-    STOPPING: Code.SERVER_SHUTTING_DOWN,
-    CLOSED_BY_OPERATOR: Code.ADMINISTRATIVE_ACTION,
+_CODE_BY_MESSAGE: Final = {
+    STOPPING_MESSAGE: MqttReasonCode.SERVER_SHUTTING_DOWN,
+    CLOSED_BY_OPERATOR: MqttReasonCode.ADMINISTRATIVE_ACTION,
 }
 """The codes for temporary failures that only their message text tells apart."""
 
 
-class MqttError(Refusal):
+class MqttError(MessagingProtocolError):
     """A reason to refuse a packet, or to close a connection."""
 
-    code: Code
+    code: MqttReasonCode
 
-    def __init__(self, code: Code, text: str) -> None:
+    def __init__(self, code: MqttReasonCode, text: str) -> None:
         super().__init__(text)
         self.code = code
 
     @classmethod
-    def of(cls, error: MqttError | StreamlogError) -> MqttError:
+    def from_error(cls, error: MqttError | StreamlogError) -> MqttError:
         """Convert an error of the messaging core to an MqttError."""
         if isinstance(error, MqttError):
             return error
-        info, other = error.reason.info, Code.IMPLEMENTATION_SPECIFIC_ERROR
+        info = error.reason.info
+        other = MqttReasonCode.IMPLEMENTATION_SPECIFIC_ERROR
         if info.code in (errors.PERMISSION_DENIED, errors.UNAUTHENTICATED):
-            other = Code.NOT_AUTHORIZED
+            other = MqttReasonCode.NOT_AUTHORIZED
         elif info.retriable or info.indefinite:
-            other = _BY_TEXT.get(error.message.partition(":")[0], Code.SERVER_UNAVAILABLE)
-        return cls(_BY_REASON.get(error.reason, other), error.message)
+            other = _CODE_BY_MESSAGE.get(
+                error.message.partition(":")[0], MqttReasonCode.SERVER_UNAVAILABLE
+            )
+        return cls(_CODE_BY_REASON.get(error.reason, other), error.message)
 
 
-def malformed(why: str) -> MqttError:
+def malformed_error(why: str) -> MqttError:
     """Return the error for a packet that cannot be parsed."""
-    return MqttError(Code.MALFORMED_PACKET, why)
+    return MqttError(MqttReasonCode.MALFORMED_PACKET, why)
 
 
-def violation(why: str) -> MqttError:
+def protocol_error(why: str) -> MqttError:
     """Return the error for a packet that can be parsed, but that the protocol does not allow."""
-    return MqttError(Code.PROTOCOL_ERROR, why)
+    return MqttError(MqttReasonCode.PROTOCOL_ERROR, why)

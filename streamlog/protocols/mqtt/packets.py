@@ -15,25 +15,30 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any, Final
 
-from streamlog.protocols.mqtt.errors import Code, MqttError, malformed, violation
+from streamlog.protocols.mqtt.errors import (
+    MqttError,
+    MqttReasonCode,
+    malformed_error,
+    protocol_error,
+)
 
 WILL, CONNECT, CONNACK, PUBLISH, PUBACK, PUBREC, PUBREL, PUBCOMP = range(8)
 SUBSCRIBE, SUBACK, UNSUBSCRIBE, UNSUBACK, PINGREQ, PINGRESP, DISCONNECT, AUTH = range(8, 16)
 """MQTT's packet types. WILL is not a packet type, but identifies the properties of a will."""
-FLAGS: Final = {PUBREL: 2, SUBSCRIBE: 2, UNSUBSCRIBE: 2}
+REQUIRED_FLAGS: Final = {PUBREL: 2, SUBSCRIBE: 2, UNSUBSCRIBE: 2}
 DUP: Final = 8
-ITEMS_MAX: Final = 1_000
+ITEMS_PER_PACKET_MAX: Final = 1_000
 """The most user properties, and the most topic filters, in one packet."""
 
 Properties = dict[str, Any]
 """MQTT 5 properties by name. A property that occurs several times has a list, as "user" always does."""
-_MESSAGE: Final = (PUBLISH, WILL)
+_PUBLISH_AND_WILL: Final = (PUBLISH, WILL)
 PROPERTIES: Final[dict[int, tuple[str, int | str, tuple[int, ...]]]] = {
-    0x01: ("payload_format", 1, _MESSAGE),
-    0x02: ("message_expiry", 4, _MESSAGE),
-    0x03: ("content_type", "text", _MESSAGE),
-    0x08: ("response_topic", "text", _MESSAGE),
-    0x09: ("correlation_data", "binary", _MESSAGE),
+    0x01: ("payload_format", 1, _PUBLISH_AND_WILL),
+    0x02: ("message_expiry", 4, _PUBLISH_AND_WILL),
+    0x03: ("content_type", "text", _PUBLISH_AND_WILL),
+    0x08: ("response_topic", "text", _PUBLISH_AND_WILL),
+    0x09: ("correlation_data", "binary", _PUBLISH_AND_WILL),
     0x0B: ("subscription_identifier", "varint", (PUBLISH, SUBSCRIBE)),
     0x11: ("session_expiry", 4, (CONNECT, DISCONNECT)),
     0x12: ("assigned_client_identifier", "text", (CONNACK,)),
@@ -51,11 +56,13 @@ PROPERTIES: Final[dict[int, tuple[str, int | str, tuple[int, ...]]]] = {
     0x27: ("maximum_packet_size", 4, (CONNECT, CONNACK)),
 }
 """The name and the kind of each property that a node reads or writes, and the packets it is in."""
-_BY_NAME: Final = {name: (bytes([key]), kind) for key, (name, kind, _) in PROPERTIES.items()}
-_NOT_ZERO: Final = ("subscription_identifier", "receive_maximum", "maximum_packet_size")
+_PROPERTY_BY_NAME: Final = {
+    name: (bytes([key]), kind) for key, (name, kind, _) in PROPERTIES.items()
+}
+_NONZERO_PROPERTIES: Final = ("subscription_identifier", "receive_maximum", "maximum_packet_size")
 
 
-def varint_at(data: bytes | bytearray, at: int) -> tuple[int, int]:
+def decode_varint(data: bytes | bytearray, at: int) -> tuple[int, int]:
     """Return a varint and its end, or 0 and an end beyond the data if it is not complete."""
     value = 0
     for index, byte in enumerate(data[at : at + 4]):
@@ -63,79 +70,92 @@ def varint_at(data: bytes | bytearray, at: int) -> tuple[int, int]:
         if byte < 0x80:
             return value, at + index + 1
     if len(data) >= at + 4:
-        raise malformed("a variable byte integer is longer than four bytes")
+        raise malformed_error("a variable byte integer is longer than four bytes")
     return 0, len(data) + 1
 
 
 def decode_text(data: bytes) -> str:
     """Decode a string without its length. Raises MqttError."""
     if (text := data.decode(errors="replace")).encode() != data or "\0" in text:
-        raise malformed("a string is not valid UTF-8, or contains a null character")
+        raise malformed_error("a string is not valid UTF-8, or contains a null character")
     return text
 
 
-class Reader:
+class MqttPacketReader:
     """Reads the fields of a packet. Its methods raise MqttError."""
 
     def __init__(self, data: bytes) -> None:
-        self._data, self.left = data, len(data)
+        self._data = data
+        self.remaining_bytes = len(data)
 
-    def take(self, size: int) -> bytes:
+    def read_bytes(self, size: int) -> bytes:
         """Read this many bytes."""
-        if size > self.left:
-            raise malformed(f"a field needs {size} bytes, but only {self.left} remain")
-        at = len(self._data) - self.left
-        self.left -= size
+        if size > self.remaining_bytes:
+            raise malformed_error(
+                f"a field needs {size} bytes, but only {self.remaining_bytes} remain"
+            )
+        at = len(self._data) - self.remaining_bytes
+        self.remaining_bytes -= size
         return self._data[at : at + size]
 
-    def field(self, kind: int | str) -> Any:
+    def read_field(self, kind: int | str) -> Any:
         """Read a field of one of the kinds in the module's table, or a "pair" of texts."""
         if isinstance(kind, int):
-            return int.from_bytes(self.take(kind))
+            return int.from_bytes(self.read_bytes(kind))
         if kind == "pair":
-            return self.field("text"), self.field("text")
+            return self.read_field("text"), self.read_field("text")
         if kind == "varint":
-            value, end = varint_at(self._data, at := len(self._data) - self.left)
-            if self.take(end - at) != varint(value):
-                raise malformed(f"the variable byte integer {value} has more bytes than it needs")
+            value, end = decode_varint(self._data, at := len(self._data) - self.remaining_bytes)
+            if self.read_bytes(end - at) != encode_varint(value):
+                raise malformed_error(
+                    f"the variable byte integer {value} has more bytes than it needs"
+                )
             return value
-        data = self.take(int.from_bytes(self.take(2)))
+        data = self.read_bytes(int.from_bytes(self.read_bytes(2)))
         return decode_text(data) if kind == "text" else data
 
-    def properties(self, packet_type: int) -> Properties:
+    def read_properties(self, packet_type: int) -> Properties:
         """Read the size of the properties, and the properties."""
-        reader, found = Reader(self.take(self.field("varint"))), Properties()
-        while reader.left:
-            name, kind, places = PROPERTIES.get(key := reader.field(1), ("", "", ()))
+        reader = MqttPacketReader(self.read_bytes(self.read_field("varint")))
+        found = Properties()
+        while reader.remaining_bytes:
+            name, kind, places = PROPERTIES.get(key := reader.read_field(1), ("", "", ()))
             if packet_type not in places:
-                raise malformed(f"the property {key:#04x} is not allowed in this packet")
-            value = reader.field(kind)
+                raise malformed_error(f"the property {key:#04x} is not allowed in this packet")
+            value = reader.read_field(kind)
             if name == "user":
                 found.setdefault(name, []).append(value)
-                check_count("user properties", len(found[name]))
+                check_item_count("user properties", len(found[name]))
             elif name in found:
-                raise violation(f"the property {name} occurs twice")
-            elif (kind == 1 and value > 1) or (not value and name in _NOT_ZERO):
-                raise violation(f"the property {name} must not be {value}")
+                raise protocol_error(f"the property {name} occurs twice")
+            elif (kind == 1 and value > 1) or (not value and name in _NONZERO_PROPERTIES):
+                raise protocol_error(f"the property {name} must not be {value}")
             else:
                 found[name] = value
         return found
 
     def check_end(self) -> None:
         """Refuse the packet if it has further bytes."""
-        if self.left:
-            raise malformed(f"a packet has {self.left} bytes after its last field")
+        if self.remaining_bytes:
+            raise malformed_error(f"a packet has {self.remaining_bytes} bytes after its last field")
 
 
-def check_count(what: str, count: int) -> None:
+def check_item_count(what: str, count: int) -> None:
     """Raise MqttError if a packet has more than ITEMS_MAX of something."""
-    if count > ITEMS_MAX:
-        raise MqttError(Code.PACKET_TOO_LARGE, f"a packet may have at most {ITEMS_MAX:,} {what}")
+    if count > ITEMS_PER_PACKET_MAX:
+        raise MqttError(
+            MqttReasonCode.PACKET_TOO_LARGE,
+            f"a packet may have at most {ITEMS_PER_PACKET_MAX:,} {what}",
+        )
 
 
-def varint(value: int) -> bytes:
+def encode_varint(value: int) -> bytes:
     """Encode a variable byte integer."""
-    return value.to_bytes() if value < 0x80 else bytes([value & 0x7F | 0x80]) + varint(value >> 7)
+    return (
+        value.to_bytes()
+        if value < 0x80
+        else bytes([value & 0x7F | 0x80]) + encode_varint(value >> 7)
+    )
 
 
 def encode_field(kind: int | str, value: Any) -> bytes:
@@ -145,7 +165,7 @@ def encode_field(kind: int | str, value: Any) -> bytes:
     if kind == "pair":
         return encode_field("text", value[0]) + encode_field("text", value[1])
     if kind == "varint":
-        return varint(value)
+        return encode_varint(value)
     if kind == "text":
         value = value.replace("\0", "?").encode(errors="replace")[:0xFFFF]
         value = value.decode(errors="ignore").encode()
@@ -156,25 +176,27 @@ def encode_properties(properties: Properties) -> bytes:
     """Encode properties without their size."""
     parts = []
     for name, value in properties.items():
-        key, kind = _BY_NAME[name]
+        key, kind = _PROPERTY_BY_NAME[name]
         for each in value if isinstance(value, list) else [value]:
             parts += [key, encode_field(kind, each)]
     return b"".join(parts)
 
 
-def sized(data: bytes) -> bytes:
+def with_size_prefix(data: bytes) -> bytes:
     """Return the data, prefixed with its size as a varint."""
-    return varint(len(data)) + data
+    return encode_varint(len(data)) + data
 
 
-def packet(packet_type: int, fields: bytes) -> bytes:
+def encode_packet(packet_type: int, fields: bytes) -> bytes:
     """Return a whole packet, with the flags that its type must have."""
-    return (packet_type << 4 | FLAGS.get(packet_type, 0)).to_bytes() + sized(fields)
+    return (packet_type << 4 | REQUIRED_FLAGS.get(packet_type, 0)).to_bytes() + with_size_prefix(
+        fields
+    )
 
 
-def whole_packets(data: bytearray, at: int = 0) -> Iterator[tuple[int, int, int]]:
+def iter_complete_packets(data: bytearray, at: int = 0) -> Iterator[tuple[int, int, int]]:
     """Yield the first byte of each complete packet from `at`, and where its fields start and stop."""
     while at < len(data):
-        first, (size, start) = data[at], varint_at(data, at + 1)
+        first, (size, start) = data[at], decode_varint(data, at + 1)
         if (at := start + size) <= len(data):
             yield first, start, at

@@ -10,45 +10,48 @@ from itertools import islice
 from typing import Final
 
 from replication.ports import ByteStream
-from streamlog.protocols.messaging.connection import SWEEP_MS
-from streamlog.protocols.messaging.output import Output
+from streamlog.protocols.messaging.connection import SWEEP_INTERVAL_MS
+from streamlog.protocols.messaging.output import ConnectionOutput
 from streamlog.protocols.mqtt import packets
 from streamlog.protocols.mqtt.errors import MqttError
 
 PACKETS_PER_SWEEP: Final = 250
-UNSEEN_MS_MAX: Final = 4_000
+UNASKED_PINGRESP_INTERVAL_MS: Final = 4_000
 """While a ping could be hidden in unread input, the node sends a PINGRESP at least this often."""
-_PINGRESP: Final = packets.packet(packets.PINGRESP, b"")
+_PINGRESP: Final = packets.encode_packet(packets.PINGRESP, b"")
 
 
-class Pings:
+class PingResponder:
     """Answers one connection's pings. The stream's buffer must begin with the start of a packet."""
 
-    __slots__ = ("_answered_to", "_interval_ms", "_output", "_stream", "_waited_ms")
+    __slots__ = ("_answered_position", "_interval_ms", "_output", "_stream", "_waited_ms")
 
-    def __init__(self, stream: ByteStream, output: Output, keep_alive_s: int) -> None:
-        self._stream, self._output = stream, output
-        self._interval_ms = min(500 * keep_alive_s, UNSEEN_MS_MAX)
+    def __init__(self, stream: ByteStream, output: ConnectionOutput, keep_alive_s: int) -> None:
+        self._stream = stream
+        self._output = output
+        self._interval_ms = min(500 * keep_alive_s, UNASKED_PINGRESP_INTERVAL_MS)
         self._waited_ms = 0
-        self._answered_to = 0
+        self._answered_position = 0
         """The byte position in the whole stream up to which all pings have been answered."""
 
-    def answer(self) -> None:
-        """Answer the ping with which the buffer begins, unless `sweep` has done that."""
-        if self._stream.received_bytes - len(self._stream.buffer) >= self._answered_to:
+    def answer_ping(self) -> None:
+        """Answer the ping with which the buffer begins, unless `answer_queued_pings` has done that."""
+        if self._stream.received_bytes - len(self._stream.buffer) >= self._answered_position:
             self._output.add(_PINGRESP)
 
-    def sweep(self, *, is_waiting: bool) -> None:
+    def answer_queued_pings(self, *, is_waiting: bool) -> None:
         """Answer the pings behind the current packet, if it has waited since the previous sweep."""
-        self._waited_ms = self._waited_ms + SWEEP_MS if is_waiting else 0
-        if self._waited_ms <= SWEEP_MS or self._output.is_full:
+        self._waited_ms = self._waited_ms + SWEEP_INTERVAL_MS if is_waiting else 0
+        if self._waited_ms <= SWEEP_INTERVAL_MS or self._output.is_full:
             return
-        buffer, count = self._stream.buffer, 0
+        buffer = self._stream.buffer
+        count = 0
         consumed = self._stream.received_bytes - len(buffer)
-        unseen = packets.whole_packets(buffer, max(0, self._answered_to - consumed))
+        unseen = packets.iter_complete_packets(buffer, max(0, self._answered_position - consumed))
         with suppress(MqttError):  # A malformed packet is refused when its turn comes.
             for first, start, stop in islice(unseen, PACKETS_PER_SWEEP):
-                self._answered_to, count = consumed + stop, count + 1
+                self._answered_position = consumed + stop
+                count = count + 1
                 if first == packets.PINGREQ << 4 and start == stop:
                     self._output.add(_PINGRESP)
         # A client that keeps publishing has its pings behind input that the node does not read yet.

@@ -12,185 +12,228 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
 
-from replication.ports import Call
-from streamlog.messaging.session import Client
+from replication.ports import IncomingCall
+from streamlog.messaging.session import HubConnection
 from streamlog.model.errors import StreamlogError
 from streamlog.model.messaging.envelope import Envelope
-from streamlog.protocols.connections import Connections
-from streamlog.protocols.messaging.resources import Cache, Resources
-from streamlog.protocols.mqtt.answers import Answers, InOrder
-from streamlog.protocols.mqtt.errors import Code, MqttError, violation
-from streamlog.protocols.mqtt.messages import envelope_of
+from streamlog.protocols.connections import ConnectionTracker
+from streamlog.protocols.messaging.resources import MessagingResources, SmallValueCache
+from streamlog.protocols.mqtt.answers import MqttResponseEncoder, ResponseSequencer
+from streamlog.protocols.mqtt.errors import MqttError, MqttReasonCode, protocol_error
+from streamlog.protocols.mqtt.messages import to_envelope
 from streamlog.protocols.mqtt.packets import (
     DUP,
     PUBACK,
     PUBCOMP,
     PUBLISH,
     PUBREC,
+    MqttPacketReader,
     Properties,
-    Reader,
     decode_text,
 )
-from streamlog.protocols.mqtt.requests import CLIENT_CODES, split_publish
+from streamlog.protocols.mqtt.requests import CLIENT_REASON_CODES, split_publish
 
 RECEIVE_MAX: Final = 1_024
 """The most QoS 1 and 2 messages that a client may have in flight."""
-ALIASES_MAX: Final = 16
+TOPIC_ALIASES_MAX: Final = 16
 """The most topic aliases in each direction."""
-_ALIASED_BYTES_MAX: Final = 1_024
-_TEMPORARY: Final = (Code.SERVER_UNAVAILABLE, Code.SERVER_BUSY, Code.SERVER_SHUTTING_DOWN)
-_SUCCESS: Final = {True: Code.SUCCESS, False: Code.NO_MATCHING_SUBSCRIBERS}
+_ALIASED_TOPIC_BYTES_MAX: Final = 1_024
+_TEMPORARY_CODES: Final = (
+    MqttReasonCode.SERVER_UNAVAILABLE,
+    MqttReasonCode.SERVER_BUSY,
+    MqttReasonCode.SERVER_SHUTTING_DOWN,
+)
+_SUCCESS_CODE_BY_IS_ROUTED: Final = {
+    True: MqttReasonCode.SUCCESS,
+    False: MqttReasonCode.NO_MATCHING_SUBSCRIBERS,
+}
 """The reason code of an accepted message, by whether it has a destination."""
 
 _LOG = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True, slots=True)
-class Shared:
+class MqttNodeState:
     """The state that a node's MQTT connections share.
 
     It caches decoded topics and properties, because devices repeat them.
     """
 
-    resources: Resources
-    connections: Connections
-    properties: Cache[bytes, Properties] = field(default_factory=Cache)
-    envelopes: Cache[tuple[str, int, bytes, bytes], Envelope] = field(
-        default_factory=lambda: Cache(16_384, 256)
+    resources: MessagingResources
+    connections: ConnectionTracker
+    property_cache: SmallValueCache[bytes, Properties] = field(default_factory=SmallValueCache)
+    envelope_cache: SmallValueCache[tuple[str, int, bytes, bytes], Envelope] = field(
+        default_factory=lambda: SmallValueCache(16_384, 256)
     )
 
 
-class Publishing:
+class MqttPublisher:
     """Publishes one client's messages, and acknowledges them in order.
 
-    `publish` raises MqttError. Errors that occur later are passed to the `end` callback.
+    `handle_publish` raises MqttError. Errors that occur later are passed to the `end` callback.
     """
 
     def __init__(
         self,
-        shared: Shared,
-        call: Call,
+        shared: MqttNodeState,
+        call: IncomingCall,
         client_id: str,
-        client: Client,
-        answers: Answers,
-        order: InOrder,
+        client: HubConnection,
+        encoder: MqttResponseEncoder,
+        order: ResponseSequencer,
         end: Callable[[MqttError], None],
     ) -> None:
-        self._shared, self._call, self._client_id, self._client = shared, call, client_id, client
-        self._answers, self._order, self._end = answers, order, end
-        self._aliases: dict[int, bytes] = {}
+        self._shared = shared
+        self._call = call
+        self._client_id = client_id
+        self._client = client
+        self._encoder = encoder
+        self._sequencer = order
+        self._end_connection = end
+        self._topic_aliases: dict[int, bytes] = {}
         self._unconfirmed: dict[int, tuple[int, int, int]] = {}
         """The response position, packet id and success code of each QoS 1 message, by its number."""
-        self._unreleased: dict[int, None] = {}
+        self._unreleased_packet_ids: dict[int, None] = {}
         """The packet ids of the QoS 2 messages that count against Receive Maximum."""
 
-    def publish(self, flags: int, data: bytes) -> Awaitable[None] | None:
+    def handle_publish(self, flags: int, data: bytes) -> Awaitable[None] | None:
         """Handle a PUBLISH. If this returns an awaitable, await it before handling the next packet."""
-        is_v5, qos, order = self._answers.version == 5, flags >> 1 & 3, self._order
-        topic, packet_id, properties, body = split_publish(flags, data, self._answers.version)
-        topic, given = self._resolved(topic, properties) if properties else (topic, {})
+        is_v5 = self._encoder.version == 5
+        qos = flags >> 1 & 3
+        order = self._sequencer
+        topic, packet_id, properties, body = split_publish(flags, data, self._encoder.version)
+        topic, decoded_properties = (
+            self._resolve_topic_alias(topic, properties) if properties else (topic, {})
+        )
         if qos:
-            order.asked += 1
-            is_full = is_v5 and len(self._unconfirmed) + len(self._unreleased) >= RECEIVE_MAX
-            if is_full and (qos == 1 or packet_id not in self._unreleased):
+            order.request_count += 1
+            is_full = (
+                is_v5 and len(self._unconfirmed) + len(self._unreleased_packet_ids) >= RECEIVE_MAX
+            )
+            if is_full and (qos == 1 or packet_id not in self._unreleased_packet_ids):
                 why = (
                     f"the client has more than {RECEIVE_MAX:,} messages in flight (Receive Maximum)"
                 )
-                raise MqttError(Code.RECEIVE_MAXIMUM_EXCEEDED, why)
-        key, publisher = (self._client_id, flags & 7, topic, properties), self._client.publisher
+                raise MqttError(MqttReasonCode.RECEIVE_MAXIMUM_EXCEEDED, why)
+        key = (self._client_id, flags & 7, topic, properties)
+        publisher = self._client.publisher
         try:
-            if (envelope := self._shared.envelopes.get(key)) is None:
-                envelope = envelope_of(self._client_id, flags, decode_text(topic), given)
-                self._shared.envelopes.keep(key, envelope, len(topic) + len(properties))
+            if (envelope := self._shared.envelope_cache.get(key)) is None:
+                envelope = to_envelope(
+                    self._client_id, flags, decode_text(topic), decoded_properties
+                )
+                self._shared.envelope_cache.put_if_small(
+                    key, envelope, len(topic) + len(properties)
+                )
             if qos == 2:
-                self._publish_once(order.asked, packet_id, envelope, body)
+                self._publish_exactly_once(order.request_count, packet_id, envelope, body)
                 return None
             if qos and flags & DUP:
-                return self._publish_again(order.asked, packet_id, envelope, body)
-            code = _SUCCESS[publisher.publish(envelope, body)]
+                return self._publish_duplicate(order.request_count, packet_id, envelope, body)
+            code = _SUCCESS_CODE_BY_IS_ROUTED[publisher.publish(envelope, body)]
             if qos:
-                self._unconfirmed[publisher.published] = order.asked, packet_id, code
+                self._unconfirmed[publisher.published_count] = order.request_count, packet_id, code
         except (MqttError, StreamlogError) as error:
-            if (refusal := MqttError.of(error)).code in (
-                Code.MALFORMED_PACKET,
-                Code.PROTOCOL_ERROR,
+            if (refusal := MqttError.from_error(error)).code in (
+                MqttReasonCode.MALFORMED_PACKET,
+                MqttReasonCode.PROTOCOL_ERROR,
             ):
                 raise
-            self._refuse(qos, order.asked, packet_id, refusal.with_traceback(None))
+            self._refuse_message(qos, order.request_count, packet_id, refusal.with_traceback(None))
         return None
 
-    async def _publish_again(
-        self, place: int, packet_id: int, envelope: Envelope, body: bytes
+    async def _publish_duplicate(
+        self, position: int, packet_id: int, envelope: Envelope, body: bytes
     ) -> None:
         publisher = self._client.publisher
         try:
-            code = _SUCCESS[await publisher.publish_again(envelope, body)]
+            code = _SUCCESS_CODE_BY_IS_ROUTED[await publisher.publish_repeated(envelope, body)]
         except StreamlogError as error:
-            self._refuse(1, place, packet_id, MqttError.of(error))
+            self._refuse_message(1, position, packet_id, MqttError.from_error(error))
         else:
-            self._unconfirmed[publisher.published] = place, packet_id, code
+            self._unconfirmed[publisher.published_count] = position, packet_id, code
 
-    def _resolved(self, topic: bytes, data: bytes) -> tuple[bytes, Properties]:
+    def _resolve_topic_alias(self, topic: bytes, data: bytes) -> tuple[bytes, Properties]:
         """Decode the properties, and apply the topic alias."""
-        cache = self._shared.properties
-        given = cache.get(data) or cache.keep(data, Reader(data).properties(PUBLISH), len(data))
-        if "subscription_identifier" in given:
-            raise violation("a client's PUBLISH must not have a subscription identifier")
-        if (alias := given.get("topic_alias")) is None:
-            return topic, given
-        if not 1 <= alias <= ALIASES_MAX:
-            why = f"the topic alias is {alias}, and must be from 1 to {ALIASES_MAX}"
-            raise MqttError(Code.TOPIC_ALIAS_INVALID, why)
-        if len(topic) > _ALIASED_BYTES_MAX:
-            raise MqttError(Code.TOPIC_NAME_INVALID, f"a topic of {len(topic):,} bytes is too long")
+        cache = self._shared.property_cache
+        decoded_properties = cache.get(data) or cache.put_if_small(
+            data, MqttPacketReader(data).read_properties(PUBLISH), len(data)
+        )
+        if "subscription_identifier" in decoded_properties:
+            raise protocol_error("a client's PUBLISH must not have a subscription identifier")
+        if (alias := decoded_properties.get("topic_alias")) is None:
+            return topic, decoded_properties
+        if not 1 <= alias <= TOPIC_ALIASES_MAX:
+            why = f"the topic alias is {alias}, and must be from 1 to {TOPIC_ALIASES_MAX}"
+            raise MqttError(MqttReasonCode.TOPIC_ALIAS_INVALID, why)
+        if len(topic) > _ALIASED_TOPIC_BYTES_MAX:
+            raise MqttError(
+                MqttReasonCode.TOPIC_NAME_INVALID, f"a topic of {len(topic):,} bytes is too long"
+            )
         if topic:
-            self._aliases[alias] = topic
-        elif alias not in self._aliases:
-            raise violation(f"the topic alias {alias} has not been set on this connection")
-        return self._aliases[alias], given
+            self._topic_aliases[alias] = topic
+        elif alias not in self._topic_aliases:
+            raise protocol_error(f"the topic alias {alias} has not been set on this connection")
+        return self._topic_aliases[alias], decoded_properties
 
-    def confirmed(self, numbers: range, refusal: StreamlogError | None) -> None:
+    def on_confirmed(self, numbers: range, refusal: StreamlogError | None) -> None:
         """Handle the core's confirmation or refusal of QoS 0 and 1 messages, and send their PUBACKs."""
         for number in numbers:
-            place, packet_id, code = self._unconfirmed.pop(number, (0, 0, 0))
+            position, packet_id, code = self._unconfirmed.pop(number, (0, 0, 0))
             if refusal is not None:
-                self._refuse(1 if place else 0, place, packet_id, MqttError.of(refusal))
-            elif place:
-                self._order.answer(place, self._answers.receipt(PUBACK, packet_id, code))
+                self._refuse_message(
+                    1 if position else 0, position, packet_id, MqttError.from_error(refusal)
+                )
+            elif position:
+                self._sequencer.send_in_order(
+                    position, self._encoder.encode_ack(PUBACK, packet_id, code)
+                )
 
-    def _publish_once(self, place: int, packet_id: int, envelope: Envelope, body: bytes) -> None:
+    def _publish_exactly_once(
+        self, position: int, packet_id: int, envelope: Envelope, body: bytes
+    ) -> None:
         def stored(refusal: StreamlogError | None) -> None:
             if refusal is None:
-                self._order.answer(place, self._answers.receipt(PUBREC, packet_id, code))
+                self._sequencer.send_in_order(
+                    position, self._encoder.encode_ack(PUBREC, packet_id, code)
+                )
             else:
-                self._refuse(2, place, packet_id, MqttError.of(refusal))
+                self._refuse_message(2, position, packet_id, MqttError.from_error(refusal))
 
-        if self._answers.version == 5:
-            self._unreleased[packet_id] = None
-        code = _SUCCESS[self._client.publish_once(packet_id, envelope, body, stored)]
+        if self._encoder.version == 5:
+            self._unreleased_packet_ids[packet_id] = None
+        code = _SUCCESS_CODE_BY_IS_ROUTED[
+            self._client.publish_exactly_once(packet_id, envelope, body, stored)
+        ]
 
-    def release(self, packet_id: int) -> None:
+    def handle_pubrel(self, packet_id: int) -> None:
         """Handle a PUBREL."""
-        self._unreleased.pop(packet_id, None)
-        self._order.asked += 1
-        self._client.release(packet_id, partial(self._released, self._order.asked, packet_id))
+        self._unreleased_packet_ids.pop(packet_id, None)
+        self._sequencer.request_count += 1
+        self._client.release_packet_id(
+            packet_id, partial(self._send_pubcomp, self._sequencer.request_count, packet_id)
+        )
 
-    def _released(self, place: int, packet_id: int, was_known: bool) -> None:
-        code = Code.SUCCESS if was_known else Code.PACKET_IDENTIFIER_NOT_FOUND
-        self._order.answer(place, self._answers.receipt(PUBCOMP, packet_id, code))
+    def _send_pubcomp(self, position: int, packet_id: int, was_known: bool) -> None:
+        code = MqttReasonCode.SUCCESS if was_known else MqttReasonCode.PACKET_IDENTIFIER_NOT_FOUND
+        self._sequencer.send_in_order(position, self._encoder.encode_ack(PUBCOMP, packet_id, code))
 
-    def _refuse(self, qos: int, place: int, packet_id: int, error: MqttError) -> None:
+    def _refuse_message(self, qos: int, position: int, packet_id: int, error: MqttError) -> None:
         """Report a refused message by a reason code, or close the connection if no code can do that."""
-        code, why, call = error.code, str(error), self._call
-        self._shared.resources.refused("MQTT/Publish", code.name)
-        if qos and (self._answers.version < 5 or code in _TEMPORARY):
-            self._end(MqttError(code, f"a QoS {qos} message was refused: {why}"))
+        code = error.code
+        why = str(error)
+        call = self._call
+        self._shared.resources.count_refusal("MQTT/Publish", code.name)
+        if qos and (self._encoder.version < 5 or code in _TEMPORARY_CODES):
+            self._end_connection(MqttError(code, f"a QoS {qos} message was refused: {why}"))
             return
         if qos:
-            self._unreleased.pop(packet_id, None)
-            code = code if code in CLIENT_CODES[PUBACK] else Code.UNSPECIFIED_ERROR
+            self._unreleased_packet_ids.pop(packet_id, None)
+            code = code if code in CLIENT_REASON_CODES[PUBACK] else MqttReasonCode.UNSPECIFIED_ERROR
             kind = PUBACK if qos == 1 else PUBREC
-            self._order.answer(place, self._answers.receipt(kind, packet_id, code, why))
+            self._sequencer.send_in_order(
+                position, self._encoder.encode_ack(kind, packet_id, code, why)
+            )
         if self._shared.connections.may_log(call, code.name):
             _LOG.warning(
                 "mqtt_message_refused",

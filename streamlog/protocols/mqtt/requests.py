@@ -5,23 +5,33 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from streamlog.messaging.session import Filter
+from streamlog.messaging.session import SubscribeOptions
 from streamlog.model.errors import StreamlogError
 from streamlog.model.messaging.mqtt_topics import pattern_of_filter
 from streamlog.model.messaging.names import NAME_BYTES_MAX
 from streamlog.protocols.mqtt import packets
-from streamlog.protocols.mqtt.errors import Code, MqttError, malformed, violation
-from streamlog.protocols.mqtt.packets import Properties, Reader, check_count, varint_at
+from streamlog.protocols.mqtt.errors import (
+    MqttError,
+    MqttReasonCode,
+    malformed_error,
+    protocol_error,
+)
+from streamlog.protocols.mqtt.packets import (
+    MqttPacketReader,
+    Properties,
+    check_item_count,
+    decode_varint,
+)
 
-VERSIONS: Final = {3: "MQTT 3.1", 4: "MQTT 3.1.1", 5: "MQTT 5"}
+VERSION_NAMES: Final = {3: "MQTT 3.1", 4: "MQTT 3.1.1", 5: "MQTT 5"}
 FIELDS_BYTES_MAX: Final = 128 << 10
 """The size limit for the properties of a PUBLISH, and for every other packet as a whole."""
-_BRIDGE: Final = 0x80
+_BRIDGE_FLAG: Final = 0x80
 """The bit that Mosquitto's bridges add to the protocol level if their setting `try_private` is on."""
-_RECEIPT_CODES: Final = b"\x00\x10\x80\x83\x87\x90\x91\x97\x99"
-CLIENT_CODES: Final = {
-    packets.PUBACK: _RECEIPT_CODES,
-    packets.PUBREC: _RECEIPT_CODES,
+_PUBLISH_ACK_CODES: Final = b"\x00\x10\x80\x83\x87\x90\x91\x97\x99"
+CLIENT_REASON_CODES: Final = {
+    packets.PUBACK: _PUBLISH_ACK_CODES,
+    packets.PUBREC: _PUBLISH_ACK_CODES,
     packets.PUBREL: b"\x00\x92",
     packets.PUBCOMP: b"\x00\x92",
     packets.DISCONNECT: b"\x00\x04\x80\x81\x82\x83\x90\x93\x94\x95\x96\x97\x98\x99",
@@ -40,7 +50,7 @@ class ConnectWill(NamedTuple):
 
 
 @dataclass(slots=True)
-class Connect:
+class ConnectPacket:
     """The fields of a CONNECT after its protocol version."""
 
     clean_start: bool
@@ -52,129 +62,144 @@ class Connect:
     password: str | None = field(repr=False)
 
 
-def read_version(reader: Reader) -> tuple[int, bool]:
+def read_version(reader: MqttPacketReader) -> tuple[int, bool]:
     """Return the protocol level with which a CONNECT begins, and whether the client is a bridge."""
-    name, byte = reader.field("text"), int(reader.field(1))
-    level = byte & ~_BRIDGE
+    name = reader.read_field("text")
+    byte = int(reader.read_field(1))
+    level = byte & ~_BRIDGE_FLAG
     if name not in ("MQTT", "MQIsdp"):
-        raise malformed(f"the protocol name is {name[:20]!a}, and must be MQTT")
-    if level not in VERSIONS or (level == 3) != (name == "MQIsdp"):
-        why = f"level {byte} of {name} is not supported; use one of {', '.join(VERSIONS.values())}"
-        raise MqttError(Code.UNSUPPORTED_PROTOCOL_VERSION, why)
+        raise malformed_error(f"the protocol name is {name[:20]!a}, and must be MQTT")
+    if level not in VERSION_NAMES or (level == 3) != (name == "MQIsdp"):
+        why = f"level {byte} of {name} is not supported; use one of {', '.join(VERSION_NAMES.values())}"
+        raise MqttError(MqttReasonCode.UNSUPPORTED_PROTOCOL_VERSION, why)
     return level, byte != level
 
 
-def read_connect(reader: Reader, version: int) -> Connect:
+def read_connect(reader: MqttPacketReader, version: int) -> ConnectPacket:
     """Read the rest of a CONNECT."""
-    flags, keep_alive_s, will = reader.field(1), reader.field(2), None
+    flags = reader.read_field(1)
+    keep_alive_s = reader.read_field(2)
+    will = None
     will_flags = flags >> 2 & 6 | flags >> 5 & 1
     if flags & 1 or will_flags >= 6 or (will_flags and not flags & 4):
-        raise malformed(f"the flags {flags:#04x} of CONNECT are invalid")
+        raise malformed_error(f"the flags {flags:#04x} of CONNECT are invalid")
     if version < 5 and flags & 0xC0 == 0x40:
-        raise malformed("before MQTT 5, a password needs a user name")
-    properties = reader.properties(packets.CONNECT) if version == 5 else {}
-    client_id = reader.field("text")
+        raise malformed_error("before MQTT 5, a password needs a user name")
+    properties = reader.read_properties(packets.CONNECT) if version == 5 else {}
+    client_id = reader.read_field("text")
     if flags & 4:
-        will_properties = reader.properties(packets.WILL) if version == 5 else {}
+        will_properties = reader.read_properties(packets.WILL) if version == 5 else {}
         will = ConnectWill(
-            will_flags, will_properties, reader.field("text"), reader.field("binary")
+            will_flags, will_properties, reader.read_field("text"), reader.read_field("binary")
         )
-    user = reader.field("text") if flags & 0x80 else ""
-    password = reader.field("binary").decode(errors="replace") if flags & 0x40 else None
+    user = reader.read_field("text") if flags & 0x80 else ""
+    password = reader.read_field("binary").decode(errors="replace") if flags & 0x40 else None
     reader.check_end()
-    return Connect(bool(flags & 2), keep_alive_s, properties, client_id, will, user, password)
+    return ConnectPacket(bool(flags & 2), keep_alive_s, properties, client_id, will, user, password)
 
 
-def check_connect(connect: Connect, version: int) -> None:
+def check_connect(connect: ConnectPacket, version: int) -> None:
     """Refuse a well-formed CONNECT that a node does not accept."""
     if "authentication_method" in connect.properties:
         why = "enhanced authentication is not supported; send a password or a token as the password"
-        raise MqttError(Code.BAD_AUTHENTICATION_METHOD, why)
+        raise MqttError(MqttReasonCode.BAD_AUTHENTICATION_METHOD, why)
     if "authentication_data" in connect.properties:
-        raise violation("CONNECT has authentication data, but no authentication method")
+        raise protocol_error("CONNECT has authentication data, but no authentication method")
     least = 0 if version == 5 or (version == 4 and connect.clean_start) else 1
     if not least <= (size := len(connect.client_id.encode())) <= NAME_BYTES_MAX:
         why = f"the client id has {size} bytes, and this session needs {least} to {NAME_BYTES_MAX}"
-        raise MqttError(Code.CLIENT_IDENTIFIER_NOT_VALID, why)
+        raise MqttError(MqttReasonCode.CLIENT_IDENTIFIER_NOT_VALID, why)
 
 
 def split_publish(flags: int, data: bytes, version: int) -> tuple[bytes, int, bytes, bytes]:
     """Return the topic, packet id, properties (empty if there are none) and payload, undecoded."""
     if flags & 6 == 6 or flags & 14 == packets.DUP:
-        raise malformed("a PUBLISH has QoS 3, or has QoS 0 and the DUP flag")
+        raise malformed_error("a PUBLISH has QoS 3, or has QoS 0 and the DUP flag")
     topic_end = 2 + int.from_bytes(data[:2])
     end = id_end = topic_end + 2 if flags & 6 else topic_end
     if version == 5:
-        end = id_end + 1 if data[id_end : id_end + 1] == b"\0" else sum(varint_at(data, id_end))
+        end = id_end + 1 if data[id_end : id_end + 1] == b"\0" else sum(decode_varint(data, id_end))
     if end > len(data):
-        raise malformed("a PUBLISH ends within its topic, packet identifier or properties")
+        raise malformed_error("a PUBLISH ends within its topic, packet identifier or properties")
     if end - id_end > FIELDS_BYTES_MAX:
         why = f"the properties have {end - id_end:,} bytes, and the limit is {FIELDS_BYTES_MAX:,}"
-        raise MqttError(Code.PACKET_TOO_LARGE, why)
+        raise MqttError(MqttReasonCode.PACKET_TOO_LARGE, why)
     if not (packet_id := int.from_bytes(data[topic_end:id_end])) and flags & 6:
-        raise violation("a packet identifier must not be 0")
+        raise protocol_error("a packet identifier must not be 0")
     return data[2:topic_end], packet_id, data[id_end:end] if end > id_end + 1 else b"", data[end:]
 
 
 def decode_packet_id(data: bytes) -> int:
     """Decode the packet id with which a packet's fields begin."""
     if len(data) < 2:
-        raise malformed("a packet ends before its packet identifier")
+        raise malformed_error("a packet ends before its packet identifier")
     if not (packet_id := data[0] << 8 | data[1]):
-        raise violation("a packet identifier must not be 0")
+        raise protocol_error("a packet identifier must not be 0")
     return packet_id
 
 
 def decode_reason(packet_type: int, data: bytes, version: int) -> tuple[int, Properties]:
     """Decode the optional end of a DISCONNECT, or of an acknowledgement of a message."""
-    reader = Reader(data)
-    code = reader.field(1) if version == 5 and reader.left else 0
-    properties = reader.properties(packet_type) if version == 5 and reader.left else {}
+    reader = MqttPacketReader(data)
+    code = reader.read_field(1) if version == 5 and reader.remaining_bytes else 0
+    properties = (
+        reader.read_properties(packet_type) if version == 5 and reader.remaining_bytes else {}
+    )
     reader.check_end()
-    if code not in CLIENT_CODES[packet_type]:
-        raise violation(f"a client may not send the reason code {code:#04x} in this packet")
+    if code not in CLIENT_REASON_CODES[packet_type]:
+        raise protocol_error(f"a client may not send the reason code {code:#04x} in this packet")
     return code, properties
 
 
-def decode_filters(packet_type: int, data: bytes, version: int) -> list[Filter | MqttError]:
+def decode_filters(
+    packet_type: int, data: bytes, version: int
+) -> list[SubscribeOptions | MqttError]:
     """Decode the topic filters of a SUBSCRIBE or UNSUBSCRIBE, given the data after its packet id.
 
     A filter that is refused on its own is returned as an error.
     """
-    reader, filters = Reader(data), list[Filter | MqttError]()
-    properties = reader.properties(packet_type) if version == 5 else {}
-    while reader.left:
-        text = reader.field("text")
-        options = reader.field(1) if packet_type == packets.SUBSCRIBE else 0
+    reader = MqttPacketReader(data)
+    filters = list[SubscribeOptions | MqttError]()
+    properties = reader.read_properties(packet_type) if version == 5 else {}
+    while reader.remaining_bytes:
+        text = reader.read_field("text")
+        options = reader.read_field(1) if packet_type == packets.SUBSCRIBE else 0
         if options > (0x3F if version == 5 else 2):
-            raise malformed(f"the subscription options {options:#04x} use reserved bits")
-        filters.append(_filter(text, options, properties.get("subscription_identifier", 0)))
-        check_count("topic filters", len(filters))
+            raise malformed_error(f"the subscription options {options:#04x} use reserved bits")
+        filters.append(_parse_filter(text, options, properties.get("subscription_identifier", 0)))
+        check_item_count("topic filters", len(filters))
     if not filters:
-        raise violation("a SUBSCRIBE or UNSUBSCRIBE needs at least one topic filter")
+        raise protocol_error("a SUBSCRIBE or UNSUBSCRIBE needs at least one topic filter")
     return filters
 
 
-def for_bridge(asked: Filter) -> Filter:
+def with_bridge_options(topic_filter: SubscribeOptions) -> SubscribeOptions:
     """Add a bridge's options to a filter: its own messages do not return, and retain flags are kept."""
-    return asked._replace(no_local=not asked.group, retain_as_published=True)
+    return topic_filter._replace(no_local=not topic_filter.group, retain_as_published=True)
 
 
-def _filter(text: str, options: int, identifier: int) -> Filter | MqttError:
-    qos, no_local, retain_handling, group = options & 3, bool(options & 4), options >> 4, ""
+def _parse_filter(text: str, options: int, identifier: int) -> SubscribeOptions | MqttError:
+    qos = options & 3
+    no_local = bool(options & 4)
+    retain_handling = options >> 4
+    group = ""
     if 3 in (qos, retain_handling):
-        raise violation("the QoS and the retain handling of a subscription must be 0, 1 or 2")
+        raise protocol_error("the QoS and the retain handling of a subscription must be 0, 1 or 2")
     if text.startswith("$share/"):
         group, _, text = text.removeprefix("$share/").partition("/")
         if not (group and text) or "+" in group or "#" in group:
-            raise malformed("a shared subscription is $share/NAME/FILTER, without + or # in NAME")
+            raise malformed_error(
+                "a shared subscription is $share/NAME/FILTER, without + or # in NAME"
+            )
         if no_local:
-            raise violation("a shared subscription must not have the option No Local")
+            raise protocol_error("a shared subscription must not have the option No Local")
     if (size := max(len(text.encode()), len(group.encode()))) > NAME_BYTES_MAX:
         why = f"a topic filter or share name has {size:,} bytes, and the limit is {NAME_BYTES_MAX}"
-        return MqttError(Code.TOPIC_FILTER_INVALID, why)
+        return MqttError(MqttReasonCode.TOPIC_FILTER_INVALID, why)
     try:
         pattern = pattern_of_filter(text)
     except StreamlogError as error:
-        raise malformed(error.message) from error
-    return Filter(pattern, group, qos, no_local, bool(options & 8), retain_handling, identifier)
+        raise malformed_error(error.message) from error
+    return SubscribeOptions(
+        pattern, group, qos, no_local, bool(options & 8), retain_handling, identifier
+    )

@@ -7,17 +7,22 @@ from dataclasses import replace
 from itertools import islice
 from typing import Final
 
-from replication.ports import Call, Service, StreamHandler
+from replication.ports import IncomingCall, Service, StreamHandler
 from streamlog.access.permit import UserPermit
 from streamlog.cluster.cluster import Cluster
-from streamlog.cluster.metadata.access import check_user
+from streamlog.cluster.metadata.access import check_user_exists
 from streamlog.cluster.metadata.records import AlterAccess
 from streamlog.cluster.metadata.stored_access import entries_from_proto, entries_to_proto
 from streamlog.model.access.access_mapping import access_decision_to_proto
-from streamlog.model.access.entries import OPERATIONS, AccessEntry, ResourceType, without_secrets
+from streamlog.model.access.entries import (
+    OPERATIONS_BY_RESOURCE_TYPE,
+    AccessEntry,
+    ResourceType,
+    without_secrets,
+)
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.serving.handlers import Handlers
-from streamlog.serving.page_tokens import decode_token, encode_token, page_size
+from streamlog.serving.handlers import HandlerFactory
+from streamlog.serving.page_tokens import decode_token, effective_page_size, encode_token
 from streamlog.v1 import access_service_pb2 as pb
 
 ENTRIES_PER_CALL_MAX: Final = 1_000
@@ -28,27 +33,29 @@ class AccessService:
     """Administers users, API keys, roles, ACLs and quotas."""
 
     def __init__(self, cluster: Cluster, authentication: str, login: StreamHandler) -> None:
-        self._cluster, self._view, self._authentication = cluster, cluster.view, authentication
-        self._login = login
+        self._cluster = cluster
+        self._view = cluster.view
+        self._authentication = authentication
+        self._login_handler = login
 
-    def service(self, handlers: Handlers) -> Service:
+    def service(self, handlers: HandlerFactory) -> Service:
         """Return AccessService for the listeners."""
         return Service(
             "streamlog.v1.AccessService",
             unary={
-                "WhoAmI": handlers.with_call(pb.WhoAmIRequest, self.who_am_i),
-                "DescribeAccess": handlers.unary(pb.DescribeAccessRequest, self.describe),
-                "AlterAccess": handlers.with_call(pb.AlterAccessRequest, self.alter),
-                "CheckAccess": handlers.unary(pb.CheckAccessRequest, self.check),
+                "WhoAmI": handlers.unary_with_call(pb.WhoAmIRequest, self.who_am_i),
+                "DescribeAccess": handlers.unary(pb.DescribeAccessRequest, self.describe_access),
+                "AlterAccess": handlers.unary_with_call(pb.AlterAccessRequest, self.alter_access),
+                "CheckAccess": handlers.unary(pb.CheckAccessRequest, self.check_access),
             },
-            streams={"Login": self._login},
+            streams={"Login": self._login_handler},
         )
 
     @property
     def _entries(self) -> Mapping[str, AccessEntry]:
         return {} if self._view.state is None else self._view.state.access
 
-    async def who_am_i(self, call: Call, _: pb.WhoAmIRequest) -> pb.WhoAmIResponse:
+    async def who_am_i(self, call: IncomingCall, _: pb.WhoAmIRequest) -> pb.WhoAmIResponse:
         """Return the caller's identity and roles."""
         response = pb.WhoAmIResponse(
             principal=str(call.principal), authentication=self._authentication
@@ -59,17 +66,20 @@ class AccessService:
             response.roles.extend(self._view.policy.roles_of(identity.user, identity.given_roles))
         return response
 
-    async def describe(self, request: pb.DescribeAccessRequest) -> pb.DescribeAccessResponse:
+    async def describe_access(self, request: pb.DescribeAccessRequest) -> pb.DescribeAccessResponse:
         """Return a page of entries, sorted by key (AIP-158)."""
-        size = page_size(request.page_size, ENTRIES_PER_CALL_MAX)
-        after, entries = decode_token(request.page_token, "DescribeAccess") or "", self._entries
+        size = effective_page_size(request.page_size, ENTRIES_PER_CALL_MAX)
+        after = decode_token(request.page_token, "DescribeAccess") or ""
+        entries = self._entries
         rest = sorted(key for key in entries if key > after)
         return pb.DescribeAccessResponse(
-            entries=_shown(entries[key] for key in rest[:size]),
+            entries=_to_proto_without_secrets(entries[key] for key in rest[:size]),
             next_page_token=encode_token(rest[size - 1]) if len(rest) > size else "",
         )
 
-    async def alter(self, call: Call, request: pb.AlterAccessRequest) -> pb.AlterAccessResponse:
+    async def alter_access(
+        self, call: IncomingCall, request: pb.AlterAccessRequest
+    ) -> pb.AlterAccessResponse:
         """Commit the change. It is in force on every node that the response does not list."""
         if not 1 <= (count := len(request.put) + len(request.remove)) <= ENTRIES_PER_CALL_MAX:
             raise StreamlogError(
@@ -88,29 +98,35 @@ class AccessService:
         change, offset = await self._cluster.operations.alter_access(command)
         behind = [] if request.validate_only else await self._cluster.await_metadata(offset)
         return pb.AlterAccessResponse(
-            added=_shown(change.added), removed=_shown(change.removed), unconfirmed_node_ids=behind
+            added=_to_proto_without_secrets(change.added),
+            removed=_to_proto_without_secrets(change.removed),
+            unconfirmed_node_ids=behind,
         )
 
-    async def check(self, request: pb.CheckAccessRequest) -> pb.CheckAccessResponse:
+    async def check_access(self, request: pb.CheckAccessRequest) -> pb.CheckAccessResponse:
         """Return which operations would be allowed on a resource, and why."""
-        if int(request.resource_type) not in OPERATIONS:
+        if int(request.resource_type) not in OPERATIONS_BY_RESOURCE_TYPE:
             allowed = ", ".join(f"{each.value} ({each.name.lower()})" for each in ResourceType)
             raise StreamlogError(
                 Reason.INVALID_REQUEST,
                 f"resource_type is {request.resource_type}, it must be one of {allowed}",
             )
-        resource_type, policy = ResourceType(request.resource_type), self._view.policy
-        user, name = request.user, request.name
+        resource_type = ResourceType(request.resource_type)
+        policy = self._view.policy
+        user = request.user
+        name = request.name
         if user:
-            check_user(self._entries, user)
+            check_user_exists(self._entries, user)
         decisions = (
             policy.decide(principals, operation, resource_type, name)
-            for principals in ([policy.principals_of(user)] if user else policy.everybody())
-            for operation in OPERATIONS[resource_type]
+            for principals in (
+                [policy.principals_of(user)] if user else policy.all_principal_sets()
+            )
+            for operation in OPERATIONS_BY_RESOURCE_TYPE[resource_type]
         )
         listed = islice((each for each in decisions if user or each.acl), DECISIONS_MAX)
         return pb.CheckAccessResponse(decisions=map(access_decision_to_proto, listed))
 
 
-def _shown(entries: Iterable[AccessEntry]) -> list[pb.AccessEntry]:
+def _to_proto_without_secrets(entries: Iterable[AccessEntry]) -> list[pb.AccessEntry]:
     return entries_to_proto(map(without_secrets, entries))

@@ -6,20 +6,20 @@ from dataclasses import replace
 
 from replication.cluster_clock import ClusterClock
 from replication.group import GroupHost
-from replication.intervals import run_rounds
+from replication.intervals import run_periodically
 from replication.ports import Ports, StreamHandler
 from replication.tasks import TaskOwner
-from streamlog.backup.cuts import Cuts
+from streamlog.backup.cuts import CutTaker
 from streamlog.backup.erasures import ErasureList, ErasureRecorder
 from streamlog.backup.restoring import StateRestorer
 from streamlog.backup.service import BackupService
 from streamlog.cluster.cluster import Cluster
 from streamlog.cluster.problems import NodeProblems
-from streamlog.groups.groups import Groups
+from streamlog.groups.groups import GroupCoordinators
 from streamlog.groups.lag import GroupLagReader
 from streamlog.groups.service import GroupService
-from streamlog.groups.watch import GroupWatch
-from streamlog.messaging.messaging import Messaging
+from streamlog.groups.watch import GroupMonitor
+from streamlog.messaging.messaging import MessagingRuntime
 from streamlog.model.settings.live import LiveSettings
 from streamlog.partitions.data_plane import DataPlane, log_task_failure
 from streamlog.protocols.native.access import AccessService
@@ -37,14 +37,14 @@ from streamlog.protocols.native.messaging.service import MessagingService
 from streamlog.protocols.native.metadata import MetadataService
 from streamlog.protocols.native.records.service import RecordService
 from streamlog.protocols.native.transactions import TransactionService
-from streamlog.queues.queues import Queues
+from streamlog.queues.queues import QueueSubsystem
 from streamlog.registry.coordinator import Registry
 from streamlog.registry.service import SchemaService
 from streamlog.registry.validation import SchemaValidator
-from streamlog.serving.handlers import Handlers
+from streamlog.serving.handlers import HandlerFactory
 from streamlog.storage.store import NodeStore
 from streamlog.transactions.admin_service import TransactionAdminService
-from streamlog.transactions.transactions import Transactions
+from streamlog.transactions.transactions import TransactionCoordinators
 
 
 class NativeApi:
@@ -60,25 +60,28 @@ class NativeApi:
         raft: GroupHost,
         cluster: Cluster,
         data: DataPlane,
-        consumer_groups: Groups,
-        queues: Queues,
+        consumer_groups: GroupCoordinators,
+        queues: QueueSubsystem,
         registry: Registry,
-        transactions: Transactions,
+        transactions: TransactionCoordinators,
         erasures: ErasureList,
-        messaging: Messaging,
+        messaging: MessagingRuntime,
         login: StreamHandler,
         problems: NodeProblems,
     ) -> None:
-        node_id, view, counters = settings.now.node_id, cluster.view, data.counters
-        self._settings, self._tasks = settings, TaskOwner(log_task_failure)
-        self._handlers = handlers = Handlers()
+        node_id = settings.current.node_id
+        view = cluster.view
+        counters = data.counters
+        self._settings = settings
+        self._tasks = TaskOwner(log_task_failure)
+        self._handlers = handlers = HandlerFactory()
         metadata = MetadataService(settings, view, raft)
         self._history = MetricHistory(metadata, view, clock)
-        self._history.queue_sampler.running = queues.coordinators.running
-        counters.step_of = self._history.step_of
+        self._history.queue_sampler.get_running_queues = queues.coordinators.running_queues
+        counters.history_row_of = self._history.current_traffic_row
         groups = GroupService(node_id, consumer_groups, data.partitions, raft, view, counters)
         self.group_coordinators = groups.routing
-        self.group_watch = GroupWatch(
+        self.group_watch = GroupMonitor(
             consumer_groups, GroupLagReader(data.leader_calls), view, clock
         )
         produce = ProduceService(settings, data, clock, transactions.writes)
@@ -103,7 +106,7 @@ class NativeApi:
                 ports.disk,
                 store.damage,
                 problems,
-                data.cleaning_of,
+                data.cleaning_status_of,
                 clock,
                 data.tiering.status,
             ),
@@ -121,10 +124,10 @@ class NativeApi:
             queues.schedules,
             registry,
             erasures,
-            messaging.core.replicas,
+            messaging.core.catalog_replicas,
             messaging.core.session_replicas,
         )
-        cuts = Cuts(
+        cuts = CutTaker(
             cluster,
             data.leader_calls,
             clock,
@@ -144,7 +147,7 @@ class NativeApi:
             TransactionService(
                 node_id, view, raft, clock, transactions, groups.routing, consumer_groups.catalogs
             ).service(handlers),
-            AccessService(cluster, settings.now.authentication, login).service(handlers),
+            AccessService(cluster, settings.current.authentication, login).service(handlers),
             self.records.service(handlers),
             *queues.services(handlers),
             schemas.service(handlers),
@@ -158,21 +161,23 @@ class NativeApi:
 
     def start(self) -> None:
         """Accept calls from now on. The node must know its metadata."""
-        surveys = run_rounds(self._survey, lambda: self._settings.now.groups_survey_ms)
+        surveys = run_periodically(
+            self._survey_groups_and_queues, lambda: self._settings.current.groups_survey_ms
+        )
         self._tasks.start(surveys, "lag and alarms of groups")
         self.records.start()
-        self._handlers.open()
+        self._handlers.start_accepting()
 
     async def stop(self) -> None:
         """Refuse new calls. Streams that are open end with the listener."""
-        self._handlers.close()
+        self._handlers.stop_accepting()
         await self.records.stop()
         await self._messaging.stop()
         await self._tasks.stop()
 
-    async def _survey(self) -> None:
-        interval_ms = self._settings.now.groups_survey_ms
-        await self.group_watch.round()
-        if (report := self.group_watch.latest) is not None:
-            self._history.surveyed(report.groups, interval_ms)
-        await self._history.survey_queues(interval_ms)
+    async def _survey_groups_and_queues(self) -> None:
+        interval_ms = self._settings.current.groups_survey_ms
+        await self.group_watch.run_round()
+        if (report := self.group_watch.latest_report) is not None:
+            self._history.record_group_lags(report.groups, interval_ms)
+        await self._history.sample_queues(interval_ms)

@@ -12,26 +12,26 @@ from streamlog.model.settings.live import LiveSettings
 from streamlog.model.settings.topic import BATCH_BYTES_MAX, UNLIMITED, TopicConfig
 from streamlog.model.version import SOFTWARE
 from streamlog.partitions.leaders import known_leader
-from streamlog.serving.by_listener import ByListener
+from streamlog.serving.caller_bound import CallerBoundService
 from streamlog.serving.error_mapping import to_proto
 from streamlog.v1 import admin_service_pb2, log_service_pb2
 
 PROTOCOL_VERSION = 1
 FEATURES: tuple[str, ...] = ("conditional-append", "idempotence")
 TOPICS_PER_REQUEST_MAX = 10_000
-CONDITIONS = {
+NODE_CONDITION_TO_PROTO = {
     NodeCondition.ACTIVE: log_service_pb2.NODE_CONDITION_UNSPECIFIED,
     NodeCondition.MAINTENANCE: log_service_pb2.NODE_CONDITION_MAINTENANCE,
     NodeCondition.DRAINING: log_service_pb2.NODE_CONDITION_DRAINING,
 }
 
 
-class MetadataService(ByListener):
+class MetadataService(CallerBoundService):
     """Describes the cluster, its topics and their leaders from this node's copy of the metadata."""
 
     def __init__(self, settings: LiveSettings, view: ClusterView, host: GroupHost) -> None:
         self._settings = settings
-        self._node_id = settings.now.node_id
+        self._node_id = settings.current.node_id
         self._view = view
         self._host = host
 
@@ -39,7 +39,8 @@ class MetadataService(ByListener):
         self, request: log_service_pb2.HandshakeRequest
     ) -> log_service_pb2.HandshakeResponse:
         """Agree on a version. Raises UNSUPPORTED_VERSION, INVALID_REQUEST."""
-        low, high = request.min_protocol_version, request.max_protocol_version
+        low = request.min_protocol_version
+        high = request.max_protocol_version
         if not 1 <= low <= high:
             raise StreamlogError(
                 Reason.INVALID_REQUEST,
@@ -59,8 +60,8 @@ class MetadataService(ByListener):
             node_id=self._node_id,
             server_software=SOFTWARE,
             max_batch_bytes=self._batch_bytes_max(BATCH_BYTES_MAX),
-            max_message_bytes=self._settings.now.message_bytes,
-            max_produce_inflight_bytes=self._settings.now.connection_inflight_bytes,
+            max_message_bytes=self._settings.current.message_bytes,
+            max_produce_inflight_bytes=self._settings.current.connection_inflight_bytes,
         )
 
     def get_metadata(
@@ -84,7 +85,7 @@ class MetadataService(ByListener):
             topics = [self._topic_or_error(name) for name in request.topics]
         return log_service_pb2.GetMetadataResponse(
             cluster_id=format(self._view.cluster_id, "032x"),
-            nodes=self._nodes(),
+            nodes=self._describe_nodes(),
             topics=topics,
             metadata_offset=self._view.metadata_offset,
         )
@@ -106,7 +107,7 @@ class MetadataService(ByListener):
 
     def _batch_bytes_max(self, allowed: int) -> int:
         """Limit an allowed batch size to what fits into a message to this node."""
-        return min(allowed, self._settings.now.message_bytes)
+        return min(allowed, self._settings.current.message_bytes)
 
     def topic_metadata(self, topic: Topic) -> log_service_pb2.TopicMetadata:
         """Describe a topic, with the leaders that this node knows."""
@@ -117,9 +118,9 @@ class MetadataService(ByListener):
                 function="crc32", partition_count=len(topic.partitions), epoch=topic.routing_epoch
             ),
             max_batch_bytes=self._batch_bytes_max(topic.config.max_batch_bytes),
-            retention_ms=_oldest_ms(topic.config),
+            retention_ms=_record_age_max_ms(topic.config),
             dense_offsets=topic.slot_bits > 0,
-            compacted=topic.config.compacts,
+            compacted=topic.config.is_compacted,
         )
         live = self._host.live_nodes()
         for number, partition in enumerate(topic.partitions):
@@ -135,7 +136,7 @@ class MetadataService(ByListener):
             )
         return message
 
-    def _nodes(self) -> list[log_service_pb2.Node]:
+    def _describe_nodes(self) -> list[log_service_pb2.Node]:
         live = self._host.live_nodes()
         return [
             log_service_pb2.Node(
@@ -145,7 +146,7 @@ class MetadataService(ByListener):
                 host=node.host,
                 live=node.node_id in live,
                 controller=node.controller,
-                condition=CONDITIONS[node.condition],
+                condition=NODE_CONDITION_TO_PROTO[node.condition],
                 replacement_node_id=node.replacement,
             )
             for node in self._view.nodes()
@@ -160,7 +161,7 @@ class MetadataService(ByListener):
         state = self._view.state
         return admin_service_pb2.DescribeClusterResponse(
             cluster_id=format(self._view.cluster_id, "032x"),
-            nodes=self._nodes(),
+            nodes=self._describe_nodes(),
             metadata_leader_node_id=0 if leader is None else leader.node_id,
             topic_count=len(topics),
             partition_count=len(partitions),
@@ -170,7 +171,7 @@ class MetadataService(ByListener):
             ),
             metadata_voter_node_ids=self._metadata_voters(),
             cluster_version=0 if state is None else state.cluster_version,
-            newest_cluster_version=0 if state is None else state.newest_version,
+            newest_cluster_version=0 if state is None else state.newest_supported_version,
         )
 
     def _metadata_voters(self) -> list[int]:
@@ -181,7 +182,7 @@ class MetadataService(ByListener):
         return sorted({voter.node_id for voter in (*members.voters, *members.old_voters)})
 
 
-def _oldest_ms(config: TopicConfig) -> int:
+def _record_age_max_ms(config: TopicConfig) -> int:
     """Return the greatest age at which a new record is still retained, or 0 for no limit."""
     keeps_all = (
         config.effective_retention_ms == UNLIMITED or config.message_timestamp_type == "append"

@@ -8,18 +8,18 @@ from __future__ import annotations
 from consumer_groups.commands import StageOffsets
 from consumer_groups.types import ClassicCaller, Epoch, GroupName, MemberId
 from replication.group import GroupHost
-from replication.ports import Call, Clock, Service
+from replication.ports import Clock, IncomingCall, Service
 from streamlog.cluster.view import ClusterView
 from streamlog.coordinators.routing import CoordinatorRouting
-from streamlog.groups.catalogs import Catalogs
-from streamlog.groups.codec import offsets_of
+from streamlog.groups.catalogs import TopicCatalogCache
+from streamlog.groups.codec import offsets_from_proto
 from streamlog.groups.coordinator import GroupCoordinator
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.partitions.leaders import known_leader
-from streamlog.serving.handlers import Handlers
+from streamlog.serving.handlers import HandlerFactory
 from streamlog.transactions.machine import EPOCH_MAX
 from streamlog.transactions.state import Producer
-from streamlog.transactions.transactions import Transactions, Writer
+from streamlog.transactions.transactions import TransactionCoordinators, TransactionWriter
 from streamlog.v1 import transaction_service_pb2 as pb
 
 
@@ -32,32 +32,37 @@ class TransactionService:
         view: ClusterView,
         host: GroupHost,
         clock: Clock,
-        transactions: Transactions,
+        transactions: TransactionCoordinators,
         groups: CoordinatorRouting[GroupCoordinator],
-        catalogs: Catalogs,
+        catalogs: TopicCatalogCache,
     ) -> None:
-        self._node_id, self._view, self._host, self._clock = node_id, view, host, clock
-        self._routing, self._writes = transactions.routing, transactions.writes
-        self._groups, self._catalogs = groups, catalogs
+        self._node_id = node_id
+        self._view = view
+        self._host = host
+        self._clock = clock
+        self._routing = transactions.routing
+        self._writes = transactions.writes
+        self._groups = groups
+        self._catalogs = catalogs
 
-    def service(self, handlers: Handlers) -> Service:
+    def service(self, handlers: HandlerFactory) -> Service:
         """Return TransactionService for the listeners."""
-        unary = handlers.with_call
+        unary = handlers.unary_with_call
         return Service(
             "streamlog.v1.TransactionService",
             unary={
                 "FindTransactionCoordinator": unary(
                     pb.FindTransactionCoordinatorRequest, self._find_coordinator
                 ),
-                "InitTransactions": unary(pb.InitTransactionsRequest, self._init),
+                "InitTransactions": unary(pb.InitTransactionsRequest, self._init_transactions),
                 "StageOffsets": unary(pb.StageOffsetsRequest, self._stage_offsets),
-                "EndTransaction": unary(pb.EndTransactionRequest, self._end),
+                "EndTransaction": unary(pb.EndTransactionRequest, self._end_transaction),
             },
             streams={},
         )
 
     async def _find_coordinator(
-        self, call: Call, request: pb.FindTransactionCoordinatorRequest
+        self, call: IncomingCall, request: pb.FindTransactionCoordinatorRequest
     ) -> pb.FindTransactionCoordinatorResponse:
         _, number, group_id = await self._routing.locate(request.transactional_id)
         response = pb.FindTransactionCoordinatorResponse(partition=number)
@@ -67,29 +72,32 @@ class TransactionService:
             response.leader_address = address
         return response
 
-    async def _init(
-        self, call: Call, request: pb.InitTransactionsRequest
+    async def _init_transactions(
+        self, call: IncomingCall, request: pb.InitTransactionsRequest
     ) -> pb.InitTransactionsResponse:
-        name, user = request.transactional_id, call.principal.user
-        resumes = _producer(request.resumes) if request.HasField("resumes") else None
-        producer = await self._routing.at(call.listener).call(
-            name, lambda at: at.init(name, request.timeout_ms, user, resumes)
+        name = request.transactional_id
+        user = call.principal.user
+        resumes = _producer_from_proto(request.resumes) if request.HasField("resumes") else None
+        producer = await self._routing.for_listener(call.listener).call(
+            name, lambda at: at.init_producer(name, request.timeout_ms, user, resumes)
         )
-        return pb.InitTransactionsResponse(next=_epoch(producer))
+        return pb.InitTransactionsResponse(next=_epoch_to_proto(producer))
 
     async def _stage_offsets(
-        self, call: Call, request: pb.StageOffsetsRequest
+        self, call: IncomingCall, request: pb.StageOffsetsRequest
     ) -> pb.StageOffsetsResponse:
-        writer = Writer(request.transactional_id, _required_producer(request), adds_itself=True)
+        writer = TransactionWriter(
+            request.transactional_id, _required_producer(request), adds_itself=True
+        )
         epoch = Epoch(request.member_epoch if request.member_id else -1)
         caller = ClassicCaller(
             GroupName(request.group), MemberId(request.member_id), generation=epoch
         )
-        groups = self._groups.at(call.listener)
-        found = await groups.of(request.group)
+        groups = self._groups.for_listener(call.listener)
+        found = await groups.find_coordinator(request.group)
         command = StageOffsets(
             caller,
-            tuple(offsets_of(request.offsets)),
+            tuple(offsets_from_proto(request.offsets)),
             self._catalogs.current(),
             self._clock.wall_ms(),
             call.principal.user,
@@ -97,33 +105,37 @@ class TransactionService:
         try:
             await self._writes.stage_offsets(found, writer, command)
         except Exception as error:
-            raise groups.explain(found, error) from error
+            raise groups.translate_error(found, error) from error
         return pb.StageOffsetsResponse()
 
-    async def _end(
-        self, call: Call, request: pb.EndTransactionRequest
+    async def _end_transaction(
+        self, call: IncomingCall, request: pb.EndTransactionRequest
     ) -> pb.EndTransactionResponse:
-        name, producer = request.transactional_id, _required_producer(request)
-        successor = await self._routing.at(call.listener).call(
-            name, lambda at: at.end(name, producer, commit=request.commit, new_epoch=True)
+        name = request.transactional_id
+        producer = _required_producer(request)
+        successor = await self._routing.for_listener(call.listener).call(
+            name,
+            lambda at: at.end_transaction(name, producer, commit=request.commit, new_epoch=True),
         )
         # A producer that was replaced still learns its outcome, but gets no other epoch.
-        return pb.EndTransactionResponse(next=None if successor == producer else _epoch(successor))
+        return pb.EndTransactionResponse(
+            next=None if successor == producer else _epoch_to_proto(successor)
+        )
 
 
 def _required_producer(request: pb.StageOffsetsRequest | pb.EndTransactionRequest) -> Producer:
     if not request.HasField("epoch"):
         why = "the request has no epoch: give the one that the coordinator returned last"
         raise StreamlogError(Reason.INVALID_REQUEST, why)
-    return _producer(request.epoch)
+    return _producer_from_proto(request.epoch)
 
 
-def _producer(epoch: pb.TransactionEpoch) -> Producer:
+def _producer_from_proto(epoch: pb.TransactionEpoch) -> Producer:
     if epoch.producer_epoch > EPOCH_MAX:
         why = f"producer_epoch is {epoch.producer_epoch}, it must be 0 to {EPOCH_MAX}"
         raise StreamlogError(Reason.INVALID_REQUEST, why)
     return Producer(epoch.producer_id, epoch.producer_epoch)
 
 
-def _epoch(producer: Producer) -> pb.TransactionEpoch:
+def _epoch_to_proto(producer: Producer) -> pb.TransactionEpoch:
     return pb.TransactionEpoch(producer_id=producer.producer_id, producer_epoch=producer.epoch)

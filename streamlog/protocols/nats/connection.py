@@ -14,43 +14,46 @@ from functools import partial
 from typing import Final
 
 from replication.ports import ByteStream, Service
-from streamlog.messaging.session import Session
+from streamlog.messaging.session import MessagingSession
 from streamlog.model.errors import UNAUTHENTICATED, Reason, StreamlogError
 from streamlog.model.messaging.names import NAME_BYTES_MAX
 from streamlog.model.settings.address import host_of
 from streamlog.model.settings.listener_protocols import PROTOCOLS
-from streamlog.protocols.connections import Connections
-from streamlog.protocols.messaging.connection import Connection
+from streamlog.protocols.connections import ConnectionTracker
+from streamlog.protocols.messaging.connection import BaseMessagingConnection
 from streamlog.protocols.messaging.errors import HangUp, TooManyConnections
-from streamlog.protocols.messaging.resources import Resources
-from streamlog.protocols.messaging.service import service_of
+from streamlog.protocols.messaging.resources import MessagingResources
+from streamlog.protocols.messaging.service import create_connection_service
 from streamlog.protocols.nats import wire
-from streamlog.protocols.nats.pubsub import PubSub
-from streamlog.protocols.nats.wire import NatsError, Operation, Options
+from streamlog.protocols.nats.pubsub import NatsPubSub
+from streamlog.protocols.nats.wire import NatsConnectOptions, NatsError, NatsOperation
 
 SERVICE: Final = "Nats"
 NATS_VERSION: Final = "2.9.10"
 """The version of nats-server that the node reports and imitates. Clients choose their features by it."""
-PING_MS: Final = 120_000
-PINGS_MAX: Final = 2
+PING_INTERVAL_MS: Final = 120_000
+UNANSWERED_PINGS_MAX: Final = 2
 """A silent client gets a PING every PING_MS, and is disconnected if it ignores this many."""
 WORK_PER_TURN: Final = 64 << 10
 """A connection yields after this many bytes, and each operation counts as OPERATION_WORK more."""
-OPERATION_WORK: Final = 256
+WORK_PER_OPERATION: Final = 256
 
 _LOG = logging.getLogger(__name__)
 
 
-def service(resources: Resources, connections: Connections) -> Service:
+def create_service(resources: MessagingResources, connections: ConnectionTracker) -> Service:
     """Return the service for a node's NATS listeners."""
-    plain = service_of(SERVICE, partial(NatsConnection, resources), resources, connections)
-    return replace(plain, before_tls=partial(_info, resources))
+    plain = create_connection_service(
+        SERVICE, partial(NatsConnection, resources), resources, connections
+    )
+    return replace(plain, before_tls=partial(_encode_info, resources))
 
 
-def _info(resources: Resources, listener_name: str, **more: object) -> bytes:
-    config = resources.settings.now
+def _encode_info(resources: MessagingResources, listener_name: str, **more: object) -> bytes:
+    config = resources.settings.current
     listener = next(each for each in config.listeners if each.name == listener_name)
-    protocol, name = PROTOCOLS[listener.protocol], f"streamlog-{config.node_id}"
+    protocol = PROTOCOLS[listener.protocol]
+    name = f"streamlog-{config.node_id}"
     fields = {
         "server_id": name,
         "server_name": name,
@@ -66,48 +69,56 @@ def _info(resources: Resources, listener_name: str, **more: object) -> bytes:
         "tls_required": protocol.has_tls,
         "tls_verify": protocol.is_mutual,
     }
-    if not fields["auth_required"] and len(urls := resources.sessions.addresses(listener_name)) > 1:
+    if (
+        not fields["auth_required"]
+        and len(urls := resources.sessions.listener_addresses(listener_name)) > 1
+    ):
         fields["connect_urls"] = urls
-    given = {name: value for name, value in (fields | more).items() if value is not False}
-    return f"INFO {json.dumps(given, separators=(',', ':'))}\r\n".encode()
+    present_fields = {name: value for name, value in (fields | more).items() if value is not False}
+    return f"INFO {json.dumps(present_fields, separators=(',', ':'))}\r\n".encode()
 
 
-class NatsConnection(Connection[NatsError]):
+class NatsConnection(BaseMessagingConnection[NatsError]):
     """One NATS connection."""
 
-    def __init__(self, resources: Resources, stream: ByteStream) -> None:
+    def __init__(self, resources: MessagingResources, stream: ByteStream) -> None:
         super().__init__(SERVICE, stream, resources)
         self.must_log_in = self._login.session.must_log_in
-        self._options, self._pings, self._urls = Options(), 0, list[str]()
-        self._takes_info = False
+        self._options = NatsConnectOptions()
+        self._unanswered_pings = 0
+        self._announced_urls = list[str]()
+        self._accepts_info_updates = False
         """Whether the client accepts further INFO messages. It does not before its first PONG."""
-        self._pubsub: PubSub | None = None
+        self._pubsub: NatsPubSub | None = None
 
     async def _serve(self) -> None:
-        buffer, work, name = self._stream.buffer, 0, self.call.listener
-        listener = next(e for e in self._resources.settings.now.listeners if e.name == name)
+        buffer = self._stream.buffer
+        work = 0
+        name = self.call.listener
+        listener = next(e for e in self._resources.settings.current.listeners if e.name == name)
         if not PROTOCOLS[listener.protocol].has_tls:  # Otherwise it came before the handshake.
-            self._output.add(_info(self._resources, name))
-        while self._end is None:
-            while (operation := wire.peek(buffer)) is None:
-                if not await self._fill(len(buffer) + 1):
+            self._output.add(_encode_info(self._resources, name))
+        while self._close_reason is None:
+            while (operation := wire.peek_operation(buffer)) is None:
+                if not await self._wait_for_bytes(len(buffer) + 1):
                     return
             if self._pubsub is None:
-                self._pubsub = await self._connect(operation)
+                self._pubsub = await self._handle_connect(operation)
             elif operation.name == b"CONNECT":
-                raise NatsError(wire.UNKNOWN, "CONNECT must be the first operation")
+                raise NatsError(wire.UNKNOWN_OPERATION, "CONNECT must be the first operation")
             if len(buffer) < operation.end:
-                await self._fill_frame(operation.end)
-            await self._handle(self._pubsub, operation)
+                await self._wait_for_large_frame(operation.end)
+            await self._handle_operation(self._pubsub, operation)
             del buffer[: operation.end]
-            if (work := work + operation.end + OPERATION_WORK) >= WORK_PER_TURN:
+            if (work := work + operation.end + WORK_PER_OPERATION) >= WORK_PER_TURN:
                 work = 0
                 await asyncio.sleep(0)
 
-    async def _connect(self, first: Operation) -> PubSub:
+    async def _handle_connect(self, first: NatsOperation) -> NatsPubSub:
         if first.name == b"CONNECT":
-            self._options = Options.of(*first.arguments)
-        options, self.must_log_in = self._options, True
+            self._options = NatsConnectOptions.from_json(*first.arguments)
+        options = self._options
+        self.must_log_in = True
         name = options.name[:NAME_BYTES_MAX]
         secret = options.password or options.auth_token or None
         vhost = await self._log_in_as(options.user, secret, name)
@@ -117,18 +128,19 @@ class NatsConnection(Connection[NatsError]):
         if self._resources.sessions.is_stopping:
             raise HangUp
         if options.protocol:
-            session.on_stopping = self._warn_of_stop
-        return PubSub(session, self._output, options, self.end)
+            session.on_stopping = self._announce_lame_duck_mode
+        return NatsPubSub(session, self._output, options, self.end)
 
-    async def _handle(self, pubsub: PubSub, operation: Operation) -> None:
-        name, arguments = operation.name, operation.arguments
+    async def _handle_operation(self, pubsub: NatsPubSub, operation: NatsOperation) -> None:
+        name = operation.name
+        arguments = operation.arguments
         if name == b"HPUB" and not self._options.headers:
-            raise NatsError(wire.UNKNOWN, "HPUB needs the option headers in CONNECT")
+            raise NatsError(wire.UNKNOWN_OPERATION, "HPUB needs the option headers in CONNECT")
         payload = operation.payload(self._stream.buffer) if name.endswith(b"PUB") else ()
         try:
             if payload:
                 subject, reply = arguments
-                await pubsub.until_may_publish(subject)
+                await pubsub.wait_until_may_publish(subject)
                 self._require_session()
                 pubsub.publish(subject, reply, *payload)
             elif name == b"SUB":
@@ -137,37 +149,39 @@ class NatsConnection(Connection[NatsError]):
                 await pubsub.unsubscribe(*arguments)
             elif name == b"PING":
                 await pubsub.flush()
-                self._pong()
+                self._send_pong()
         except NatsError as error:
-            self._resources.refused(self.method, error.code.name)
-            self._send_refusal(error)
+            self._resources.count_refusal(self.metric_method, error.code.name)
+            self._send_close_error(error)
         else:
             if self._options.verbose and name not in (b"PING", b"PONG", b"+OK"):
                 self._output.add(b"+OK\r\n")
 
-    def _require_session(self) -> Session:
+    def _require_session(self) -> MessagingSession:
         """Raise HangUp if the connection was ended during a wait."""
-        if self._end is not None or self._session is None:
+        if self._close_reason is not None or self._session is None:
             raise HangUp
         return self._session
 
-    def _pong(self) -> None:
+    def _send_pong(self) -> None:
         self._require_session()
         self._output.add(b"PONG\r\n")
-        self._takes_info = bool(self._options.protocol)
-        self._list_nodes()
+        self._accepts_info_updates = bool(self._options.protocol)
+        self._announce_nodes_if_changed()
 
-    def _list_nodes(self) -> None:
+    def _announce_nodes_if_changed(self) -> None:
         """Send the addresses of the cluster's nodes, if the client does not know them."""
-        urls = self._resources.sessions.addresses(listener := self.call.listener)
-        if self._takes_info and len(urls) > 1 and urls != self._urls:
-            self._urls = urls
-            self._output.add(_info(self._resources, listener, connect_urls=urls))
+        urls = self._resources.sessions.listener_addresses(listener := self.call.listener)
+        if self._accepts_info_updates and len(urls) > 1 and urls != self._announced_urls:
+            self._announced_urls = urls
+            self._output.add(_encode_info(self._resources, listener, connect_urls=urls))
 
-    def _warn_of_stop(self) -> None:
+    def _announce_lame_duck_mode(self) -> None:
         """Announce NATS's "lame duck mode" with an INFO that lists only the other nodes."""
-        self._urls = urls = self._resources.sessions.addresses(listener := self.call.listener)
-        self._output.add(_info(self._resources, listener, connect_urls=urls, ldm=True))
+        self._announced_urls = urls = self._resources.sessions.listener_addresses(
+            listener := self.call.listener
+        )
+        self._output.add(_encode_info(self._resources, listener, connect_urls=urls, ldm=True))
 
     # The base class calls these methods.
 
@@ -177,10 +191,10 @@ class NatsConnection(Connection[NatsError]):
         else:
             super().close(why)
 
-    def _release(self) -> None:
+    def _release_adapter_state(self) -> None:
         self._pubsub = None
 
-    def _refusal_of(self, error: StreamlogError) -> NatsError:
+    def _to_protocol_error(self, error: StreamlogError) -> NatsError:
         text = ""
         if error.reason.info.code == UNAUTHENTICATED:
             text = "User Authentication Revoked" if self._pubsub else "Authorization Violation"
@@ -192,15 +206,16 @@ class NatsConnection(Connection[NatsError]):
             return NatsError(error.message, code=error.reason)
         return NatsError(text, error.message, error.reason)
 
-    def _send_refusal(self, refusal: NatsError) -> None:
+    def _send_close_error(self, refusal: NatsError) -> None:
         self._output.add(refusal.line)
 
-    def _check_silence(self, client_ms: float, node_ms: float) -> None:
-        self._list_nodes()
-        before, self._pings = self._pings, int(client_ms // PING_MS)
-        if self._pings > PINGS_MAX:
+    def _check_heartbeats(self, client_ms: float, node_ms: float) -> None:
+        self._announce_nodes_if_changed()
+        before = self._unanswered_pings
+        self._unanswered_pings = int(client_ms // PING_INTERVAL_MS)
+        if self._unanswered_pings > UNANSWERED_PINGS_MAX:
             self.end(NatsError("Stale Connection"))
-        elif self._pings > before:
+        elif self._unanswered_pings > before:
             self._output.add(b"PING\r\n")
 
     def log_closed(self, reason: str) -> None:

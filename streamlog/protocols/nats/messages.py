@@ -1,7 +1,7 @@
 """Converts between the subjects and headers of NATS and the core's envelope.
 
 docs/reference/message-properties.md has the mapping. Headers that do not map without loss are also
-kept in the envelope's `original`, and NATS subscribers get those.
+kept in the envelope's `protocol_details`, and NATS subscribers get those.
 """
 
 from __future__ import annotations
@@ -11,41 +11,41 @@ from typing import Final
 from urllib.parse import quote, unquote
 
 from streamlog.messaging.session import EXACT, WORDS
-from streamlog.model.messaging.envelope import OWN_HEADERS_MAX, TEXT_BYTES_MAX, Envelope
+from streamlog.model.messaging.envelope import SEPARATE_HEADERS_MAX, TEXT_BYTES_MAX, Envelope
 from streamlog.model.messaging.names import TOPIC_EXCHANGE, check_name
-from streamlog.model.messaging.values import Table, as_text, to_bytes, to_text
-from streamlog.protocols.messaging.headers import harmless_name
-from streamlog.protocols.messaging.replies import TOPIC_REPLY, reply_target
+from streamlog.model.messaging.values import Table, header_text, to_bytes, to_text
+from streamlog.protocols.messaging.headers import safe_header_name
+from streamlog.protocols.messaging.replies import TOPIC_REPLY_PREFIX, parse_reply_address
 from streamlog.protocols.nats.wire import NatsError
 
-QUEUE_REPLY: Final = "$reply."
+QUEUE_REPLY_PREFIX: Final = "$reply."
 """A subject with this prefix stands for the queue on which an AMQP client waits for replies."""
-ORIGINAL: Final = b"nats:"
-_PROPERTIES: Final = {"Content-Type": "content_type", "Correlation-Id": "correlation_id"}
+ORIGINAL_PREFIX: Final = b"nats:"
+_PROPERTY_BY_HEADER: Final = {"Content-Type": "content_type", "Correlation-Id": "correlation_id"}
 _LITERAL_HASH: Final = "# "
 """Replaces the subject token `#`, which is a wildcard in the core. No real subject contains a space."""
-_NOT_IN_SUBJECT: Final = re.compile(r"[ \t\r\n]|(?<![^.])(?![^.])")
+_INVALID_IN_SUBJECT: Final = re.compile(r"[ \t\r\n]|(?<![^.])(?![^.])")
 """Matches white space and empty tokens."""
-_NOT_IN_NAME: Final = re.compile(r"[^\w!#$%&'*+.^`|~-]|^$", re.ASCII)
+_INVALID_IN_HEADER_NAME: Final = re.compile(r"[^\w!#$%&'*+.^`|~-]|^$", re.ASCII)
 
 
-def key_of(subject: bytes) -> str:
+def subject_to_key(subject: bytes) -> str:
     """Return the routing key of a subject."""
     if "#" not in (text := to_text(subject)):
         return text
     return ".".join(_LITERAL_HASH if each == "#" else each for each in text.split("."))
 
 
-def subject_of(key: str) -> bytes:
+def key_to_subject(key: str) -> bytes:
     """Return a valid subject for any routing key."""
     if _LITERAL_HASH in key:
         key = ".".join("#" if each == _LITERAL_HASH else each for each in key.split("."))
-    return _NOT_IN_SUBJECT.sub("_", key).encode(errors="replace")
+    return _INVALID_IN_SUBJECT.sub("_", key).encode(errors="replace")
 
 
-def pattern_of(subject: bytes) -> tuple[str, str]:
+def subject_to_pattern(subject: bytes) -> tuple[str, str]:
     """Convert a subscription's subject to the core's match kind and binding key. Raises NatsError."""
-    tokens = (key := key_of(subject)).split(".")
+    tokens = (key := subject_to_key(subject)).split(".")
     if "" in tokens or ">" in tokens[:-1]:
         raise NatsError("Invalid Subject")
     if tokens[-1] == ">":
@@ -53,14 +53,14 @@ def pattern_of(subject: bytes) -> tuple[str, str]:
     return WORDS if "*" in tokens else EXACT, key
 
 
-def envelope_of(subject: bytes, reply: bytes, headers: bytes, client_id: str = "") -> Envelope:
+def to_envelope(subject: bytes, reply: bytes, headers: bytes, client_id: str = "") -> Envelope:
     """Return the envelope of a published message. Raises StreamlogError."""
-    envelope = Envelope(TOPIC_EXCHANGE, key := key_of(subject), {"qos": 0})
-    if key.startswith(QUEUE_REPLY):
-        envelope.exchange, envelope.routing_key = "", unquote(key.removeprefix(QUEUE_REPLY))
+    envelope = Envelope(TOPIC_EXCHANGE, key := subject_to_key(subject), {"qos": 0})
+    if key.startswith(QUEUE_REPLY_PREFIX):
+        envelope.exchange, envelope.routing_key = "", unquote(key.removeprefix(QUEUE_REPLY_PREFIX))
     check_name("subject", envelope.routing_key)
     if reply:
-        check_name("reply address", address := TOPIC_REPLY + key_of(reply))
+        check_name("reply address", address := TOPIC_REPLY_PREFIX + subject_to_key(reply))
         envelope.properties["reply_to"] = address
     if client_id:
         envelope.properties["client_id"] = client_id
@@ -71,41 +71,49 @@ def envelope_of(subject: bytes, reply: bytes, headers: bytes, client_id: str = "
 
 def _map_headers(envelope: Envelope, block: bytes) -> None:
     headers: Table = {}
-    for line in block.split(b"\r\n", OWN_HEADERS_MAX + 1)[1:-1]:
+    for line in block.split(b"\r\n", SEPARATE_HEADERS_MAX + 1)[1:-1]:
         start, colon, value = line.partition(b":")
-        name, value = start[:TEXT_BYTES_MAX].decode(errors="replace"), value.strip()
-        if colon and name.title() in _PROPERTIES and len(value) <= TEXT_BYTES_MAX:
-            envelope.properties[_PROPERTIES[name.title()]] = to_text(value)
+        name = start[:TEXT_BYTES_MAX].decode(errors="replace")
+        value = value.strip()
+        if colon and name.title() in _PROPERTY_BY_HEADER and len(value) <= TEXT_BYTES_MAX:
+            envelope.properties[_PROPERTY_BY_HEADER[name.title()]] = to_text(value)
         elif colon:
-            headers[harmless_name(name, "nats")] = to_text(value)
+            headers[safe_header_name(name, "nats")] = to_text(value)
     envelope.headers = headers or None
-    if headers_of(envelope) != block:
-        envelope.original = ORIGINAL + block
+    if encode_headers(envelope) != block:
+        envelope.protocol_details = ORIGINAL_PREFIX + block
 
 
-def headers_of(envelope: Envelope) -> bytes:
+def encode_headers(envelope: Envelope) -> bytes:
     """Return the encoded headers of a message of any protocol, which are empty if it has none."""
-    if envelope.original.startswith(ORIGINAL):  # Like nats-server, this passes on any bytes.
-        return envelope.original.removeprefix(ORIGINAL)
+    if envelope.protocol_details.startswith(
+        ORIGINAL_PREFIX
+    ):  # Like nats-server, this passes on any bytes.
+        return envelope.protocol_details.removeprefix(ORIGINAL_PREFIX)
     properties = envelope.properties
-    found = {name: properties[each] for name, each in _PROPERTIES.items() if each in properties}
+    found = {
+        name: properties[each] for name, each in _PROPERTY_BY_HEADER.items() if each in properties
+    }
     if not (found := found | (envelope.headers or {})):
         return b""
     lines = (
-        f"{_NOT_IN_NAME.sub('_', name)}: {as_text(value)}".replace("\r", " ").replace("\n", " ")
+        f"{_INVALID_IN_HEADER_NAME.sub('_', name)}: {header_text(value)}".replace(
+            "\r", " "
+        ).replace("\n", " ")
         for name, value in found.items()
     )
     return "\r\n".join(("NATS/1.0", *lines, "\r\n")).encode(errors="replace")
 
 
-def encode(envelope: Envelope, headers: bytes, body: bytes) -> tuple[bytes, bytes]:
+def encode_msg_parts(envelope: Envelope, headers: bytes, body: bytes) -> tuple[bytes, bytes]:
     """Return the parts of a MSG or an HMSG before and after the subscription's id."""
-    subject, reply = subject_of(envelope.routing_key), b""
+    subject = key_to_subject(envelope.routing_key)
+    reply = b""
     if address := envelope.properties.get("reply_to"):
-        exchange, key = reply_target(address)
+        exchange, key = parse_reply_address(address)
         if not exchange:
-            key = QUEUE_REPLY + quote(to_bytes(key)).replace(".", "%2E")
-        reply = b" " + subject_of(key)
+            key = QUEUE_REPLY_PREFIX + quote(to_bytes(key)).replace(".", "%2E")
+        reply = b" " + key_to_subject(key)
     if not headers:
         return b"MSG %b " % subject, b"%b %d\r\n%b\r\n" % (reply, len(body), body)
     sizes = b"%d %d" % (len(headers), len(headers) + len(body))

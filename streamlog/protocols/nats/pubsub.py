@@ -12,74 +12,84 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
-from streamlog.messaging.session import LiveSubscription, Message, Session
-from streamlog.model.access.rules import Usage
+from streamlog.messaging.session import DecodedMessage, LiveSubscription, MessagingSession
+from streamlog.model.access.rules import QuotaKind
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.entries import LIVE, TOPIC
 from streamlog.model.messaging.envelope import Envelope
 from streamlog.model.messaging.values import to_text
-from streamlog.protocols.messaging.live import LiveDeliveries, OnlyPublishing
-from streamlog.protocols.messaging.output import Output
+from streamlog.protocols.messaging.live import LiveMessageSender, PublishOnlyListener
+from streamlog.protocols.messaging.output import ConnectionOutput
 from streamlog.protocols.nats import messages
-from streamlog.protocols.nats.wire import LINE_BYTES_MAX, NatsError, Options
+from streamlog.protocols.nats.wire import LINE_BYTES_MAX, NatsConnectOptions, NatsError
 
 SID_BYTES_MAX: Final = 255
 _NO_RESPONDERS: Final = b"NATS/1.0 503\r\n\r\n"
-_ADVICE: Final = (
+_NO_JETSTREAM_ADVICE: Final = (
     "JetStream is not supported by streamlog. Bind a subject to a topic to keep its messages."
 )
-_NO_JETSTREAM: Final = json.dumps(
-    {"error": {"code": 503, "err_code": 10076, "description": _ADVICE}}
+_NO_JETSTREAM_REPLY: Final = json.dumps(
+    {"error": {"code": 503, "err_code": 10076, "description": _NO_JETSTREAM_ADVICE}}
 ).encode()
 _JETSTREAM_HEADER: Final = re.compile(rb"\nNats-(Msg-Id:|Expected-)")
 
 
-class PubSub:
+class NatsPubSub:
     """Handles PUB, SUB and UNSUB for one connection. A NatsError from it does not end the connection."""
 
     def __init__(
-        self, session: Session, output: Output, options: Options, end: Callable[[NatsError], None]
+        self,
+        session: MessagingSession,
+        output: ConnectionOutput,
+        options: NatsConnectOptions,
+        end: Callable[[NatsError], None],
     ) -> None:
-        self._session, self._output, self._options = session, output, options
-        self._by_sid: dict[bytes, LiveSubscription] = {}
-        send = partial(_deliver, output, options, self._by_sid)
-        self._deliveries = LiveDeliveries(session, output.pull, send)
-        self._live = self._deliveries.subscriber
-        self._live.not_from = "" if options.echo else f"nats-{session.id:x}"
-        self._publisher = session.channel(OnlyPublishing(partial(_not_stored, end))).publisher
-        self._previous: object = None
-        self._envelope = Envelope()
+        self._session = session
+        self._output = output
+        self._options = options
+        self._subscription_by_sid: dict[bytes, LiveSubscription] = {}
+        send = partial(_deliver, output, options, self._subscription_by_sid)
+        self._deliveries = LiveMessageSender(session, output.call_when_writable, send)
+        self._subscriber = self._deliveries.subscriber
+        self._subscriber.not_from = "" if options.echo else f"nats-{session.id:x}"
+        self._publisher = session.open_channel(
+            PublishOnlyListener(partial(_close_for_unstored_message, end))
+        ).publisher
+        self._previous_envelope_key: object = None
+        self._previous_envelope = Envelope()
         """The envelope of the previous message. Reusing it saves routing it again."""
 
     async def subscribe(self, subject: bytes, group: bytes, sid: bytes) -> None:
         """Add a subscription, unless its id is in use."""
-        kind, key = messages.pattern_of(subject)
+        kind, key = messages.subject_to_pattern(subject)
         if len(sid) > SID_BYTES_MAX:
             raise NatsError(f"Invalid Subscription: its id exceeds {SID_BYTES_MAX} bytes")
-        await self._publisher.until_stored()
-        await self._session.guard.wait(Usage.CALL)
+        await self._publisher.wait_until_stored()
+        await self._session.guard.wait_for_quota(QuotaKind.CALL)
         try:
-            if self._by_sid.get(sid) not in self._live.subscriptions:
-                self._by_sid[sid] = self._live.subscribe(kind, key, to_text(group), sid)
+            if self._subscription_by_sid.get(sid) not in self._subscriber.subscriptions:
+                self._subscription_by_sid[sid] = self._subscriber.subscribe(
+                    kind, key, to_text(group), sid
+                )
         except StreamlogError as error:
             queue = f" using queue {_quoted(group)}" if group else ""
-            raise _refusal(error, f"Subscription to {_quoted(subject)}{queue}") from None
+            raise _to_nats_error(error, f"Subscription to {_quoted(subject)}{queue}") from None
 
     async def unsubscribe(self, sid: bytes, after: bytes) -> None:
         """End a subscription now, or once it has received a total of `after` messages."""
-        await self._publisher.until_stored()
-        if (subscription := self._by_sid.get(sid)) is not None:
-            self._live.unsubscribe(subscription, int(after or 0))
-            if subscription not in self._live.subscriptions:
-                del self._by_sid[sid]
+        await self._publisher.wait_until_stored()
+        if (subscription := self._subscription_by_sid.get(sid)) is not None:
+            self._subscriber.unsubscribe(subscription, int(after or 0))
+            if subscription not in self._subscriber.subscriptions:
+                del self._subscription_by_sid[sid]
 
-    async def until_may_publish(self, subject: bytes) -> None:
+    async def wait_until_may_publish(self, subject: bytes) -> None:
         """Wait until all nodes know the earlier subscriptions, and flow control allows publishing."""
-        if not self._live.is_settled:
-            await self._live.until_settled()
-        await self._live.until_routable(messages.key_of(subject))
+        if not self._subscriber.is_announced:
+            await self._subscriber.wait_until_announced()
+        await self._subscriber.wait_until_routable(messages.subject_to_key(subject))
         if not self._session.flow.may_publish:
-            await self._session.flow.until_may_publish()
+            await self._session.flow.wait_until_may_publish()
 
     def publish(self, subject: bytes, reply: bytes, headers: bytes, body: bytes) -> None:
         """Send a message, or answer a request that nobody else can answer.
@@ -92,74 +102,83 @@ class PubSub:
         try:
             envelope = self._envelope_of(subject, reply, headers)
             if reply and tokens[0] == b"$JS":
-                self._answer(reply, b"", _NO_JETSTREAM)
+                self._send_own_reply(reply, b"", _NO_JETSTREAM_REPLY)
                 return
             has_failed = bool(reply) and self._has_no_responder(envelope, reply, tokens)
-            if all(tokens) and not (has_failed and self._publisher.destinations_of(envelope)):
+            if all(tokens) and not (has_failed and self._publisher.route_checked(envelope)):
                 self._publisher.publish(envelope, body)
         except StreamlogError as error:
-            raise _refusal(error, f"Publish to {_quoted(subject)}") from None
+            raise _to_nats_error(error, f"Publish to {_quoted(subject)}") from None
         if has_failed and _JETSTREAM_HEADER.search(headers):
-            self._answer(reply, b"", _NO_JETSTREAM)
+            self._send_own_reply(reply, b"", _NO_JETSTREAM_REPLY)
         elif has_failed:
-            self._answer(reply, _NO_RESPONDERS, b"")
+            self._send_own_reply(reply, _NO_RESPONDERS, b"")
 
     async def flush(self) -> None:
         """Wait until all operations so far have taken effect, and waiting messages are sent."""
-        await self._publisher.until_stored()
-        if not self._live.is_settled:
-            await self._live.until_settled()
-        await self._deliveries.until_sent()
+        await self._publisher.wait_until_stored()
+        if not self._subscriber.is_announced:
+            await self._subscriber.wait_until_announced()
+        await self._deliveries.wait_until_sent()
 
     def _envelope_of(self, subject: bytes, reply: bytes, headers: bytes) -> Envelope:
-        if (given := (subject, reply, headers)) != self._previous:
-            self._envelope = messages.envelope_of(*given, self._live.not_from)
-            self._previous = given if len(headers) <= LINE_BYTES_MAX else None
-        return self._envelope
+        if (cache_key := (subject, reply, headers)) != self._previous_envelope_key:
+            self._previous_envelope = messages.to_envelope(*cache_key, self._subscriber.not_from)
+            self._previous_envelope_key = cache_key if len(headers) <= LINE_BYTES_MAX else None
+        return self._previous_envelope
 
     def _has_no_responder(self, request: Envelope, reply: bytes, tokens: list[bytes]) -> bool:
         """Return whether nobody can answer a request, and its client wants to be notified of that."""
-        if not self._options.no_responders or (all(tokens) and self._is_heard(request)):
+        if not self._options.no_responders or (all(tokens) and self._has_receiver(request)):
             return False
-        return bool(self._live.matching(messages.key_of(reply)))
+        return bool(self._subscriber.matching_subscriptions(messages.subject_to_key(reply)))
 
-    def _is_heard(self, request: Envelope) -> bool:
+    def _has_receiver(self, request: Envelope) -> bool:
         """Return whether a client of any protocol may receive a request. A bound topic does not count."""
-        if request.exchange and self._live.has_receivers(request.routing_key):
+        if request.exchange and self._subscriber.has_receivers(request.routing_key):
             return True
-        return any(to.kind not in (LIVE, TOPIC) for to in self._publisher.destinations_of(request))
+        return any(to.kind not in (LIVE, TOPIC) for to in self._publisher.route_checked(request))
 
-    def _answer(self, reply: bytes, headers: bytes, body: bytes) -> None:
+    def _send_own_reply(self, reply: bytes, headers: bytes, body: bytes) -> None:
         """Send the node's own reply, which only the requesting connection gets."""
-        for subscription in self._live.matching(key := messages.key_of(reply))[:1]:
-            parts = messages.encode(Envelope(routing_key=key), headers, body)
+        for subscription in self._subscriber.matching_subscriptions(
+            key := messages.subject_to_key(reply)
+        )[:1]:
+            parts = messages.encode_msg_parts(Envelope(routing_key=key), headers, body)
             self._output.add(subscription.tag.join(parts))
-            self._live.count_received(subscription)
-            if subscription not in self._live.subscriptions:
-                del self._by_sid[subscription.tag]
+            self._subscriber.count_received(subscription)
+            if subscription not in self._subscriber.subscriptions:
+                del self._subscription_by_sid[subscription.tag]
 
 
 def _deliver(
-    output: Output,
-    options: Options,
+    output: ConnectionOutput,
+    options: NatsConnectOptions,
     by_sid: dict[bytes, LiveSubscription],
-    to: LiveSubscription,
-    message: Message,
+    subscription: LiveSubscription,
+    message: DecodedMessage,
 ) -> bool:
-    if to.received >= to.messages_max and by_sid.get(to.tag) is to:
-        del by_sid[to.tag]
+    if (
+        subscription.received >= subscription.messages_max
+        and by_sid.get(subscription.tag) is subscription
+    ):
+        del by_sid[subscription.tag]
     if (parts := message.encoded.get(form := ("nats", options.headers))) is None:
-        headers = messages.headers_of(message.envelope) if options.headers else b""
-        parts = message.encoded[form] = messages.encode(message.envelope, headers, message.body)
-    return output.add_shared(parts[0] + to.tag, parts[1])
+        headers = messages.encode_headers(message.envelope) if options.headers else b""
+        parts = message.encoded[form] = messages.encode_msg_parts(
+            message.envelope, headers, message.body
+        )
+    return output.add_shared_body(parts[0] + subscription.tag, parts[1])
 
 
-def _not_stored(end: Callable[[NatsError], None], _: range, error: StreamlogError) -> None:
+def _close_for_unstored_message(
+    end: Callable[[NatsError], None], _: range, error: StreamlogError
+) -> None:
     """End the connection, because a later PONG would tell the client that all is stored."""
     end(NatsError(f"Message Not Stored: {error.message}", code=error.reason))
 
 
-def _refusal(error: StreamlogError, action: str) -> Exception:
+def _to_nats_error(error: StreamlogError, action: str) -> Exception:
     text = {
         Reason.PERMISSION_DENIED: f"Permissions Violation for {action}",
         Reason.CATALOG_FULL: f"maximum subscriptions exceeded: {error.message}",

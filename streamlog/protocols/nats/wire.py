@@ -11,17 +11,18 @@ from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
 
 from streamlog.model.errors import Reason
-from streamlog.protocols.messaging.errors import Refusal
+from streamlog.protocols.messaging.errors import MessagingProtocolError
 
 LINE_BYTES_MAX: Final = 4 << 10
 CONNECT_BYTES_MAX: Final = 16 << 10
 """CONNECT may be longer than other lines, because it can hold a JWT."""
 PAYLOAD_BYTES_MAX: Final = 1 << 20
-UNKNOWN: Final = "Unknown Protocol Operation"
+UNKNOWN_OPERATION: Final = "Unknown Protocol Operation"
 
-_WORD, _NUMBER = rb"[ \t]++([^ \t\r]++)", rb"[ \t]++([0-9]{1,18})"
-_NAME: Final = re.compile(rb"[A-Za-z+]*")
-_ARGUMENTS: Final = {
+_WORD = rb"[ \t]++([^ \t\r]++)"
+_NUMBER = rb"[ \t]++([0-9]{1,18})"
+_OPERATION_NAME: Final = re.compile(rb"[A-Za-z+]*")
+_ARGUMENT_PATTERNS: Final = {
     name: re.compile(pattern + rb"[ \t]*+\r?")
     for name, pattern in {
         b"PUB": b"%b(?:%b)?()%b" % (_WORD, _WORD, _NUMBER),
@@ -33,7 +34,7 @@ _ARGUMENTS: Final = {
 }
 
 
-class NatsError(Refusal):
+class NatsError(MessagingProtocolError):
     """A NATS error. The client gets only `text`, because clients compare that with known errors.
 
     Most clients never reconnect after an unknown error. So an error without a text is only logged.
@@ -45,7 +46,7 @@ class NatsError(Refusal):
         self.line = f"-ERR '{' '.join(text.split())}'\r\n".encode(errors="replace") if text else b""
 
 
-class Operation(NamedTuple):
+class NatsOperation(NamedTuple):
     """One parsed NATS operation, such as PUB or SUB. Its payload may not have arrived yet."""
 
     name: bytes
@@ -58,11 +59,13 @@ class Operation(NamedTuple):
     def payload(self, buffer: bytearray) -> tuple[bytes, bytes]:
         """Return the headers and the body, once the buffer reaches to `end`. Raises NatsError."""
         if not buffer.startswith(b"\r\n", stop := self.end - 2):
-            raise NatsError(UNKNOWN, "a payload does not have the size that was announced")
+            raise NatsError(
+                UNKNOWN_OPERATION, "a payload does not have the size that was announced"
+            )
         return bytes(buffer[self.headers_at : self.body_at]), bytes(buffer[self.body_at : stop])
 
 
-def peek(buffer: bytearray) -> Operation | None:
+def peek_operation(buffer: bytearray) -> NatsOperation | None:
     """Return the first operation, or None if its line is incomplete. Raises NatsError."""
     limit = CONNECT_BYTES_MAX if buffer.startswith((b"C", b"c")) else LINE_BYTES_MAX
     if not (end := buffer.find(b"\n", 0, limit) + 1):
@@ -70,25 +73,26 @@ def peek(buffer: bytearray) -> Operation | None:
             raise NatsError("maximum control line exceeded", f"the limit is {limit:,} bytes")
         return None
     line = bytes(buffer[: end - 1])
-    name = start[0].upper() if (start := _NAME.match(line)) else b""
-    if name not in _ARGUMENTS:
-        raise NatsError(UNKNOWN, f"a line begins with {name[:10].decode()!r}")
-    if (found := _ARGUMENTS[name].fullmatch(line, len(name))) is None:
-        raise NatsError(UNKNOWN, f"the arguments of {name.decode()} are malformed")
+    name = start[0].upper() if (start := _OPERATION_NAME.match(line)) else b""
+    if name not in _ARGUMENT_PATTERNS:
+        raise NatsError(UNKNOWN_OPERATION, f"a line begins with {name[:10].decode()!r}")
+    if (found := _ARGUMENT_PATTERNS[name].fullmatch(line, len(name))) is None:
+        raise NatsError(UNKNOWN_OPERATION, f"the arguments of {name.decode()} are malformed")
     arguments = found.groups(b"")
     if not name.endswith(b"PUB"):
-        return Operation(name, arguments, end, end, end)
-    header_bytes, size = int(arguments[2] or 0), int(arguments[3])
+        return NatsOperation(name, arguments, end, end, end)
+    header_bytes = int(arguments[2] or 0)
+    size = int(arguments[3])
     if size > PAYLOAD_BYTES_MAX:
         why = f"the message has {size:,} bytes, and the limit is {PAYLOAD_BYTES_MAX:,}"
         raise NatsError("Maximum Payload Violation", why)
     if header_bytes > size:
-        raise NatsError(UNKNOWN, "the headers are larger than the whole message")
-    return Operation(name, arguments[:2], end, end + header_bytes, end + size + 2)
+        raise NatsError(UNKNOWN_OPERATION, "the headers are larger than the whole message")
+    return NatsOperation(name, arguments[:2], end, end + header_bytes, end + size + 2)
 
 
 @dataclass(frozen=True, slots=True)
-class Options:
+class NatsConnectOptions:
     """The options of CONNECT. The defaults also apply to a client that sends none."""
 
     verbose: bool = True
@@ -105,18 +109,20 @@ class Options:
     auth_token: str = field(default="", repr=False)
 
     @classmethod
-    def of(cls, data: bytes) -> Options:
+    def from_json(cls, data: bytes) -> NatsConnectOptions:
         """Decode the argument of CONNECT, and ignore unknown options. Raises NatsError."""
         try:
-            given = {**json.loads(data)}
+            fields = {**json.loads(data)}
         except (ValueError, TypeError, RecursionError):
-            raise NatsError(UNKNOWN, "CONNECT needs a JSON object") from None
+            raise NatsError(UNKNOWN_OPERATION, "CONNECT needs a JSON object") from None
         known: dict[str, Any] = {}
         for name, option in cls.__dataclass_fields__.items():
-            if (value := given.get("pass" if name == "password" else name)) is None:
+            if (value := fields.get("pass" if name == "password" else name)) is None:
                 continue
             if type(value) is not type(option.default):
-                raise NatsError(UNKNOWN, f"the option {name} must have the type {option.type}")
+                raise NatsError(
+                    UNKNOWN_OPERATION, f"the option {name} must have the type {option.type}"
+                )
             known[name] = value.encode(errors="replace").decode() if type(value) is str else value
         if (options := cls(**known)).protocol not in (0, 1):
             raise NatsError("invalid client protocol")

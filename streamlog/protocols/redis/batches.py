@@ -12,25 +12,33 @@ from collections.abc import Mapping
 from itertools import groupby
 from typing import Final
 
-from streamlog.protocols.redis.commands import Client, Command
-from streamlog.protocols.redis.resp import ARGUMENT_BYTES, NO_REPLY, OK, RedisError, Reply, status
+from streamlog.protocols.redis.commands import RedisCommand, RedisCommandContext
+from streamlog.protocols.redis.resp import (
+    ARGUMENT_OVERHEAD_BYTES,
+    NO_REPLY,
+    OK,
+    RedisError,
+    Reply,
+    status_reply,
+)
 
-NOT_QUEUED: Final = frozenset({"multi", "exec", "discard", "quit", "reset"})
-COMMAND_BYTES: Final = 200
+NEVER_QUEUED_COMMANDS: Final = frozenset({"multi", "exec", "discard", "quit", "reset"})
+COMMAND_OVERHEAD_BYTES: Final = 200
 """Each queued command counts as this much memory, besides its arguments."""
 PUBLISH: Final = "publish"
-_QUEUED: Final = status("QUEUED")
+_QUEUED: Final = status_reply("QUEUED")
 
-Queued = tuple[str, list[bytes]]
+QueuedCommand = tuple[str, list[bytes]]
 """The name and the arguments of a command."""
 
 
-class Batch:
+class MultiCommandQueue:
     """The commands that a connection has queued since MULTI."""
 
-    def __init__(self, client: Client) -> None:
-        self._client, self._size = client, 0
-        self.commands: list[Queued] = []
+    def __init__(self, client: RedisCommandContext) -> None:
+        self._client = client
+        self._held_bytes = 0
+        self.commands: list[QueuedCommand] = []
         self.is_open = self.has_failed = False
 
     def add(self, name: str, arguments: list[bytes]) -> Reply:
@@ -38,22 +46,29 @@ class Batch:
         if "no_multi" in self._client.commands[name].flags:
             raise RedisError("ERR Command not allowed inside a transaction")
         if not self.has_failed:
-            size = COMMAND_BYTES + ARGUMENT_BYTES * len(arguments) + sum(map(len, arguments))
-            self._client.holding.take(size)
-            self._size += size
+            size = (
+                COMMAND_OVERHEAD_BYTES
+                + ARGUMENT_OVERHEAD_BYTES * len(arguments)
+                + sum(map(len, arguments))
+            )
+            self._client.held_memory.reserve(size)
+            self._held_bytes += size
             self.commands.append((name, arguments))
         return _QUEUED
 
     def close(self) -> None:
         """Drop the queued commands, and leave the MULTI state."""
-        self._client.holding.give(self._size)
-        self.commands, self._size = [], 0
+        self._client.held_memory.release(self._held_bytes)
+        self.commands = []
+        self._held_bytes = 0
         self.is_open = self.has_failed = False
 
 
-def steps_of(commands: list[Queued], table: Mapping[str, Command]) -> list[list[Queued]]:
+def split_into_steps(
+    commands: list[QueuedCommand], table: Mapping[str, RedisCommand]
+) -> list[list[QueuedCommand]]:
     """Divide commands into steps. A step with several commands is committed as one transaction."""
-    steps: list[list[Queued]] = []
+    steps: list[list[QueuedCommand]] = []
     for joins, group in groupby(
         commands, lambda c: c[0] == PUBLISH or table[c[0]].is_transactional
     ):
@@ -63,34 +78,35 @@ def steps_of(commands: list[Queued], table: Mapping[str, Command]) -> list[list[
     return steps
 
 
-async def _multi(client: Client, _: list[bytes]) -> Reply:
-    if (batch := client.state(Batch)).is_open:
+async def _handle_multi(client: RedisCommandContext, _: list[bytes]) -> Reply:
+    if (batch := client.get_or_create_state(MultiCommandQueue)).is_open:
         raise RedisError("ERR MULTI calls can not be nested")
-    batch.is_open, batch.has_failed = True, False
+    batch.is_open = True
+    batch.has_failed = False
     return OK
 
 
-async def _exec(client: Client, _: list[bytes]) -> Reply:
-    if not (batch := client.state(Batch)).is_open:
+async def _handle_exec(client: RedisCommandContext, _: list[bytes]) -> Reply:
+    if not (batch := client.get_or_create_state(MultiCommandQueue)).is_open:
         raise RedisError("ERR EXEC without MULTI")
     try:
         if batch.has_failed:
             raise RedisError("EXECABORT Transaction discarded because of previous errors.")
-        await client.run_batch(batch.commands)
+        await client.run_queued_commands(batch.commands)
     finally:
         batch.close()
     return NO_REPLY
 
 
-async def _discard(client: Client, _: list[bytes]) -> Reply:
-    if not (batch := client.state(Batch)).is_open:
+async def _handle_discard(client: RedisCommandContext, _: list[bytes]) -> Reply:
+    if not (batch := client.get_or_create_state(MultiCommandQueue)).is_open:
         raise RedisError("ERR DISCARD without MULTI")
     batch.close()
     return OK
 
 
 COMMANDS: Final = {
-    "multi": Command(_multi, 1),
-    "exec": Command(_exec, 1),
-    "discard": Command(_discard, 1),
+    "multi": RedisCommand(_handle_multi, 1),
+    "exec": RedisCommand(_handle_exec, 1),
+    "discard": RedisCommand(_handle_discard, 1),
 }

@@ -11,128 +11,148 @@ from typing import Any, Final
 
 from streamlog.messaging.session import (
     STREAMS_MAX,
-    Claim,
-    Entry,
+    ClaimOptions,
     EntryId,
-    Group,
-    GroupReading,
-    NoGroup,
-    groups_of,
+    GroupNotFound,
+    StreamEntry,
+    StreamGroupHandle,
+    StreamGroupReader,
+    describe_stream_groups,
 )
-from streamlog.model.access.rules import Usage
+from streamlog.model.access.rules import QuotaKind
 from streamlog.model.errors import StreamlogError
-from streamlog.protocols.redis.commands import SYNTAX, Client, Command, Later, integer, shown
+from streamlog.protocols.redis.commands import (
+    SYNTAX_ERROR,
+    DeferredReply,
+    RedisCommand,
+    RedisCommandContext,
+    display_text,
+    parse_integer,
+)
 from streamlog.protocols.redis.resp import NULL_ARRAY, OK, RedisError, Reply
 from streamlog.protocols.redis.streams import entry_reply, find_stream, parse_id, parse_range
 
-GIVE_BACK_S: Final = 1.0
+RETURN_ENTRIES_WAIT_S: Final = 1.0
 """How long a failed read delays its error, so that its entries are returned to the group first."""
-_ALL: Final = (1 << 32) - 1
-_NO_KEY: Final = (
+_COUNT_MAX: Final = (1 << 32) - 1
+_NO_KEY_ERROR: Final = (
     "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use"
     " the MKSTREAM option to create an empty stream automatically."
 )
-_NO_GROUP: Final = "NOGROUP No such consumer group '{group}' for key name '{key}'"
-_NEITHER: Final = "NOGROUP No such key '{key}' or consumer group '{group}'"
-_NO_DOLLAR: Final = (
+_NO_GROUP_ERROR: Final = "NOGROUP No such consumer group '{group}' for key name '{key}'"
+_NO_KEY_OR_GROUP_ERROR: Final = "NOGROUP No such key '{key}' or consumer group '{group}'"
+_DOLLAR_ID_ERROR: Final = (
     "ERR The $ ID is meaningless in the context of XREADGROUP: you want to read the history of this"
     " consumer by specifying a proper ID, or use the > ID to get new messages. The $ ID would just"
     " return an empty result set."
 )
 
-_Handler = Callable[[Client, list[bytes]], Awaitable[Reply]]
+_Handler = Callable[[RedisCommandContext, list[bytes]], Awaitable[Reply]]
 
 
-def _or_else(run: _Handler, no_group: str | int, no_key: str = "") -> _Handler:
+def _with_missing_group_reply(run: _Handler, no_group: str | int, no_key: str = "") -> _Handler:
     """Wrap a handler with its reply for a missing group, which is a number or the text of an error."""
 
-    async def handler(client: Client, words: list[bytes]) -> Reply:
+    async def handler(client: RedisCommandContext, words: list[bytes]) -> Reply:
         try:
             return await run(client, words)
-        except NoGroup as missing:
+        except GroupNotFound as missing:
             await find_stream(client, missing.key, "look at")  # The key may be that of a list.
             answer = no_key if no_key and not missing.has_stream else no_group
             if isinstance(answer, int):
                 return answer
-            why = answer.format(key=shown(missing.key), group=shown(missing.name))
+            why = answer.format(key=display_text(missing.key), group=display_text(missing.name))
             raise RedisError(why) from None
 
     return handler
 
 
-def _group(client: Client, key: bytes, name: bytes) -> Group:
-    return Group(client.session.core, client.session.streams, client.session.guard, key, name)
+def _stream_group(client: RedisCommandContext, key: bytes, name: bytes) -> StreamGroupHandle:
+    return StreamGroupHandle(
+        client.session.core, client.session.streams, client.session.guard, key, name
+    )
 
 
-def _refusal(option: bytes, otherwise: str = SYNTAX) -> RedisError:
+def _bad_option_error(option: bytes, otherwise: str = SYNTAX_ERROR) -> RedisError:
     is_known = option.upper() in (b"ENTRIESREAD", b"FORCE", b"LASTID", b"CLAIM")
-    return RedisError(f"ERR the option {shown(option)} is not supported" if is_known else otherwise)
+    return RedisError(
+        f"ERR the option {display_text(option)} is not supported" if is_known else otherwise
+    )
 
 
 # Managing groups.
 
 
-def _position(word: bytes, options: list[bytes]) -> EntryId | None:
+def _parse_group_position(word: bytes, options: list[bytes]) -> EntryId | None:
     if options:
-        raise _refusal(options[0])
+        raise _bad_option_error(options[0])
     return None if word == b"$" else parse_id(word)
 
 
-async def _create(client: Client, words: list[bytes]) -> Reply:
-    after = _position(words[2], [each for each in words[3:] if each.upper() != b"MKSTREAM"])
+async def _handle_xgroup_create(client: RedisCommandContext, words: list[bytes]) -> Reply:
+    after = _parse_group_position(
+        words[2], [each for each in words[3:] if each.upper() != b"MKSTREAM"]
+    )
     await find_stream(client, words[0], "take from")
-    if not await _group(client, *words[:2]).create(after, makes_stream=len(words) > 3):
+    if not await _stream_group(client, *words[:2]).create(after, makes_stream=len(words) > 3):
         raise RedisError("BUSYGROUP Consumer Group name already exists")
     return OK
 
 
-async def _set_id(client: Client, words: list[bytes]) -> Reply:
-    await _group(client, *words[:2]).set_id(_position(words[2], words[3:]))
+async def _handle_xgroup_setid(client: RedisCommandContext, words: list[bytes]) -> Reply:
+    await _stream_group(client, *words[:2]).set_id(_parse_group_position(words[2], words[3:]))
     return OK
 
 
-async def _destroy(client: Client, words: list[bytes]) -> Reply:
-    await _group(client, *words).destroy()
+async def _handle_xgroup_destroy(client: RedisCommandContext, words: list[bytes]) -> Reply:
+    await _stream_group(client, *words).destroy()
     return 1
 
 
-async def _add_consumer(client: Client, words: list[bytes]) -> Reply:
-    return await _group(client, *words[:2]).add_consumer(words[2])
+async def _handle_xgroup_createconsumer(client: RedisCommandContext, words: list[bytes]) -> Reply:
+    return await _stream_group(client, *words[:2]).add_consumer(words[2])
 
 
-async def _delete_consumer(client: Client, words: list[bytes]) -> Reply:
-    return await _group(client, *words[:2]).delete_consumer(words[2])
+async def _handle_xgroup_delconsumer(client: RedisCommandContext, words: list[bytes]) -> Reply:
+    return await _stream_group(client, *words[:2]).delete_consumer(words[2])
 
 
 # Reading, claiming and acknowledging.
 
 
 @asynccontextmanager
-async def _reading(client: Client, consumer: bytes) -> AsyncIterator[GroupReading]:
-    await client.session.guard.wait(Usage.FETCH)
-    reading = GroupReading(client.session.core, client.session.guard, consumer, client.holding.take)
+async def _open_group_reader(
+    client: RedisCommandContext, consumer: bytes
+) -> AsyncIterator[StreamGroupReader]:
+    await client.session.guard.wait_for_quota(QuotaKind.FETCH)
+    reading = StreamGroupReader(
+        client.session.core, client.session.guard, consumer, client.held_memory.reserve
+    )
     try:
         yield reading
     except BaseException as error:
-        if (returning := reading.give_back()) and isinstance(error, Exception):
-            await asyncio.wait([returning], timeout=GIVE_BACK_S)
+        if (returning := reading.return_entries()) and isinstance(error, Exception):
+            await asyncio.wait([returning], timeout=RETURN_ENTRIES_WAIT_S)
         raise
     finally:
-        client.holding.give(reading.held_bytes)
+        client.held_memory.release(reading.reserved_bytes)
 
 
-def _entries(entries: list[Entry], *, ids_only: bool = False) -> Reply:
+def _entries_reply(entries: list[StreamEntry], *, ids_only: bool = False) -> Reply:
     if ids_only:
         return [bytes(each.id) for each in entries]
     return [entry_reply(each) if each.fields else [bytes(each.id), NULL_ARRAY] for each in entries]
 
 
-def _read_options(words: list[bytes]) -> tuple[dict[bytes, list[bytes]], list[bytes], list[bytes]]:
+def _parse_xreadgroup_options(
+    words: list[bytes],
+) -> tuple[dict[bytes, list[bytes]], list[bytes], list[bytes]]:
     """Return the options of XREADGROUP with their values, its keys, and its ids."""
-    options, at = {}, 0
+    options = {}
+    at = 0
     while (option := words[at].upper() if at + 1 < len(words) else b"") != b"STREAMS":
         if not (length := {b"GROUP": 3, b"COUNT": 2, b"BLOCK": 2, b"NOACK": 1}.get(option)):
-            raise _refusal(option)
+            raise _bad_option_error(option)
         options[option], at = words[at + 1 : at + length], at + length
     count, is_odd = divmod(len(words) - at - 1, 2)
     if is_odd:
@@ -143,98 +163,113 @@ def _read_options(words: list[bytes]) -> tuple[dict[bytes, list[bytes]], list[by
     if b"GROUP" not in options:
         raise RedisError("ERR Missing GROUP option for XREADGROUP")
     if b"$" in words[-count:]:
-        raise RedisError(_NO_DOLLAR)
+        raise RedisError(_DOLLAR_ID_ERROR)
     return options, words[at + 1 : -count], words[-count:]
 
 
-async def _read(client: Client, words: list[bytes]) -> Reply:
-    options, keys, ids = _read_options(words)
+async def _handle_xreadgroup(client: RedisCommandContext, words: list[bytes]) -> Reply:
+    options, keys, ids = _parse_xreadgroup_options(words)
     (name, consumer), now_s, until_s = options[b"GROUP"], asyncio.get_running_loop().time, -inf
-    count = max(0, integer(options.get(b"COUNT", [b"0"])[0])) or _ALL
+    count = max(0, parse_integer(options.get(b"COUNT", [b"0"])[0])) or _COUNT_MAX
     for word in options.get(b"BLOCK", ()):
-        if (block_ms := integer(word, "ERR timeout is not an integer or out of range")) < 0:
+        if (block_ms := parse_integer(word, "ERR timeout is not an integer or out of range")) < 0:
             raise RedisError("ERR timeout is negative")
         until_s = now_s() + (block_ms / 1_000 or inf)
-    changed = groups = [_group(client, key, name) for key in keys]
+    changed = groups = [_stream_group(client, key, name) for key in keys]
     after = {g: parse_id(word) for g, word in zip(groups, ids, strict=True) if word != b">"}
-    found: dict[Group, list[Entry]] = {}
-    async with _reading(client, consumer) as reading:
+    found: dict[StreamGroupHandle, list[StreamEntry]] = {}
+    async with _open_group_reader(client, consumer) as reading:
         while changed:
             for group in changed:
                 if group in after:
-                    found[group] = await reading.history(group, after[group], count)
-                elif entries := await reading.new(group, count):
+                    found[group] = await reading.read_pending(group, after[group], count)
+                elif entries := await reading.read_new(group, count):
                     found[group] = entries
             changed = []
-            if not (found or client.is_in_batch) and (left_s := until_s - now_s()) > 0:
+            if not (found or client.is_in_exec) and (left_s := until_s - now_s()) > 0:
                 async with client.blocking(left_s if left_s < inf else 0):
-                    changed = await reading.until_changed(groups)
-        if client.has_left:
+                    changed = await reading.wait_for_entries(groups)
+        if client.has_disconnected:
             raise RedisError("ERR the client has closed its side of the connection")
         for group in found if b"NOACK" in options else ():
             if group not in after:
                 await group.acknowledge([each.id for each in found[group]])
-    if client.version == 3:
-        by_key: dict[bytes, list[Entry]] = {}
+    if client.resp_version == 3:
+        by_key: dict[bytes, list[StreamEntry]] = {}
         for group, entries in found.items():  # A key may have been named twice.
             by_key.setdefault(group.key, []).extend(entries)
-        return {key: _entries(entries) for key, entries in by_key.items()} or NULL_ARRAY
-    return [[group.key, _entries(entries)] for group, entries in found.items()] or NULL_ARRAY
+        return {key: _entries_reply(entries) for key, entries in by_key.items()} or NULL_ARRAY
+    return [[group.key, _entries_reply(entries)] for group, entries in found.items()] or NULL_ARRAY
 
 
-async def _auto_claim(client: Client, words: list[bytes]) -> Reply:
-    claim = Claim(max(0, integer(words[3], "ERR Invalid min-idle-time argument for XAUTOCLAIM")))
+async def _handle_xautoclaim(client: RedisCommandContext, words: list[bytes]) -> Reply:
+    claim = ClaimOptions(
+        max(0, parse_integer(words[3], "ERR Invalid min-idle-time argument for XAUTOCLAIM"))
+    )
     (first, _), count, options = parse_range(words[4], b"+"), 100, iter(words[5:])
     for option in map(bytes.upper, options):
         if option == b"JUSTID":
             claim = claim._replace(ids_only=True)
         elif option != b"COUNT" or (value := next(options, None)) is None:
-            raise RedisError(SYNTAX)
-        elif (count := integer(value, "ERR COUNT must be > 0")) < 1:
+            raise RedisError(SYNTAX_ERROR)
+        elif (count := parse_integer(value, "ERR COUNT must be > 0")) < 1:
             raise RedisError("ERR COUNT must be > 0")
-    async with _reading(client, words[2]) as reading:
-        found, first = await reading.claim_from(_group(client, *words[:2]), first, count, claim)
-    return [bytes(first), _entries(found, ids_only=claim.ids_only), [*map(bytes, reading.deleted)]]
+    async with _open_group_reader(client, words[2]) as reading:
+        found, first = await reading.claim_from(
+            _stream_group(client, *words[:2]), first, count, claim
+        )
+    return [
+        bytes(first),
+        _entries_reply(found, ids_only=claim.ids_only),
+        [*map(bytes, reading.deleted_ids)],
+    ]
 
 
-async def _claim(client: Client, words: list[bytes]) -> Reply:
-    claim = Claim(max(0, integer(words[3], "ERR Invalid min-idle-time argument for XCLAIM")))
+async def _handle_xclaim(client: RedisCommandContext, words: list[bytes]) -> Reply:
+    claim = ClaimOptions(
+        max(0, parse_integer(words[3], "ERR Invalid min-idle-time argument for XCLAIM"))
+    )
     ids = list(map(parse_id, [words[4], *takewhile(lambda word: word[:1].isdigit(), words[5:])]))
     for word in (options := iter(words[4 + len(ids) :])):
         if (option := word.upper()) == b"JUSTID":
             claim = claim._replace(ids_only=True)
             continue
         if option not in (b"IDLE", b"TIME", b"RETRYCOUNT"):
-            raise _refusal(word, f"ERR Unrecognized XCLAIM option '{shown(word)}'")
-        value = integer(
-            next(options, b""), f"ERR Invalid {shown(option)} option argument for XCLAIM"
+            raise _bad_option_error(word, f"ERR Unrecognized XCLAIM option '{display_text(word)}'")
+        value = parse_integer(
+            next(options, b""), f"ERR Invalid {display_text(option)} option argument for XCLAIM"
         )
         if option == b"RETRYCOUNT":
-            claim = claim._replace(deliveries=min(value, _ALL) if value >= 0 else None)
+            claim = claim._replace(deliveries=min(value, _COUNT_MAX) if value >= 0 else None)
         else:
             idle_ms = value if option == b"IDLE" else client.session.core.clock.wall_ms() - value
             claim = claim._replace(idle_ms=max(0, idle_ms))
-    async with _reading(client, words[2]) as reading:
-        found = await reading.claim(_group(client, *words[:2]), ids, claim)
-    return _entries(found, ids_only=claim.ids_only)
+    async with _open_group_reader(client, words[2]) as reading:
+        found = await reading.claim(_stream_group(client, *words[:2]), ids, claim)
+    return _entries_reply(found, ids_only=claim.ids_only)
 
 
-async def _acknowledge(client: Client, words: list[bytes]) -> Later | int:
+async def _handle_xack(client: RedisCommandContext, words: list[bytes]) -> DeferredReply | int:
     """Handle XACK. The work begins at once, so that pipelined acknowledgements share a commit."""
-    group, ids = _group(client, *words[:2]), list(map(parse_id, words[2:]))
+    group = _stream_group(client, *words[:2])
+    ids = list(map(parse_id, words[2:]))
     if client.bundle:
         try:
-            return Later.of(await group.acknowledge_in(client.bundle, ids))
-        except NoGroup:
+            return DeferredReply.from_count(
+                await group.acknowledge_in_transaction(client.bundle, ids)
+            )
+        except GroupNotFound:
             await find_stream(client, words[0], "look at")  # The key may be that of a list.
             return 0
     replies: list[Reply] = [RedisError("ERR the node is stopping")]
 
     async def work() -> None:
         try:
-            replies[0] = await _or_else(lambda *_: group.acknowledge(ids), 0)(client, words)
+            replies[0] = await _with_missing_group_reply(lambda *_: group.acknowledge(ids), 0)(
+                client, words
+            )
         except (RedisError, StreamlogError) as error:
-            replies[0] = RedisError.of(error)
+            replies[0] = RedisError.from_error(error)
 
     task = client.session.core.tasks.start(work(), "acknowledge entries")
 
@@ -243,34 +278,38 @@ async def _acknowledge(client: Client, words: list[bytes]) -> Later | int:
             await asyncio.wait([task])
         return replies[0]
 
-    return Later(result)
+    return DeferredReply(result)
 
 
 # Describing groups.
 
 
-def _id(stored: Any) -> bytes:
+def _format_entry_id(stored: Any) -> bytes:
     return bytes(EntryId(stored.time_ms, stored.offset))
 
 
-async def _pending(client: Client, words: list[bytes]) -> Reply:
-    group, rest, idle_ms = _group(client, *words[:2]), words[2:], 0
+async def _handle_xpending(client: RedisCommandContext, words: list[bytes]) -> Reply:
+    group = _stream_group(client, *words[:2])
+    rest = words[2:]
+    idle_ms = 0
     if not rest:
         status = await group.describe()
         holders = [(each.name, b"%d" % each.pending) for each in status.holders if each.pending]
         if not holders:
             return [0, None, None, NULL_ARRAY]
-        return [status.pending, *map(_id, status.extremes), holders]
+        return [status.pending, *map(_format_entry_id, status.extremes), holders]
     if rest[0].upper() == b"IDLE" and rest[1:]:
-        idle_ms, rest = max(0, integer(rest[1])), rest[2:]
+        idle_ms = max(0, parse_integer(rest[1]))
+        rest = rest[2:]
     if len(rest) not in (3, 4):
-        raise RedisError(SYNTAX)
-    count, consumer = max(0, integer(rest[2])), rest[3] if rest[3:] else None
-    found = await group.pending(parse_range(*rest[:2]), count, consumer, idle_ms)
+        raise RedisError(SYNTAX_ERROR)
+    count = max(0, parse_integer(rest[2]))
+    consumer = rest[3] if rest[3:] else None
+    found = await group.list_pending(parse_range(*rest[:2]), count, consumer, idle_ms)
     return [[bytes(each.id), each.consumer, each.idle_ms, each.deliveries] for each in found]
 
 
-async def _groups(client: Client, words: list[bytes]) -> Reply:
+async def _handle_xinfo_groups(client: RedisCommandContext, words: list[bytes]) -> Reply:
     if (stream := await find_stream(client, words[0], "look at")) is None:
         raise RedisError("ERR no such key")
     return [
@@ -278,44 +317,78 @@ async def _groups(client: Client, words: list[bytes]) -> Reply:
             "name": (group := each.group).name,
             "consumers": each.holder_count,
             "pending": each.pending,
-            "last-delivered-id": _id(last := group.last_delivered),
+            "last-delivered-id": _format_entry_id(last := group.last_delivered),
             "entries-read": None if last == group.after else last.offset + 1,
             "lag": each.lag if each.HasField("lag") else None,
         }
-        for each in await groups_of(client.session.core, client.session.guard, stream)
+        for each in await describe_stream_groups(client.session.core, client.session.guard, stream)
     ]
 
 
-async def _consumers(client: Client, words: list[bytes]) -> Reply:
+async def _handle_xinfo_consumers(client: RedisCommandContext, words: list[bytes]) -> Reply:
     return [
         {"name": h.name, "pending": h.pending, "idle": h.idle_ms, "inactive": h.inactive_ms}
-        for h in (await _group(client, *words).describe()).holders
+        for h in (await _stream_group(client, *words).describe()).holders
     ]
 
 
-def _managing(run: _Handler, arity: int, no_group: str | int = _NO_GROUP) -> Command:
-    return Command(_or_else(run, no_group, _NO_KEY), arity, flags="write", keys=(2, 2, 1))
+def _xgroup_command(
+    run: _Handler, arity: int, no_group: str | int = _NO_GROUP_ERROR
+) -> RedisCommand:
+    return RedisCommand(
+        _with_missing_group_reply(run, no_group, _NO_KEY_ERROR),
+        arity,
+        flags="write",
+        key_positions=(2, 2, 1),
+    )
 
 
 COMMANDS: Final = {
-    "xgroup|create": _managing(_create, -5),
-    "xgroup|setid": _managing(_set_id, -5),
-    "xgroup|destroy": _managing(_destroy, 4, no_group=0),
-    "xgroup|createconsumer": _managing(_add_consumer, 5),
-    "xgroup|delconsumer": _managing(_delete_consumer, 5),
-    "xreadgroup": Command(
-        _or_else(_read, f"{_NEITHER} in XREADGROUP with GROUP option"),
+    "xgroup|create": _xgroup_command(_handle_xgroup_create, -5),
+    "xgroup|setid": _xgroup_command(_handle_xgroup_setid, -5),
+    "xgroup|destroy": _xgroup_command(_handle_xgroup_destroy, 4, no_group=0),
+    "xgroup|createconsumer": _xgroup_command(_handle_xgroup_createconsumer, 5),
+    "xgroup|delconsumer": _xgroup_command(_handle_xgroup_delconsumer, 5),
+    "xreadgroup": RedisCommand(
+        _with_missing_group_reply(
+            _handle_xreadgroup, f"{_NO_KEY_OR_GROUP_ERROR} in XREADGROUP with GROUP option"
+        ),
         -7,
         flags="write blocking movablekeys",
     ),
-    "xack": Command(
-        _acknowledge, -4, pipeline="xack", is_transactional=True, flags="write", keys=(1, 1, 1)
+    "xack": RedisCommand(
+        _handle_xack,
+        -4,
+        pipeline_group="xack",
+        is_transactional=True,
+        flags="write",
+        key_positions=(1, 1, 1),
     ),
-    "xclaim": Command(_or_else(_claim, _NEITHER), -6, flags="write", keys=(1, 1, 1)),
-    "xautoclaim": Command(_or_else(_auto_claim, _NEITHER), -6, flags="write", keys=(1, 1, 1)),
-    "xpending": Command(_or_else(_pending, _NEITHER), -3, flags="readonly", keys=(1, 1, 1)),
-    "xinfo|groups": Command(_groups, 3, flags="readonly", keys=(2, 2, 1)),
-    "xinfo|consumers": Command(
-        _or_else(_consumers, _NO_GROUP, "ERR no such key"), 4, flags="readonly", keys=(2, 2, 1)
+    "xclaim": RedisCommand(
+        _with_missing_group_reply(_handle_xclaim, _NO_KEY_OR_GROUP_ERROR),
+        -6,
+        flags="write",
+        key_positions=(1, 1, 1),
+    ),
+    "xautoclaim": RedisCommand(
+        _with_missing_group_reply(_handle_xautoclaim, _NO_KEY_OR_GROUP_ERROR),
+        -6,
+        flags="write",
+        key_positions=(1, 1, 1),
+    ),
+    "xpending": RedisCommand(
+        _with_missing_group_reply(_handle_xpending, _NO_KEY_OR_GROUP_ERROR),
+        -3,
+        flags="readonly",
+        key_positions=(1, 1, 1),
+    ),
+    "xinfo|groups": RedisCommand(
+        _handle_xinfo_groups, 3, flags="readonly", key_positions=(2, 2, 1)
+    ),
+    "xinfo|consumers": RedisCommand(
+        _with_missing_group_reply(_handle_xinfo_consumers, _NO_GROUP_ERROR, "ERR no such key"),
+        4,
+        flags="readonly",
+        key_positions=(2, 2, 1),
     ),
 }

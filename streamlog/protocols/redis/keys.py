@@ -8,49 +8,52 @@ from __future__ import annotations
 
 from typing import Final
 
-from streamlog.model.access.rules import Usage
+from streamlog.model.access.rules import QuotaKind
 from streamlog.model.messaging.entries import QUEUE
 from streamlog.model.messaging.values import to_text
-from streamlog.protocols.redis.commands import Client, Command
-from streamlog.protocols.redis.lists import limited
-from streamlog.protocols.redis.resp import RedisError, Reply, status
+from streamlog.protocols.redis.commands import RedisCommand, RedisCommandContext
+from streamlog.protocols.redis.lists import check_key_count
+from streamlog.protocols.redis.resp import RedisError, Reply, status_reply
 
 
-async def _type_of(client: Client, key: bytes) -> str:
-    session, name = client.session, to_text(key[:1_000])
-    await session.guard.wait(Usage.CALL, 1)
+async def _type_of(client: RedisCommandContext, key: bytes) -> str:
+    session = client.session
+    name = to_text(key[:1_000])
+    await session.guard.wait_for_quota(QuotaKind.CALL, 1)
     if await session.lists.exists(key):
         session.guard.check("look at", QUEUE, name)
         return "list"
     is_stream = await session.streams.exists_now(key)
-    if is_stream or not session.guard.may("look at", QUEUE, name):
+    if is_stream or not session.guard.is_allowed("look at", QUEUE, name):
         session.streams.check_visible(key)
     return "stream" if is_stream else "none"
 
 
-async def _type(client: Client, arguments: list[bytes]) -> Reply:
-    return status(await _type_of(client, arguments[0]))
+async def _handle_type(client: RedisCommandContext, arguments: list[bytes]) -> Reply:
+    return status_reply(await _type_of(client, arguments[0]))
 
 
-async def _exists(client: Client, keys: list[bytes]) -> Reply:
-    return sum([await _type_of(client, key) != "none" for key in limited(keys)])
+async def _handle_exists(client: RedisCommandContext, keys: list[bytes]) -> Reply:
+    return sum([await _type_of(client, key) != "none" for key in check_key_count(keys)])
 
 
-async def _delete(client: Client, keys: list[bytes]) -> Reply:
-    lists, streams, count = client.session.lists, client.session.streams, 0
-    types = {key: await _type_of(client, key) for key in limited(keys)}
+async def _handle_del(client: RedisCommandContext, keys: list[bytes]) -> Reply:
+    lists = client.session.lists
+    streams = client.session.streams
+    count = 0
+    types = {key: await _type_of(client, key) for key in check_key_count(keys)}
     for key, type_ in types.items():  # If one key is refused, none is deleted.
         if type_ == "list":
             lists.queues.check(key.decode(), "take from")
         elif type_ == "stream":
-            await streams.deletable(key)
+            await streams.find_deletable(key)
     for key, type_ in types.items():
         if type_ != "none":
             count += await (lists.clear(key.decode()) if type_ == "list" else streams.delete(key))
     return count
 
 
-async def _flush(_client: Client, _arguments: list[bytes]) -> Reply:
+async def _refuse_flush(_client: RedisCommandContext, _arguments: list[bytes]) -> Reply:
     raise RedisError(
         "ERR FLUSHDB and FLUSHALL are refused, because they would delete the topics and queues of"
         " other clients. Name the keys with DEL."
@@ -58,10 +61,10 @@ async def _flush(_client: Client, _arguments: list[bytes]) -> Reply:
 
 
 COMMANDS: Final = {
-    "del": Command(_delete, -2, flags="write", keys=(1, -1, 1)),
-    "unlink": Command(_delete, -2, flags="write", keys=(1, -1, 1)),
-    "exists": Command(_exists, -2, flags="readonly", keys=(1, -1, 1)),
-    "type": Command(_type, 2, flags="readonly", keys=(1, 1, 1)),
-    "flushdb": Command(_flush, -1, flags="write"),
-    "flushall": Command(_flush, -1, flags="write"),
+    "del": RedisCommand(_handle_del, -2, flags="write", key_positions=(1, -1, 1)),
+    "unlink": RedisCommand(_handle_del, -2, flags="write", key_positions=(1, -1, 1)),
+    "exists": RedisCommand(_handle_exists, -2, flags="readonly", key_positions=(1, -1, 1)),
+    "type": RedisCommand(_handle_type, 2, flags="readonly", key_positions=(1, 1, 1)),
+    "flushdb": RedisCommand(_refuse_flush, -1, flags="write"),
+    "flushall": RedisCommand(_refuse_flush, -1, flags="write"),
 }

@@ -6,84 +6,96 @@ import math
 from functools import partial
 from typing import Final
 
-from streamlog.messaging.session import End, Pop
+from streamlog.messaging.session import ListEnd, ListPop
 from streamlog.protocols.redis import resp
 from streamlog.protocols.redis.commands import (
-    WRONG_TYPE,
-    Client,
-    Command,
-    Later,
-    integer,
-    text,
-    wrong_arity,
+    WRONG_TYPE_ERROR,
+    DeferredReply,
+    RedisCommand,
+    RedisCommandContext,
+    decode_utf8,
+    parse_integer,
+    wrong_arity_error,
 )
 from streamlog.protocols.redis.resp import NO_REPLY, NULL_ARRAY, RedisError, Reply
 
 KEYS_MAX: Final = 100
 UNREAD_POPS_MAX: Final = 1_000
-REFUSED: Final = (
+UNSUPPORTED_COMMANDS: Final = (
     *("lmove", "blmove", "rpoplpush", "brpoplpush", "lmpop", "blmpop"),
     *("lrem", "ltrim", "lindex", "lpos", "lset", "linsert"),
 )
-WHY_REFUSED: Final = (
+WHY_UNSUPPORTED: Final = (
     "because a list is only a queue here. Use RPUSH with LPOP or BLPOP. For jobs that must survive"
     " their worker, use a stream with XREADGROUP and XACK."
 )
-_NOT_POSITIVE: Final = "ERR value is out of range, must be positive"
+_NOT_POSITIVE_ERROR: Final = "ERR value is out of range, must be positive"
 
 
-async def _list(client: Client, key: bytes, verb: str) -> str:
+async def _checked_list_name(client: RedisCommandContext, key: bytes, verb: str) -> str:
     """Check the permission and the type of a key, and return it as text."""
-    lists, streams = client.session.lists, client.session.streams
-    lists.queues.check(name := text(key, "key"), verb)
+    lists = client.session.lists
+    streams = client.session.streams
+    lists.queues.check(name := decode_utf8(key, "key"), verb)
     if streams.exists(key):
         is_declared = (queue := lists.queues.get(name)) and not queue.ends_when_empty
         if not (is_declared or await lists.exists(key)) and await streams.exists_now(key):
-            raise RedisError(WRONG_TYPE)
+            raise RedisError(WRONG_TYPE_ERROR)
     return name
 
 
-async def _push(end: End, client: Client, arguments: list[bytes]) -> Later:
-    name = await _list(client, arguments[0], "send to")
-    if client.bundle and (lists := client.session.lists).may_join(name):
-        return Later.of(await lists.push_in(client.bundle, name, end, arguments[1:]))
+async def _handle_push(
+    end: ListEnd, client: RedisCommandContext, arguments: list[bytes]
+) -> DeferredReply:
+    name = await _checked_list_name(client, arguments[0], "send to")
+    if client.bundle and (lists := client.session.lists).may_join_transaction(name):
+        return DeferredReply.from_count(
+            await lists.push_in_transaction(client.bundle, name, end, arguments[1:])
+        )
     length = await client.session.lists.push(name, end, arguments[1:])
-    return Later(lambda: length)
+    return DeferredReply(lambda: length)
 
 
-async def _push_if_exists(end: End, client: Client, arguments: list[bytes]) -> Reply | Later:
-    name = await _list(client, arguments[0], "send to")
-    return await client.session.lists.length(name) and await _push(end, client, arguments)
+async def _handle_pushx(
+    end: ListEnd, client: RedisCommandContext, arguments: list[bytes]
+) -> Reply | DeferredReply:
+    name = await _checked_list_name(client, arguments[0], "send to")
+    return await client.session.lists.length(name) and await _handle_push(end, client, arguments)
 
 
-async def _pop(end: End, client: Client, arguments: list[bytes]) -> Reply:
+async def _handle_pop(end: ListEnd, client: RedisCommandContext, arguments: list[bytes]) -> Reply:
     key, *counts = arguments
     if len(counts) > 1:
-        raise wrong_arity(f"{end[0]}pop")
-    if (count := integer(counts[0], _NOT_POSITIVE) if counts else 1) < 0:
-        raise RedisError(_NOT_POSITIVE)
-    name = await _list(client, key, "take from")
+        raise wrong_arity_error(f"{end[0]}pop")
+    if (count := parse_integer(counts[0], _NOT_POSITIVE_ERROR) if counts else 1) < 0:
+        raise RedisError(_NOT_POSITIVE_ERROR)
+    name = await _checked_list_name(client, key, "take from")
     if not count:
         return [] if await client.session.lists.length(name) else NULL_ARRAY
-    with _begin(client, end) as pop:
+    with _begin_pop(client, end) as pop:
         await pop.take([name], count)
     if not pop.elements:
         return NULL_ARRAY if counts else None
-    return _send(client, pop, pop.elements if counts else pop.elements[0])
+    return _send_pop_reply(client, pop, pop.elements if counts else pop.elements[0])
 
 
-async def _blocking_pop(end: End, client: Client, arguments: list[bytes]) -> Reply:
-    timeout_s = _seconds(arguments[-1])
-    names = [await _list(client, key, "take from") for key in limited(arguments[:-1])]
-    with _begin(client, end) as pop:
+async def _handle_blocking_pop(
+    end: ListEnd, client: RedisCommandContext, arguments: list[bytes]
+) -> Reply:
+    timeout_s = _parse_timeout_s(arguments[-1])
+    names = [
+        await _checked_list_name(client, key, "take from")
+        for key in check_key_count(arguments[:-1])
+    ]
+    with _begin_pop(client, end) as pop:
         await pop.take(names, 1)
-        if not (pop.elements or client.is_in_batch):
+        if not (pop.elements or client.is_in_exec):
             async with client.blocking(timeout_s):
                 await pop.wait(names)
-    return _send(client, pop, [pop.name, *pop.elements]) if pop.elements else NULL_ARRAY
+    return _send_pop_reply(client, pop, [pop.name, *pop.elements]) if pop.elements else NULL_ARRAY
 
 
-def limited(keys: list[bytes]) -> list[bytes]:
+def check_key_count(keys: list[bytes]) -> list[bytes]:
     """Return a command's keys, or raise RedisError if there are more than KEYS_MAX.
 
     The limit exists because each key may need a call to another node.
@@ -93,23 +105,23 @@ def limited(keys: list[bytes]) -> list[bytes]:
     return keys
 
 
-def _begin(client: Client, end: End) -> Pop:
+def _begin_pop(client: RedisCommandContext, end: ListEnd) -> ListPop:
     if len(client.session.channels) > UNREAD_POPS_MAX:
         raise RedisError(f"ERR read the replies to your last {UNREAD_POPS_MAX:,} pops first")
-    return client.session.lists.pop(end)
+    return client.session.lists.begin_pop(end)
 
 
-def _send(client: Client, pop: Pop, reply: Reply) -> Reply:
+def _send_pop_reply(client: RedisCommandContext, pop: ListPop, reply: Reply) -> Reply:
     """Write a pop's reply, and remove its elements from the list only once the reply is sent.
 
     All earlier replies have been sent already.
     """
-    client.output.add_tracked(resp.encode(reply, client.version), pop.acknowledge)
+    client.output.add_with_callback(resp.encode(reply, client.resp_version), pop.acknowledge)
     pop.elements.clear()
     return NO_REPLY
 
 
-def _seconds(word: bytes) -> float:
+def _parse_timeout_s(word: bytes) -> float:
     try:
         seconds = float(word) if word == word.strip() and b"_" not in word else math.nan
     except ValueError:
@@ -121,27 +133,33 @@ def _seconds(word: bytes) -> float:
     return seconds
 
 
-async def _length(client: Client, arguments: list[bytes]) -> Reply:
-    return await client.session.lists.length(await _list(client, arguments[0], "look at"))
+async def _handle_llen(client: RedisCommandContext, arguments: list[bytes]) -> Reply:
+    return await client.session.lists.length(
+        await _checked_list_name(client, arguments[0], "look at")
+    )
 
 
-async def _range(client: Client, arguments: list[bytes]) -> Reply:
-    start, stop = map(integer, arguments[1:])
-    name = await _list(client, arguments[0], "take from")
-    return await client.session.lists.range(name, start, stop)
+async def _handle_lrange(client: RedisCommandContext, arguments: list[bytes]) -> Reply:
+    start, stop = map(parse_integer, arguments[1:])
+    name = await _checked_list_name(client, arguments[0], "take from")
+    return await client.session.lists.read_range(name, start, stop)
 
 
-_write = partial(Command, flags="write", keys=(1, 1, 1))
-_block = partial(Command, flags="write blocking", keys=(1, -2, 1))
+_write_command = partial(RedisCommand, flags="write", key_positions=(1, 1, 1))
+_blocking_command = partial(RedisCommand, flags="write blocking", key_positions=(1, -2, 1))
 COMMANDS: Final = {
-    "lpush": _write(partial(_push, "left"), -3, pipeline="push", is_transactional=True),
-    "rpush": _write(partial(_push, "right"), -3, pipeline="push", is_transactional=True),
-    "lpushx": _write(partial(_push_if_exists, "left"), -3),
-    "rpushx": _write(partial(_push_if_exists, "right"), -3),
-    "lpop": _write(partial(_pop, "left"), -2),
-    "rpop": _write(partial(_pop, "right"), -2),
-    "blpop": _block(partial(_blocking_pop, "left"), -3),
-    "brpop": _block(partial(_blocking_pop, "right"), -3),
-    "llen": Command(_length, 2, flags="readonly", keys=(1, 1, 1)),
-    "lrange": Command(_range, 4, flags="readonly", keys=(1, 1, 1)),
+    "lpush": _write_command(
+        partial(_handle_push, "left"), -3, pipeline_group="push", is_transactional=True
+    ),
+    "rpush": _write_command(
+        partial(_handle_push, "right"), -3, pipeline_group="push", is_transactional=True
+    ),
+    "lpushx": _write_command(partial(_handle_pushx, "left"), -3),
+    "rpushx": _write_command(partial(_handle_pushx, "right"), -3),
+    "lpop": _write_command(partial(_handle_pop, "left"), -2),
+    "rpop": _write_command(partial(_handle_pop, "right"), -2),
+    "blpop": _blocking_command(partial(_handle_blocking_pop, "left"), -3),
+    "brpop": _blocking_command(partial(_handle_blocking_pop, "right"), -3),
+    "llen": RedisCommand(_handle_llen, 2, flags="readonly", key_positions=(1, 1, 1)),
+    "lrange": RedisCommand(_handle_lrange, 4, flags="readonly", key_positions=(1, 1, 1)),
 }

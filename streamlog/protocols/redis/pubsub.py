@@ -12,144 +12,174 @@ from collections.abc import AsyncIterator, Iterable
 from functools import partial
 from typing import Final, TypeVar
 
-from streamlog.messaging.session import EXACT, GLOB, LiveSubscription, Message
+from streamlog.messaging.session import EXACT, GLOB, DecodedMessage, LiveSubscription
 from streamlog.model.errors import StreamlogError
 from streamlog.model.messaging.envelope import Envelope
-from streamlog.model.messaging.globs import glob_matcher
+from streamlog.model.messaging.globs import compile_glob
 from streamlog.model.messaging.names import TOPIC_EXCHANGE, check_name
-from streamlog.protocols.messaging.live import LiveDeliveries, OnlyPublishing
-from streamlog.protocols.redis.commands import Client, Command, Later, text, wrong_arity
+from streamlog.protocols.messaging.live import LiveMessageSender, PublishOnlyListener
+from streamlog.protocols.redis.commands import (
+    DeferredReply,
+    RedisCommand,
+    RedisCommandContext,
+    decode_utf8,
+    wrong_arity_error,
+)
 from streamlog.protocols.redis.resp import NO_REPLY, RedisError, Reply, encode
 
 NAMES_PER_TURN: Final = 200
-_PREFIXES: Final = {EXACT: "", GLOB: "p"}
+_COMMAND_PREFIX_BY_KIND: Final = {EXACT: "", GLOB: "p"}
 
 ItemT = TypeVar("ItemT")
 
 
-class Subscriptions:
+class RedisSubscriptions:
     """A connection's subscriptions, by their kind and then by their channel or pattern."""
 
-    def __init__(self, client: Client) -> None:
-        self.deliveries = LiveDeliveries(client.session, client.pull, partial(_deliver, client))
-        self.live = self.deliveries.subscriber
-        self.named: dict[str, dict[bytes, LiveSubscription]] = {EXACT: {}, GLOB: {}}
+    def __init__(self, client: RedisCommandContext) -> None:
+        self.deliveries = LiveMessageSender(
+            client.session, client.call_when_writable, partial(_deliver, client)
+        )
+        self.subscriber = self.deliveries.subscriber
+        self.by_kind_and_name: dict[str, dict[bytes, LiveSubscription]] = {EXACT: {}, GLOB: {}}
 
 
-def _deliver(client: Client, subscription: LiveSubscription, message: Message) -> bool:
+def _deliver(
+    client: RedisCommandContext, subscription: LiveSubscription, message: DecodedMessage
+) -> bool:
     if not isinstance(subscription.tag, bytes):  # Its command failed at a later channel.
         return True
     if (rest := message.encoded.get("redis")) is None:
         rest = encode(message.envelope.routing_key, 2) + encode(message.body, 2)
         message.encoded["redis"] = rest
-    return client.output.add_shared(_as_push(client, subscription.tag), rest)
+    return client.output.add_shared_body(_as_push(client, subscription.tag), rest)
 
 
-def _as_push(client: Client, array: bytes) -> bytes:
-    return b">" + array[1:] if client.version == 3 else array
+def _as_push(client: RedisCommandContext, array: bytes) -> bytes:
+    return b">" + array[1:] if client.resp_version == 3 else array
 
 
-def _confirm(client: Client, what: str, name: bytes | None) -> None:
-    client.output.add(_as_push(client, encode([what, name, client.subscriptions], client.version)))
+def _send_confirmation(client: RedisCommandContext, what: str, name: bytes | None) -> None:
+    client.output.add(
+        _as_push(client, encode([what, name, client.subscription_count], client.resp_version))
+    )
 
 
-async def _subscribe(kind: str, client: Client, names: list[bytes]) -> Reply:
-    state, added = client.state(Subscriptions), dict[bytes, LiveSubscription]()
+async def _handle_subscribe(kind: str, client: RedisCommandContext, names: list[bytes]) -> Reply:
+    state = client.get_or_create_state(RedisSubscriptions)
+    added = dict[bytes, LiveSubscription]()
     with state.deliveries.paused():
         try:
-            async for name in _in_turns(names):
-                if name not in added and name not in state.named[kind]:
-                    added[name] = state.live.subscribe(kind, _channel(name))
+            async for name in _iterate_with_pauses(names):
+                if name not in added and name not in state.by_kind_and_name[kind]:
+                    added[name] = state.subscriber.subscribe(kind, _parse_channel_name(name))
         except (RedisError, StreamlogError):
-            async for each in _in_turns(added.values()):
-                state.live.unsubscribe(each)
+            async for each in _iterate_with_pauses(added.values()):
+                state.subscriber.unsubscribe(each)
             raise
-        await state.live.until_settled()
-        async for name in _in_turns(names):
+        await state.subscriber.wait_until_announced()
+        async for name in _iterate_with_pauses(names):
             if (new := added.pop(name, None)) is not None:
-                new.tag, state.named[kind][name] = _start_of_messages(kind, name), new
-                client.subscriptions += 1
-            _confirm(client, f"{_PREFIXES[kind]}subscribe", name)
+                new.tag = _message_prefix(kind, name)
+                state.by_kind_and_name[kind][name] = new
+                client.subscription_count += 1
+            _send_confirmation(client, f"{_COMMAND_PREFIX_BY_KIND[kind]}subscribe", name)
     return NO_REPLY
 
 
-def _start_of_messages(kind: str, name: bytes) -> bytes:
+def _message_prefix(kind: str, name: bytes) -> bytes:
     if kind == EXACT:
         return b"*3\r\n$7\r\nmessage\r\n"
     return b"*4\r\n$8\r\npmessage\r\n" + encode(name, 2)
 
 
-async def _unsubscribe(kind: str, client: Client, names: list[bytes]) -> Reply:
-    state, what = client.state(Subscriptions), f"{_PREFIXES[kind]}unsubscribe"
-    named = state.named[kind]
+async def _handle_unsubscribe(kind: str, client: RedisCommandContext, names: list[bytes]) -> Reply:
+    state = client.get_or_create_state(RedisSubscriptions)
+    what = f"{_COMMAND_PREFIX_BY_KIND[kind]}unsubscribe"
+    named = state.by_kind_and_name[kind]
     if not (names := names or list(named)):
-        _confirm(client, what, None)
-    async for name in _in_turns(names):
+        _send_confirmation(client, what, None)
+    async for name in _iterate_with_pauses(names):
         if name in named:
-            state.live.unsubscribe(named[name])
-    await state.live.until_settled()
-    await state.deliveries.until_sent()
-    async for name in _in_turns(names):
+            state.subscriber.unsubscribe(named[name])
+    await state.subscriber.wait_until_announced()
+    await state.deliveries.wait_until_sent()
+    async for name in _iterate_with_pauses(names):
         if named.pop(name, None) is not None:
-            client.subscriptions -= 1
-        _confirm(client, what, name)
+            client.subscription_count -= 1
+        _send_confirmation(client, what, name)
     return NO_REPLY
 
 
-class _Publishing:
+class _RedisPublisher:
     """Handles the PUBLISH commands of one connection."""
 
-    def __init__(self, client: Client) -> None:
+    def __init__(self, client: RedisCommandContext) -> None:
         refusals: dict[int, StreamlogError] = {}
-        listener = OnlyPublishing(lambda numbers, why: refusals.update(dict.fromkeys(numbers, why)))
-        self._refusals, self._live = refusals, client.state(Subscriptions).live
-        self._publisher = client.session.channel(listener).publisher
-        self._name: bytes | None = None
-        self._envelope = Envelope()
+        listener = PublishOnlyListener(
+            lambda numbers, why: refusals.update(dict.fromkeys(numbers, why))
+        )
+        self._refusals = refusals
+        self._subscriber = client.get_or_create_state(RedisSubscriptions).subscriber
+        self._publisher = client.session.open_channel(listener).publisher
+        self._previous_channel: bytes | None = None
+        self._previous_envelope = Envelope()
         """The envelope of the previous message. Reusing it saves routing it again."""
 
-    def publish(self, name: bytes, body: bytes) -> Later:
-        if name != self._name:
-            self._name, self._envelope = name, Envelope(TOPIC_EXCHANGE, _channel(name), {"qos": 0})
-        self._publisher.publish(self._envelope, body)
-        receivers = self._live.receivers(self._envelope.routing_key)
-        return Later(partial(self._reply, self._publisher.published, receivers))
+    def publish(self, name: bytes, body: bytes) -> DeferredReply:
+        if name != self._previous_channel:
+            self._previous_channel, self._previous_envelope = (
+                name,
+                Envelope(TOPIC_EXCHANGE, _parse_channel_name(name), {"qos": 0}),
+            )
+        self._publisher.publish(self._previous_envelope, body)
+        receivers = self._subscriber.count_receivers(self._previous_envelope.routing_key)
+        return DeferredReply(
+            partial(self._reply_when_stored, self._publisher.published_count, receivers)
+        )
 
-    async def _reply(self, number: int, receivers: int) -> Reply:
-        await self._publisher.until_stored()
+    async def _reply_when_stored(self, number: int, receivers: int) -> Reply:
+        await self._publisher.wait_until_stored()
         refusal = self._refusals.pop(number, None)
-        return receivers if refusal is None else RedisError.of(refusal)
+        return receivers if refusal is None else RedisError.from_error(refusal)
 
 
-async def _publish(client: Client, arguments: list[bytes]) -> Later:
-    return client.state(_Publishing).publish(*arguments)
+async def _handle_publish(client: RedisCommandContext, arguments: list[bytes]) -> DeferredReply:
+    return client.get_or_create_state(_RedisPublisher).publish(*arguments)
 
 
-async def _channels(client: Client, arguments: list[bytes]) -> Reply:
+async def _handle_pubsub_channels(client: RedisCommandContext, arguments: list[bytes]) -> Reply:
     if len(arguments) > 1:
-        raise wrong_arity("pubsub|channels")
-    matches = glob_matcher(_channel(arguments[0]) if arguments else "*")
-    counts = await client.state(Subscriptions).live.counts(EXACT)
-    return [name async for name in _in_turns(counts) if matches(name)]
+        raise wrong_arity_error("pubsub|channels")
+    matches = compile_glob(_parse_channel_name(arguments[0]) if arguments else "*")
+    counts = await client.get_or_create_state(RedisSubscriptions).subscriber.subscription_counts(
+        EXACT
+    )
+    return [name async for name in _iterate_with_pauses(counts) if matches(name)]
 
 
-async def _numsub(client: Client, names: list[bytes]) -> Reply:
-    counts, reply = await client.state(Subscriptions).live.counts(EXACT), list[bytes | int]()
-    async for name in _in_turns(names):
-        reply += name, counts.get(_channel(name), 0)
+async def _handle_pubsub_numsub(client: RedisCommandContext, names: list[bytes]) -> Reply:
+    counts = await client.get_or_create_state(RedisSubscriptions).subscriber.subscription_counts(
+        EXACT
+    )
+    reply = list[bytes | int]()
+    async for name in _iterate_with_pauses(names):
+        reply += name, counts.get(_parse_channel_name(name), 0)
     return reply
 
 
-async def _numpat(client: Client, _: list[bytes]) -> Reply:
-    return len(await client.state(Subscriptions).live.counts(GLOB))
+async def _handle_pubsub_numpat(client: RedisCommandContext, _: list[bytes]) -> Reply:
+    return len(
+        await client.get_or_create_state(RedisSubscriptions).subscriber.subscription_counts(GLOB)
+    )
 
 
-def _channel(word: bytes) -> str:
-    check_name("channel", name := text(word, "channel"))
+def _parse_channel_name(word: bytes) -> str:
+    check_name("channel", name := decode_utf8(word, "channel"))
     return name
 
 
-async def _in_turns(items: Iterable[ItemT]) -> AsyncIterator[ItemT]:
+async def _iterate_with_pauses(items: Iterable[ItemT]) -> AsyncIterator[ItemT]:
     for number, item in enumerate(items, 1):
         if not number % NAMES_PER_TURN:
             await asyncio.sleep(0)
@@ -157,12 +187,12 @@ async def _in_turns(items: Iterable[ItemT]) -> AsyncIterator[ItemT]:
 
 
 COMMANDS: Final = {
-    "publish": Command(_publish, 3, pipeline="publish", flags="pubsub"),
-    "subscribe": Command(partial(_subscribe, EXACT), -2, flags="pubsub no_multi"),
-    "psubscribe": Command(partial(_subscribe, GLOB), -2, flags="pubsub no_multi"),
-    "unsubscribe": Command(partial(_unsubscribe, EXACT), -1, flags="pubsub no_multi"),
-    "punsubscribe": Command(partial(_unsubscribe, GLOB), -1, flags="pubsub no_multi"),
-    "pubsub|channels": Command(_channels, -2, flags="pubsub"),
-    "pubsub|numsub": Command(_numsub, -2, flags="pubsub"),
-    "pubsub|numpat": Command(_numpat, 2, flags="pubsub"),
+    "publish": RedisCommand(_handle_publish, 3, pipeline_group="publish", flags="pubsub"),
+    "subscribe": RedisCommand(partial(_handle_subscribe, EXACT), -2, flags="pubsub no_multi"),
+    "psubscribe": RedisCommand(partial(_handle_subscribe, GLOB), -2, flags="pubsub no_multi"),
+    "unsubscribe": RedisCommand(partial(_handle_unsubscribe, EXACT), -1, flags="pubsub no_multi"),
+    "punsubscribe": RedisCommand(partial(_handle_unsubscribe, GLOB), -1, flags="pubsub no_multi"),
+    "pubsub|channels": RedisCommand(_handle_pubsub_channels, -2, flags="pubsub"),
+    "pubsub|numsub": RedisCommand(_handle_pubsub_numsub, -2, flags="pubsub"),
+    "pubsub|numpat": RedisCommand(_handle_pubsub_numpat, 2, flags="pubsub"),
 }

@@ -13,24 +13,24 @@ from typing import Any, Final, NamedTuple, TypeAlias
 
 from streamlog.model.errors import UNAUTHENTICATED, Reason, StreamlogError
 from streamlog.model.messaging.envelope import BODY_BYTES_MAX
-from streamlog.protocols.messaging.errors import Refusal
+from streamlog.protocols.messaging.errors import MessagingProtocolError
 
 ARGUMENTS_MAX: Final = 100_000
 COMMAND_BYTES_MAX: Final = 32 << 20
 INLINE_BYTES_MAX: Final = 16 << 10
-ARGUMENT_BYTES: Final = 48
+ARGUMENT_OVERHEAD_BYTES: Final = 48
 """Each argument counts as this much memory, besides its content."""
 
 _LENGTH_BYTES_MAX: Final = 24
-_LENGTH: Final = re.compile(rb".(0|-?[1-9]\d{0,18})\r\n")
-_WORD: Final = re.compile(
+_LENGTH_LINE: Final = re.compile(rb".(0|-?[1-9]\d{0,18})\r\n")
+_INLINE_WORD: Final = re.compile(
     rb"""([^\s"']*+)(?:"((?:\\.|[^"\\])*+)"|'((?:\\'|[^'])*+)')?(?:\s++|\Z)"""
 )
 _ESCAPE: Final = re.compile(rb"\\(?:x([0-9a-fA-F]{2})|(.))")
-_ESCAPED: Final = bytes.maketrans(b"nrtba", b"\n\r\t\b\a")
+_UNESCAPE_TABLE: Final = bytes.maketrans(b"nrtba", b"\n\r\t\b\a")
 
 
-class RedisError(Refusal):
+class RedisError(MessagingProtocolError):
     """An error reply. Its text begins with one of Redis's codes, such as ERR or WRONGTYPE."""
 
     def __init__(self, text: str, reason: Reason = Reason.INVALID_REQUEST) -> None:
@@ -38,7 +38,7 @@ class RedisError(Refusal):
         self.code = reason
 
     @classmethod
-    def of(cls, error: StreamlogError | RedisError) -> RedisError:
+    def from_error(cls, error: StreamlogError | RedisError) -> RedisError:
         """Convert an error to a new RedisError, with the prefix ERR, NOPERM or NOAUTH."""
         if isinstance(error, RedisError):
             return cls(str(error), Reason[error.code.name])  # The copy has no traceback.
@@ -48,7 +48,7 @@ class RedisError(Refusal):
 
 
 @dataclass(frozen=True, slots=True)
-class Encoded:
+class EncodedReply:
     """A reply that is already encoded. `resp3` is given only if it differs."""
 
     resp2: bytes
@@ -56,7 +56,7 @@ class Encoded:
 
 
 Reply: TypeAlias = (
-    "bytes | str | int | Encoded | RedisError | Sequence[Reply] | Mapping[Any, Reply] | None"
+    "bytes | str | int | EncodedReply | RedisError | Sequence[Reply] | Mapping[Any, Reply] | None"
 )
 """The type of any Redis reply.
 
@@ -64,20 +64,20 @@ Bytes and text are bulk strings. A mapping is a map in RESP3, and a flat array i
 """
 
 
-def status(text: str) -> Encoded:
+def status_reply(text: str) -> EncodedReply:
     """Return a simple string, such as OK."""
-    return Encoded(b"+%b\r\n" % text.encode())
+    return EncodedReply(b"+%b\r\n" % text.encode())
 
 
-def verbatim(text: str) -> Encoded:
+def verbatim_reply(text: str) -> EncodedReply:
     """Return a verbatim string reply, which redis-cli prints without quotes."""
     data = text.encode()
-    return Encoded(encode(data, 2), b"=%d\r\ntxt:%b\r\n" % (len(data) + 4, data))
+    return EncodedReply(encode(data, 2), b"=%d\r\ntxt:%b\r\n" % (len(data) + 4, data))
 
 
-OK: Final = status("OK")
-NULL_ARRAY: Final = Encoded(b"*-1\r\n", b"_\r\n")
-NO_REPLY: Final = Encoded(b"")
+OK: Final = status_reply("OK")
+NULL_ARRAY: Final = EncodedReply(b"*-1\r\n", b"_\r\n")
+NO_REPLY: Final = EncodedReply(b"")
 
 
 def encode(reply: Reply, version: int) -> bytes:
@@ -89,8 +89,8 @@ def encode(reply: Reply, version: int) -> bytes:
     if isinstance(reply, int):
         return b":%d\r\n" % reply
     if reply is None:
-        reply = Encoded(b"$-1\r\n", b"_\r\n")
-    if isinstance(reply, Encoded):
+        reply = EncodedReply(b"$-1\r\n", b"_\r\n")
+    if isinstance(reply, EncodedReply):
         return (version == 3 and reply.resp3) or reply.resp2
     if isinstance(reply, RedisError):
         return b"-%b\r\n" % re.sub(rb"[\r\n]", b" ", str(reply).encode(errors="replace"))
@@ -102,91 +102,102 @@ def encode(reply: Reply, version: int) -> bytes:
     return b"".join([head, *[encode(each, version) for each in reply]])
 
 
-class Limits(NamedTuple):
+class RedisCommandLimits(NamedTuple):
     """The size limits of a command, and the adjective that Redis's error uses when one is exceeded."""
 
     arguments: int
     argument_bytes: int
     command_bytes: int
-    word: str
+    error_adjective: str
 
 
-BEFORE_LOGIN: Final = Limits(10, 16 << 10, 32 << 10, "unauthenticated")
-AFTER_LOGIN: Final = Limits(ARGUMENTS_MAX, BODY_BYTES_MAX, COMMAND_BYTES_MAX, "invalid")
+LIMITS_BEFORE_LOGIN: Final = RedisCommandLimits(10, 16 << 10, 32 << 10, "unauthenticated")
+LIMITS_AFTER_LOGIN: Final = RedisCommandLimits(
+    ARGUMENTS_MAX, BODY_BYTES_MAX, COMMAND_BYTES_MAX, "invalid"
+)
 
 
-class Decoder:
+class RespDecoder:
     """Parses Redis commands from the start of a buffer. It cannot be used again after an error."""
 
     def __init__(self) -> None:
         self._words: list[bytes] = []
-        self._count = self._searched = 0
+        self._expected_word_count = self._searched_bytes = 0
         self.held_bytes = 0
         """The memory of the arguments that were parsed so far for an incomplete command."""
 
-    def take(self, buffer: bytearray, limits: Limits) -> list[bytes] | None:
+    def take_command(self, buffer: bytearray, limits: RedisCommandLimits) -> list[bytes] | None:
         """Remove the next command from the buffer, and return its words, of which there may be none.
 
         Return None if the command is incomplete. Raises RedisError.
         """
-        if not self._count:
+        if not self._expected_word_count:
             if not buffer.startswith(b"*"):
-                return self._inline(buffer)
-            if (head := _length(buffer, "multibulk")) is None:
+                return self._take_inline_command(buffer)
+            if (head := _match_length_line(buffer, "multibulk")) is None:
                 return None
             if (count := int(head[1])) > limits.arguments:
                 why = f"{count:,} arguments exceed the limit of {limits.arguments:,}"
-                raise _malformed(f"{limits.word} multibulk length: {why}")
-            self._count = max(0, count)
+                raise _protocol_error(f"{limits.error_adjective} multibulk length: {why}")
+            self._expected_word_count = max(0, count)
             del buffer[: head.end()]
         words = self._words
-        while len(words) < self._count:
+        while len(words) < self._expected_word_count:
             if buffer and not buffer.startswith(b"$"):
-                raise _malformed(f"expected '$', got {chr(buffer[0])!a}")
-            if (head := _length(buffer, "bulk")) is None:
+                raise _protocol_error(f"expected '$', got {chr(buffer[0])!a}")
+            if (head := _match_length_line(buffer, "bulk")) is None:
                 return None
             room = min(limits.argument_bytes, limits.command_bytes - self.held_bytes)
             if not 0 <= (size := int(head[1])) <= room:
-                raise _malformed(
-                    f"{limits.word} bulk length {size}: an argument may have"
+                raise _protocol_error(
+                    f"{limits.error_adjective} bulk length {size}: an argument may have"
                     f" {limits.argument_bytes:,} bytes, and a command {limits.command_bytes:,}"
                 )
             if len(buffer) < (stop := head.end() + size) + 2:
                 return None
             if not buffer.startswith(b"\r\n", stop):
-                raise _malformed(f"an argument does not end after its length of {size:,} bytes")
+                raise _protocol_error(
+                    f"an argument does not end after its length of {size:,} bytes"
+                )
             words.append(bytes(buffer[head.end() : stop]))
-            self.held_bytes += ARGUMENT_BYTES + size
+            self.held_bytes += ARGUMENT_OVERHEAD_BYTES + size
             del buffer[: stop + 2]
-        self._words, self._count, self.held_bytes = [], 0, 0
+        self._words = []
+        self._expected_word_count = 0
+        self.held_bytes = 0
         return words
 
-    def _inline(self, buffer: bytearray) -> list[bytes] | None:
-        if (end := buffer.find(b"\n", self._searched, INLINE_BYTES_MAX)) < 0:
-            self._searched = len(buffer)
+    def _take_inline_command(self, buffer: bytearray) -> list[bytes] | None:
+        if (end := buffer.find(b"\n", self._searched_bytes, INLINE_BYTES_MAX)) < 0:
+            self._searched_bytes = len(buffer)
             if len(buffer) >= INLINE_BYTES_MAX:
-                raise _malformed(f"too big inline request: the limit is {INLINE_BYTES_MAX:,} bytes")
+                raise _protocol_error(
+                    f"too big inline request: the limit is {INLINE_BYTES_MAX:,} bytes"
+                )
             return None
-        line, words, at, self._searched = bytes(buffer[:end]).strip(), [], 0, 0
+        line = bytes(buffer[:end]).strip()
+        words = []
+        at = 0
+        self._searched_bytes = 0
         del buffer[: end + 1]
         while at < len(line):
-            if (word := _WORD.match(line, at)) is None:
-                raise _malformed("unbalanced quotes in request")
+            if (word := _INLINE_WORD.match(line, at)) is None:
+                raise _protocol_error("unbalanced quotes in request")
             (bare, double, single), at = word.groups(b""), word.end()
             words.append(bare + _ESCAPE.sub(_unescape, double) + single.replace(b"\\'", b"'"))
         return words
 
 
-def _length(buffer: bytearray, kind: str) -> re.Match[bytes] | None:
-    head = _LENGTH.match(buffer)
+def _match_length_line(buffer: bytearray, kind: str) -> re.Match[bytes] | None:
+    head = _LENGTH_LINE.match(buffer)
     if head is None and (len(buffer) >= _LENGTH_BYTES_MAX or b"\n" in buffer):
-        raise _malformed(f"invalid {kind} length")
+        raise _protocol_error(f"invalid {kind} length")
     return head
 
 
 def _unescape(escape: re.Match[bytes]) -> bytes:
-    return bytes([int(escape[1], 16)]) if escape[1] else escape[2].translate(_ESCAPED)
+    return bytes([int(escape[1], 16)]) if escape[1] else escape[2].translate(_UNESCAPE_TABLE)
 
 
-def _malformed(why: str) -> RedisError:
+def _protocol_error(why: str) -> RedisError:
     return RedisError(f"ERR Protocol error: {why}")

@@ -5,10 +5,10 @@ from __future__ import annotations
 from typing import Final
 
 from streamlog.protocols.redis import batches, groups, keys, lists, pubsub, server, streams
-from streamlog.protocols.redis.commands import Command, shown, wrong_arity
+from streamlog.protocols.redis.commands import RedisCommand, display_text, wrong_arity_error
 from streamlog.protocols.redis.resp import RedisError
 
-COMMANDS: Final[dict[str, Command]] = {
+COMMANDS: Final[dict[str, RedisCommand]] = {
     **batches.COMMANDS,
     **pubsub.COMMANDS,
     **keys.COMMANDS,
@@ -17,32 +17,32 @@ COMMANDS: Final[dict[str, Command]] = {
     **server.COMMANDS,
     **streams.COMMANDS,
 }
-_CONTAINERS: Final = {name.partition("|")[0] for name in COMMANDS if "|" in name}
+_COMMANDS_WITH_SUBCOMMANDS: Final = {name.partition("|")[0] for name in COMMANDS if "|" in name}
 
 
-def find(words: list[bytes]) -> tuple[str, list[bytes]]:
+def find_command(words: list[bytes]) -> tuple[str, list[bytes]]:
     """Return a command's name in the table, and its arguments. Raises RedisError."""
-    name = first = shown(words[0]).lower()
-    if first in _CONTAINERS and len(words) > 1:
-        if (name := f"{first}|{shown(words[1]).lower()}") not in COMMANDS:
+    name = first = display_text(words[0]).lower()
+    if first in _COMMANDS_WITH_SUBCOMMANDS and len(words) > 1:
+        if (name := f"{first}|{display_text(words[1]).lower()}") not in COMMANDS:
             known = [each.partition("|")[2] for each in COMMANDS if each.startswith(f"{first}|")]
             hint = f"{first.upper()} supports {', '.join(sorted(known)).upper()}"
-            raise RedisError(f"ERR unknown subcommand '{shown(words[1])}'. {hint}.")
-    elif first in _CONTAINERS and first not in COMMANDS:
-        raise wrong_arity(first)
-    elif first in lists.REFUSED:
-        raise RedisError(f"ERR {first.upper()} is not supported, {lists.WHY_REFUSED}")
+            raise RedisError(f"ERR unknown subcommand '{display_text(words[1])}'. {hint}.")
+    elif first in _COMMANDS_WITH_SUBCOMMANDS and first not in COMMANDS:
+        raise wrong_arity_error(first)
+    elif first in lists.UNSUPPORTED_COMMANDS:
+        raise RedisError(f"ERR {first.upper()} is not supported, {lists.WHY_UNSUPPORTED}")
     elif first not in COMMANDS or "|" in first:
         raise RedisError(
-            f"ERR unknown command '{shown(words[0])}', streamlog is not a key-value store. It serves"
+            f"ERR unknown command '{display_text(words[0])}', streamlog is not a key-value store. It serves"
             " pub/sub, lists as queues, and streams. COMMAND LIST shows its commands."
         )
     if len(words) != (arity := COMMANDS[name].arity) and not 0 < -arity <= len(words):
-        raise wrong_arity(name)
+        raise wrong_arity_error(name)
     return name, words[1:] if name == first else words[2:]
 
 
-def check_for_subscriber(name: str) -> None:
+def check_allowed_for_subscriber(name: str) -> None:
     """Refuse a command whose reply a subscriber could mistake for a message in RESP2."""
     if not name.endswith("subscribe") and name not in ("ping", "quit", "reset"):
         raise RedisError(

@@ -17,29 +17,48 @@ from typing import Any, Final
 from urllib.parse import unquote
 
 from replication.ports import ByteStream, Service
-from streamlog.messaging.session import Endpoints
-from streamlog.model.access.signatures import Signature, fields_of, signature_in
-from streamlog.model.cluster_version import STREAMS
+from streamlog.messaging.session import ImplicitDestinations
+from streamlog.model.access.signatures import (
+    SharedAccessSignature,
+    parse_signature,
+    parse_token_fields,
+)
+from streamlog.model.cluster_version import VERSION_WITH_STREAMS
 from streamlog.model.errors import StreamlogError
 from streamlog.model.messaging.names import DEFAULT_VHOST
-from streamlog.protocols.amqp1.connection import HANDSHAKE_BYTES_MAX, Amqp1Connection, details_of
-from streamlog.protocols.amqp1.errors import Amqp1Error, Condition, exceeded, unsupported
+from streamlog.protocols.amqp1.connection import (
+    HANDSHAKE_BYTES_MAX,
+    Amqp1Connection,
+    connection_details,
+)
+from streamlog.protocols.amqp1.errors import (
+    Amqp1Condition,
+    Amqp1Error,
+    limit_exceeded_error,
+    unsupported_error,
+)
 from streamlog.protocols.amqp1.frames import Composite, encode_full_frame
-from streamlog.protocols.amqp1.window import Client
-from streamlog.protocols.connections import Connections
+from streamlog.protocols.amqp1.window import Amqp1ConnectionContext
+from streamlog.protocols.connections import ConnectionTracker
 from streamlog.protocols.messaging.errors import HangUp
 from streamlog.protocols.messaging.login import GUEST, is_token
-from streamlog.protocols.messaging.resources import Resources
-from streamlog.protocols.messaging.service import service_of
+from streamlog.protocols.messaging.resources import MessagingResources
+from streamlog.protocols.messaging.service import create_connection_service
 from streamlog.protocols.servicebus import operations, rules
-from streamlog.protocols.servicebus.errors import NO_DEFERRAL, invalid
-from streamlog.protocols.servicebus.requests import CBS, MANAGEMENT, Operation, Request, Response
-from streamlog.protocols.servicebus.scopes import Scopes, scope_of
+from streamlog.protocols.servicebus.errors import NO_DEFERRAL, argument_error
+from streamlog.protocols.servicebus.requests import (
+    CBS_ADDRESS,
+    MANAGEMENT_SUFFIX,
+    ManagementRequest,
+    Operation,
+    Response,
+)
+from streamlog.protocols.servicebus.scopes import SignatureScopes, scope_of
 from streamlog.protocols.servicebus.session import ServiceBusSession
 from streamlog.protocols.servicebus.sessions import OPERATIONS as SESSION_OPERATIONS
 
 SERVICE: Final = "SERVICEBUS"
-IDLE_MS: Final = 360_000
+IDLE_TIMEOUT_MS: Final = 360_000
 """The idle timeout. It exceeds the longest lock, because a client may be silent while it works."""
 FRAMES_BEFORE_LOGIN_MAX: Final = 100
 OPERATIONS: Final[dict[str, Operation]] = {
@@ -52,10 +71,10 @@ _HOW_TO_SIGN: Final = (
     "SharedAccessKey must be an API key from `streamlog key create USER --shared-access`, and"
     " SharedAccessKeyName must be that key's id"
 )
-_NO_LOGIN: Final = (
+_UNKNOWN_CREDENTIAL_MESSAGE: Final = (
     "the token is neither an API key, nor a JWT, nor a signature that names an API key"
 )
-_NO_HTTP: Final = (
+_HTTP_REFUSAL_BODY: Final = (
     b"<Error><Code>400</Code><Detail>The administration API and WebSockets are not supported."
     b" Create entities with `streamlog servicebus apply`, and connect with AMQP.</Detail></Error>"
 )
@@ -65,9 +84,11 @@ _HTTP_REFUSAL: Final = (
 )
 
 
-def service(resources: Resources, connections: Connections) -> Service:
+def create_service(resources: MessagingResources, connections: ConnectionTracker) -> Service:
     """Return the service for a node's Service Bus listeners."""
-    return service_of(SERVICE, partial(ServiceBusConnection, resources), resources, connections)
+    return create_connection_service(
+        SERVICE, partial(ServiceBusConnection, resources), resources, connections
+    )
 
 
 class ServiceBusConnection(Amqp1Connection):
@@ -78,164 +99,181 @@ class ServiceBusConnection(Amqp1Connection):
     _capabilities = ()
     _encode_frame = staticmethod(encode_full_frame)
 
-    def __init__(self, resources: Resources, stream: ByteStream) -> None:
+    def __init__(self, resources: MessagingResources, stream: ByteStream) -> None:
         super().__init__(resources, stream)
-        self._client: Client | None = None
+        self._client: Amqp1ConnectionContext | None = None
         self._details: dict[str, str] = {}
-        self._scopes: Scopes | None = None
+        self._scopes: SignatureScopes | None = None
         """The connection's signatures, or None if its login is not a signature."""
-        self._awaits_token, self._frames, self._idle_ms = False, 0, IDLE_MS
+        self._awaits_token = False
+        self._frame_count = 0
+        self._idle_timeout_ms = IDLE_TIMEOUT_MS
 
-    async def _shake_hands(self) -> Composite:
-        await self._need(8)
+    async def _run_handshake(self) -> Composite:
+        await self._fill_or_hang_up(8)
         if self._stream.buffer.startswith((b"GET /", b"PUT /", b"POST /", b"DELETE /")):
-            self._output.add(_HTTP_REFUSAL % (len(_NO_HTTP), _NO_HTTP))
+            self._output.add(_HTTP_REFUSAL % (len(_HTTP_REFUSAL_BODY), _HTTP_REFUSAL_BODY))
             with suppress(TimeoutError):
                 await self._discard_input()
             raise HangUp("the client speaks HTTP, but a Service Bus listener serves only AMQP")
-        return await super()._shake_hands()
+        return await super()._run_handshake()
 
     async def _log_in_as_guest(self) -> None:
-        self._awaits_token = self._resources.settings.now.authentication != "off"
+        self._awaits_token = self._resources.settings.current.authentication != "off"
         if not self._awaits_token:
             await super()._log_in_as_guest()
 
-    async def _enter(self, client: Client, frame: Composite) -> None:
-        self._client, self._details = client, details_of("Service Bus", frame)
+    async def _set_up_client_session(
+        self, client: Amqp1ConnectionContext, frame: Composite
+    ) -> None:
+        self._client, self._details = client, connection_details("Service Bus", frame)
         if not self._awaits_token:
-            await self._admit(client)
+            await self._open_client_session(client)
 
-    async def _admit(self, client: Client) -> None:
+    async def _open_client_session(self, client: Amqp1ConnectionContext) -> None:
         client.session = await self._open_session(DEFAULT_VHOST, self._details)
-        client.session.core.require_version("Service Bus clients", STREAMS)
-        client.endpoints, client.user = Endpoints(client.session), self._login.session.user
-        client.holding.assign_to(client.user)
+        client.session.core.require_version("Service Bus clients", VERSION_WITH_STREAMS)
+        client.endpoints, client.user = (
+            ImplicitDestinations(client.session),
+            self._login.session.user,
+        )
+        client.held_memory.assign_to_user(client.user)
 
-    def _next_size(self) -> int:
-        size, stream = super()._next_size(), self._stream
+    def _next_frame_size(self) -> int:
+        size = super()._next_frame_size()
+        stream = self._stream
         if (
             self.must_log_in
             and stream.received_bytes - len(stream.buffer) + size > HANDSHAKE_BYTES_MAX
         ):
-            raise exceeded(HANDSHAKE_BYTES_MAX, "bytes before the login")
+            raise limit_exceeded_error(HANDSHAKE_BYTES_MAX, "bytes before the login")
         return size
 
-    async def _handle(self, client: Client, channel: int, frame: Composite, payload: bytes) -> None:
-        self._frames += 1
-        if self.must_log_in and self._frames > FRAMES_BEFORE_LOGIN_MAX:
-            raise exceeded(FRAMES_BEFORE_LOGIN_MAX, "frames before the login")
+    async def _handle_frame(
+        self, client: Amqp1ConnectionContext, channel: int, frame: Composite, payload: bytes
+    ) -> None:
+        self._frame_count += 1
+        if self.must_log_in and self._frame_count > FRAMES_BEFORE_LOGIN_MAX:
+            raise limit_exceeded_error(FRAMES_BEFORE_LOGIN_MAX, "frames before the login")
         if frame.kind == "detach" and channel not in self._sessions:
             return  # Python's SDK detaches some links after it has ended their session.
-        await super()._handle(client, channel, frame, payload)
+        await super()._handle_frame(client, channel, frame, payload)
 
-    def _begin(self, client: Client, channel: int, frame: Composite) -> ServiceBusSession:
+    def _begin_session(
+        self, client: Amqp1ConnectionContext, channel: int, frame: Composite
+    ) -> ServiceBusSession:
         return ServiceBusSession(client, channel, frame, self)
 
     async def respond(self, address: str, operation: str, body: Any) -> Response:
         """Carry out a request to `$cbs` or `$management`. Raises Amqp1Error and StreamlogError."""
         assert self._client is not None
-        if address == CBS and operation == "put-token":
-            await self._put_token(self._client, _credential_in(body))
+        if address == CBS_ADDRESS and operation == "put-token":
+            await self._handle_put_token(self._client, _parse_token(body))
             return {}
         if operation == "com.microsoft:receive-by-sequence-number":
-            raise unsupported(NO_DEFERRAL)
-        if address == CBS or operation not in OPERATIONS:
-            raise unsupported(f"the operation {operation!a:.80} is not supported")
+            raise unsupported_error(NO_DEFERRAL)
+        if address == CBS_ADDRESS or operation not in OPERATIONS:
+            raise unsupported_error(f"the operation {operation!a:.80} is not supported")
         if not isinstance(body, dict):
-            raise invalid(f"the body of {operation} must be a map")
-        entity = address.removesuffix(MANAGEMENT)
+            raise argument_error(f"the body of {operation} must be a map")
+        entity = address.removesuffix(MANAGEMENT_SUFFIX)
         receivers = [link for each in self._bus_sessions() for link in each.receivers_of(entity)]
-        return await OPERATIONS[operation](Request(self._client, entity, body, receivers))
+        return await OPERATIONS[operation](ManagementRequest(self._client, entity, body, receivers))
 
     def _bus_sessions(self) -> list[ServiceBusSession]:
         return [each for each in self._sessions.values() if isinstance(each, ServiceBusSession)]
 
     # Tokens.
 
-    async def _put_token(self, client: Client, credential: Signature | str | None) -> None:
-        login, roles = self._login, self._login.roles
+    async def _handle_put_token(
+        self, client: Amqp1ConnectionContext, credential: SharedAccessSignature | str | None
+    ) -> None:
+        login = self._login
+        roles = self._login.roles
         if self.must_log_in:
             await self._log_in_with(credential)
             try:
-                await self._admit(client)
+                await self._open_client_session(client)
             except StreamlogError as error:
-                self.end(Amqp1Error.of(error))
+                self.end(Amqp1Error.from_error(error))
                 raise
         elif isinstance(credential, str) and login.session.user:
-            await login.prove(credential)
+            await login.authenticate(credential)
             self._scopes = None
             if login.roles != roles:  # The core's session keeps the roles with which it was opened.
                 self._ask_to_reconnect("the new token has other roles")
-        elif isinstance(credential, Signature) and self._scopes is not None:
+        elif isinstance(credential, SharedAccessSignature) and self._scopes is not None:
             if credential.key_id != self._scopes.key_id:
                 raise self._ask_to_reconnect("the new token is signed with another key")
             await self._add_signature(credential)
         elif credential and self._awaits_token and not login.session.user:
             why = "the connection began without a login; use a new connection for this token"
-            raise Amqp1Error(Condition.UNAUTHORIZED_ACCESS, why)
+            raise Amqp1Error(Amqp1Condition.UNAUTHORIZED_ACCESS, why)
 
-    async def _log_in_with(self, credential: Signature | str | None) -> None:
-        if isinstance(credential, Signature):
+    async def _log_in_with(self, credential: SharedAccessSignature | str | None) -> None:
+        if isinstance(credential, SharedAccessSignature):
             await self._add_signature(credential)
         elif credential:
-            await self._login.start("", credential)
+            await self._login.log_in("", credential)
         else:
-            with _advising(_NO_LOGIN):
-                await self._login.start(GUEST, None)
+            with _with_login_advice(_UNKNOWN_CREDENTIAL_MESSAGE):
+                await self._login.log_in(GUEST, None)
 
-    async def _add_signature(self, signature: Signature) -> None:
+    async def _add_signature(self, signature: SharedAccessSignature) -> None:
         scope = scope_of(signature)
-        with _advising():
-            await self._login.prove_signature(signature)
+        with _with_login_advice():
+            await self._login.authenticate_signature(signature)
         if self._scopes is None:
-            self._scopes = Scopes(signature.key_id)
+            self._scopes = SignatureScopes(signature.key_id)
         self._scopes.add(scope, signature.expires_at_ms)
 
     def _ask_to_reconnect(self, why: str) -> Amqp1Error:
-        self.end(error := Amqp1Error(Condition.CONNECTION_FORCED, f"{why}; connect again"))
-        return Amqp1Error.of(error)
+        self.end(error := Amqp1Error(Amqp1Condition.CONNECTION_FORCED, f"{why}; connect again"))
+        return Amqp1Error.from_error(error)
 
     def require_token(self, address: str) -> None:
         """Raise Amqp1Error unless the connection has sent a token for this address."""
         if self.must_log_in:
-            why = f"the cluster is secured, so first send a token to {CBS}"
-            raise Amqp1Error(Condition.UNAUTHORIZED_ACCESS, why)
-        if self._scopes is not None and not self._scopes.cover(address, self._wall_ms()):
+            why = f"the cluster is secured, so first send a token to {CBS_ADDRESS}"
+            raise Amqp1Error(Amqp1Condition.UNAUTHORIZED_ACCESS, why)
+        if self._scopes is not None and not self._scopes.covers(address, self._wall_ms()):
             why = f"no signature covers {address!a:.260}; send one whose sr names it or its parent"
-            self._login.session.audit_refusal("access_denied", f"/{self.method}", why)
-            raise Amqp1Error(Condition.UNAUTHORIZED_ACCESS, why)
+            self._login.session.audit_refusal("access_denied", f"/{self.metric_method}", why)
+            raise Amqp1Error(Amqp1Condition.UNAUTHORIZED_ACCESS, why)
 
-    def check_time(self, now_ms: float) -> None:
-        super().check_time(now_ms)
+    def check_timeouts(self, now_ms: float) -> None:
+        super().check_timeouts(now_ms)
         scopes = self._scopes
-        if scopes is not None and self._session and scopes.expire(wall_ms := self._wall_ms()):
-            used = (address for each in self._bus_sessions() for address in each.addresses())
-            if not (scopes and all(scopes.cover(each, wall_ms) for each in used)):
+        if scopes is not None and self._session and scopes.drop_expired(wall_ms := self._wall_ms()):
+            used = (
+                address for each in self._bus_sessions() for address in each.protected_addresses()
+            )
+            if not (scopes and all(scopes.covers(each, wall_ms) for each in used)):
                 why = f"a signature of the API key {scopes.key_id} has expired"
-                self._login.session.audit_refusal("login_refused", f"/{self.method}", why)
+                self._login.session.audit_refusal("login_refused", f"/{self.metric_method}", why)
                 self._ask_to_reconnect(why)
 
     def _wall_ms(self) -> float:
         assert self._session is not None
         return self._session.core.clock.wall_ms()
 
-    def _release(self) -> None:
-        super()._release()
+    def _release_adapter_state(self) -> None:
+        super()._release_adapter_state()
         self._client = None
 
 
 @contextmanager
-def _advising(why: str = "") -> Iterator[None]:
+def _with_login_advice(why: str = "") -> Iterator[None]:
     """Add advice about the connection string to a refused login. `why` replaces the node's reason."""
     try:
         yield
     except StreamlogError as error:
-        if (code := Amqp1Error.of(error).code) is not Condition.UNAUTHORIZED_ACCESS:
+        if (code := Amqp1Error.from_error(error).code) is not Amqp1Condition.UNAUTHORIZED_ACCESS:
             raise
         raise Amqp1Error(code, f"{why or error.message}. {_HOW_TO_SIGN}") from None
 
 
-def _credential_in(token: Any) -> Signature | str | None:
+def _parse_token(token: Any) -> SharedAccessSignature | str | None:
     """Return the signature, API key or JWT in a `put-token` body, or None if it has none of them.
 
     An API key or a JWT may be the whole token, or may stand in the place of its signature.
@@ -243,7 +281,9 @@ def _credential_in(token: Any) -> Signature | str | None:
     if isinstance(token, bytes):
         token = token.decode(errors="replace")
     if not isinstance(token, str) or len(token) > HANDSHAKE_BYTES_MAX:
-        raise invalid(f"a token must be a string of at most {HANDSHAKE_BYTES_MAX:,} characters")
-    fields = fields_of(token)
+        raise argument_error(
+            f"a token must be a string of at most {HANDSHAKE_BYTES_MAX:,} characters"
+        )
+    fields = parse_token_fields(token)
     secret = unquote(fields["sig"]) if "sig" in fields else token
-    return secret if is_token(secret) else signature_in(fields)
+    return secret if is_token(secret) else parse_signature(fields)

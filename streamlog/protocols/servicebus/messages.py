@@ -5,39 +5,46 @@ from __future__ import annotations
 from typing import Any, Final, NamedTuple
 from uuid import UUID
 
-from streamlog.messaging.session import Lock
+from streamlog.messaging.session import MessageLock
 from streamlog.model.messaging.addresses import Address
 from streamlog.model.messaging.arguments import TTL_MS_MAX
-from streamlog.model.messaging.deaths import given_headers
+from streamlog.model.messaging.deaths import rejection_headers
 from streamlog.model.messaging.envelope import TEXT_BYTES_MAX, Envelope
-from streamlog.protocols.amqp1.errors import unsupported
-from streamlog.protocols.amqp1.frames import SERIAL_MASK, compose
+from streamlog.protocols.amqp1.errors import unsupported_error
+from streamlog.protocols.amqp1.frames import SERIAL_MASK, build_composite
 from streamlog.protocols.amqp1.messages import (
     DEFAULT_PRIORITY,
-    converted_parts,
-    head_of,
-    original_of,
-    property_value,
-    stored_form,
+    encode_head_sections,
+    restore_original,
+    sections_from_envelope,
+    to_envelope_and_body,
+    to_property_value,
 )
-from streamlog.protocols.amqp1.sections import ANNOTATIONS, APPLICATION, DATA, HOP, Sections
-from streamlog.protocols.amqp1.values import NUMBERS, Described, Symbol, encode
-from streamlog.protocols.servicebus.errors import invalid
+from streamlog.protocols.amqp1.sections import (
+    ANNOTATIONS,
+    APPLICATION_PROPERTIES,
+    DATA,
+    DELIVERY_ANNOTATIONS,
+    MessageSections,
+)
+from streamlog.protocols.amqp1.values import NUMBER_CLASSES, DescribedValue, Symbol, encode
+from streamlog.protocols.servicebus.errors import argument_error
 from streamlog.v1.record_pb2 import Record
 
 MESSAGE_BYTES_MAX: Final = 256 << 10
 """The largest message or batch, as in Azure's standard tier."""
 BATCH_MESSAGES_MAX: Final = 4_500
 BATCH_FORMAT: Final = 0x8001_3700
-REASON, DESCRIPTION = "DeadLetterReason", "DeadLetterErrorDescription"
-TIMESTAMP: Final = NUMBERS["timestamp"]
-EMPTY_SESSION: Final = "$empty"
+DEAD_LETTER_REASON = "DeadLetterReason"
+DEAD_LETTER_DESCRIPTION = "DeadLetterErrorDescription"
+TIMESTAMP: Final = NUMBER_CLASSES["timestamp"]
+EMPTY_SESSION_NAME: Final = "$empty"
 """The core's name for the session whose id is empty. To the core, an empty id means no session."""
-_SCHEDULED: Final = "x-opt-scheduled-enqueue-time"
+_SCHEDULED_TIME_ANNOTATION: Final = "x-opt-scheduled-enqueue-time"
 _LOCK_TOKEN: Final = Symbol("x-opt-lock-token")
 _NEVER_MS: Final = 253_402_300_799_000
 """The end of the year 9999, which is the latest time that all SDKs can represent."""
-_CAUSES: Final = {
+_DEAD_LETTER_CAUSES: Final = {
     "expired": ("TTLExpiredException", "The message expired."),
     "delivery_limit": ("MaxDeliveryCountExceeded", "The message was delivered too many times."),
     "maxlen": ("QuotaExceeded", "The queue was full."),
@@ -45,52 +52,79 @@ _CAUSES: Final = {
 _DEATH_HEADERS: Final = ("x-death", "x-first-death-", "x-last-death-")
 
 
-def stored_session(session_id: str | None) -> str | None:
+def to_core_session_name(session_id: str | None) -> str | None:
     """Return the core's name for a session id."""
-    return EMPTY_SESSION if session_id == "" else session_id
+    return EMPTY_SESSION_NAME if session_id == "" else session_id
 
 
-def unbatched(data: bytes, message_format: int | None) -> list[bytes]:
+def split_batch(data: bytes, message_format: int | None) -> list[bytes]:
     """Return the messages of a transfer. A batch has one in each section of its body."""
     if not message_format:
         return [data]
     if message_format != BATCH_FORMAT:
-        raise unsupported(f"the message format {message_format:#x} is not 0 or {BATCH_FORMAT:#x}")
-    batch = Sections(data, BATCH_MESSAGES_MAX, "messages in a batch")
+        raise unsupported_error(
+            f"the message format {message_format:#x} is not 0 or {BATCH_FORMAT:#x}"
+        )
+    batch = MessageSections(data, BATCH_MESSAGES_MAX, "messages in a batch")
     return [data[each.content_at : each.end] for each in batch.body]
 
 
-def incoming(data: bytes, to: Address, now_ms: int, user: str) -> tuple[Envelope, bytes]:
+def decode_incoming(
+    data: bytes, address: Address, now_ms: int, user: str
+) -> tuple[Envelope, bytes]:
     """Convert a client's message to an envelope and a body. Raises Amqp1Error and StreamlogError."""
-    message = Sections(data, may_end_with_hop=True)
-    if late_at := message.late_hop_at:  # Python's SDK puts the delivery annotations last.
-        data = data[: message.kept_at] + data[late_at:] + data[message.kept_at : late_at]
-        message = Sections(data)
-    message.kept_at = 0  # Azure also passes the header and the delivery annotations on.
-    envelope, body = stored_form(data, message, to, now_ms)
-    properties, given, ttl_ms = envelope.properties, message.properties, message.header.ttl
-    if user and given.user_id and given.user_id != user.encode():  # Other protocols trust it.
-        raise invalid(f"user-id is {given.user_id!a:.60}, but the connection's user is {user!a}")
-    if ttl_ms == SERIAL_MASK and given.absolute_expiry_time:  # The header holds only 49 days.
-        ttl_ms = max(ttl_ms, given.absolute_expiry_time - (given.creation_time or now_ms))
+    message = MessageSections(data, may_end_with_annotations=True)
+    if (
+        late_at := message.trailing_annotations_at
+    ):  # Python's SDK puts the delivery annotations last.
+        data = (
+            data[: message.forwarded_sections_at]
+            + data[late_at:]
+            + data[message.forwarded_sections_at : late_at]
+        )
+        message = MessageSections(data)
+    message.forwarded_sections_at = (
+        0  # Azure also passes the header and the delivery annotations on.
+    )
+    envelope, body = to_envelope_and_body(data, message, address, now_ms)
+    properties = envelope.properties
+    amqp_properties = message.properties
+    ttl_ms = message.header.ttl
+    if (
+        user and amqp_properties.user_id and amqp_properties.user_id != user.encode()
+    ):  # Other protocols trust it.
+        raise argument_error(
+            f"user-id is {amqp_properties.user_id!a:.60}, but the connection's user is {user!a}"
+        )
+    if (
+        ttl_ms == SERIAL_MASK and amqp_properties.absolute_expiry_time
+    ):  # The header holds only 49 days.
+        ttl_ms = max(
+            ttl_ms, amqp_properties.absolute_expiry_time - (amqp_properties.creation_time or now_ms)
+        )
     properties.pop("expiration", None)
     if ttl_ms and ttl_ms != SERIAL_MASK and ttl_ms <= TTL_MS_MAX:
         properties["expiration"] = str(ttl_ms)
-    due_ms = message.maps.get(ANNOTATIONS, {}).get(_SCHEDULED) or 0
+    due_ms = message.map_sections.get(ANNOTATIONS, {}).get(_SCHEDULED_TIME_ANNOTATION) or 0
     if not isinstance(due_ms, int) or due_ms - now_ms > TTL_MS_MAX:
-        raise invalid(f"{_SCHEDULED} is {due_ms!a:.40}, but must be a time within ten years")
+        raise argument_error(
+            f"{_SCHEDULED_TIME_ANNOTATION} is {due_ms!a:.40}, but must be a time within ten years"
+        )
     if due_ms > now_ms:
         properties["delay_ms"] = due_ms - now_ms
     properties["delivery_mode"] = 2
-    if given.group_id == "":
-        properties["group_id"] = EMPTY_SESSION
-    for name in ("to", "reply_to", "reply_to_group_id") if to.exchange else ():
-        if isinstance(text := getattr(given, name), str) and len(text.encode()) <= TEXT_BYTES_MAX:
+    if amqp_properties.group_id == "":
+        properties["group_id"] = EMPTY_SESSION_NAME
+    for name in ("to", "reply_to", "reply_to_group_id") if address.exchange else ():
+        if (
+            isinstance(text := getattr(amqp_properties, name), str)
+            and len(text.encode()) <= TEXT_BYTES_MAX
+        ):
             properties[f"sb_{name}"] = str(text)  # A topic's rules may test these.
     return envelope, body
 
 
-class Stored(NamedTuple):
+class EnqueuedBusMessage(NamedTuple):
     """A message in a queue, with the number of its failed deliveries."""
 
     record: Record
@@ -99,53 +133,84 @@ class Stored(NamedTuple):
     failures: int
 
 
-def outgoing(stored: Stored, queue_ttl_ms: int | None, lock: Lock | None = None) -> bytes:
+def encode_outgoing(
+    stored: EnqueuedBusMessage, queue_ttl_ms: int | None, lock: MessageLock | None = None
+) -> bytes:
     """Encode a message of any protocol, with the annotations that the broker sets."""
-    envelope, body = Envelope.of(stored.record), stored.record.value
-    hop, is_durable, priority = dict[Any, Any](), True, envelope.properties.get("priority")
-    if original := original_of(envelope, body):
+    envelope = Envelope.from_record(stored.record)
+    body = stored.record.value
+    delivery_annotations = dict[Any, Any]()
+    is_durable = True
+    priority = envelope.properties.get("priority")
+    if original := restore_original(envelope, body):
         data, message = original
-        notes, own = message.maps.get(ANNOTATIONS, {}), message.maps.get(APPLICATION, {})
-        fields, rest = dict(vars(message.properties)), data[message.body_at :]
-        hop, is_durable = message.maps.get(HOP, {}), message.header.durable
+        message_annotations = message.map_sections.get(ANNOTATIONS, {})
+        application_properties = message.map_sections.get(APPLICATION_PROPERTIES, {})
+        fields = dict(vars(message.properties))
+        rest = data[message.body_at :]
+        delivery_annotations = message.map_sections.get(DELIVERY_ANNOTATIONS, {})
+        is_durable = message.header.durable
         priority = message.header.priority if priority == DEFAULT_PRIORITY else priority
         fields.setdefault("message_id", envelope.properties.get("message_id"))
     else:
-        (notes, fields, own), rest = converted_parts(envelope), encode(Described(DATA, body))
-    if envelope.has_died:
-        own = {name: each for name, each in own.items() if not str(name).startswith(_DEATH_HEADERS)}
-        own |= _cause_of_death(envelope)
-    ttl_ms = _ttl_ms(envelope, queue_ttl_ms)
+        (message_annotations, fields, application_properties), rest = (
+            sections_from_envelope(envelope),
+            encode(DescribedValue(DATA, body)),
+        )
+    if envelope.is_dead_letter:
+        application_properties = {
+            name: each
+            for name, each in application_properties.items()
+            if not str(name).startswith(_DEATH_HEADERS)
+        }
+        application_properties |= _dead_letter_properties(envelope)
+    ttl_ms = _effective_ttl_ms(envelope, queue_ttl_ms)
     # Some SDKs take the difference between these two times as the time to live.
     fields["creation_time"] = stored.enqueued_at_ms
     fields["absolute_expiry_time"] = stored.enqueued_at_ms + ttl_ms if ttl_ms else _NEVER_MS
-    notes |= {
+    message_annotations |= {
         Symbol("x-opt-sequence-number"): stored.sequence_number,
         Symbol("x-opt-enqueued-time"): TIMESTAMP(stored.enqueued_at_ms),
         Symbol("x-opt-locked-until"): TIMESTAMP(lock.until_ms) if lock else None,
     }
-    header = compose(
+    header = build_composite(
         "header",
         durable=is_durable,
         priority=priority,
         ttl=ttl_ms and min(ttl_ms, SERIAL_MASK),
         delivery_count=stored.failures,
     )
-    notes = {name: each for name, each in notes.items() if each is not None}
-    hop.pop(_LOCK_TOKEN, None)  # A message that was received and sent again has its old one.
+    message_annotations = {
+        name: each for name, each in message_annotations.items() if each is not None
+    }
+    delivery_annotations.pop(
+        _LOCK_TOKEN, None
+    )  # A message that was received and sent again has its old one.
     if lock:
-        hop[_LOCK_TOKEN] = UUID(bytes_le=lock.token)
-    head = head_of(notes, {"reply_to_group_id": None} | fields, own)
-    return encode(header) + encode(Described(HOP, hop)) + head + rest
+        delivery_annotations[_LOCK_TOKEN] = UUID(bytes_le=lock.token)
+    head = encode_head_sections(
+        message_annotations, {"reply_to_group_id": None} | fields, application_properties
+    )
+    return (
+        encode(header)
+        + encode(DescribedValue(DELIVERY_ANNOTATIONS, delivery_annotations))
+        + head
+        + rest
+    )
 
 
-def _ttl_ms(envelope: Envelope, queue_ttl_ms: int | None) -> int | None:
+def _effective_ttl_ms(envelope: Envelope, queue_ttl_ms: int | None) -> int | None:
     text = envelope.properties.get("expiration", "")
     own_ms = min(int(text), TTL_MS_MAX) if text.isdecimal() else None
     return min(filter(None, (own_ms, queue_ttl_ms)), default=None)
 
 
-def _cause_of_death(envelope: Envelope) -> dict[str, Any]:
-    cause = _CAUSES.get(str((envelope.headers or {}).get("x-last-death-reason")), ())
-    given = {name: property_value(each) for name, each in given_headers(envelope).items()}
-    return dict(zip((REASON, DESCRIPTION), cause, strict=False)) | given
+def _dead_letter_properties(envelope: Envelope) -> dict[str, Any]:
+    cause = _DEAD_LETTER_CAUSES.get(str((envelope.headers or {}).get("x-last-death-reason")), ())
+    own_properties = {
+        name: to_property_value(each) for name, each in rejection_headers(envelope).items()
+    }
+    return (
+        dict(zip((DEAD_LETTER_REASON, DEAD_LETTER_DESCRIPTION), cause, strict=False))
+        | own_properties
+    )

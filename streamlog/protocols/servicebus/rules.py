@@ -11,53 +11,72 @@ from dataclasses import replace
 from typing import Any, Final
 
 from streamlog.model.errors import StreamlogError
-from streamlog.model.messaging.arguments import arguments_text
-from streamlog.model.messaging.conditions import CORRELATION_FILTER, SQL_FILTER, binding_condition
-from streamlog.model.messaging.entities import NAME_CHARACTERS_MAX, RULES_MAX, topic_of
-from streamlog.model.messaging.entries import QUEUE, Binding
+from streamlog.model.messaging.arguments import serialize_arguments
+from streamlog.model.messaging.conditions import (
+    CORRELATION_FILTER,
+    SQL_FILTER,
+    compile_binding_filter,
+)
+from streamlog.model.messaging.entities import NAME_CHARACTERS_MAX, RULES_MAX, topic_of_subscription
+from streamlog.model.messaging.entries import QUEUE, CatalogBinding
 from streamlog.model.messaging.sql_filters import SYSTEM_PROPERTIES
 from streamlog.model.messaging.values import Table
-from streamlog.protocols.amqp1.errors import Amqp1Error, Condition, exceeded, unsupported
-from streamlog.protocols.amqp1.values import NUMBERS, Described
-from streamlog.protocols.servicebus.errors import finding, invalid, not_allowed
-from streamlog.protocols.servicebus.requests import Operation, Request, Response
+from streamlog.protocols.amqp1.errors import (
+    Amqp1Condition,
+    Amqp1Error,
+    limit_exceeded_error,
+    unsupported_error,
+)
+from streamlog.protocols.amqp1.values import NUMBER_CLASSES, DescribedValue
+from streamlog.protocols.servicebus.errors import (
+    argument_error,
+    not_allowed_error,
+    translate_missing_entity,
+)
+from streamlog.protocols.servicebus.requests import ManagementRequest, Operation, Response
 
 PAGE_BYTES_MAX: Final = 1 << 20
-_RULE, _NO_ACTION = map(NUMBERS["uint64"], (0x137_0000_0004, 0x137_0000_0005))
-_SQL, _TRUE, _CORRELATION = map(NUMBERS["uint64"], (0x13_7000_0006, 0x13_7000_0007, 0x13_7000_0009))
-_COMPATIBILITY_LEVEL: Final = NUMBERS["int32"](20)
-_FIELDS: Final = (
+_RULE_DESCRIPTOR, _NO_ACTION_DESCRIPTOR = map(
+    NUMBER_CLASSES["uint64"], (0x137_0000_0004, 0x137_0000_0005)
+)
+_SQL_FILTER_DESCRIPTOR, _TRUE_FILTER_DESCRIPTOR, _CORRELATION_FILTER_DESCRIPTOR = map(
+    NUMBER_CLASSES["uint64"], (0x13_7000_0006, 0x13_7000_0007, 0x13_7000_0009)
+)
+_COMPATIBILITY_LEVEL: Final = NUMBER_CLASSES["int32"](20)
+_CORRELATION_FILTER_KEYS: Final = (
     "correlation-id", "message-id", "to", "reply-to", "label", "session-id", "reply-to-session-id",
     "content-type",
 )  # fmt: skip
 """The key under which a request's correlation filter has each of SYSTEM_PROPERTIES."""
 
 
-async def _add(request: Request) -> Response:
-    name, (topic, rules) = request.get("rule-name", str), await _rules(request)
+async def _add_rule(request: ManagementRequest) -> Response:
+    name, (topic, rules) = request.argument("rule-name", str), await _topic_and_rules(request)
     if not 0 < len(name) <= NAME_CHARACTERS_MAX:
-        raise invalid(
+        raise argument_error(
             f"the rule's name {name!a:.80} must have 1 to {NAME_CHARACTERS_MAX} characters"
         )
-    if _named(rules, name):
+    if _rules_named(rules, name):
         why = f"{request.entity!a} already has a rule {name!a}; remove it first"
-        raise Amqp1Error(Condition.ENTITY_ALREADY_EXISTS, why)
+        raise Amqp1Error(Amqp1Condition.ENTITY_ALREADY_EXISTS, why)
     if len(rules) >= RULES_MAX:
-        raise exceeded(RULES_MAX, "rules for each subscription")
-    arguments = _arguments(_inner(request, "rule-description"))
+        raise limit_exceeded_error(RULES_MAX, "rules for each subscription")
+    arguments = _binding_arguments(_nested_request(request, "rule-description"))
     try:
-        binding_condition(arguments_text(arguments))
+        compile_binding_filter(serialize_arguments(arguments))
     except StreamlogError as error:
-        raise invalid(error.message) from None
+        raise argument_error(error.message) from None
     await request.session.bind(topic, QUEUE, request.entity, name, arguments)
     return {}
 
 
-async def _remove(request: Request) -> Response:
-    name, (topic, rules) = request.get("rule-name", str), await _rules(request)
-    if not (found := _named(rules, name)):
+async def _remove_rule(request: ManagementRequest) -> Response:
+    name, (topic, rules) = request.argument("rule-name", str), await _topic_and_rules(request)
+    if not (found := _rules_named(rules, name)):
         path = f"{request.entity}/rules/{name:.80}"
-        raise Amqp1Error(Condition.NOT_FOUND, f"The messaging entity {path!a} could not be found.")
+        raise Amqp1Error(
+            Amqp1Condition.NOT_FOUND, f"The messaging entity {path!a} could not be found."
+        )
     for each in found:
         await request.session.unbind(
             topic, QUEUE, request.entity, each.key, json.loads(each.arguments)
@@ -65,69 +84,86 @@ async def _remove(request: Request) -> Response:
     return {}
 
 
-async def _enumerate(request: Request) -> Response:
-    skip, top = request.get("skip", int, 0), request.get("top", int, RULES_MAX)
+async def _enumerate_rules(request: ManagementRequest) -> Response:
+    skip = request.argument("skip", int, 0)
+    top = request.argument("top", int, RULES_MAX)
     if min(skip, top) < 0:
-        raise invalid(f"skip is {skip} and top is {top}, but neither may be negative")
-    page = (await _rules(request))[1][skip : skip + min(top, RULES_MAX)]
+        raise argument_error(f"skip is {skip} and top is {top}, but neither may be negative")
+    page = (await _topic_and_rules(request))[1][skip : skip + min(top, RULES_MAX)]
     if (size := sum(len(each.arguments) for each in page)) > PAGE_BYTES_MAX:
-        raise exceeded(PAGE_BYTES_MAX, "bytes of rules in one response; ask for fewer rules")
-    request.client.work += size
-    action = Described(_NO_ACTION, [])
-    described = [Described(_RULE, [_filter_of(each), action, each.key]) for each in page]
+        raise limit_exceeded_error(
+            PAGE_BYTES_MAX, "bytes of rules in one response; ask for fewer rules"
+        )
+    request.client.work_since_yield += size
+    action = DescribedValue(_NO_ACTION_DESCRIPTOR, [])
+    described = [
+        DescribedValue(_RULE_DESCRIPTOR, [_describe_filter(each), action, each.key])
+        for each in page
+    ]
     return {"rules": [{"rule-description": each} for each in described]}
 
 
-async def _rules(request: Request) -> tuple[str, list[Binding]]:
+async def _topic_and_rules(request: ManagementRequest) -> tuple[str, list[CatalogBinding]]:
     """Return the subscription's topic and its rules."""
-    if (topic := topic_of(request.entity)) is None:
-        raise not_allowed(f"{request.entity!a:.260} is not a subscription, so it has no rules")
-    with finding(request.entity):
-        return topic, await request.session.bindings(topic, request.entity)
+    if (topic := topic_of_subscription(request.entity)) is None:
+        raise not_allowed_error(
+            f"{request.entity!a:.260} is not a subscription, so it has no rules"
+        )
+    with translate_missing_entity(request.entity):
+        return topic, await request.session.list_bindings(topic, request.entity)
 
 
-def _named(rules: list[Binding], name: str) -> list[Binding]:
+def _rules_named(rules: list[CatalogBinding], name: str) -> list[CatalogBinding]:
     name = name.lower()
     return [each for each in rules if each.key.lower() == name]
 
 
-def _inner(request: Request, name: str) -> Request:
-    return replace(request, body=request.get(name, dict, {}))
+def _nested_request(request: ManagementRequest, name: str) -> ManagementRequest:
+    return replace(request, body=request.argument(name, dict, {}))
 
 
-def _arguments(rule: Request) -> Table:
-    if _inner(rule, "sql-rule-action").get("expression", str, ""):
-        raise unsupported("rule actions are not supported; add the rule without its action")
-    sql, given = _inner(rule, "sql-filter"), _inner(rule, "correlation-filter")
-    if bool(sql.body) == bool(given.body):
-        raise invalid("a rule needs either a sql-filter or a correlation-filter")
+def _binding_arguments(rule: ManagementRequest) -> Table:
+    if _nested_request(rule, "sql-rule-action").argument("expression", str, ""):
+        raise unsupported_error("rule actions are not supported; add the rule without its action")
+    sql = _nested_request(rule, "sql-filter")
+    correlation = _nested_request(rule, "correlation-filter")
+    if bool(sql.body) == bool(correlation.body):
+        raise argument_error("a rule needs either a sql-filter or a correlation-filter")
     if sql.body:
-        return {SQL_FILTER: sql.get("expression", str)}
+        return {SQL_FILTER: sql.argument("expression", str)}
     fields = {
-        name: given.get(key, str, "") for name, key in zip(SYSTEM_PROPERTIES, _FIELDS, strict=True)
+        name: correlation.argument(key, str, "")
+        for name, key in zip(SYSTEM_PROPERTIES, _CORRELATION_FILTER_KEYS, strict=True)
     }
-    fields["Properties"] = given.get("properties", dict, {})
+    fields["Properties"] = correlation.argument("properties", dict, {})
     for name, value in fields["Properties"].items():
-        is_plain = isinstance(value, str | int | float) and type(value) is not NUMBERS["timestamp"]
+        is_plain = (
+            isinstance(value, str | int | float) and type(value) is not NUMBER_CLASSES["timestamp"]
+        )
         if not (isinstance(name, str) and is_plain):
-            raise invalid(f"the filter's property {name!a:.40} must be text, a number or a boolean")
+            raise argument_error(
+                f"the filter's property {name!a:.40} must be text, a number or a boolean"
+            )
     return {CORRELATION_FILTER: {name: value for name, value in fields.items() if value}}
 
 
-def _filter_of(rule: Binding) -> Described:
-    given: dict[str, Any] = json.loads(rule.arguments)
-    if SQL_FILTER in given:
-        return Described(_SQL, [str(given[SQL_FILTER]), _COMPATIBILITY_LEVEL])
-    if fields := given.get(CORRELATION_FILTER):
-        binding_condition(rule.arguments)  # Older releases stored any arguments.
-        return Described(
-            _CORRELATION, [*map(fields.get, SYSTEM_PROPERTIES), fields.get("Properties", {})]
+def _describe_filter(rule: CatalogBinding) -> DescribedValue:
+    arguments: dict[str, Any] = json.loads(rule.arguments)
+    if SQL_FILTER in arguments:
+        return DescribedValue(
+            _SQL_FILTER_DESCRIPTOR, [str(arguments[SQL_FILTER]), _COMPATIBILITY_LEVEL]
         )
-    return Described(_TRUE, [])
+    if fields := arguments.get(CORRELATION_FILTER):
+        compile_binding_filter(rule.arguments)  # Older releases stored any arguments.
+        return DescribedValue(
+            _CORRELATION_FILTER_DESCRIPTOR,
+            [*map(fields.get, SYSTEM_PROPERTIES), fields.get("Properties", {})],
+        )
+    return DescribedValue(_TRUE_FILTER_DESCRIPTOR, [])
 
 
 OPERATIONS: Final[dict[str, Operation]] = {
-    "com.microsoft:add-rule": _add,
-    "com.microsoft:remove-rule": _remove,
-    "com.microsoft:enumerate-rules": _enumerate,
+    "com.microsoft:add-rule": _add_rule,
+    "com.microsoft:remove-rule": _remove_rule,
+    "com.microsoft:enumerate-rules": _enumerate_rules,
 }

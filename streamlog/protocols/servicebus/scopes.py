@@ -10,25 +10,27 @@ import math
 from itertools import accumulate
 from typing import Final
 
-from streamlog.model.access.signatures import Signature
+from streamlog.model.access.signatures import SharedAccessSignature
 from streamlog.model.messaging.entities import entity_name
 from streamlog.model.messaging.envelope import TEXT_BYTES_MAX
-from streamlog.protocols.amqp1.errors import exceeded
-from streamlog.protocols.servicebus.errors import invalid
-from streamlog.protocols.servicebus.requests import MANAGEMENT
+from streamlog.protocols.amqp1.errors import limit_exceeded_error
+from streamlog.protocols.servicebus.errors import argument_error
+from streamlog.protocols.servicebus.requests import MANAGEMENT_SUFFIX
 
 SCOPES_MAX: Final = 4_096
 
 
-def scope_of(signature: Signature) -> str:
+def scope_of(signature: SharedAccessSignature) -> str:
     """Return the address that a signature names, or "" for the namespace. Raises Amqp1Error."""
     scope = entity_name(signature.resource)
-    if len(scope.removesuffix(MANAGEMENT).encode()) > TEXT_BYTES_MAX:
-        raise invalid(f"the path {scope!a:.60} of sr must have at most {TEXT_BYTES_MAX} bytes")
+    if len(scope.removesuffix(MANAGEMENT_SUFFIX).encode()) > TEXT_BYTES_MAX:
+        raise argument_error(
+            f"the path {scope!a:.60} of sr must have at most {TEXT_BYTES_MAX} bytes"
+        )
     return scope
 
 
-class Scopes:
+class SignatureScopes:
     """The addresses that a connection's verified signatures cover, with their expiry times.
 
     All of the signatures were made with the same API key.
@@ -45,16 +47,16 @@ class Scopes:
     def add(self, scope: str, expires_at_ms: int) -> None:
         """Add a scope, or renew it. Raises Amqp1Error."""
         if scope not in self._expiries_ms and len(self._expiries_ms) >= SCOPES_MAX:
-            raise exceeded(SCOPES_MAX, "signed resources for a connection")
+            raise limit_exceeded_error(SCOPES_MAX, "signed resources for a connection")
         self._expiries_ms[scope] = max(expires_at_ms, self._expiries_ms.get(scope, 0))
         self._first_expiry_ms = min(self._first_expiry_ms, expires_at_ms)
 
-    def cover(self, address: str, now_ms: float) -> bool:
+    def covers(self, address: str, now_ms: float) -> bool:
         """Return whether a signature that is still valid allows this address."""
         paths = accumulate(address.split("/"), "{}/{}".format)
         return any(self._expiries_ms.get(each, 0) > now_ms for each in ("", *paths))
 
-    def expire(self, now_ms: float) -> bool:
+    def drop_expired(self, now_ms: float) -> bool:
         """Forget the signatures that have expired, and return whether there may have been any."""
         if now_ms < self._first_expiry_ms:
             return False

@@ -19,7 +19,7 @@ HEADERS_MAX: Final = 1_000
 ID_LENGTH_MAX: Final = 1_024
 
 _HEART_BEATS: Final = re.compile(rb"[\r\n]+")
-_HEAD_END: Final = re.compile(rb"\n\r?\n|\0")
+_END_OF_HEADERS: Final = re.compile(rb"\n\r?\n|\0")
 _ESCAPE: Final = re.compile(r"\\.?")
 _UNESCAPED: Final = {r"\n": "\n", r"\r": "\r", r"\c": ":", r"\\": "\\"}
 _ESCAPES: Final = {
@@ -33,13 +33,13 @@ cannot break the frame.
 """
 
 
-def invalid(why: str) -> StreamlogError:
+def invalid_frame_error(why: str) -> StreamlogError:
     """Return the error for a frame that is malformed or not allowed."""
     return StreamlogError(Reason.INVALID_REQUEST, why)
 
 
 @dataclass(slots=True)
-class Frame:
+class StompFrame:
     """A STOMP frame from a client.
 
     The methods that read a header take several synonymous names, and use the first one that is present.
@@ -49,108 +49,133 @@ class Frame:
     headers: dict[str, str]
     body: bytes = b""
 
-    def text(self, *names: str, default: str | None = None) -> str:
+    def text_header(self, *names: str, default: str | None = None) -> str:
         """Return a header's value, which must be short. Without a default, the header is required."""
         for name in names:
             if (value := self.headers.get(name)) is not None:
                 if len(value) > ID_LENGTH_MAX:
-                    raise invalid(f"the header {name} has more than {ID_LENGTH_MAX:,} characters")
+                    raise invalid_frame_error(
+                        f"the header {name} has more than {ID_LENGTH_MAX:,} characters"
+                    )
                 return value
         if default is None:
-            raise invalid(f"{self.command} needs the header {names[0]}")
+            raise invalid_frame_error(f"{self.command} needs the header {names[0]}")
         return default
 
-    def number(self, *names: str, end: int = 1 << 62, unit: str = "") -> int:
+    def int_header(self, *names: str, end: int = 1 << 62, unit: str = "") -> int:
         """Return a header that is a whole number below `end`, or 0 if it is absent."""
-        value = self.text(*names, default="0").strip()
+        value = self.text_header(*names, default="0").strip()
         if not (value.isdecimal() and int(value) < end):
-            raise invalid(
+            raise invalid_frame_error(
                 f"{' or '.join(names)} is {value[:40]!a}, but must be 0 to {end - 1:,}{unit}"
             )
         return int(value)
 
-    def flag(self, *names: str, default: bool = False) -> bool:
+    def bool_header(self, *names: str, default: bool = False) -> bool:
         """Return a header that is true or false."""
-        if (value := self.text(*names, default=str(default)).lower()) not in ("true", "false"):
-            raise invalid(f"{' or '.join(names)} is {value[:40]!a}, but must be true or false")
+        if (value := self.text_header(*names, default=str(default)).lower()) not in (
+            "true",
+            "false",
+        ):
+            raise invalid_frame_error(
+                f"{' or '.join(names)} is {value[:40]!a}, but must be true or false"
+            )
         return value == "true"
 
 
-class Decoder:
+class StompDecoder:
     """Parses STOMP frames from a connection's buffer, without searching the same bytes twice."""
 
     def __init__(self) -> None:
         self.version = ""
         """The negotiated version, which is empty until CONNECT has been read."""
-        self.frame: Frame | None = None
+        self.partial_frame: StompFrame | None = None
         """The frame whose body is incomplete."""
-        self._searched = 0
+        self._searched_bytes = 0
 
-    def take(self, buffer: bytearray) -> Frame | None:
+    def take_frame(self, buffer: bytearray) -> StompFrame | None:
         """Return the next frame, or None if it is incomplete. Raises StreamlogError."""
-        frame = self.frame = self.frame or self._take_head(buffer)
+        frame = self.partial_frame = self.partial_frame or self._take_head(buffer)
         if frame is None:
             return None
         limit = BODY_BYTES_MAX if frame.command == "SEND" and self.version else ID_LENGTH_MAX
         if "content-length" in frame.headers:
-            size = frame.number("content-length", end=limit + 1)
-        elif (size := buffer.find(0, self._searched, limit + 1)) < 0:
-            size = self._searched = len(buffer)
+            size = frame.int_header("content-length", end=limit + 1)
+        elif (size := buffer.find(0, self._searched_bytes, limit + 1)) < 0:
+            size = self._searched_bytes = len(buffer)
         if size > limit:
-            raise invalid(f"the body has more than {limit:,} bytes")
+            raise invalid_frame_error(f"the body has more than {limit:,} bytes")
         if size >= len(buffer):
             return None
         if buffer[size]:
-            raise invalid(f"the body does not end after its content-length of {size:,} bytes")
-        frame.body, self.frame, self._searched = bytes(buffer[:size]), None, 0
+            raise invalid_frame_error(
+                f"the body does not end after its content-length of {size:,} bytes"
+            )
+        frame.body = bytes(buffer[:size])
+        self.partial_frame = None
+        self._searched_bytes = 0
         del buffer[: size + 1]
         return frame
 
-    def _take_head(self, buffer: bytearray) -> Frame | None:
+    def _take_head(self, buffer: bytearray) -> StompFrame | None:
         if beats := _HEART_BEATS.match(buffer):
             del buffer[: beats.end()]
         if buffer and not buffer[:1].isupper():
-            raise invalid(f"expected a STOMP command, but got the byte {buffer[0]:#04x}")
-        if (end := _HEAD_END.search(buffer, max(0, self._searched - 2), HEAD_BYTES_MAX)) is None:
+            raise invalid_frame_error(
+                f"expected a STOMP command, but got the byte {buffer[0]:#04x}"
+            )
+        if (
+            end := _END_OF_HEADERS.search(buffer, max(0, self._searched_bytes - 2), HEAD_BYTES_MAX)
+        ) is None:
             if len(buffer) >= HEAD_BYTES_MAX:
-                raise invalid(f"the headers have more than {HEAD_BYTES_MAX:,} bytes")
-            self._searched = len(buffer)
+                raise invalid_frame_error(f"the headers have more than {HEAD_BYTES_MAX:,} bytes")
+            self._searched_bytes = len(buffer)
             return None
         if end[0] == b"\0":
-            raise invalid("a frame has a null byte before the blank line that ends its headers")
+            raise invalid_frame_error(
+                "a frame has a null byte before the blank line that ends its headers"
+            )
         try:
             command, *lines = buffer[: end.end()].decode().replace("\r\n", "\n").split("\n")[:-2]
         except UnicodeDecodeError:
-            raise invalid("the headers are not valid UTF-8") from None
+            raise invalid_frame_error("the headers are not valid UTF-8") from None
         if not (self.version or command in ("CONNECT", "STOMP")):
-            raise invalid(f"expected STOMP's CONNECT, but got {command.split()[0][:20]!a}")
+            raise invalid_frame_error(
+                f"expected STOMP's CONNECT, but got {command.split()[0][:20]!a}"
+            )
         if len(lines) > HEADERS_MAX:
-            raise invalid(f"a frame has {len(lines):,} headers, and the limit is {HEADERS_MAX:,}")
+            raise invalid_frame_error(
+                f"a frame has {len(lines):,} headers, and the limit is {HEADERS_MAX:,}"
+            )
         del buffer[: end.end()]
-        frame, self._searched = Frame(command, {}), 0
+        frame = StompFrame(command, {})
+        self._searched_bytes = 0
         for line in lines:
-            frame.headers.setdefault(*self._header(line))
+            frame.headers.setdefault(*self._parse_header(line))
         return frame
 
-    def _header(self, line: str) -> tuple[str, str]:
+    def _parse_header(self, line: str) -> tuple[str, str]:
         name, colon, value = line.partition(":")
         if not (name and colon):  # The line is not quoted, because it may hold a password.
-            raise invalid("a header does not have the form NAME:VALUE")
+            raise invalid_frame_error("a header does not have the form NAME:VALUE")
         if self.version == "1.0":
             return name, value.strip(" ")
         if self.version and "\\" in line:
-            return _ESCAPE.sub(_unescaped, name), _ESCAPE.sub(_unescaped, value)
+            return _ESCAPE.sub(_unescape, name), _ESCAPE.sub(_unescape, value)
         return name, value
 
 
-def _unescaped(found: re.Match[str]) -> str:
+def _unescape(found: re.Match[str]) -> str:
     if found[0] not in _UNESCAPED:
-        raise invalid(f"a header has the unknown escape {found[0]!a}; double each backslash")
+        raise invalid_frame_error(
+            f"a header has the unknown escape {found[0]!a}; double each backslash"
+        )
     return _UNESCAPED[found[0]]
 
 
 def encode(version: str, command: str, headers: dict[str, str], body: bytes = b"") -> bytes:
     """Return a frame, escaped for this version."""
-    values, names = _ESCAPES[version or "1.0"], _ESCAPES[max(version, "1.1")]
+    values = _ESCAPES[version or "1.0"]
+    names = _ESCAPES[max(version, "1.1")]
     lines = [f"{name.translate(names)}:{each.translate(values)}" for name, each in headers.items()]
     return b"%b\n\n%b\0" % ("\n".join((command, *lines)).encode(errors="replace"), body)

@@ -4,81 +4,98 @@ from __future__ import annotations
 
 from typing import Final
 
-from streamlog.messaging.session import Channel, Outcome
-from streamlog.protocols.messaging.resources import Holding
-from streamlog.protocols.messaging.transaction import Transaction
-from streamlog.protocols.stomp.frames import Frame, invalid
-from streamlog.protocols.stomp.messages import envelope_of
-from streamlog.protocols.stomp.subscriptions import TEMPORARY, Subscriptions, arguments_of
+from streamlog.messaging.session import MessagingChannel, SettleOutcome
+from streamlog.protocols.messaging.resources import ConnectionMemory
+from streamlog.protocols.messaging.transaction import BufferedTransaction
+from streamlog.protocols.stomp.frames import StompFrame, invalid_frame_error
+from streamlog.protocols.stomp.messages import to_envelope
+from streamlog.protocols.stomp.subscriptions import (
+    TEMPORARY_PREFIXES,
+    StompSubscriptions,
+    queue_arguments_of,
+)
 
 TRANSACTIONS_MAX: Final = 100
 
 
-class Sending:
+class StompPublisher:
     """Handles one connection's SEND, ACK and NACK frames, and its transactions.
 
     Its methods raise StreamlogError.
     """
 
     def __init__(
-        self, channel: Channel, subscriptions: Subscriptions, holding: Holding, user: str
+        self,
+        channel: MessagingChannel,
+        subscriptions: StompSubscriptions,
+        holding: ConnectionMemory,
+        user: str,
     ) -> None:
-        self._channel, self._subscriptions = channel, subscriptions
-        self._holding, self._user = holding, user
-        self.transactions: dict[str, Transaction] = {}
+        self._channel = channel
+        self._subscriptions = subscriptions
+        self._held_memory = holding
+        self._user = user
+        self.transactions: dict[str, BufferedTransaction] = {}
 
-    async def send(self, frame: Frame) -> None:
+    async def handle_send(self, frame: StompFrame) -> None:
         """Handle SEND."""
-        channel, subscriptions, headers = self._channel, self._subscriptions, frame.headers
-        transaction = self._transaction(frame) if "transaction" in headers else None
-        if (claimed := frame.text("user-id", default=self._user)) != self._user:
-            raise invalid(f"user-id is {claimed!a}, but the connection's user is {self._user!a}")
-        if (reply_to := frame.text("reply-to", default="")).startswith(TEMPORARY):
-            headers["reply-to"] = await subscriptions.reply_queue(reply_to)
+        channel = self._channel
+        subscriptions = self._subscriptions
+        headers = frame.headers
+        transaction = self._find_transaction(frame) if "transaction" in headers else None
+        if (claimed := frame.text_header("user-id", default=self._user)) != self._user:
+            raise invalid_frame_error(
+                f"user-id is {claimed!a}, but the connection's user is {self._user!a}"
+            )
+        if (reply_to := frame.text_header("reply-to", default="")).startswith(TEMPORARY_PREFIXES):
+            headers["reply-to"] = await subscriptions.ensure_reply_queue(reply_to)
         if not channel.flow.may_publish:
-            await channel.flow.until_may_publish()
-        address = await subscriptions.address_of(frame)
-        envelope = envelope_of(frame, address, int(channel.session.core.clock.wall_ms()))
-        if subscriptions.sender:
-            envelope.properties["client_id"] = subscriptions.sender
-        endpoints, is_delayed = subscriptions.endpoints, "delay_ms" in envelope.properties
+            await channel.flow.wait_until_may_publish()
+        address = await subscriptions.resolve_address(frame)
+        envelope = to_envelope(frame, address, int(channel.session.core.clock.wall_ms()))
+        if subscriptions.sender_id:
+            envelope.properties["client_id"] = subscriptions.sender_id
+        endpoints = subscriptions.endpoints
+        is_delayed = "delay_ms" in envelope.properties
         if not endpoints.is_ready(address, is_delayed=is_delayed):
-            await endpoints.prepare(address, arguments_of(frame), is_delayed=is_delayed)
-        endpoints.require(address)
+            await endpoints.prepare(address, queue_arguments_of(frame), is_delayed=is_delayed)
+        endpoints.require_exists(address)
         if transaction is None:
             channel.publisher.publish(envelope, frame.body)
         else:
-            transaction.send(envelope, frame.body)
+            transaction.add_message(envelope, frame.body)
 
-    def settle(self, frame: Frame) -> None:
+    def handle_ack_or_nack(self, frame: StompFrame) -> None:
         """Handle ACK or NACK."""
-        outcome: Outcome = "acknowledged"
+        outcome: SettleOutcome = "acknowledged"
         if frame.command == "NACK":
-            outcome = "returned" if frame.flag("requeue", default=True) else "rejected"
-        numbers = self._subscriptions.numbers_of(frame)
+            outcome = "returned" if frame.bool_header("requeue", default=True) else "rejected"
+        numbers = self._subscriptions.delivery_numbers_of(frame)
         if "transaction" in frame.headers:
-            self._transaction(frame).settle(numbers, outcome)
+            self._find_transaction(frame).add_outcome(numbers, outcome)
         elif numbers:
-            self._channel.settle(self._subscriptions.take(*numbers), outcome)
+            self._channel.settle(self._subscriptions.pop_unacknowledged(*numbers), outcome)
 
-    def begin(self, frame: Frame) -> None:
+    def handle_begin(self, frame: StompFrame) -> None:
         """Handle BEGIN."""
-        if (name := frame.text("transaction")) in self.transactions:
-            raise invalid(f"the transaction {name!a} has already begun")
+        if (name := frame.text_header("transaction")) in self.transactions:
+            raise invalid_frame_error(f"the transaction {name!a} has already begun")
         if len(self.transactions) >= TRANSACTIONS_MAX:
-            raise invalid(f"a connection may have only {TRANSACTIONS_MAX} open transactions")
-        self.transactions[name] = Transaction(self._channel, self._holding)
+            raise invalid_frame_error(
+                f"a connection may have only {TRANSACTIONS_MAX} open transactions"
+            )
+        self.transactions[name] = BufferedTransaction(self._channel, self._held_memory)
 
-    async def finish(self, frame: Frame) -> None:
+    async def handle_commit_or_abort(self, frame: StompFrame) -> None:
         """Handle COMMIT or ABORT."""
-        transaction = self._transaction(frame)
+        transaction = self._find_transaction(frame)
         if frame.command == "COMMIT":
             for number, outcome in list(transaction.outcomes.items()):
-                transaction.settle(self._subscriptions.take(number), outcome)
+                transaction.add_outcome(self._subscriptions.pop_unacknowledged(number), outcome)
             await transaction.commit()
-        self.transactions.pop(frame.text("transaction")).discard()
+        self.transactions.pop(frame.text_header("transaction")).discard()
 
-    def _transaction(self, frame: Frame) -> Transaction:
-        if (name := frame.text("transaction")) not in self.transactions:
-            raise invalid(f"the transaction {name!a} is not open; send BEGIN first")
+    def _find_transaction(self, frame: StompFrame) -> BufferedTransaction:
+        if (name := frame.text_header("transaction")) not in self.transactions:
+            raise invalid_frame_error(f"the transaction {name!a} is not open; send BEGIN first")
         return self.transactions[name]

@@ -12,7 +12,7 @@ from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.internal_topics import check_not_internal
 from streamlog.model.record_filter import check_filter
 from streamlog.model.settings.queue import QUEUE_SETTINGS, QueueConfig
-from streamlog.model.settings.setting import refusal, unknown_key
+from streamlog.model.settings.setting import invalid_value_error, unknown_key_error
 from streamlog.queues.v1.leader_service_pb2 import Permission
 from streamlog.v1.queue_service_pb2 import AlterQueueRequest, QueueDefinition
 
@@ -20,7 +20,7 @@ BINDINGS_MAX: Final = 64
 DEFINITION_BYTES_MAX: Final = 64 << 10
 DEAD_LETTER_TOPIC: Final = "dead.letter.topic"
 HOLD_RETENTION: Final = "hold.retention"
-_OF_THE_OWNER: Final = (DEAD_LETTER_TOPIC, "dead.letter.expired", HOLD_RETENTION)
+_OWNER_SETTINGS: Final = (DEAD_LETTER_TOPIC, "dead.letter.expired", HOLD_RETENTION)
 """The settings that decide what a queue does with its owner's permissions."""
 _NAME: Final = re.compile("[a-zA-Z0-9._-]{1,200}")
 
@@ -44,13 +44,13 @@ def bound_topics(definition: QueueDefinition) -> list[str]:
     return list(dict.fromkeys(each.topic for each in definition.bindings))
 
 
-def named_topics(definition: QueueDefinition) -> list[str]:
+def referenced_topics(definition: QueueDefinition) -> list[str]:
     """Return the topics that the queue reads, and its dead-letter topic."""
     dead_letters = definition.settings.get(DEAD_LETTER_TOPIC)
     return bound_topics(definition) + ([dead_letters] if dead_letters else [])
 
 
-def permissions_of(definition: QueueDefinition) -> list[Permission]:
+def required_permissions(definition: QueueDefinition) -> list[Permission]:
     """Return the permissions that a user needs to create or alter a queue with this valid definition."""
     topics = bound_topics(definition)
     needed = [Permission(operation=Operation.READ, topic=name) for name in topics]
@@ -68,36 +68,36 @@ def changes_owner(before: QueueDefinition, after: QueueDefinition) -> bool:
     only pauses a queue would lend it all of an administrator's permissions.
     """
     return before.bindings != after.bindings or any(
-        before.settings.get(key) != after.settings.get(key) for key in _OF_THE_OWNER
+        before.settings.get(key) != after.settings.get(key) for key in _OWNER_SETTINGS
     )
 
 
-def checked(definition: QueueDefinition) -> QueueDefinition:
+def validated_definition(definition: QueueDefinition) -> QueueDefinition:
     """Validate a definition and return it with normalized settings. Raises StreamlogError."""
     check_range("the definition's size in bytes", definition.ByteSize(), 0, DEFINITION_BYTES_MAX)
     check_range("the number of bindings", len(definition.bindings), 1, BINDINGS_MAX)
     config = QueueConfig.from_overrides(definition.settings)
-    for name in named_topics(definition):
+    for name in referenced_topics(definition):
         check_topic_name(name)
         check_not_internal(name)
     for each in definition.bindings:
         check_filter(each.filter)
     if config.dead_letter_topic in bound_topics(definition):
         allowed = "a topic that the queue does not read"
-        raise refusal(DEAD_LETTER_TOPIC, config.dead_letter_topic, allowed)
+        raise invalid_value_error(DEAD_LETTER_TOPIC, config.dead_letter_topic, allowed)
     if config.dead_letter_expired and not config.dead_letter_topic:
-        raise refusal("dead.letter.expired", "true", f"only with a {DEAD_LETTER_TOPIC}")
+        raise invalid_value_error("dead.letter.expired", "true", f"only with a {DEAD_LETTER_TOPIC}")
     return QueueDefinition(
         bindings=definition.bindings, settings=config.overrides(), labels=definition.labels
     )
 
 
-def altered(before: QueueDefinition, request: AlterQueueRequest) -> QueueDefinition:
+def altered_definition(before: QueueDefinition, request: AlterQueueRequest) -> QueueDefinition:
     """Apply the request to a copy of the definition and validate it. Raises StreamlogError."""
     after = deepcopy(before)
     for key in request.reset_settings:
         if key not in QUEUE_SETTINGS:
-            raise unknown_key(key, QUEUE_SETTINGS, "a queue")
+            raise unknown_key_error(key, QUEUE_SETTINGS, "a queue")
         if key in after.settings:
             del after.settings[key]
     for key in request.remove_labels:
@@ -106,4 +106,4 @@ def altered(before: QueueDefinition, request: AlterQueueRequest) -> QueueDefinit
     if request.definition.bindings:
         after.ClearField("bindings")
     after.MergeFrom(request.definition)
-    return checked(after)
+    return validated_definition(after)

@@ -29,11 +29,11 @@ from math import ceil, inf
 from typing import Final, NamedTuple
 
 from streamlog.model.partitioning import PartitionId
-from streamlog.model.settings.queue import DURATION_MS_MAX, PRIORITIES, QueueConfig
+from streamlog.model.settings.queue import DURATION_MS_MAX, PRIORITY_LEVELS_MAX, QueueConfig
 from streamlog.queues.core.definition import bound_topics
-from streamlog.queues.core.open_messages import NEW, Lessee, OpenMessages
+from streamlog.queues.core.open_messages import NEVER_DELIVERED, LeaseOptions, OpenMessages
 from streamlog.queues.core.postponed import PostponedKeys
-from streamlog.queues.core.reservation import Reservation
+from streamlog.queues.core.reservation import LeaseReservation
 from streamlog.queues.core.state import (
     DEAD,
     DELAYED,
@@ -41,40 +41,40 @@ from streamlog.queues.core.state import (
     LEASED,
     READY,
     SENDING,
-    Delivery,
-    Message,
+    DeliveryState,
+    MessageRange,
     QueueState,
-    Resolved,
+    ResolvedOffsets,
     add_definition,
     add_postponed,
     add_resolved,
-    change_of,
-    key_of,
+    build_change,
+    partition_map_key,
 )
-from streamlog.queues.core.throttle import Throttle
+from streamlog.queues.core.throttle import DeliveryThrottle
 from streamlog.queues.v1.owner_pb2 import Owner
 from streamlog.queues.v1.queues_pb2 import QueueChange
 from streamlog.v1 import queue_service_pb2 as pb
 
 CLOCK_MARGIN_MS: Final = 60_000
-RECEIVE_BYTES: Final = 1 << 20
+RECEIVE_BYTES_MAX: Final = 1 << 20
 ERROR_BYTES_MAX: Final = 256
 ID_END: Final = 1 << 64
 
 
-class Now(NamedTuple):
+class ClockReading(NamedTuple):
     """The same moment on the monotonic clock and on the wall clock."""
 
     monotonic_ms: float
     wall_ms: int
 
 
-class Lease(NamedTuple):
+class RowLease(NamedTuple):
     """A message, or a run of messages, that was leased to a worker."""
 
     id: int
-    message: Message
-    delivery: Delivery
+    message: MessageRange
+    delivery: DeliveryState
     is_redelivery: bool
 
 
@@ -83,62 +83,72 @@ def allows_runs(config: QueueConfig) -> bool:
     return config.order == "none" and config.priority_levels == 1
 
 
-class Dispatcher:
+class QueueDispatcher:
     """Holds the in-memory state of one queue and makes all decisions about its messages.
 
     It runs ahead of the log, so it must be discarded if one of its changes fails to commit.
     """
 
-    def __init__(self, stored: QueueState, now: Now, random: Callable[[], float]) -> None:
-        self.head, self.definition = stored.head, stored.definition
-        self.owner, self.topics = stored.owner, bound_topics(self.definition)
-        self.held = ""
+    def __init__(self, stored: QueueState, now: ClockReading, random: Callable[[], float]) -> None:
+        self.head = stored.head
+        self.definition = stored.definition
+        self.owner = stored.owner
+        self.topics = bound_topics(self.definition)
+        self.held_reason = ""
         """Why the queue is suspended, so that it may neither read nor deliver, or "" if it is not."""
         self.config = QueueConfig.from_overrides(self.definition.settings)
-        self.cursors, self.resolved = dict(stored.cursors), dict(stored.resolved)
-        self.open, self.throttle = OpenMessages(stored, self.config), Throttle(self.config)
-        self.postponed = PostponedKeys(stored.postponed, self.open)
-        self.counted: Counter[str] = Counter()
+        self.cursors = dict(stored.cursors)
+        self.resolved = dict(stored.resolved)
+        self.open_messages = OpenMessages(stored, self.config)
+        self.throttle = DeliveryThrottle(self.config)
+        self.postponed = PostponedKeys(stored.postponed, self.open_messages)
+        self.total_increments: Counter[str] = Counter()
         """The increments since the last change, keyed by the field names of QueueTotals."""
         self._random = random
-        self._moved: dict[PartitionId, tuple[int, ...]] = {}
-        self._newly_resolved: dict[PartitionId, Resolved] = {}
+        self._moved_cursors: dict[PartitionId, tuple[int, ...]] = {}
+        self._newly_resolved: dict[PartitionId, ResolvedOffsets] = {}
         self._is_redefined = False
         reserved = self.head.reservation
-        lasts_until_ms = _restarted(reserved.duration_ms, reserved.until_ms, now)
-        self.reservation = Reservation(self.head, lasts_until_ms)
+        lasts_until_ms = _restarted_deadline_ms(reserved.duration_ms, reserved.until_ms, now)
+        self.reservation = LeaseReservation(self.head, lasts_until_ms)
         for id_ in sorted(stored.messages):
-            delivery = self.open.delivery(id_)
+            delivery = self.open_messages.delivery_of(id_)
             if delivery.phase in (LEASED, DELAYED) and not delivery.holder:
-                self.open.set_timer(id_, _restarted(delivery.duration_ms, delivery.until_ms, now))
-            elif delivery is NEW and id_ < reserved.ids_end:
-                self.open.split(id_, reserved.ids_end - id_)
+                self.open_messages.set_timer(
+                    id_, _restarted_deadline_ms(delivery.duration_ms, delivery.until_ms, now)
+                )
+            elif delivery is NEVER_DELIVERED and id_ < reserved.ids_end:
+                self.open_messages.split(id_, reserved.ids_end - id_)
                 self._lease_to_unknown(id_, lasts_until_ms, now)
             elif delivery.phase == READY:
-                self._watch_expiry(id_, now)
+                self._schedule_expiry(id_, now)
 
-    def next_change(self, now: Now, consumers: Mapping[int, int]) -> QueueChange:
+    def next_change(self, now: ClockReading, consumers: Mapping[int, int]) -> QueueChange:
         """Start a new revision and return all decisions since the previous one as a record.
 
         `consumers` has the stored lease length of each stream that can take early leases.
         """
-        consumers = consumers if self.takes_runs else {}
-        self.reservation.propose(self.head, self.cursors, self.open.offered_rows(), consumers, *now)
+        consumers = consumers if self.may_use_runs else {}
+        self.reservation.propose(
+            self.head, self.cursors, self.open_messages.offered_rows(), consumers, *now
+        )
         self.head.revision += 1
         self.head.totals.CopyFrom(self.totals())
-        opened, deliveries, closed = self.open.take_changes()
-        while self.postponed.changed:  # A partition's ranges are stored with its cursor.
-            partition, _ = self.postponed.changed.popitem()
-            self._moved[partition] = self.cursors.get(partition, ())
-        change = change_of(self.head, self._moved, opened, deliveries)
+        opened, deliveries, closed = self.open_messages.take_changes()
+        while self.postponed.changed_partitions:  # A partition's ranges are stored with its cursor.
+            partition, _ = self.postponed.changed_partitions.popitem()
+            self._moved_cursors[partition] = self.cursors.get(partition, ())
+        change = build_change(self.head, self._moved_cursors, opened, deliveries)
         if self.postponed:
-            add_postponed(change, {at: self.postponed.of(at) for at in self._moved})
+            add_postponed(change, {at: self.postponed.ranges_of(at) for at in self._moved_cursors})
         change.closed.extend(closed)
         add_resolved(change, self._newly_resolved)
         self._newly_resolved.clear()
         if self._is_redefined:
             add_definition(change, self.definition, self.owner)
-        self._moved, self.counted, self._is_redefined = {}, Counter(), False
+        self._moved_cursors = {}
+        self.total_increments = Counter()
+        self._is_redefined = False
         # A protobuf message keeps the memory of all that it ever held.
         self.head = deepcopy(self.head)
         return change
@@ -146,55 +156,58 @@ class Dispatcher:
     def totals(self) -> pb.QueueTotals:
         """Return the totals, including what was counted since the last change."""
         totals = deepcopy(self.head.totals)
-        for name, count in self.counted.items():
+        for name, count in self.total_increments.items():
             setattr(totals, name, getattr(totals, name) + count)
         return totals
 
     @property
     def next_delivery_ms(self) -> float:
         """The monotonic time from which a message may be delivered."""
-        return inf if self.held else self.throttle.next_ms
+        return inf if self.held_reason else self.throttle.next_delivery_ms
 
     @property
-    def has_read(self) -> bool:
+    def has_moved_cursors(self) -> bool:
         """Whether a cursor has moved since the last change."""
-        return bool(self._moved or self.postponed.changed)
+        return bool(self._moved_cursors or self.postponed.changed_partitions)
 
     @property
-    def takes_runs(self) -> bool:
+    def may_use_runs(self) -> bool:
         """Whether new messages may be opened or reserved without reading their keys."""
         return allows_runs(self.config) and not self.postponed
 
     def redefine(self, definition: pb.QueueDefinition, owner: Owner) -> None:
         """Replace the definition and the owner. Running leases and delays keep their deadlines."""
-        self.definition, self.owner, self._is_redefined = definition, owner, True
+        self.definition = definition
+        self.owner = owner
+        self._is_redefined = True
         self.topics = bound_topics(definition)
         self.config = QueueConfig.from_overrides(definition.settings)
-        self.open.arrange(self.config)
-        self.throttle = Throttle(self.config)
+        self.open_messages.rebuild_indexes(self.config)
+        self.throttle = DeliveryThrottle(self.config)
 
-    def move(self, partition: PartitionId, offsets: tuple[int, ...]) -> None:
+    def set_cursor(self, partition: PartitionId, offsets: tuple[int, ...]) -> None:
         """Set a partition's cursor, or remove it if `offsets` is empty."""
-        self.cursors[partition] = self._moved[partition] = offsets
+        self.cursors[partition] = self._moved_cursors[partition] = offsets
         if not offsets:
             del self.cursors[partition]
-            self.postponed.keep(partition, end=0)
-            self.reservation.forget(partition)
+            self.postponed.keep_only(partition, end=0)
+            self.reservation.forget_partition(partition)
         if len(set(offsets)) <= 1 and self.head.passed_over:
-            self.head.passed_over.pop(key_of(partition), None)
+            self.head.passed_over.pop(partition_map_key(partition), None)
 
-    def advance(self, partition: PartitionId, offsets: tuple[int, ...], seen: int) -> int:
+    def advance_cursor(self, partition: PartitionId, offsets: tuple[int, ...], seen: int) -> int:
         """Move a cursor forward, and return how many offsets were skipped without being read.
 
         The caller has processed `seen` offsets. The others that the highest priority passes over wait
         for a lower priority. They count as skipped once they no longer fit between the two
         priorities' cursors.
         """
-        before, key = self.cursors[partition], key_of(partition)
-        passed_over = self._passed_over(partition) + max(offsets) - max(before) - seen
+        before = self.cursors[partition]
+        key = partition_map_key(partition)
+        passed_over = self._passed_over_count(partition) + max(offsets) - max(before) - seen
         between = max(offsets) - min(offsets)
         is_exact = min(before) == max(before) or key in self.head.passed_over
-        self.move(partition, offsets)
+        self.set_cursor(partition, offsets)
         if is_exact and between:
             self.head.passed_over[key] = max(0, min(passed_over, between))
         return max(0, passed_over - between) if is_exact or not seen else 0
@@ -202,40 +215,44 @@ class Dispatcher:
     def skip_to(self, partition: PartitionId, offset: int) -> int:
         """Move a cursor to at least this offset, and return how many unread offsets that skips."""
         cursor = self.cursors[partition]
-        skipped = self.postponed.keep(partition, start=offset) if self.postponed else 0
+        skipped = self.postponed.keep_only(partition, start=offset) if self.postponed else 0
         if min(cursor) >= offset:
             return skipped
-        return skipped + self.advance(partition, tuple(max(each, offset) for each in cursor), 0)
+        return skipped + self.advance_cursor(
+            partition, tuple(max(each, offset) for each in cursor), 0
+        )
 
-    def unread(self, partition: PartitionId, end: int) -> int:
+    def unread_count(self, partition: PartitionId, end: int) -> int:
         """Return how many offsets below the end of the log the queue has not processed."""
-        unread = max(0, end - max(self.cursors[partition])) + self._passed_over(partition)
+        unread = max(0, end - max(self.cursors[partition])) + self._passed_over_count(partition)
         if self.postponed:
-            unread += sum(each.messages for each in self.postponed.of(partition))
+            unread += sum(each.messages for each in self.postponed.ranges_of(partition))
         return unread
 
-    def _passed_over(self, partition: PartitionId) -> int:
+    def _passed_over_count(self, partition: PartitionId) -> int:
         """Return how many offsets the highest priority has left for lower priorities to read."""
         cursor = self.cursors[partition]
         if between := max(cursor) - min(cursor):
-            return self.head.passed_over.get(key_of(partition), between)
+            return self.head.passed_over.get(partition_map_key(partition), between)
         return 0
 
-    def rewind(self, partition: PartitionId, end: int) -> int:
+    def truncate_partition(self, partition: PartitionId, end: int) -> int:
         """Forget the offsets from `end` on, which a forced recovery lost.
 
         Return how many messages close.
         """
         if partition in self.cursors:
-            self.move(partition, tuple(min(each, end) for each in self.cursors[partition]))
-        self.reservation.forget(partition)
+            self.set_cursor(partition, tuple(min(each, end) for each in self.cursors[partition]))
+        self.reservation.forget_partition(partition)
         self._split_at(partition, end)
         lost = [
             id_
-            for id_, row in self.open.messages.items()
+            for id_, row in self.open_messages.messages.items()
             if row.partition_id == partition and row.offset >= end
         ]
-        return sum(map(self.open.close, lost)) + self.postponed.keep(partition, end=end)
+        return sum(map(self.open_messages.close_row, lost)) + self.postponed.keep_only(
+            partition, end=end
+        )
 
     def restart_at(self, offsets: Mapping[PartitionId, int]) -> None:
         """Close the messages of these partitions, and read them again from these offsets.
@@ -243,201 +260,240 @@ class Dispatcher:
         Dead messages stay, so that each failure still leaves its dead letter. So do messages that
         have a holder.
         """
-        for id_, row in list(self.open.messages.items()):
-            delivery = self.open.delivery(id_)
+        for id_, row in list(self.open_messages.messages.items()):
+            delivery = self.open_messages.delivery_of(id_)
             if row.partition_id in offsets and delivery.phase < DEAD and not delivery.holder:
                 skipped = max(0, offsets[row.partition_id] - row.offset)
-                self.counted["purged"] += min(row.length, skipped)
-                self.open.close(id_)
+                self.total_increments["purged"] += min(row.length, skipped)
+                self.open_messages.close_row(id_)
         for partition, offset in offsets.items():
             if partition in self.cursors:
-                self.counted["purged"] += self.skip_to(partition, offset)
-            self.postponed.keep(partition, end=0)
-            self.move(partition, (offset,) * PRIORITIES)
-            self.reservation.forget(partition)  # Old receipts must not fit the new messages.
+                self.total_increments["purged"] += self.skip_to(partition, offset)
+            self.postponed.keep_only(partition, end=0)
+            self.set_cursor(partition, (offset,) * PRIORITY_LEVELS_MAX)
+            self.reservation.forget_partition(
+                partition
+            )  # Old receipts must not fit the new messages.
 
-    def admit_or_postpone(self, rows: Iterable[Message], now: Now) -> None:
+    def admit_or_postpone(self, rows: Iterable[MessageRange], now: ClockReading) -> None:
         """Open newly read rows, but postpone those whose keys have too many open messages."""
         may_begin = not self.reservation.offsets  # A worker may hold a reserved message.
         for row in rows:
-            if row.run or not self.postponed.add(row, may_begin=may_begin):
+            if row.run or not self.postponed.postpone_if_crowded(row, may_begin=may_begin):
                 self.admit(row, now)
 
-    def admit(self, message: Message, now: Now) -> None:
+    def admit(self, message: MessageRange, now: ClockReading) -> None:
         """Give newly read messages their ids, and open them.
 
         They become ready, unless the former coordinator may have leased them.
         """
-        id_, length = self.reservation.place(message, now.monotonic_ms)
+        id_, length = self.reservation.reserved_id_for(message, now.monotonic_ms)
         until_ms = None if id_ is None else self.reservation.inherited_until_ms
         if id_ is None:
             self.head.next_message_id = (id_ := self.head.next_message_id) + length
-        self.open.open(id_, message.part(0, length))
+        self.open_messages.open_row(id_, message.subrange(0, length))
         if until_ms is None:
-            self._watch_expiry(id_, now)
+            self._schedule_expiry(id_, now)
         else:
             self._lease_to_unknown(id_, until_ms, now)
         if length < message.length:
-            self.admit(message.part(length, message.length - length), now)
+            self.admit(message.subrange(length, message.length - length), now)
 
-    def resolve(self, partition: PartitionId, resolved: Resolved) -> None:
+    def set_resolved(self, partition: PartitionId, resolved: ResolvedOffsets) -> None:
         """Replace the resolved offsets of a partition of the dead-letter topic."""
         self.resolved[partition] = self._newly_resolved[partition] = resolved
         if not resolved.bounds:
             del self.resolved[partition]
 
-    def drop(self, ids: Iterable[int]) -> int:
+    def drop_rows(self, ids: Iterable[int]) -> int:
         """Close these rows and return how many messages they had.
 
         Messages in SENDING are skipped, because they may already be stored as dead letters.
         """
-        held = self.open
+        held = self.open_messages
         dropped = [i for i in ids if i in held.messages and i not in held.by_phase[SENDING]]
-        return sum(map(held.close, dropped))
+        return sum(map(held.close_row, dropped))
 
     def drop_messages(self, ids: range) -> int:
         """Close the open messages among these ids, and return their number."""
-        return self.drop([first for first, _, row in self.rows_of(ids) if row is not None])
+        return self.drop_rows(
+            [first for first, _, row in self.isolate_rows(ids) if row is not None]
+        )
 
     def drop_waiting(self, partition: PartitionId, start: int) -> int:
         """Drop the messages below the log's start that no worker has, and return their number."""
         self._split_at(partition, start)
-        waiting = (*self.open.by_phase[READY], *self.open.by_phase[DELAYED])
-        messages = ((id_, self.open.messages[id_]) for id_ in waiting)
-        return self.drop(
+        waiting = (*self.open_messages.by_phase[READY], *self.open_messages.by_phase[DELAYED])
+        messages = ((id_, self.open_messages.messages[id_]) for id_ in waiting)
+        return self.drop_rows(
             id_ for id_, row in messages if row.offset < start and row.partition_id == partition
         )
 
-    def revive(self, now: Now) -> None:
+    def revive_dead_messages(self, now: ClockReading) -> None:
         """Make the dead messages ready again, because there is no topic to store them in."""
-        for id_ in list(self.open.by_phase[DEAD]):
-            self._put(id_, READY)
-            self._watch_expiry(id_, now)
-        self.open.arrange(self.config)  # Revived messages go before the later ones of their keys.
+        for id_ in list(self.open_messages.by_phase[DEAD]):
+            self._set_phase(id_, READY)
+            self._schedule_expiry(id_, now)
+        self.open_messages.rebuild_indexes(
+            self.config
+        )  # Revived messages go before the later ones of their keys.
 
-    def tick(self, now: Now) -> None:
+    def process_timers(self, now: ClockReading) -> None:
         """Process the leases, delays and message expiries that are due."""
         ended: set[int] = set()
-        for id_ in self.open.timed_out(now.monotonic_ms):
-            delivery = self.open.delivery(id_)
+        for id_ in self.open_messages.pop_timed_out(now.monotonic_ms):
+            delivery = self.open_messages.delivery_of(id_)
             if delivery.phase == LEASED:
                 if delivery.lease not in ended:  # One dead worker must not trip the breaker.
                     ended.add(delivery.lease)
-                    self.throttle.ended(range(id_, id_ + 1), now.monotonic_ms, failed=True)
-                self._failed(id_, 0, f"its lease of {delivery.duration_ms} ms ended", now)
+                    self.throttle.record_outcomes(
+                        range(id_, id_ + 1), now.monotonic_ms, failed=True
+                    )
+                self._retry_or_mark_dead(
+                    id_, 0, f"its lease of {delivery.duration_ms} ms ended", now
+                )
                 continue
             if delivery.phase == DELAYED:
-                self._put(id_, READY)
-            self._watch_expiry(id_, now)
+                self._set_phase(id_, READY)
+            self._schedule_expiry(id_, now)
 
-    def lease(self, count: int, lessee: Lessee, now: Now) -> list[Lease]:
+    def lease(self, count: int, lessee: LeaseOptions, now: ClockReading) -> list[RowLease]:
         """Lease up to `count` messages, which must not be delivered before the next commit.
 
-        Call `tick` first, and call `next_change` before the next `tick`. A lease is identified by
+        Call `process_timers` first, and call `next_change` before the next `process_timers`. A lease is identified by
         its revision, so one revision must not lease the same message twice.
         """
         return self._lease(count, lessee, now, self.head.revision + 1, ID_END)
 
-    def lease_early(self, count: int, lessee: Lessee, consumer: int, now: Now) -> list[Lease]:
+    def lease_early(
+        self, count: int, lessee: LeaseOptions, consumer: int, now: ClockReading
+    ) -> list[RowLease]:
         """Lease up to `count` of the messages that are reserved for this stream, without a commit."""
-        ids_end = self.reservation.ids_end(consumer, lessee.stored_ms, now.monotonic_ms)
-        is_tick_due = self.open.next_timer_ms() <= now.monotonic_ms  # A message may have expired.
-        if not ids_end or is_tick_due or self.held or not allows_runs(self.config):
+        ids_end = self.reservation.early_lease_ids_end(
+            consumer, lessee.stored_lease_ms, now.monotonic_ms
+        )
+        is_tick_due = (
+            self.open_messages.next_timer_ms() <= now.monotonic_ms
+        )  # A message may have expired.
+        if not ids_end or is_tick_due or self.held_reason or not allows_runs(self.config):
             return []
         return self._lease(count, lessee, now, EARLY_LEASE, ids_end)
 
     def _lease(
-        self, count: int, lessee: Lessee, now: Now, number: int, ids_end: int
-    ) -> list[Lease]:
+        self, count: int, lessee: LeaseOptions, now: ClockReading, number: int, ids_end: int
+    ) -> list[RowLease]:
         """Lease the next messages below `ids_end`, under the lease number `number`."""
-        leases: list[Lease] = []
-        held, room = self.open, RECEIVE_BYTES
-        times = now.wall_ms + lessee.lease_ms, lessee.stored_ms
-        left = count = self.throttle.room(count, now.monotonic_ms)
-        in_turn = held.in_turn(lessee.only, several_per_key=lessee.several_per_key)
-        for id_ in held.these(lessee.ids) if lessee.ids else in_turn:
-            size_bytes, before = held.messages[id_].size_bytes, held.delivery(id_)
+        leases: list[RowLease] = []
+        held = self.open_messages
+        room = RECEIVE_BYTES_MAX
+        times = now.wall_ms + lessee.lease_ms, lessee.stored_lease_ms
+        left = count = self.throttle.allowed_now(count, now.monotonic_ms)
+        in_turn = held.in_delivery_order(lessee.partitions, several_per_key=lessee.several_per_key)
+        for id_ in held.ready_among(lessee.ids) if lessee.ids else in_turn:
+            size_bytes = held.messages[id_].size_bytes
+            before = held.delivery_of(id_)
             fitting = max(room // max(1, size_bytes), 0 if leases else 1)
             length = min(left, ids_end - id_, fitting)
-            if length <= 0 or (number == EARLY_LEASE and before is not NEW):
+            if length <= 0 or (number == EARLY_LEASE and before is not NEVER_DELIVERED):
                 break
             held.split(id_, length)
-            message, first_at_ms = held.messages[id_], before.first_at_ms or now.wall_ms
-            leased = Delivery(LEASED, before.attempts + 1, number, first_at_ms, *times)
-            held.put(id_, leased)
+            message = held.messages[id_]
+            first_at_ms = before.first_at_ms or now.wall_ms
+            leased = DeliveryState(LEASED, before.attempts + 1, number, first_at_ms, *times)
+            held.set_delivery(id_, leased)
             held.set_timer(id_, now.monotonic_ms + lessee.lease_ms)
-            if lessee.session:
-                held.sessions[id_] = lessee
-            left, room = left - message.length, room - message.length * size_bytes
+            if lessee.stream_id:
+                held.stream_leases[id_] = lessee
+            left = left - message.length
+            room = room - message.length * size_bytes
             if before.attempts > 0:
-                self.counted["redeliveries"] += message.length
-            leases.append(Lease(id_, message, leased, bool(before.first_at_ms)))
+                self.total_increments["redeliveries"] += message.length
+            leases.append(RowLease(id_, message, leased, bool(before.first_at_ms)))
             if not left:
                 break
         if leases:
             if not lessee.ids:
-                self.reservation.note_leases(count - left, now.monotonic_ms)
-            self.throttle.delivered(count - left, now.monotonic_ms)
-            self.counted["deliveries"] += count - left
+                self.reservation.count_leases(count - left, now.monotonic_ms)
+            self.throttle.charge_deliveries(count - left, now.monotonic_ms)
+            self.total_increments["deliveries"] += count - left
         return leases
 
-    def settle(self, ids: range, lease: int, how: pb.Settlement, now: Now) -> list[pb.SettleResult]:
+    def settle(
+        self, ids: range, lease: int, how: pb.Settlement, now: ClockReading
+    ) -> list[pb.SettleResult]:
         """Apply a worker's settlement of one lease, and return the result for each message."""
         results: list[pb.SettleResult] = []
         is_ack = how.disposition == pb.DISPOSITION_ACK
-        for id_, length, row in self.rows_of(ids):
-            if (result := self._claim(row, lease, is_late_ok=is_ack)) == pb.SETTLE_RESULT_OK:
+        for id_, length, row in self.isolate_rows(ids):
+            if (
+                result := self._check_receipt(row, lease, is_late_ok=is_ack)
+            ) == pb.SETTLE_RESULT_OK:
                 self._settle(range(id_, id_ + length), how, now)
             results += [result] * length
         return results
 
-    def take_over(self, ids: range, lease: int, lessee: Lessee, now: Now) -> list[pb.SettleResult]:
+    def take_over_leases(
+        self, ids: range, lease: int, lessee: LeaseOptions, now: ClockReading
+    ) -> list[pb.SettleResult]:
         """Give these leases to a worker that has reconnected, and return the result for each message."""
         results: list[pb.SettleResult] = []
-        for id_, length, row in self.rows_of(ids):
-            result = self._claim(row, lease, is_late_ok=False)
-            if result == pb.SETTLE_RESULT_OK and (lessee.session or id_ in self.open.sessions):
-                self.open.sessions.pop(id_, None)
-                if lessee.session:
-                    self.open.sessions[id_] = lessee
-                self._wait(id_, LEASED, lessee.lease_ms, now)
+        for id_, length, row in self.isolate_rows(ids):
+            result = self._check_receipt(row, lease, is_late_ok=False)
+            if result == pb.SETTLE_RESULT_OK and (
+                lessee.stream_id or id_ in self.open_messages.stream_leases
+            ):
+                self.open_messages.stream_leases.pop(id_, None)
+                if lessee.stream_id:
+                    self.open_messages.stream_leases[id_] = lessee
+                self._set_timed_phase(id_, LEASED, lessee.lease_ms, now)
             results += [result] * length
         return results
 
-    def end_session(self, session: int, now: Now) -> None:
+    def end_session_leases(self, session: int, now: ClockReading) -> None:
         """End the leases of a stream that has ended. Their messages are the next to be delivered."""
-        for id_ in [id_ for id_, each in self.open.sessions.items() if each.session == session]:
-            self._failed(id_, 0, "its worker disconnected", now)
+        for id_ in [
+            id_
+            for id_, each in self.open_messages.stream_leases.items()
+            if each.stream_id == session
+        ]:
+            self._retry_or_mark_dead(id_, 0, "its worker disconnected", now)
 
-    def end_grace(self, grace_ms: int, now: Now) -> None:
+    def end_grace_leases(self, grace_ms: int, now: ClockReading) -> None:
         """End the inherited leases that were shortened to this grace period and not taken over."""
-        for id_ in list(self.open.by_phase[LEASED]):
-            delivery = self.open.delivery(id_)
+        for id_ in list(self.open_messages.by_phase[LEASED]):
+            delivery = self.open_messages.delivery_of(id_)
             was_cut = delivery.until_ms > now.wall_ms + grace_ms + CLOCK_MARGIN_MS
-            if was_cut and delivery.duration_ms == grace_ms and id_ not in self.open.sessions:
-                self._failed(id_, 0, "its worker disconnected", now)
-        self.tick(now)
+            if (
+                was_cut
+                and delivery.duration_ms == grace_ms
+                and id_ not in self.open_messages.stream_leases
+            ):
+                self._retry_or_mark_dead(id_, 0, "its worker disconnected", now)
+        self.process_timers(now)
 
-    def unclaimed(self) -> list[int]:
+    def unclaimed_rows(self) -> list[int]:
         """Return the rows that are leased only because the former coordinator reserved them."""
-        leased = ((id_, self.open.delivery(id_)) for id_ in self.open.by_phase[LEASED])
+        leased = (
+            (id_, self.open_messages.delivery_of(id_))
+            for id_ in self.open_messages.by_phase[LEASED]
+        )
         return [id_ for id_, each in leased if not (each.attempts or each.holder)]
 
-    def end_inheritance(self, now: Now) -> None:
+    def end_inheritance(self, now: ClockReading) -> None:
         """Release the unclaimed rows, because it is known that no worker holds them."""
         # A time marks the next delivery as a redelivery.
-        seen_at_ms = now.wall_ms if self.reservation.unreported else 0
-        for id_ in self.unclaimed():
-            self.open.put(id_, Delivery(first_at_ms=seen_at_ms))
-            self._watch_expiry(id_, now)
+        seen_at_ms = now.wall_ms if self.reservation.unreported_consumers else 0
+        for id_ in self.unclaimed_rows():
+            self.open_messages.set_delivery(id_, DeliveryState(first_at_ms=seen_at_ms))
+            self._schedule_expiry(id_, now)
         self.reservation.inherited_until_ms = None
 
-    def _lease_to_unknown(self, id_: int, until_ms: float, now: Now) -> None:
+    def _lease_to_unknown(self, id_: int, until_ms: float, now: ClockReading) -> None:
         """Mark a reserved row as leased to an unknown worker of the former coordinator."""
-        self.open.put(id_, Delivery(LEASED, 0, EARLY_LEASE, now.wall_ms))
-        self._wait(id_, LEASED, max(0, ceil(until_ms - now.monotonic_ms)), now)
+        self.open_messages.set_delivery(id_, DeliveryState(LEASED, 0, EARLY_LEASE, now.wall_ms))
+        self._set_timed_phase(id_, LEASED, max(0, ceil(until_ms - now.monotonic_ms)), now)
 
-    def rows_of(self, ids: range) -> Iterator[tuple[int, int, int | None]]:
+    def isolate_rows(self, ids: range) -> Iterator[tuple[int, int, int | None]]:
         """Split rows so that these messages have rows of their own, and yield each id, length and row.
 
         A message that is not open has the length 1 and the row None.
@@ -445,69 +501,77 @@ class Dispatcher:
         id_ = ids.start
         while id_ < ids.stop:
             length = 1
-            if (row := self.open.row_of(id_)) is not None:
-                length = min(ids.stop, row + self.open.messages[row].length) - id_
-                self.open.isolate(row, id_, length)
+            if (row := self.open_messages.row_of(id_)) is not None:
+                length = min(ids.stop, row + self.open_messages.messages[row].length) - id_
+                self.open_messages.isolate(row, id_, length)
             yield id_, length, None if row is None else id_
             id_ += length
 
-    def _claim(self, row: int | None, lease: int, *, is_late_ok: bool) -> pb.SettleResult:
+    def _check_receipt(self, row: int | None, lease: int, *, is_late_ok: bool) -> pb.SettleResult:
         """Check a receipt. If it proves a delivery by the former coordinator, count that."""
         if row is None:
             return pb.SETTLE_RESULT_GONE
-        delivery = self.open.delivery(row)
+        delivery = self.open_messages.delivery_of(row)
         is_open = delivery.phase < DEAD if is_late_ok else delivery.phase == LEASED
         if not (lease and delivery.lease == lease and is_open) or delivery.holder:
             return pb.SETTLE_RESULT_LEASE_ENDED
         if delivery.phase == LEASED and not delivery.attempts:
-            self.open.put(row, delivery._replace(attempts=1), keeps_timer=True)
-            self.counted["deliveries"] += self.open.messages[row].length
+            self.open_messages.set_delivery(row, delivery._replace(attempts=1), keeps_timer=True)
+            self.total_increments["deliveries"] += self.open_messages.messages[row].length
         return pb.SETTLE_RESULT_OK
 
-    def _settle(self, ids: range, how: pb.Settlement, now: Now) -> None:
-        id_, disposition = ids.start, how.disposition
+    def _settle(self, ids: range, how: pb.Settlement, now: ClockReading) -> None:
+        id_ = ids.start
+        disposition = how.disposition
         if disposition == pb.DISPOSITION_ACK:
-            self.counted["acknowledged"] += self.open.close(id_)
-            self.throttle.ended(ids, now.monotonic_ms, failed=False)
+            self.total_increments["acknowledged"] += self.open_messages.close_row(id_)
+            self.throttle.record_outcomes(ids, now.monotonic_ms, failed=False)
             return
-        delivery, is_timed = self.open.delivery(id_), how.HasField("duration_ms")
+        delivery = self.open_messages.delivery_of(id_)
+        is_timed = how.HasField("duration_ms")
         if disposition in (pb.DISPOSITION_NACK, pb.DISPOSITION_REJECT):
-            self.throttle.ended(ids, now.monotonic_ms, failed=True)
+            self.throttle.record_outcomes(ids, now.monotonic_ms, failed=True)
         if disposition == pb.DISPOSITION_EXTEND:
-            lessee = self.open.sessions.get(id_)
+            lessee = self.open_messages.stream_leases.get(id_)
             usual_ms = lessee.lease_ms if lessee else delivery.duration_ms
-            self._wait(id_, LEASED, how.duration_ms if is_timed else usual_ms, now)
+            self._set_timed_phase(id_, LEASED, how.duration_ms if is_timed else usual_ms, now)
         elif disposition == pb.DISPOSITION_RELEASE:
-            self.open.put(id_, delivery._replace(attempts=delivery.attempts - 1))
-            self._wait(id_, DELAYED, how.duration_ms, now)
+            self.open_messages.set_delivery(id_, delivery._replace(attempts=delivery.attempts - 1))
+            self._set_timed_phase(id_, DELAYED, how.duration_ms, now)
         elif disposition == pb.DISPOSITION_NACK and is_timed:
-            self._failed(id_, how.duration_ms, how.error or "its last delivery failed", now)
+            self._retry_or_mark_dead(
+                id_, how.duration_ms, how.error or "its last delivery failed", now
+            )
         elif disposition == pb.DISPOSITION_NACK:
             for each in ids:  # Each message gets its own jitter.
-                self.open.split(each, 1)
+                self.open_messages.split(each, 1)
                 delay_ms = self._backoff_ms(delivery.attempts)
-                self._failed(each, delay_ms, how.error or "its last delivery failed", now)
+                self._retry_or_mark_dead(
+                    each, delay_ms, how.error or "its last delivery failed", now
+                )
         else:
-            self._failed(id_, None, how.error or "rejected", now)
+            self._retry_or_mark_dead(id_, None, how.error or "rejected", now)
 
     def _split_at(self, partition: PartitionId, offset: int) -> None:
         """Split the run that has messages on both sides of this offset, if there is one."""
-        for id_ in list(self.open.runs):
-            message = self.open.messages[id_]
+        for id_ in list(self.open_messages.runs):
+            message = self.open_messages.messages[id_]
             if message.offset < offset and message.partition_id == partition:
-                self.open.split(id_, offset - message.offset)
+                self.open_messages.split(id_, offset - message.offset)
 
-    def is_last(self, delivery: Delivery) -> bool:
+    def is_last_attempt(self, delivery: DeliveryState) -> bool:
         """Return whether the message becomes a dead letter if this delivery fails."""
         config = self.config
         return 0 < config.max_deliveries <= delivery.attempts and bool(config.dead_letter_topic)
 
-    def _failed(self, id_: int, delay_ms: int | None, error: str, now: Now) -> None:
+    def _retry_or_mark_dead(
+        self, id_: int, delay_ms: int | None, error: str, now: ClockReading
+    ) -> None:
         """Retry a message after a delay. Mark it dead if the delay is None or no attempt is left."""
-        if delay_ms is None or self.is_last(self.open.delivery(id_)):
-            self._put(id_, DEAD, error)
+        if delay_ms is None or self.is_last_attempt(self.open_messages.delivery_of(id_)):
+            self._set_phase(id_, DEAD, error)
         else:
-            self._wait(id_, DELAYED, delay_ms, now)
+            self._set_timed_phase(id_, DELAYED, delay_ms, now)
 
     def _backoff_ms(self, attempts: int) -> int:
         config = self.config
@@ -517,33 +581,38 @@ class Dispatcher:
         jitter = self._random() * config.backoff_jitter_percent / 100
         return min(int(delay_ms * (1 + jitter)), DURATION_MS_MAX)
 
-    def _watch_expiry(self, id_: int, now: Now) -> None:
+    def _schedule_expiry(self, id_: int, now: ClockReading) -> None:
         """Set a ready message's expiry timer, or expire it now if its time has passed."""
-        if not (expires_at_ms := self.open.messages[id_].expires_at_ms):
+        if not (expires_at_ms := self.open_messages.messages[id_].expires_at_ms):
             return
         if (left_ms := expires_at_ms - now.wall_ms) > 0:
-            self.open.set_timer(id_, now.monotonic_ms + min(left_ms, DURATION_MS_MAX))
+            self.open_messages.set_timer(id_, now.monotonic_ms + min(left_ms, DURATION_MS_MAX))
             return
         if self.config.dead_letter_expired:
-            self._put(id_, DEAD, "expired")
+            self._set_phase(id_, DEAD, "expired")
         else:
-            self.counted["expired"] += 1
-            self.open.close(id_)
+            self.total_increments["expired"] += 1
+            self.open_messages.close_row(id_)
 
-    def _wait(self, id_: int, phase: int, duration_ms: int, now: Now) -> None:
+    def _set_timed_phase(self, id_: int, phase: int, duration_ms: int, now: ClockReading) -> None:
         """Put a row into the phase LEASED or DELAYED for a duration."""
-        before, until_ms = self.open.delivery(id_), now.wall_ms + duration_ms
-        session = self.open.sessions.get(id_) if phase == LEASED else None
+        before = self.open_messages.delivery_of(id_)
+        until_ms = now.wall_ms + duration_ms
+        session = self.open_messages.stream_leases.get(id_) if phase == LEASED else None
         stored_ms = min(duration_ms, session.grace_ms) if session else duration_ms
-        self.open.put(id_, before._replace(phase=phase, until_ms=until_ms, duration_ms=stored_ms))
-        self.open.set_timer(id_, now.monotonic_ms + duration_ms)
+        self.open_messages.set_delivery(
+            id_, before._replace(phase=phase, until_ms=until_ms, duration_ms=stored_ms)
+        )
+        self.open_messages.set_timer(id_, now.monotonic_ms + duration_ms)
 
-    def _put(self, id_: int, phase: int, error: str = "") -> None:
+    def _set_phase(self, id_: int, phase: int, error: str = "") -> None:
         kept = error[:ERROR_BYTES_MAX].encode()[:ERROR_BYTES_MAX].decode(errors="ignore")
-        self.open.put(id_, self.open.delivery(id_)._replace(phase=phase, error=kept))
+        self.open_messages.set_delivery(
+            id_, self.open_messages.delivery_of(id_)._replace(phase=phase, error=kept)
+        )
 
 
-def _restarted(duration_ms: int, until_ms: int, now: Now) -> float:
+def _restarted_deadline_ms(duration_ms: int, until_ms: int, now: ClockReading) -> float:
     """Return the monotonic end of a stored lease or delay that a new dispatcher restarts."""
     left_ms = max(0, until_ms - now.wall_ms) + CLOCK_MARGIN_MS
     return now.monotonic_ms + min(left_ms, duration_ms)

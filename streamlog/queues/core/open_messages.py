@@ -21,41 +21,41 @@ from sortedcontainers import SortedList
 
 from streamlog.model.partitioning import PartitionId
 from streamlog.model.settings.queue import QueueConfig
-from streamlog.queues.core.state import DEAD, LEASED, READY, Delivery, Message, QueueState
+from streamlog.queues.core.state import DEAD, LEASED, READY, DeliveryState, MessageRange, QueueState
 
-NEW: Final = Delivery()
+NEVER_DELIVERED: Final = DeliveryState()
 """The delivery state of a message that was never leased. It is compared by identity."""
-READ_AHEAD: Final = 2_000
+READ_AHEAD_MESSAGES: Final = 2_000
 READ_AHEAD_BYTES: Final = 8 << 20
 """A priority level stops reading while it offers READ_AHEAD messages or this many bytes."""
-LONG_LINES: Final = 200
+CROWDED_KEYS_PER_LEVEL: Final = 200
 """A key has too many open messages if this many such keys would fill a priority level."""
 SESSION_GRACE_MS: Final = 30_000
 """How long a stream's lease outlasts its coordinator. Keepalives may take 15 s to notice a failure."""
 
-Only = frozenset[PartitionId] | None
+PartitionFilter = frozenset[PartitionId] | None
 """The partitions from which a receiver accepts messages, or None for all partitions."""
 
 
-class Lessee(NamedTuple):
+class LeaseOptions(NamedTuple):
     """The options with which one worker leases messages."""
 
     lease_ms: int
-    only: Only = None
+    partitions: PartitionFilter = None
     several_per_key: bool = False
-    session: int = 0
+    stream_id: int = 0
     """The id of the stream with which the leases end, or 0 if they only time out."""
     grace_ms: int = SESSION_GRACE_MS
     ids: Sequence[int] = ()
     """The ids of specific messages to lease. If there are none, the next messages are leased."""
 
     @property
-    def stored_ms(self) -> int:
+    def stored_lease_ms(self) -> int:
         """How long a new coordinator honours the leases."""
-        return min(self.lease_ms, self.grace_ms) if self.session else self.lease_ms
+        return min(self.lease_ms, self.grace_ms) if self.stream_id else self.lease_ms
 
 
-class _Level:
+class _PriorityLevel:
     """The offered rows of one priority level, and its number of open messages."""
 
     def __init__(self) -> None:
@@ -66,7 +66,7 @@ class _Level:
 class OpenMessages:
     """The messages that a queue has read and not finished with.
 
-    Only `open`, `split`, `put` and `close` may change them, because these keep the indexes current.
+    Only `open`, `split`, `set_delivery` and `close_row` may change them, because these keep the indexes current.
     """
 
     def __init__(self, stored: QueueState, config: QueueConfig) -> None:
@@ -74,18 +74,18 @@ class OpenMessages:
         self._deliveries = stored.deliveries.copy()
         self.runs = sorted(id_ for id_, each in self.messages.items() if each.run)
         """The ids of the rows that are runs, in ascending order."""
-        self.sessions: dict[int, Lessee] = {}
+        self.stream_leases: dict[int, LeaseOptions] = {}
         """The worker of each row whose lease ends with that worker's stream."""
         self._deadlines: dict[int, float] = {}
         self._timers: list[tuple[float, int]] = []
         """A heap of (deadline, id). Entries that differ from `_deadlines` are stale."""
-        self._opened: dict[int, Message] = {}
-        self._changed: dict[int, Delivery] = {}
+        self._opened: dict[int, MessageRange] = {}
+        self._changed: dict[int, DeliveryState] = {}
         self._closed: list[int] = []
         self._origins: dict[int, PartitionId] = {}
-        self.on_pending_closed: Callable[[Message, Delivery], None] | None = None
+        self.on_pending_closed: Callable[[MessageRange, DeliveryState], None] | None = None
         """A callback for each closed message that had a holder."""
-        self.on_moved: Callable[[range, int | None, int | None], None] | None = None
+        self.on_phase_change: Callable[[range, int | None, int | None], None] | None = None
         """A callback for each change of phase, used by an index of all messages.
 
         Setting it lifts the read-ahead limit.
@@ -94,40 +94,40 @@ class OpenMessages:
         """The keys that have postponed messages."""
         self.limit = config.max_open
         """How many messages may be open: max.open, or fewer when the node is short of memory."""
-        self.arrange(config)
+        self.rebuild_indexes(config)
 
-    def arrange(self, config: QueueConfig) -> None:
+    def rebuild_indexes(self, config: QueueConfig) -> None:
         """Rebuild the indexes for these settings."""
-        self._by_key = config.order == "key"
-        self._levels = [_Level() for _ in range(config.priority_levels)]
+        self._is_ordered_by_key = config.order == "key"
+        self._levels = [_PriorityLevel() for _ in range(config.priority_levels)]
         self._max_open = config.max_open
-        self.limit_to(config.max_open)
-        self._offered: dict[int, _Level] = {}
-        self._offers: dict[PartitionId, int] = {}
+        self.set_limit(config.max_open)
+        self._offered: dict[int, _PriorityLevel] = {}
+        self._offers_by_partition: dict[PartitionId, int] = {}
         """The number of offered rows in each partition that has any."""
-        self._lines: dict[int, deque[int]] = {}
-        self._leased: Counter[int] = Counter()
-        """The number of leased messages per key hash. `_lines` has the same keys."""
+        self._ids_by_key: dict[int, deque[int]] = {}
+        self._leased_by_key: Counter[int] = Counter()
+        """The number of leased messages per key hash. `_ids_by_key` has the same keys."""
         self.by_phase: list[dict[int, None]] = [{} for _ in range(5)]
         self.counts = [0] * 5
         """The number of messages in each phase. `by_phase` has the ids of their rows."""
         for id_ in sorted(self.messages):
-            self._moved(id_, None, self.delivery(id_).phase)
+            self._update_indexes(id_, None, self.delivery_of(id_).phase)
 
-    def limit_to(self, count: int) -> None:
+    def set_limit(self, count: int) -> None:
         """Limit the open messages to this number, or to max.open if that is lower."""
         self.limit = min(count, self._max_open)
-        self._share = max(1, self.limit // len(self._levels))
-        self._long_line = max(1, self._share // LONG_LINES)
+        self._level_limit = max(1, self.limit // len(self._levels))
+        self._crowded_key_size = max(1, self._level_limit // CROWDED_KEYS_PER_LEVEL)
 
     @property
     def count(self) -> int:
         """The number of open messages."""
         return sum(self.counts)
 
-    def delivery(self, id_: int) -> Delivery:
+    def delivery_of(self, id_: int) -> DeliveryState:
         """Return the delivery state of a row."""
-        return self._deliveries.get(id_, NEW)
+        return self._deliveries.get(id_, NEVER_DELIVERED)
 
     def row_of(self, id_: int) -> int | None:
         """Return the id of the row that contains this message, or None if it is not open."""
@@ -144,48 +144,52 @@ class OpenMessages:
         `is_wanted` means that a receiver waits for them, so the read-ahead limit does not apply.
         """
         at = self._levels[level]
-        room = self._share - at.open
+        room = self._level_limit - at.open
         if self.postponed_keys and at.offered and not is_wanted:
             return 0  # Postponed messages are read twice, so read on only when workers need more.
-        if not (is_wanted or self.on_moved):
+        if not (is_wanted or self.on_phase_change):
             if at.offered_bytes >= READ_AHEAD_BYTES:
                 return 0
-            room = min(room, READ_AHEAD - at.offered_count)
+            room = min(room, READ_AHEAD_MESSAGES - at.offered_count)
         return max(0, room)
 
-    def is_full(self, message: Message) -> bool:
+    def is_full(self, message: MessageRange) -> bool:
         """Return whether the message's priority level has used up its share of max.open."""
-        return self._level_of(message).open >= self._share
+        return self._level_of(message).open >= self._level_limit
 
-    def is_crowded(self, message: Message) -> bool:
+    def is_crowded(self, message: MessageRange) -> bool:
         """Return whether the message's key has too many open messages, and its level is half full."""
-        is_long = len(self._lines.get(message.key_hash, ())) >= self._long_line
-        return is_long and 2 * self._level_of(message).open >= self._share
+        is_long = len(self._ids_by_key.get(message.key_hash, ())) >= self._crowded_key_size
+        return is_long and 2 * self._level_of(message).open >= self._level_limit
 
-    def wants(self, key_hash: int, priorities: Iterable[int]) -> bool:
+    def needs_more_of_key(self, key_hash: int, priorities: Iterable[int]) -> bool:
         """Return whether a key has few open messages left, and these priorities have room for more."""
         top = len(self._levels) - 1
-        return len(self._lines.get(key_hash, ())) <= self._long_line // 2 and all(
-            self._levels[min(each, top)].open < self._share for each in priorities
+        return len(self._ids_by_key.get(key_hash, ())) <= self._crowded_key_size // 2 and all(
+            self._levels[min(each, top)].open < self._level_limit for each in priorities
         )
 
     def is_blocked(self) -> bool:
         """Return whether a priority level is full although it has nothing to deliver."""
-        return any(each.open >= self._share and not each.offered for each in self._levels)
+        return any(each.open >= self._level_limit and not each.offered for each in self._levels)
 
-    def has_offers(self, only: Only = None) -> bool:
+    def has_offers(self, only: PartitionFilter = None) -> bool:
         """Return whether a message of these partitions can be delivered."""
-        return bool(self._offers) if only is None else not only.isdisjoint(self._offers)
+        return (
+            bool(self._offers_by_partition)
+            if only is None
+            else not only.isdisjoint(self._offers_by_partition)
+        )
 
     def offered_rows(self) -> Iterator[tuple[int, int]]:
         """Yield the id and the length of each offered row of the lowest level, by ascending id."""
         return ((id_, self.messages[id_].length) for id_ in self._levels[0].offered)
 
-    def next_offers(self) -> Iterator[Message]:
+    def next_offers(self) -> Iterator[MessageRange]:
         """Yield the offered rows in delivery order."""
         return (self.messages[id_] for level in reversed(self._levels) for id_ in level.offered)
 
-    def in_turn(self, only: Only, *, several_per_key: bool) -> Iterator[int]:
+    def in_delivery_order(self, only: PartitionFilter, *, several_per_key: bool) -> Iterator[int]:
         """Yield ids in delivery order. The caller must lease each before it takes the next."""
         for level in reversed(self._levels):
             if only is not None:
@@ -193,46 +197,49 @@ class OpenMessages:
                 continue
             while level.offered:
                 id_ = level.offered[0]
-                line = self._lines.get(self.messages[id_].key_hash) if several_per_key else None
+                line = (
+                    self._ids_by_key.get(self.messages[id_].key_hash) if several_per_key else None
+                )
                 for each in line or (id_,):
-                    if self.delivery(each).phase != READY:
+                    if self.delivery_of(each).phase != READY:
                         break
                     yield each
 
-    def these(self, ids: Iterable[int]) -> Iterator[int]:
+    def ready_among(self, ids: Iterable[int]) -> Iterator[int]:
         """Yield the ready messages among these ids, after giving each a row of its own."""
         for id_ in ids:
             if (row := self.row_of(id_)) is not None and row in self.by_phase[READY]:
                 self.isolate(row, id_, 1)
                 yield id_
 
-    def open(self, id_: int, message: Message) -> None:
+    def open_row(self, id_: int, message: MessageRange) -> None:
         """Add a row in the phase READY."""
         self.messages[id_] = self._opened[id_] = message
         if message.run:
             insort(self.runs, id_)
-        self._moved(id_, None, READY)
+        self._update_indexes(id_, None, READY)
 
     def split(self, id_: int, length: int) -> None:
         """Shorten a row to at most `length` messages. The others become a row in the same state."""
         whole = self.messages[id_]
         if length >= whole.length:
             return
-        rest, delivery = id_ + length, self.delivery(id_)
-        self.messages[id_] = self._opened[id_] = whole.part(0, length)
-        self.messages[rest] = self._opened[rest] = whole.part(length, whole.run - length)
+        rest = id_ + length
+        delivery = self.delivery_of(id_)
+        self.messages[id_] = self._opened[id_] = whole.subrange(0, length)
+        self.messages[rest] = self._opened[rest] = whole.subrange(length, whole.run - length)
         insort(self.runs, rest)
         self.by_phase[delivery.phase][rest] = None
-        if delivery is not NEW:
+        if delivery is not NEVER_DELIVERED:
             self._deliveries[rest] = self._changed[rest] = delivery
         if id_ in self._deadlines:
             self.set_timer(rest, self._deadlines[id_])
-        if id_ in self.sessions:
-            self.sessions[rest] = self.sessions[id_]
+        if id_ in self.stream_leases:
+            self.stream_leases[rest] = self.stream_leases[id_]
         if level := self._offered.get(id_):
             self._offered[rest] = level
             level.offered.add(rest)
-            self._offers[whole.topic_id, whole.partition] += 1
+            self._offers_by_partition[whole.topic_id, whole.partition] += 1
 
     def isolate(self, row: int, id_: int, length: int) -> None:
         """Make `length` messages of a row, from `id_` on, a row of their own."""
@@ -240,41 +247,49 @@ class OpenMessages:
             self.split(row, id_ - row)
         self.split(id_, length)
 
-    def describe(self, id_: int, message: Message) -> None:
+    def replace_with_message(self, id_: int, message: MessageRange) -> None:
         """Replace a row of length 1 by a fully described message.
 
-        Call `arrange` before its key matters.
+        Call `rebuild_indexes` before its key matters.
         """
-        phase = self.delivery(id_).phase
-        self._moved(id_, phase, None)
+        phase = self.delivery_of(id_).phase
+        self._update_indexes(id_, phase, None)
         if self.messages[id_].run:
             del self.runs[bisect_left(self.runs, id_)]
         self.messages[id_] = self._opened[id_] = message
-        self._moved(id_, None, phase)
+        self._update_indexes(id_, None, phase)
 
-    def put(self, id_: int, delivery: Delivery, *, keeps_timer: bool = False) -> None:
+    def set_delivery(self, id_: int, delivery: DeliveryState, *, keeps_timer: bool = False) -> None:
         """Replace a row's delivery state, and by default cancel its timer."""
-        before = self.delivery(id_).phase
+        before = self.delivery_of(id_).phase
         self._deliveries[id_] = self._changed[id_] = delivery
         if not keeps_timer:
             self._deadlines.pop(id_, None)
         if delivery.phase != LEASED:
-            self.sessions.pop(id_, None)
-        self._moved(id_, before, delivery.phase)
+            self.stream_leases.pop(id_, None)
+        self._update_indexes(id_, before, delivery.phase)
 
-    def close(self, id_: int) -> int:
+    def close_row(self, id_: int) -> int:
         """Remove a row that the queue has finished with, and return its number of messages."""
-        self._moved(id_, (delivery := self._deliveries.pop(id_, NEW)).phase, None)
+        self._update_indexes(
+            id_, (delivery := self._deliveries.pop(id_, NEVER_DELIVERED)).phase, None
+        )
         if delivery.holder and self.on_pending_closed:
             self.on_pending_closed(self.messages[id_], delivery)
         if (message := self.messages.pop(id_)).run:
             del self.runs[bisect_left(self.runs, id_)]
-        for by_id in (self._deadlines, self._origins, self.sessions, self._opened, self._changed):
+        for by_id in (
+            self._deadlines,
+            self._origins,
+            self.stream_leases,
+            self._opened,
+            self._changed,
+        ):
             by_id.pop(id_, None)
         self._closed.append(id_)
         return message.length
 
-    def note_origin(self, id_: int, partition: PartitionId) -> None:
+    def set_origin(self, id_: int, partition: PartitionId) -> None:
         """Count a leased, redriven message as part of the partition that it first came from."""
         if id_ in self.by_phase[LEASED] and not self.messages[id_].run:
             self._origins[id_] = partition
@@ -286,17 +301,19 @@ class OpenMessages:
         """
         return bool(self._changed or self._closed)
 
-    def take_changes(self) -> tuple[dict[int, Message], dict[int, Delivery], list[int]]:
+    def take_changes(self) -> tuple[dict[int, MessageRange], dict[int, DeliveryState], list[int]]:
         """Return and clear the opened rows, the changed delivery states and the closed ids."""
         changes = self._opened, self._changed, self._closed
-        self._opened, self._changed, self._closed = {}, {}, []
+        self._opened = {}
+        self._changed = {}
+        self._closed = []
         return changes
 
     def set_timer(self, id_: int, deadline_ms: float) -> None:
         """Set the message's deadline, replacing any earlier one."""
         self._deadlines[id_] = deadline_ms
         heapq.heappush(self._timers, (deadline_ms, id_))
-        if len(self._timers) > 2 * len(self._deadlines) + READ_AHEAD:
+        if len(self._timers) > 2 * len(self._deadlines) + READ_AHEAD_MESSAGES:
             self._timers = sorted((at_ms, each) for each, at_ms in self._deadlines.items())
 
     def next_timer_ms(self) -> float:
@@ -305,18 +322,18 @@ class OpenMessages:
             heapq.heappop(self._timers)
         return self._timers[0][0] if self._timers else inf
 
-    def timed_out(self, now_ms: float) -> Iterator[int]:
+    def pop_timed_out(self, now_ms: float) -> Iterator[int]:
         """Yield the ids whose deadlines have passed, earliest first, and clear their timers."""
         while self.next_timer_ms() <= now_ms:
             del self._deadlines[id_ := self._timers[0][1]]
             yield id_
 
-    def _moved(self, id_: int, before: int | None, after: int | None) -> None:
+    def _update_indexes(self, id_: int, before: int | None, after: int | None) -> None:
         """Update the indexes after a change of phase. None means that the message is not open."""
         message = self.messages[id_]
         length = message.run or 1
-        if self.on_moved:
-            self.on_moved(range(id_, id_ + length), before, after)
+        if self.on_phase_change:
+            self.on_phase_change(range(id_, id_ + length), before, after)
         if before is None:
             self._level_of(message).open += length
         else:
@@ -327,36 +344,41 @@ class OpenMessages:
         else:
             self.by_phase[after][id_] = None
             self.counts[after] += length
-        if not (key := message.key_hash) or not self._by_key:
-            self._offer(id_, after == READY)
+        if not (key := message.key_hash) or not self._is_ordered_by_key:
+            self._set_offered(id_, after == READY)
             return
-        line = self._lines.setdefault(key, deque())
+        line = self._ids_by_key.setdefault(key, deque())
         was_in_line, is_in_line = (each is not None and each < DEAD for each in (before, after))
         if is_in_line and not was_in_line:
             line.append(id_)
         elif was_in_line and not is_in_line:
             line.remove(id_)
-            self._offer(id_, False)
-        self._leased[key] += (1 if after == LEASED else 0) - (1 if before == LEASED else 0)
+            self._set_offered(id_, False)
+        self._leased_by_key[key] += (1 if after == LEASED else 0) - (1 if before == LEASED else 0)
         if line:
-            self._offer(line[0], line[0] in self.by_phase[READY] and not self._leased[key])
+            self._set_offered(
+                line[0], line[0] in self.by_phase[READY] and not self._leased_by_key[key]
+            )
         else:
-            del self._lines[key], self._leased[key]
+            del self._ids_by_key[key], self._leased_by_key[key]
 
-    def _offer(self, id_: int, is_offered: bool) -> None:
+    def _set_offered(self, id_: int, is_offered: bool) -> None:
         if is_offered == (id_ in self._offered):
             return
-        message, partition = self.messages[id_], self._partition_of(id_)
+        message = self.messages[id_]
+        partition = self._partition_of(id_)
         if is_offered:
-            level, added = self._level_of(message), message.run or 1
+            level = self._level_of(message)
+            added = message.run or 1
             self._offered[id_] = level
             level.offered.add(id_)
-            self._offers[partition] = self._offers.get(partition, 0) + 1
+            self._offers_by_partition[partition] = self._offers_by_partition.get(partition, 0) + 1
         else:
-            level, added = self._offered.pop(id_), -(message.run or 1)
+            level = self._offered.pop(id_)
+            added = -(message.run or 1)
             level.offered.remove(id_)
-            if left := self._offers.pop(partition) - 1:
-                self._offers[partition] = left
+            if left := self._offers_by_partition.pop(partition) - 1:
+                self._offers_by_partition[partition] = left
         level.offered_count += added
         level.offered_bytes += added * message.size_bytes
 
@@ -364,5 +386,5 @@ class OpenMessages:
         message = self.messages[id_]
         return self._origins.get(id_) or (message.topic_id, message.partition)
 
-    def _level_of(self, message: Message) -> _Level:
+    def _level_of(self, message: MessageRange) -> _PriorityLevel:
         return self._levels[min(message.priority, len(self._levels) - 1)]

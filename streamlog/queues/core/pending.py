@@ -18,8 +18,15 @@ from typing import Final
 from sortedcontainers import SortedList
 
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.queues.core.dispatcher import Dispatcher
-from streamlog.queues.core.state import LEASED, Delivery, Holder, Message, QueueState, add_holders
+from streamlog.queues.core.dispatcher import QueueDispatcher
+from streamlog.queues.core.state import (
+    LEASED,
+    DeliveryState,
+    MessageRange,
+    QueueState,
+    StreamConsumer,
+    add_holders,
+)
 from streamlog.queues.v1.queues_pb2 import QueueChange
 
 HOLDERS_MAX: Final = 10_000
@@ -31,27 +38,27 @@ DELETED_AT_ONCE: Final = 1_000
 ANY_HOLDER: Final = 0
 """The holder id that stands for all consumers of the group."""
 
-Id = tuple[int, int]
+PendingId = tuple[int, int]
 """The id of a stream entry, as a pair of its time and its offset."""
 
 
-class _Index:
+class _PendingIndex:
     """Finds pending entries. It does not refer to the dispatcher, which refers to it."""
 
     def __init__(self) -> None:
         self.rows: dict[int, int] = {}
         """The row of each pending offset."""
-        self.ids: dict[int, SortedList[Id]] = {}
+        self.ids: dict[int, SortedList[PendingId]] = {}
         """The entries of each holder that has any. ANY_HOLDER has them all."""
 
-    def add(self, row: int, message: Message, delivery: Delivery) -> None:
+    def add(self, row: int, message: MessageRange, delivery: DeliveryState) -> None:
         self.rows[message.offset] = row
         for holder in (ANY_HOLDER, delivery.holder):
             if holder not in self.ids:
                 self.ids[holder] = SortedList()
             self.ids[holder].add((message.timestamp_ms, message.offset))
 
-    def remove(self, message: Message, delivery: Delivery) -> None:
+    def remove(self, message: MessageRange, delivery: DeliveryState) -> None:
         del self.rows[message.offset]
         for holder in (ANY_HOLDER, delivery.holder):
             self.ids[holder].remove((message.timestamp_ms, message.offset))
@@ -59,20 +66,22 @@ class _Index:
                 del self.ids[holder]
 
 
-class Pending:
+class PendingEntryList:
     """The consumers of one Redis consumer group and their unacknowledged entries.
 
     Like the dispatcher, it includes changes that are not committed yet.
     """
 
-    def __init__(self, dispatcher: Dispatcher, stored: QueueState) -> None:
-        self._queue, self._open, self._index = dispatcher, dispatcher.open, _Index()
+    def __init__(self, dispatcher: QueueDispatcher, stored: QueueState) -> None:
+        self._dispatcher = dispatcher
+        self._open_messages = dispatcher.open_messages
+        self._index = _PendingIndex()
         self.holders = dict(stored.holders)
-        self.names = {each.id: name for name, each in self.holders.items()}
-        self._changed: dict[bytes, Holder | None] = {}
+        self.holder_names = {each.id: name for name, each in self.holders.items()}
+        self._changed: dict[bytes, StreamConsumer | None] = {}
         self.must_commit = False
         """Whether a commit is needed. A change of only the consumers' times waits for another commit."""
-        self._open.on_pending_closed = self._index.remove
+        self._open_messages.on_pending_closed = self._index.remove
         for row, delivery in stored.deliveries.items():
             if delivery.holder:
                 self._index.add(row, stored.messages[row], delivery)
@@ -80,16 +89,18 @@ class Pending:
     def add_changes(self, change: QueueChange) -> None:
         """Add the holders that have changed to the dispatcher's next change."""
         add_holders(change, self._changed)
-        self._changed, self.must_commit = {}, False
+        self._changed = {}
+        self.must_commit = False
 
-    def see(self, name: bytes, now_ms: int, *, is_active: bool = False) -> int:
+    def touch_holder(self, name: bytes, now_ms: int, *, is_active: bool = False) -> int:
         """Record that a consumer has asked for entries or got some, and return its id. It may be new."""
         if (holder := self.holders.get(name)) is None:
-            self._make_room()
-            holder = Holder(max(self.names, default=0) + 1, now_ms)
-            self.names[holder.id], self.must_commit = name, True
+            self._evict_idle_holder()
+            holder = StreamConsumer(max(self.holder_names, default=0) + 1, now_ms)
+            self.holder_names[holder.id] = name
+            self.must_commit = True
         active_at_ms = now_ms if is_active else holder.active_at_ms
-        self.holders[name] = self._changed[name] = Holder(holder.id, now_ms, active_at_ms)
+        self.holders[name] = self._changed[name] = StreamConsumer(holder.id, now_ms, active_at_ms)
         return holder.id
 
     def delete_holder(self, name: bytes) -> int:
@@ -100,11 +111,12 @@ class Pending:
         if (holder := self.holders.get(name)) is None:
             return 0
         if len(ids := list(islice(self.ids(holder.id), DELETED_AT_ONCE))) < DELETED_AT_ONCE:
-            del self.holders[name], self.names[holder.id]
-            self._changed[name], self.must_commit = None, True
+            del self.holders[name], self.holder_names[holder.id]
+            self._changed[name] = None
+            self.must_commit = True
         return sum(self.close(each, "purged") for each in ids)
 
-    def _make_room(self) -> None:
+    def _evict_idle_holder(self) -> None:
         if len(self.holders) < HOLDERS_MAX:
             return
         idle = [(h.seen_at_ms, name) for name, h in self.holders.items() if not self.count(h.id)]
@@ -120,37 +132,40 @@ class Pending:
         return len(self._index.ids.get(holder, ()))
 
     def ids(
-        self, holder: int = ANY_HOLDER, first: Id | None = None, last: Id | None = None
-    ) -> Iterator[Id]:
+        self,
+        holder: int = ANY_HOLDER,
+        first: PendingId | None = None,
+        last: PendingId | None = None,
+    ) -> Iterator[PendingId]:
         """Iterate in order over a holder's entries between two ids, which are both included."""
         ids = self._index.ids.get(holder)
         return iter(()) if ids is None else ids.irange(first, last)
 
-    def extremes(self) -> list[Id]:
+    def lowest_and_highest(self) -> list[PendingId]:
         """Return the lowest and the highest pending id, or nothing if no entry is pending."""
         ids = self._index.ids.get(ANY_HOLDER)
         return [ids[0], ids[-1]] if ids else []
 
-    def __contains__(self, id_: Id) -> bool:
+    def __contains__(self, id_: PendingId) -> bool:
         return id_[1] in self._index.rows and self.message(id_).timestamp_ms == id_[0]
 
-    def row_of(self, id_: Id) -> int | None:
+    def row_of(self, id_: PendingId) -> int | None:
         """Return the message id of an entry, or None if it is not pending."""
         return self._index.rows[id_[1]] if id_ in self else None
 
-    def message(self, id_: Id) -> Message:
+    def message(self, id_: PendingId) -> MessageRange:
         """Return the row of a pending entry."""
-        return self._open.messages[self._index.rows[id_[1]]]
+        return self._open_messages.messages[self._index.rows[id_[1]]]
 
-    def delivery(self, id_: Id) -> Delivery:
+    def delivery(self, id_: PendingId) -> DeliveryState:
         """Return the delivery state of a pending entry."""
-        return self._open.delivery(self._index.rows[id_[1]])
+        return self._open_messages.delivery_of(self._index.rows[id_[1]])
 
     def add(self, row: int, time_ms: int, holder: int, call_id: int, now_ms: int) -> None:
         """Make the first message of a ready row pending. `time_ms` is the time in its id."""
-        self._open.split(row, 1)
-        first = self._open.messages[row]
-        message = Message(
+        self._open_messages.split(row, 1)
+        first = self._open_messages.messages[row]
+        message = MessageRange(
             first.topic_id,
             first.partition,
             first.offset,
@@ -161,32 +176,37 @@ class Pending:
             expires_at_ms=0,
         )
         if message.offset in self._index.rows:  # The group was set back to an earlier id.
-            self._open.close(self._index.rows[message.offset])
-        self._open.describe(row, message)
-        self._put(row, Delivery(LEASED, 1, call_id, now_ms, now_ms, holder=holder))
+            self._open_messages.close_row(self._index.rows[message.offset])
+        self._open_messages.replace_with_message(row, message)
+        self._set_delivery(row, DeliveryState(LEASED, 1, call_id, now_ms, now_ms, holder=holder))
 
-    def assign(self, id_: Id, holder: int, call_id: int, at_ms: int, deliveries: int) -> None:
+    def redeliver(
+        self, id_: PendingId, holder: int, call_id: int, at_ms: int, deliveries: int
+    ) -> None:
         """Deliver a pending entry again, to the same holder or to another."""
-        row, before = self._index.rows[id_[1]], self.delivery(id_)
+        row = self._index.rows[id_[1]]
+        before = self.delivery(id_)
         self._index.remove(self.message(id_), before)
-        self._queue.counted["redeliveries"] += 1
-        self._put(
+        self._dispatcher.total_increments["redeliveries"] += 1
+        self._set_delivery(
             row, before._replace(attempts=deliveries, lease=call_id, until_ms=at_ms, holder=holder)
         )
 
-    def release(self, id_: Id) -> None:
+    def release(self, id_: PendingId) -> None:
         """Make an entry ready again, because its consumer has never received it."""
         row = self._index.rows[id_[1]]
         self._index.remove(self.message(id_), self.delivery(id_))
-        self._open.put(row, Delivery())
+        self._open_messages.set_delivery(row, DeliveryState())
 
-    def close(self, id_: Id, total: str) -> bool:
+    def close(self, id_: PendingId, total: str) -> bool:
         """Remove an entry, and count it in a field of QueueTotals. Return whether it was pending."""
         if is_pending := id_ in self:
-            self._queue.counted[total] += self._open.close(self._index.rows[id_[1]])
+            self._dispatcher.total_increments[total] += self._open_messages.close_row(
+                self._index.rows[id_[1]]
+            )
         return is_pending
 
-    def _put(self, row: int, delivery: Delivery) -> None:
-        self._open.put(row, delivery)
-        self._index.add(row, self._open.messages[row], delivery)
-        self._queue.counted["deliveries"] += 1
+    def _set_delivery(self, row: int, delivery: DeliveryState) -> None:
+        self._open_messages.set_delivery(row, delivery)
+        self._index.add(row, self._open_messages.messages[row], delivery)
+        self._dispatcher.total_increments["deliveries"] += 1

@@ -15,13 +15,13 @@ from typing import Final
 
 from streamlog.model.partitioning import PartitionId
 from streamlog.queues.core.open_messages import OpenMessages
-from streamlog.queues.core.state import Message, Postponed
+from streamlog.queues.core.state import MessageRange, PostponedRange
 
 KEYS_MAX: Final = 256
 """The most keys with postponed messages. The messages of further keys count toward max.open."""
 OFFSETS_END: Final = 1 << 63
 
-Key = tuple[PartitionId, int]
+PartitionKey = tuple[PartitionId, int]
 """A partition and the hash of a key."""
 
 
@@ -29,62 +29,72 @@ class PostponedKeys:
     """The postponed messages of one queue, including changes that are not committed yet."""
 
     def __init__(
-        self, stored: Mapping[PartitionId, Sequence[Postponed]], open_messages: OpenMessages
+        self, stored: Mapping[PartitionId, Sequence[PostponedRange]], open_messages: OpenMessages
     ) -> None:
-        self._open = open_messages
-        self._ranges: dict[Key, dict[int, Postponed]] = {}
+        self._open_messages = open_messages
+        self._ranges: dict[PartitionKey, dict[int, PostponedRange]] = {}
         """The ranges of each key, by priority. The keys are in round-robin order."""
         for partition, ranges in stored.items():
             for each in ranges:
                 self._ranges.setdefault((partition, each.key_hash), {})[each.priority] = each
         open_messages.postponed_keys = self._ranges
-        self.changed: dict[PartitionId, None] = {}
+        self.changed_partitions: dict[PartitionId, None] = {}
         """The partitions whose ranges the next change must store."""
 
     def __bool__(self) -> bool:
         return bool(self._ranges)
 
-    def of(self, partition: PartitionId) -> list[Postponed]:
+    def ranges_of(self, partition: PartitionId) -> list[PostponedRange]:
         """Return the ranges of a partition."""
-        return [each for key in self._keys(partition) for each in self._ranges[key].values()]
+        return [each for key in self._keys_of(partition) for each in self._ranges[key].values()]
 
-    def add(self, message: Message, *, may_begin: bool) -> bool:
+    def postpone_if_crowded(self, message: MessageRange, *, may_begin: bool) -> bool:
         """Postpone a newly read message if its key requires that, and return whether it was postponed."""
         key = (message.topic_id, message.partition), message.key_hash
         if key not in self._ranges:
-            if not (may_begin and len(self._ranges) < KEYS_MAX and self._open.is_crowded(message)):
+            if not (
+                may_begin
+                and len(self._ranges) < KEYS_MAX
+                and self._open_messages.is_crowded(message)
+            ):
                 return False
             self._ranges[key] = {}
-        ranges, offset, priority = self._ranges[key], message.offset, message.priority
-        known = ranges.get(priority) or Postponed(
+        ranges = self._ranges[key]
+        offset = message.offset
+        priority = message.priority
+        known = ranges.get(priority) or PostponedRange(
             key[1], priority, offset, 0, 0, message.timestamp_ms
         )
         ranges[priority] = known._replace(end=offset + 1, messages=known.messages + 1)
-        self.changed[key[0]] = None
+        self.changed_partitions[key[0]] = None
         return True
 
-    def due(self) -> Iterator[Key]:
+    def keys_with_room(self) -> Iterator[PartitionKey]:
         """Yield the keys that have room for more open messages, in round-robin order."""
-        return (key for key, ranges in self._ranges.items() if self._open.wants(key[1], ranges))
+        return (
+            key
+            for key, ranges in self._ranges.items()
+            if self._open_messages.needs_more_of_key(key[1], ranges)
+        )
 
-    def begin_turn(self, key: Key) -> None:
+    def move_to_back(self, key: PartitionKey) -> None:
         """Move a key to the end of the round-robin order."""
         self._ranges[key] = self._ranges.pop(key)
 
-    def start_of(self, key: Key) -> int | None:
+    def start_of(self, key: PartitionKey) -> int | None:
         """Return the offset from which a key must be read again, or None if it has no range."""
         return min((each.start for each in self._ranges.get(key, {}).values()), default=None)
 
     def hashes_within(self, partition: PartitionId, offsets: range) -> list[int]:
         """Return the hashes of the keys that must be read again from one of these offsets."""
-        return [key[1] for key in self._keys(partition) if (self.start_of(key) or 0) in offsets]
+        return [key[1] for key in self._keys_of(partition) if (self.start_of(key) or 0) in offsets]
 
     def resume(
         self,
         partition: PartitionId,
         offsets: range,
-        messages: Iterable[Message],
-        admit: Callable[[Message], None],
+        messages: Iterable[MessageRange],
+        admit: Callable[[MessageRange], None],
     ) -> int:
         """Open the postponed messages that have room, and return how many were found missing.
 
@@ -98,7 +108,9 @@ class PostponedKeys:
             known = ranges.get(message.priority)
             if known is None or not known.start <= message.offset < known.end:
                 continue
-            has_room = not (self._open.is_full(message) or self._open.is_crowded(message))
+            has_room = not (
+                self._open_messages.is_full(message) or self._open_messages.is_crowded(message)
+            )
             left = max(0, known.messages - 1) if has_room else known.messages
             ranges[known.priority] = known._replace(
                 messages=left, timestamp_ms=message.timestamp_ms
@@ -108,23 +120,25 @@ class PostponedKeys:
             else:
                 reached[message.key_hash] = message.offset
         return sum(
-            self._cut((partition, each), start, OFFSETS_END) for each, start in reached.items()
+            self._trim_ranges((partition, each), start, OFFSETS_END)
+            for each, start in reached.items()
         )
 
-    def keep(self, partition: PartitionId, start: int = 0, end: int = OFFSETS_END) -> int:
+    def keep_only(self, partition: PartitionId, start: int = 0, end: int = OFFSETS_END) -> int:
         """Forget the postponed messages outside these offsets, and return their number.
 
         That number is too low if a part of a range remains. The rest is counted when the range ends.
         """
-        return sum(self._cut(key, start, end) for key in self._keys(partition))
+        return sum(self._trim_ranges(key, start, end) for key in self._keys_of(partition))
 
-    def _cut(self, key: Key, start: int, end: int) -> int:
-        ranges, dropped = self._ranges[key], 0
+    def _trim_ranges(self, key: PartitionKey, start: int, end: int) -> int:
+        ranges = self._ranges[key]
+        dropped = 0
         for known in list(ranges.values()):
             kept = range(max(start, known.start), min(end, known.end))
             left = min(known.messages, len(kept))
             if kept != range(known.start, known.end):
-                self.changed[key[0]] = None
+                self.changed_partitions[key[0]] = None
             ranges[known.priority] = known._replace(start=kept.start, end=kept.stop, messages=left)
             dropped += known.messages - left
             if not kept:
@@ -133,5 +147,5 @@ class PostponedKeys:
             del self._ranges[key]
         return dropped
 
-    def _keys(self, partition: PartitionId) -> list[Key]:
+    def _keys_of(self, partition: PartitionId) -> list[PartitionKey]:
         return [key for key in self._ranges if key[0] == partition]

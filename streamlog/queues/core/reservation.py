@@ -20,16 +20,16 @@ from math import inf
 from typing import Final, NamedTuple
 
 from streamlog.model.partitioning import PartitionId
-from streamlog.queues.core.state import Cursors, Message
+from streamlog.queues.core.state import Cursors, MessageRange
 from streamlog.queues.v1.queues_pb2 import QueueHead
 
-WINDOW_MS: Final = 2_000
+RESERVATION_WINDOW_MS: Final = 2_000
 """How long a reservation may be used, and how long a queue or a partition counts as active."""
-MESSAGES: Final = 16
+RESERVED_MESSAGES_MIN: Final = 16
 """The fewest waiting messages that are reserved. It is also how many offsets are reserved at a time."""
-GROWTH: Final = 2
+GROWTH_FACTOR: Final = 2
 """A change reserves this many further messages for each one that it leases."""
-LOCAL_ID: Final = 1
+LOCAL_WORKER_ID: Final = 1
 """The consumer id of every coordinator's `LocalWorker`.
 
 Its leases end within seconds of a failover. While it is alone, offsets are therefore reserved as
@@ -40,7 +40,7 @@ CONSUMERS_MAX: Final = 256
 """The most streams that a reservation names. The others get their messages after a commit."""
 
 
-class _Offsets(NamedTuple):
+class _ReservedOffsets(NamedTuple):
     """Consecutive offsets of a partition that have got their message ids in advance."""
 
     offset: int
@@ -48,7 +48,7 @@ class _Offsets(NamedTuple):
     first_id: int
 
 
-class _Terms(NamedTuple):
+class _EarlyLeaseLimits(NamedTuple):
     """The early leases that one change allows."""
 
     consumers: Mapping[int, int] = {}
@@ -57,24 +57,25 @@ class _Terms(NamedTuple):
     ids_end: int = 0
 
 
-class Reservation:
+class LeaseReservation:
     """The reserved messages of one queue. All times are monotonic, except for `wall_ms`."""
 
     def __init__(self, head: QueueHead, lasts_until_ms: float) -> None:
         """Inherit the head's reservation, whose last lease ends at `lasts_until_ms`."""
-        self.offsets: dict[PartitionId, list[_Offsets]] = {}
+        self.offsets: dict[PartitionId, list[_ReservedOffsets]] = {}
         for each in head.reservation.offsets:
-            reserved = _Offsets(each.offset, each.length, each.first_id)
+            reserved = _ReservedOffsets(each.offset, each.length, each.first_id)
             self.offsets.setdefault((each.topic_id, each.partition), []).append(reserved)
         self.inherited_until_ms = lasts_until_ms if head.HasField("reservation") else None
         """The end of the former coordinator's early leases, or None once they are accounted for."""
-        self.unreported = dict.fromkeys(head.reservation.consumers)
+        self.unreported_consumers = dict.fromkeys(head.reservation.consumers)
         """The former coordinator's streams whose workers have not reported what they hold."""
         self._read_at_ms: dict[PartitionId, float] = {}
-        self._leased, self._leased_at_ms = 0, -inf
-        self._committed = self._proposed = _Terms()
+        self._leased = 0
+        self._leased_at_ms = -inf
+        self._committed = self._proposed = _EarlyLeaseLimits()
 
-    def place(self, message: Message, now_ms: float) -> tuple[int | None, int]:
+    def reserved_id_for(self, message: MessageRange, now_ms: float) -> tuple[int | None, int]:
         """Return the id that is reserved for a new row, or None, and for how many of its messages."""
         partition = message.topic_id, message.partition
         self._read_at_ms[partition] = now_ms
@@ -83,11 +84,12 @@ class Reservation:
                 return first_id + skipped, min(message.length, length - skipped)
         return None, message.length
 
-    def note_leases(self, count: int, now_ms: float) -> None:
+    def count_leases(self, count: int, now_ms: float) -> None:
         """Count leased messages, whether early or not. The next reservation grows with their number."""
-        self._leased, self._leased_at_ms = self._leased + count, now_ms
+        self._leased = self._leased + count
+        self._leased_at_ms = now_ms
 
-    def ids_end(self, consumer: int, lease_ms: int, now_ms: float) -> int:
+    def early_lease_ids_end(self, consumer: int, lease_ms: int, now_ms: float) -> int:
         """Return the id below which this stream may get early leases of this length now."""
         for terms in (self._committed, self._proposed):
             is_named = consumer in terms.consumers and lease_ms <= terms.lease_ms
@@ -104,7 +106,7 @@ class Reservation:
             for offset, length, first_id in reserved
         )
 
-    def forget(self, partition: PartitionId) -> None:
+    def forget_partition(self, partition: PartitionId) -> None:
         """Drop a partition's reserved offsets, because they no longer mean the same records."""
         self.offsets.pop(partition, None)
         self._read_at_ms.pop(partition, None)
@@ -128,28 +130,34 @@ class Reservation:
         `offered` has the id and the length of each waiting row, by ascending id. `consumers` has
         the lease length of each stream that should get early leases.
         """
-        wanted, self._leased = MESSAGES + GROWTH * self._leased, 0
+        wanted = RESERVED_MESSAGES_MIN + GROWTH_FACTOR * self._leased
+        self._leased = 0
         if self.inherited_until_ms is not None:
-            head.reservation.consumers[:] = self.unreported
+            head.reservation.consumers[:] = self.unreported_consumers
             del head.reservation.offsets[:]
-        elif consumers and now_ms < self._leased_at_ms + WINDOW_MS:
+        elif consumers and now_ms < self._leased_at_ms + RESERVATION_WINDOW_MS:
             ids_end = _id_after(wanted, offered)
-            length = 2 * wanted if consumers.keys() == {LOCAL_ID} else MESSAGES
+            length = 2 * wanted if consumers.keys() == {LOCAL_WORKER_ID} else RESERVED_MESSAGES_MIN
             self._renew_offsets(head, {} if ids_end else cursors, length, now_ms)
-            lease_ms, ids_end = max(consumers.values()), ids_end or head.next_message_id
-            self._proposed = _Terms(consumers, lease_ms, now_ms + WINDOW_MS, ids_end)
+            lease_ms = max(consumers.values())
+            ids_end = ids_end or head.next_message_id
+            self._proposed = _EarlyLeaseLimits(
+                consumers, lease_ms, now_ms + RESERVATION_WINDOW_MS, ids_end
+            )
             head.ClearField("reservation")
-            head.reservation.consumers[:], head.reservation.ids_end = consumers, ids_end
-            head.reservation.duration_ms = WINDOW_MS + lease_ms
-            head.reservation.until_ms = wall_ms + WINDOW_MS + lease_ms
+            head.reservation.consumers[:] = consumers
+            head.reservation.ids_end = ids_end
+            head.reservation.duration_ms = RESERVATION_WINDOW_MS + lease_ms
+            head.reservation.until_ms = wall_ms + RESERVATION_WINDOW_MS + lease_ms
         else:
-            self._proposed, self.offsets = _Terms(), {}
+            self._proposed = _EarlyLeaseLimits()
+            self.offsets = {}
             head.ClearField("reservation")
         for (topic_id, number), reserved in self.offsets.items():
             for each in reserved:
                 head.reservation.offsets.add(topic_id=topic_id, partition=number, **each._asdict())
 
-    def confirm(self) -> None:
+    def on_committed(self) -> None:
         """Allow early leases under the last proposed change, which is now committed."""
         self._committed = self._proposed
 
@@ -157,15 +165,17 @@ class Reservation:
         self._read_at_ms = {
             partition: at_ms
             for partition, at_ms in self._read_at_ms.items()
-            if now_ms < at_ms + WINDOW_MS and partition in cursors
+            if now_ms < at_ms + RESERVATION_WINDOW_MS and partition in cursors
         }
-        before, self.offsets = self.offsets, {}
+        before = self.offsets
+        self.offsets = {}
         for partition in list(self._read_at_ms)[:PARTITIONS_MAX]:
-            cursor, ranges = max(cursors[partition]), before.get(partition, ())
+            cursor = max(cursors[partition])
+            ranges = before.get(partition, ())
             kept = [each for each in ranges if each.offset + each.length > cursor]
             end = kept[-1].offset + kept[-1].length if kept else cursor
             if end - cursor <= length // 2:
-                kept.append(_Offsets(end, length, head.next_message_id))
+                kept.append(_ReservedOffsets(end, length, head.next_message_id))
                 head.next_message_id += length
             self.offsets[partition] = kept
 

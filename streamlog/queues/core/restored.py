@@ -5,21 +5,21 @@ from __future__ import annotations
 from copy import deepcopy
 
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.model.settings.queue import PRIORITIES
-from streamlog.queues.core.definition import check_queue_name, checked
+from streamlog.model.settings.queue import PRIORITY_LEVELS_MAX
+from streamlog.queues.core.definition import check_queue_name, validated_definition
 from streamlog.queues.core.state import (
     DEAD,
     IN_TRANSACTION,
     LEASED,
     READY,
     SENDING,
-    Delivery,
-    Message,
+    DeliveryState,
+    MessageRange,
 )
 from streamlog.queues.v1.queues_pb2 import Cursor, QueueChange
 
 
-def restored_queue(saved: QueueChange) -> QueueChange:
+def restoring_change(saved: QueueChange) -> QueueChange:
     """Return the first change of a queue that has the saved messages, and no workers.
 
     A message that was leased is ready again, and that delivery does not count as an attempt. A
@@ -27,7 +27,7 @@ def restored_queue(saved: QueueChange) -> QueueChange:
     StreamlogError if the state is not valid.
     """
     check_queue_name(saved.head.name)
-    checked(saved.definition)
+    validated_definition(saved.definition)
     change = deepcopy(saved)
     holders = [0 if each == IN_TRANSACTION else each for each in saved.deliveries.holder]
     change.deliveries.holder[:] = holders if any(holders) else []
@@ -52,15 +52,16 @@ def restored_queue(saved: QueueChange) -> QueueChange:
 
 def _check_columns(saved: QueueChange) -> None:
     """Refuse a saved state that the replicas could not replay, which would stop all their queues."""
-    opened, deliveries = saved.opened, saved.deliveries
-    names = Message._fields if opened.run else Message._fields[:-1]
-    states = Delivery._fields if deliveries.holder else Delivery._fields[:-1]
+    opened = saved.opened
+    deliveries = saved.deliveries
+    names = MessageRange._fields if opened.run else MessageRange._fields[:-1]
+    states = DeliveryState._fields if deliveries.holder else DeliveryState._fields[:-1]
     if not (
         all(len(getattr(opened, name)) == len(opened.id) for name in names)
         and all(len(getattr(deliveries, name)) == len(deliveries.id) for name in states)
-        and all(len(cursor.offsets) == PRIORITIES for cursor in saved.cursors)
+        and all(len(cursor.offsets) == PRIORITY_LEVELS_MAX for cursor in saved.cursors)
         and all(map(_has_valid_ranges, saved.cursors))
-        and max(opened.priority, default=0) < PRIORITIES
+        and max(opened.priority, default=0) < PRIORITY_LEVELS_MAX
         and max(deliveries.phase, default=0) <= SENDING
         and frozenset(opened.id).issuperset(deliveries.id)
         and not saved.deleted
@@ -73,14 +74,16 @@ def _check_columns(saved: QueueChange) -> None:
 def _has_valid_ranges(cursor: Cursor) -> bool:
     """Return whether the postponed messages lie below the cursor of their priority."""
     return all(
-        each.priority < PRIORITIES and each.start < each.end <= cursor.offsets[each.priority]
+        each.priority < PRIORITY_LEVELS_MAX
+        and each.start < each.end <= cursor.offsets[each.priority]
         for each in cursor.postponed
     )
 
 
 def _has_valid_holders(saved: QueueChange) -> bool:
     """Return whether each pending message is leased once, to a holder that exists."""
-    rows, offsets = saved.deliveries, dict(zip(saved.opened.id, saved.opened.offset, strict=True))
+    rows = saved.deliveries
+    offsets = dict(zip(saved.opened.id, saved.opened.offset, strict=True))
     ids = {each.id for each in saved.holders if not each.deleted}
     pending = [row for row, holder in enumerate(rows.holder) if holder]
     return (

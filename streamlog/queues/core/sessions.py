@@ -9,48 +9,49 @@ from collections.abc import Callable
 from typing import Final
 
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.model.shares import Shares
-from streamlog.queues.core.state import QueueState, State
+from streamlog.model.shares import SharedLimit
+from streamlog.queues.core.state import QueueState, QueueStates
 from streamlog.queues.v1.queues_pb2 import QueueChange
 
 STATE_BYTES_MAX: Final = 256 << 10
 STATES_BYTES_MAX: Final = 4 << 20
 """The limit for all states of one queue, which every replica keeps in memory."""
-ENTRY_BYTES: Final = 64
+STATE_OVERHEAD_BYTES: Final = 64
 """The overhead that is counted for each session state, in addition to the state and the session's id."""
 COORDINATOR_BYTES_MAX: Final = 32 << 20
 """The limit for the states of all queues of one coordinator, which are in one snapshot."""
 
 
-class StateBudget:
+class SessionStateBudget:
     """Divides one coordinator's memory for session states among the users who declared its queues."""
 
-    def __init__(self, committed: Callable[[], State]) -> None:
-        self._committed, self._shares = committed, Shares(COORDINATOR_BYTES_MAX)
+    def __init__(self, committed: Callable[[], QueueStates]) -> None:
+        self._committed = committed
+        self._shares = SharedLimit(COORDINATOR_BYTES_MAX)
         self._charged: dict[str, tuple[str, int]] = {}
         self._has_counted = False
 
-    def note(self, queue: str, user: str, size_bytes: int) -> None:
+    def set_usage(self, queue: str, user: str, size_bytes: int) -> None:
         """Record the current size of a queue's session states."""
-        self._shares.give(*self._charged.pop(queue, (user, 0)))
+        self._shares.release(*self._charged.pop(queue, (user, 0)))
         if size_bytes:
             self._charged[queue] = user, size_bytes
             self._shares.take(user, size_bytes)
 
-    def check(self, user: str, added_bytes: int) -> None:
+    def check_room(self, user: str, added_bytes: int) -> None:
         """Raise METADATA_TOO_LARGE unless the user's states may grow by this much."""
         queues = self._committed()
         if not self._has_counted:  # Some queues may not have started yet.
             self._has_counted = True
             for head in [each.head for each in queues.values() if each.session_states]:
-                self.note(head.name, head.session_user, head.session_bytes)
+                self.set_usage(head.name, head.session_user, head.session_bytes)
         for deleted in [name for name in self._charged if name not in queues]:
-            self.note(deleted, "", 0)
-        if not self._shares.fits(user, added_bytes):
+            self.set_usage(deleted, "", 0)
+        if not self._shares.may_take(user, added_bytes):
             raise StreamlogError(
                 Reason.METADATA_TOO_LARGE,
                 f"the session states of all queues of this coordinator are limited to"
-                f" {self._shares.limit:,} bytes{self._shares.explain(user)}; clear the states of"
+                f" {self._shares.limit:,} bytes{self._shares.explain_refusal(user)}; clear the states of"
                 " finished sessions",
             )
 
@@ -58,14 +59,17 @@ class StateBudget:
 class StoredSessions:
     """The locks and states of a queue's message sessions, including uncommitted changes."""
 
-    def __init__(self, stored: QueueState, budget: StateBudget) -> None:
-        self.locks, self.states = dict(stored.session_locks), dict(stored.session_states)
+    def __init__(self, stored: QueueState, budget: SessionStateBudget) -> None:
+        self.locks = dict(stored.session_locks)
+        self.states = dict(stored.session_states)
         self._size_bytes = sum([_size_bytes(*each) for each in self.states.items()])
         self._changed_locks: dict[str, int] = {}
         self._changed_states: dict[str, bytes] = {}
         head = stored.head
-        self._budget, self._queue, self._user = budget, head.name, head.session_user
-        budget.note(self._queue, self._user, self._size_bytes)
+        self._budget = budget
+        self._queue = head.name
+        self._user = head.session_user
+        budget.set_usage(self._queue, self._user, self._size_bytes)
 
     def set_lock(self, session: str, token: int) -> None:
         """Give a session to the holder with this token, or to nobody if it is 0."""
@@ -89,9 +93,10 @@ class StoredSessions:
             hint = f"the limit is {STATES_BYTES_MAX:,}; clear the states of finished sessions"
             raise StreamlogError(Reason.METADATA_TOO_LARGE, f"{why}, and {hint}")
         if added > 0:
-            self._budget.check(user, added)
-        self._user, self._size_bytes = user, self._size_bytes + added
-        self._budget.note(self._queue, user, self._size_bytes)
+            self._budget.check_room(user, added)
+        self._user = user
+        self._size_bytes = self._size_bytes + added
+        self._budget.set_usage(self._queue, user, self._size_bytes)
         self.states[session] = self._changed_states[session] = state
         if not state:
             del self.states[session]
@@ -99,12 +104,14 @@ class StoredSessions:
     def add_changes(self, change: QueueChange) -> None:
         """Move the changes since the last call into the queue's next record."""
         if self._size_bytes or change.head.session_bytes:
-            change.head.session_user, change.head.session_bytes = self._user, self._size_bytes
+            change.head.session_user = self._user
+            change.head.session_bytes = self._size_bytes
         if self._changed_locks or self._changed_states:
             change.session_locks.update(self._changed_locks)
             change.session_states.update(self._changed_states)
-            self._changed_locks, self._changed_states = {}, {}
+            self._changed_locks = {}
+            self._changed_states = {}
 
 
 def _size_bytes(session: str, state: bytes) -> int:
-    return ENTRY_BYTES + len(session.encode()) + len(state) if state else 0
+    return STATE_OVERHEAD_BYTES + len(session.encode()) + len(state) if state else 0

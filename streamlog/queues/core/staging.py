@@ -12,52 +12,61 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.queues.core.dispatcher import Dispatcher, Now
-from streamlog.queues.core.state import DEAD, DELAYED, IN_TRANSACTION, LEASED, Delivery, QueueState
+from streamlog.queues.core.dispatcher import ClockReading, QueueDispatcher
+from streamlog.queues.core.state import (
+    DEAD,
+    DELAYED,
+    IN_TRANSACTION,
+    LEASED,
+    DeliveryState,
+    QueueState,
+)
 from streamlog.queues.v1.queues_pb2 import QueueChange, Staged
 
 
-class Staging:
+class StagedAcknowledgements:
     """One queue's acknowledgements of unfinished transactions, including uncommitted changes."""
 
     __slots__ = ("_changed", "_queue", "by_producer")
 
-    def __init__(self, dispatcher: Dispatcher, stored: QueueState) -> None:
+    def __init__(self, dispatcher: QueueDispatcher, stored: QueueState) -> None:
         self._queue = dispatcher
         self.by_producer = {key: Staged.FromString(data) for key, data in stored.staged.items()}
         self._changed: dict[int, bytes] = {}
 
-    def add(self, producer_id: int, staged: Staged, ids: Sequence[range], now: Now) -> None:
+    def stage(
+        self, producer_id: int, staged: Staged, ids: Sequence[range], now: ClockReading
+    ) -> None:
         """Stage a transaction's acknowledgements of these messages, unless it has done so before.
 
         Raises CONDITION_FAILED, and stages nothing, if one of them has been settled by somebody else.
         """
         if (known := self.by_producer.get(producer_id)) and known.serial == staged.serial:
             return
-        self.end(producer_id, staged.serial, now, commit=False)
-        held = self._queue.open
+        self.apply_outcome(producer_id, staged.serial, now, commit=False)
+        held = self._queue.open_messages
         if not self._queue.head.HasField("group"):
             self._check_open(ids)
-            for row in self._rows(ids):
-                before = held.delivery(row)
+            for row in self._open_rows(ids):
+                before = held.delivery_of(row)
                 history = max(1, before.attempts), before.lease, before.first_at_ms or now.wall_ms
-                held.put(row, Delivery(LEASED, *history, holder=IN_TRANSACTION))
-                held.sessions.pop(row, None)
+                held.set_delivery(row, DeliveryState(LEASED, *history, holder=IN_TRANSACTION))
+                held.stream_leases.pop(row, None)
         staged.bounds.extend(bound for each in ids for bound in (each.start, each.stop))
         self.by_producer[producer_id] = staged
         self._changed[producer_id] = staged.SerializeToString()
 
-    def staged_ids(self, but_for: int = 0) -> set[int]:
+    def staged_ids(self, except_producer: int = 0) -> set[int]:
         """Return the ids of all staged messages, optionally without those of one producer."""
-        others = (each.bounds for key, each in self.by_producer.items() if key != but_for)
+        others = (each.bounds for key, each in self.by_producer.items() if key != except_producer)
         return {id_ for each in others for run in map(range, each[::2], each[1::2]) for id_ in run}
 
     def _check_open(self, ids: Sequence[range]) -> None:
         queue = self._queue
-        for _, _, row in [found for each in ids for found in queue.rows_of(each)]:
+        for _, _, row in [found for each in ids for found in queue.isolate_rows(each)]:
             if (
                 row is None
-                or (delivery := queue.open.delivery(row)).phase >= DEAD
+                or (delivery := queue.open_messages.delivery_of(row)).phase >= DEAD
                 or delivery.holder
             ):
                 raise StreamlogError(
@@ -66,22 +75,28 @@ class Staging:
                     " for example because another consumer got it after a failure",
                 )
 
-    def end(self, producer_id: int, serial: int, now: Now, *, commit: bool) -> None:
+    def apply_outcome(
+        self, producer_id: int, serial: int, now: ClockReading, *, commit: bool
+    ) -> None:
         """Apply a transaction's outcome. An earlier staged one has lost its marker, and is aborted."""
         if (staged := self.by_producer.get(producer_id)) is None or staged.serial > serial:
             return
-        queue, held, bounds = self._queue, self._queue.open, staged.bounds
+        queue = self._queue
+        held = self._queue.open_messages
+        bounds = staged.bounds
         del self.by_producer[producer_id]
         self._changed[producer_id] = b""
-        for row in self._rows(map(range, bounds[::2], bounds[1::2])):
+        for row in self._open_rows(map(range, bounds[::2], bounds[1::2])):
             if commit and staged.serial == serial:
-                queue.counted["acknowledged"] += queue.drop([row])
-            elif (delivery := held.delivery(row)).holder == IN_TRANSACTION:
-                held.put(row, delivery._replace(phase=DELAYED, holder=0))
+                queue.total_increments["acknowledged"] += queue.drop_rows([row])
+            elif (delivery := held.delivery_of(row)).holder == IN_TRANSACTION:
+                held.set_delivery(row, delivery._replace(phase=DELAYED, holder=0))
                 held.set_timer(row, now.monotonic_ms)
 
-    def _rows(self, ids: Iterable[range]) -> Iterator[int]:
-        return (row for each in ids for _, _, row in self._queue.rows_of(each) if row is not None)
+    def _open_rows(self, ids: Iterable[range]) -> Iterator[int]:
+        return (
+            row for each in ids for _, _, row in self._queue.isolate_rows(each) if row is not None
+        )
 
     def add_changes(self, change: QueueChange) -> None:
         """Move the changes since the last call into the queue's next record."""

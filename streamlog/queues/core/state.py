@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Any, Final, NamedTuple, TypeVar
 
-from replication.runtime.machine import Decision, StateMachine
+from replication.runtime.machine import CommandDecision, StateMachine
 from replication.types import Position
 from streamlog.model import shares
 from streamlog.model.errors import Reason, StreamlogError
@@ -47,12 +47,12 @@ IN_TRANSACTION: Final = 1 << 62
 """The holder of a message that an unfinished transaction has acknowledged (`core.staging`)."""
 
 
-def key_of(partition: PartitionId) -> str:
+def partition_map_key(partition: PartitionId) -> str:
     """Return the partition's key in the maps of QueueHead."""
     return f"{partition[0]}/{partition[1]}"
 
 
-class Message(NamedTuple):
+class MessageRange(NamedTuple):
     """A queue's summary of one record, or of a run of records, which saves reading them again.
 
     A *run* stands for messages with consecutive ids and offsets that all have the same delivery
@@ -83,11 +83,11 @@ class Message(NamedTuple):
         """The topic id and the partition. Code that runs for each message reads the fields itself."""
         return self.topic_id, self.partition
 
-    def part(self, skipped: int, length: int) -> Message:
+    def subrange(self, skipped: int, length: int) -> MessageRange:
         """Return a row for `length` of the messages, beginning after the first `skipped`."""
         if length == (self.run or 1):
             return self
-        return Message(
+        return MessageRange(
             self.topic_id,
             self.partition,
             self.offset + skipped,
@@ -100,12 +100,12 @@ class Message(NamedTuple):
         )
 
 
-def oldest_by_partition(messages: Iterable[Message]) -> dict[PartitionId, Message]:
+def oldest_by_partition(messages: Iterable[MessageRange]) -> dict[PartitionId, MessageRange]:
     """Return the message with the lowest offset in each partition."""
     return {(each.topic_id, each.partition): each for each in sorted(messages, reverse=True)}
 
 
-class Delivery(NamedTuple):
+class DeliveryState(NamedTuple):
     """The delivery state of an open message, or of all messages of a run."""
 
     phase: int = READY
@@ -121,7 +121,7 @@ class Delivery(NamedTuple):
     """The id of the holder for which the message is pending (`core.pending`), IN_TRANSACTION or 0."""
 
 
-class Holder(NamedTuple):
+class StreamConsumer(NamedTuple):
     """A named consumer of a Redis stream's consumer group."""
 
     id: int
@@ -129,14 +129,14 @@ class Holder(NamedTuple):
     active_at_ms: int = 0
 
 
-class Resolved(NamedTuple):
+class ResolvedOffsets(NamedTuple):
     """The offsets of a dead-letter partition that were redriven or purged; see `model.offset_ranges`."""
 
     bounds: tuple[int, ...] = ()
     recovery_epoch: int = 0
 
 
-class Postponed(NamedTuple):
+class PostponedRange(NamedTuple):
     """The range of offsets with the postponed messages of one key and priority (`core.postponed`)."""
 
     key_hash: int
@@ -147,7 +147,7 @@ class Postponed(NamedTuple):
     timestamp_ms: int
 
 
-Row = TypeVar("Row", Message, Delivery)
+Row = TypeVar("Row", MessageRange, DeliveryState)
 Key = TypeVar("Key", str, int)
 Value = TypeVar("Value", int, bytes)
 Cursors = Mapping[PartitionId, tuple[int, ...]]
@@ -165,15 +165,15 @@ class QueueState:
     head_data: bytes
     definition_data: bytes
     cursors: Cursors
-    messages: dict[int, Message]
-    deliveries: dict[int, Delivery]
-    resolved: Mapping[PartitionId, Resolved] = field(default_factory=dict)
+    messages: dict[int, MessageRange]
+    deliveries: dict[int, DeliveryState]
+    resolved: Mapping[PartitionId, ResolvedOffsets] = field(default_factory=dict)
     owner: Owner = field(default_factory=Owner)
     """The user on whose behalf the queue works. The user's name is empty if the queue has no owner."""
-    holders: Mapping[bytes, Holder] = field(default_factory=dict)
+    holders: Mapping[bytes, StreamConsumer] = field(default_factory=dict)
     session_locks: Mapping[str, int] = field(default_factory=dict)
     session_states: Mapping[str, bytes] = field(default_factory=dict)
-    postponed: Mapping[PartitionId, Sequence[Postponed]] = field(default_factory=dict)
+    postponed: Mapping[PartitionId, Sequence[PostponedRange]] = field(default_factory=dict)
     staged: Mapping[int, bytes] = field(default_factory=dict)
 
     def first_unfinished(self) -> dict[PartitionId, int]:
@@ -200,7 +200,9 @@ class QueueState:
     def snapshot(self) -> bytes:
         """The serialized state. It is cached, so idle queues add no work to a snapshot."""
         deliveries = dict(sorted(self.deliveries.items()))
-        change = change_of(self.head, self.cursors, dict(sorted(self.messages.items())), deliveries)
+        change = build_change(
+            self.head, self.cursors, dict(sorted(self.messages.items())), deliveries
+        )
         add_postponed(change, self.postponed)
         add_definition(change, self.definition, self.owner)
         add_resolved(change, self.resolved)
@@ -211,41 +213,42 @@ class QueueState:
         return QueuesSnapshot(queues=[change]).SerializeToString(deterministic=True)
 
 
-State = Mapping[str, QueueState]
+QueueStates = Mapping[str, QueueState]
 _BLANK: Final = QueueState(b"", b"", {}, {}, {})
 
 
-class QueueMachine(StateMachine[State, QueueChange, QueueChange]):
+class QueueMachine(StateMachine[QueueStates, QueueChange, QueueChange]):
     """The state machine of one partition of `__queues`.
 
     A command is the record to append, and the response says whether it was accepted.
     """
 
-    def initial(self) -> State:
+    def initial(self) -> QueueStates:
         return {}
 
-    def decide(self, state: State, command: QueueChange) -> Decision[QueueChange]:
+    def decide(self, state: QueueStates, command: QueueChange) -> CommandDecision[QueueChange]:
         head = command.head
         known = state.get(head.name)
         if head.revision > 1:
             before = known and (known.head.queue_id, known.head.revision + 1)
             follows = before == (head.queue_id, head.revision)
         elif known is None:
-            _check_room(state, head.name, command.owner.user)
+            _check_queue_limit(state, head.name, command.owner.user)
             follows = True
         elif known.definition != command.definition:
             why = f"queue {head.name} exists with other bindings, settings or labels"
             raise StreamlogError(Reason.QUEUE_EXISTS, why, {"queue": head.name})
         else:
             follows = False
-        return Decision((command,) if follows else (), follows)
+        return CommandDecision((command,) if follows else (), follows)
 
-    def replay(self, state: State, record: QueueChange, offset: Position) -> State:
-        name, after = record.head.name, dict(state)
+    def replay(self, state: QueueStates, record: QueueChange, offset: Position) -> QueueStates:
+        name = record.head.name
+        after = dict(state)
         if record.deleted:
             after.pop(name, None)
         else:
-            after[name] = _changed(state.get(name, _BLANK), record)
+            after[name] = _apply_change(state.get(name, _BLANK), record)
         return after
 
     def encode(self, record: QueueChange) -> bytes:
@@ -254,19 +257,19 @@ class QueueMachine(StateMachine[State, QueueChange, QueueChange]):
     def decode(self, data: bytes) -> QueueChange:
         return QueueChange.FromString(data)
 
-    def snapshot(self, state: State) -> bytes:
+    def snapshot(self, state: QueueStates) -> bytes:
         return b"".join(state[name].snapshot for name in sorted(state))
 
-    def restore(self, data: bytes) -> State:
+    def restore(self, data: bytes) -> QueueStates:
         queues = QueuesSnapshot.FromString(data).queues
-        return {each.head.name: _changed(_BLANK, each) for each in queues}
+        return {each.head.name: _apply_change(_BLANK, each) for each in queues}
 
 
-def change_of(
+def build_change(
     head: QueueHead,
     cursors: Cursors,
-    opened: Mapping[int, Message],
-    deliveries: Mapping[int, Delivery],
+    opened: Mapping[int, MessageRange],
+    deliveries: Mapping[int, DeliveryState],
 ) -> QueueChange:
     """Build the stored form of a change."""
     return QueueChange(
@@ -275,8 +278,8 @@ def change_of(
             {"topic_id": topic_id, "partition": number, "offsets": offsets}
             for (topic_id, number), offsets in sorted(cursors.items())
         ],
-        opened=_columns(Message, opened),
-        deliveries=_columns(Delivery, deliveries),
+        opened=_to_columns(MessageRange, opened),
+        deliveries=_to_columns(DeliveryState, deliveries),
     )
 
 
@@ -287,64 +290,71 @@ def add_definition(change: QueueChange, definition: QueueDefinition, owner: Owne
         change.owner.CopyFrom(owner)
 
 
-def add_postponed(change: QueueChange, ranges: Mapping[PartitionId, Sequence[Postponed]]) -> None:
+def add_postponed(
+    change: QueueChange, ranges: Mapping[PartitionId, Sequence[PostponedRange]]
+) -> None:
     """Store the postponed messages of the partitions whose cursors are in the change."""
     for cursor in change.cursors if ranges else ():
         for each in ranges.get((cursor.topic_id, cursor.partition), ()):
             cursor.postponed.add(**each._asdict())
 
 
-def add_resolved(change: QueueChange, resolved: Mapping[PartitionId, Resolved]) -> None:
+def add_resolved(change: QueueChange, resolved: Mapping[PartitionId, ResolvedOffsets]) -> None:
     """Store the resolved offsets of dead letters in the change."""
     for (topic_id, number), each in sorted(resolved.items()):
         change.resolved.add(topic_id=topic_id, partition=number, **each._asdict())
 
 
-def add_holders(change: QueueChange, holders: Mapping[bytes, Holder | None]) -> None:
+def add_holders(change: QueueChange, holders: Mapping[bytes, StreamConsumer | None]) -> None:
     """Store holders in the change. None stands for a deleted one."""
     for name, each in sorted(holders.items()):
         change.holders.add(name=name, **(each._asdict() if each else {"deleted": True}))
 
 
-def _check_room(state: State, name: str, user: str) -> None:
+def _check_queue_limit(state: QueueStates, name: str, user: str) -> None:
     if len(state) < QUEUES_MAX:
         return
     held = sum(each.owner.user == user for each in state.values())
-    if not shares.room(QUEUES_MAX, len(state), held):
+    if not shares.available_to_user(QUEUES_MAX, len(state), held):
         why = f"the coordinator of {name} has {len(state)} queues, and its limit is {QUEUES_MAX}"
-        why += shares.explain(user, held)
+        why += shares.explain_refusal(user, held)
         raise StreamlogError(Reason.TOO_MANY_QUEUES, why, {"queue": name})
 
 
-def _changed(before: QueueState, change: QueueChange) -> QueueState:
-    cursors, postponed = dict(before.cursors), before.postponed
+def _apply_change(before: QueueState, change: QueueChange) -> QueueState:
+    cursors = dict(before.cursors)
+    postponed = before.postponed
     for each in change.cursors:
         cursors[each.topic_id, each.partition] = tuple(each.offsets)
         if not each.offsets:
             del cursors[each.topic_id, each.partition]
         if postponed or each.postponed:
             postponed = _changed_postponed(postponed, each)
-    messages, deliveries = before.messages.copy(), before.deliveries.copy()
-    messages.update(_rows(Message, change.opened))
-    deliveries.update(_rows(Delivery, change.deliveries))
+    messages = before.messages.copy()
+    deliveries = before.deliveries.copy()
+    messages.update(_from_columns(MessageRange, change.opened))
+    deliveries.update(_from_columns(DeliveryState, change.deliveries))
     for id_ in change.closed:
         messages.pop(id_, None)
         deliveries.pop(id_, None)
     head = change.head.SerializeToString(deterministic=True)
-    definition, owner = before.definition_data, before.owner
+    definition = before.definition_data
+    owner = before.owner
     if change.HasField("definition"):
         definition = change.definition.SerializeToString(deterministic=True)
         # The state gets a copy, because a part of a protobuf message keeps all of it in memory.
         owner = deepcopy(change.owner) if change.HasField("owner") else _BLANK.owner
     resolved = dict(before.resolved)
-    for told in change.resolved:
-        resolved[told.topic_id, told.partition] = Resolved(tuple(told.bounds), told.recovery_epoch)
-        if not told.bounds:
-            del resolved[told.topic_id, told.partition]
+    for saved in change.resolved:
+        resolved[saved.topic_id, saved.partition] = ResolvedOffsets(
+            tuple(saved.bounds), saved.recovery_epoch
+        )
+        if not saved.bounds:
+            del resolved[saved.topic_id, saved.partition]
     holders = _changed_holders(before, change) if change.holders else before.holders
-    locks = _merged(before.session_locks, change.session_locks)
-    states = _merged(before.session_states, change.session_states)
-    staged = _merged(before.staged, change.staged) if change.staged else before.staged
+    locks = _apply_map_changes(before.session_locks, change.session_locks)
+    states = _apply_map_changes(before.session_states, change.session_states)
+    staged = _apply_map_changes(before.staged, change.staged) if change.staged else before.staged
     rows = messages or {}, deliveries or {}  # A dict that was emptied keeps its former size.
     return QueueState(
         head, definition, cursors, *rows, resolved, owner, holders, locks, states, postponed, staged
@@ -352,11 +362,12 @@ def _changed(before: QueueState, change: QueueChange) -> QueueState:
 
 
 def _changed_postponed(
-    before: Mapping[PartitionId, Sequence[Postponed]], cursor: Cursor
-) -> Mapping[PartitionId, Sequence[Postponed]]:
-    partition, after = (cursor.topic_id, cursor.partition), dict(before)
+    before: Mapping[PartitionId, Sequence[PostponedRange]], cursor: Cursor
+) -> Mapping[PartitionId, Sequence[PostponedRange]]:
+    partition = (cursor.topic_id, cursor.partition)
+    after = dict(before)
     after[partition] = [
-        Postponed._make(getattr(each, name) for name in Postponed._fields)
+        PostponedRange._make(getattr(each, name) for name in PostponedRange._fields)
         for each in cursor.postponed
     ]
     if not (cursor.offsets and cursor.postponed):
@@ -364,7 +375,9 @@ def _changed_postponed(
     return after
 
 
-def _merged(before: Mapping[Key, Value], changes: Mapping[Key, Value]) -> Mapping[Key, Value]:
+def _apply_map_changes(
+    before: Mapping[Key, Value], changes: Mapping[Key, Value]
+) -> Mapping[Key, Value]:
     """Apply changes, in which an empty value deletes its key."""
     if not changes:
         return before
@@ -376,16 +389,16 @@ def _merged(before: Mapping[Key, Value], changes: Mapping[Key, Value]) -> Mappin
     return after
 
 
-def _changed_holders(before: QueueState, change: QueueChange) -> dict[bytes, Holder]:
+def _changed_holders(before: QueueState, change: QueueChange) -> dict[bytes, StreamConsumer]:
     holders = dict(before.holders)
     for each in change.holders:
-        holders[each.name] = Holder(each.id, each.seen_at_ms, each.active_at_ms)
+        holders[each.name] = StreamConsumer(each.id, each.seen_at_ms, each.active_at_ms)
         if each.deleted:
             del holders[each.name]
     return holders
 
 
-def _columns(kind: type[Row], rows: Mapping[int, Row]) -> dict[str, Any]:
+def _to_columns(kind: type[Row], rows: Mapping[int, Row]) -> dict[str, Any]:
     columns = dict(zip(kind._fields, zip(*rows.values(), strict=True), strict=False))
     if not any(
         columns.get(last := kind._fields[-1], ())
@@ -394,7 +407,7 @@ def _columns(kind: type[Row], rows: Mapping[int, Row]) -> dict[str, Any]:
     return {**columns, "id": tuple(rows)}
 
 
-def _rows(kind: type[Row], columns: Any) -> Iterator[tuple[int, Row]]:
+def _from_columns(kind: type[Row], columns: Any) -> Iterator[tuple[int, Row]]:
     if not columns.id:
         return iter(())
     zeros = [0] * len(columns.id)

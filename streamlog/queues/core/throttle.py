@@ -12,61 +12,66 @@ from typing import Final
 from streamlog.model.settings.queue import QueueConfig
 from streamlog.model.settings.topic import UNLIMITED
 
-BREAKER_MESSAGES: Final = 100
+BREAKER_WINDOW_MESSAGES: Final = 100
 """The number of recent messages over which the circuit breaker counts failures."""
 BURST_MS: Final = 100
 """The longest idle time that the rate limit credits towards a burst."""
 
 
-class Throttle:
+class DeliveryThrottle:
     """Decides when a queue may deliver its next message. All times are monotonic."""
 
     def __init__(self, config: QueueConfig) -> None:
         self._config = config
         rate = config.deliveries_per_second
         self._interval_ms = 0.0 if rate == UNLIMITED else 1_000 / rate
-        self._has_failed: OrderedDict[int, bool] = OrderedDict()
+        self._recent_outcomes: OrderedDict[int, bool] = OrderedDict()
         """The last outcome per message. A message that fails repeatedly counts only once."""
         self._failures = 0
         self.tripped_until_ms = -inf
-        self.next_ms = inf if config.paused else -inf
+        self.next_delivery_ms = inf if config.paused else -inf
         """The earliest time at which the next message may be delivered."""
 
-    def room(self, wanted: int, now_ms: float) -> int:
+    def allowed_now(self, wanted: int, now_ms: float) -> int:
         """Return how many of the wanted deliveries are allowed now."""
-        if self.next_ms > now_ms:
+        if self.next_delivery_ms > now_ms:
             return 0
         if not self._interval_ms:
             return wanted
-        return min(wanted, 1 + int(min(now_ms - self.next_ms, BURST_MS) / self._interval_ms))
+        return min(
+            wanted, 1 + int(min(now_ms - self.next_delivery_ms, BURST_MS) / self._interval_ms)
+        )
 
-    def delivered(self, count: int, now_ms: float) -> None:
+    def charge_deliveries(self, count: int, now_ms: float) -> None:
         """Charge deliveries to the rate limit."""
-        self.next_ms = max(self.next_ms, now_ms - BURST_MS) + count * self._interval_ms
+        self.next_delivery_ms = (
+            max(self.next_delivery_ms, now_ms - BURST_MS) + count * self._interval_ms
+        )
 
-    def ended(self, ids: range, now_ms: float, *, failed: bool) -> None:
+    def record_outcomes(self, ids: range, now_ms: float, *, failed: bool) -> None:
         """Record the outcome of deliveries, and trip the breaker if too many have failed."""
         for id_ in ids:
             if not (failed or self._failures):  # A success matters only after a failure.
                 return
-            self._record(id_, now_ms, failed=failed)
+            self._record_outcome(id_, now_ms, failed=failed)
 
-    def _record(self, id_: int, now_ms: float, *, failed: bool) -> None:
+    def _record_outcome(self, id_: int, now_ms: float, *, failed: bool) -> None:
         if self._config.breaker_percent == UNLIMITED or now_ms < self.tripped_until_ms:
             return
-        if self._has_failed.pop(id_, False):
+        if self._recent_outcomes.pop(id_, False):
             self._failures -= 1
         if failed:
             self._failures += 1
-        self._has_failed[id_] = failed
-        if len(self._has_failed) > BREAKER_MESSAGES:
-            _, oldest_has_failed = self._has_failed.popitem(last=False)
+        self._recent_outcomes[id_] = failed
+        if len(self._recent_outcomes) > BREAKER_WINDOW_MESSAGES:
+            _, oldest_has_failed = self._recent_outcomes.popitem(last=False)
             if oldest_has_failed:
                 self._failures -= 1
         if self._failures >= self._config.breaker_percent:
-            self._has_failed, self._failures = OrderedDict(), 0
+            self._recent_outcomes = OrderedDict()
+            self._failures = 0
             self.tripped_until_ms = now_ms + self._config.breaker_pause_ms
-            self.next_ms = max(self.next_ms, self.tripped_until_ms)
+            self.next_delivery_ms = max(self.next_delivery_ms, self.tripped_until_ms)
 
     def why_paused(self, now_ms: float) -> str:
         """Return why the queue is paused, or "" if it is not."""
@@ -76,5 +81,5 @@ class Throttle:
             return ""
         return (
             f"by its breaker for {(self.tripped_until_ms - now_ms) / 1_000:.0f} s more:"
-            f" {self._config.breaker_percent} of the last {BREAKER_MESSAGES} messages failed"
+            f" {self._config.breaker_percent} of the last {BREAKER_WINDOW_MESSAGES} messages failed"
         )

@@ -13,29 +13,32 @@ from replication.group import GroupHost, ReplicatedGroup
 from replication.log import EntryCodec
 from replication.tasks import TaskOwner
 from streamlog.cluster.cluster import Cluster
-from streamlog.coordinators.coordinator import Coordinator
-from streamlog.coordinators.coordinators import Coordinators
+from streamlog.coordinators.coordinator import PartitionCoordinator
+from streamlog.coordinators.coordinators import CoordinatorSet
 from streamlog.coordinators.internal_topic import InternalTopic
-from streamlog.model.internal_topics import SCHEDULES
+from streamlog.model.internal_topics import SCHEDULES_TOPIC
 from streamlog.model.settings.live import LiveSettings
-from streamlog.partitions.leader_calls import unavailable
+from streamlog.partitions.leader_calls import leader_unavailable_error
 from streamlog.queues.coordinator import log_failure
-from streamlog.queues.schedule.sender import Sender
-from streamlog.queues.schedule.state import Command, ScheduleMachine, State
+from streamlog.queues.schedule.sender import ScheduleSender
+from streamlog.queues.schedule.state import ScheduleCommand, ScheduleMachine, ScheduleStates
 from streamlog.queues.topic_access import TopicAccess
 from streamlog.queues.v1.schedules_pb2 import ScheduleChange
 
 
-class Senders:
+class ScheduleSenders:
     """Runs a sender for each scheduled topic of one partition of `__schedules`, for one term."""
 
-    def __init__(self, state: Callable[[], State], make: Callable[[int], Sender]) -> None:
-        self._state, self._make = state, make
-        self._missing = asyncio.Event()
-        self.running: dict[int, Sender] = {}
+    def __init__(
+        self, state: Callable[[], ScheduleStates], make: Callable[[int], ScheduleSender]
+    ) -> None:
+        self._state = state
+        self._make_sender = make
+        self._sender_missing = asyncio.Event()
+        self.running: dict[int, ScheduleSender] = {}
 
-    def duties(self) -> Sequence[Coroutine[Any, Any, None]]:
-        return [self._start_missing()]
+    def background_tasks(self) -> Sequence[Coroutine[Any, Any, None]]:
+        return [self._start_missing_senders()]
 
     def end(self, reason: Exception) -> None:
         pass
@@ -43,22 +46,22 @@ class Senders:
     def wake(self, topic_id: int) -> None:
         """Notify the topic's sender that its schedule changed, or start a sender."""
         sender = self.running.get(topic_id)
-        (sender.changed if sender else self._missing).set()
+        (sender.changed if sender else self._sender_missing).set()
 
     def wake_all(self) -> None:
         """Make every sender check its owners' permissions again."""
         for sender in self.running.values():
             sender.changed.set()
 
-    async def _start_missing(self) -> None:
+    async def _start_missing_senders(self) -> None:
         tasks = TaskOwner(log_failure)
         try:
             while True:
                 for topic_id in sorted(self._state().keys() - self.running.keys()):
-                    self.running[topic_id] = self._make(topic_id)
+                    self.running[topic_id] = self._make_sender(topic_id)
                     tasks.start(self._run(topic_id), f"schedule of topic {topic_id}")
-                await self._missing.wait()
-                self._missing.clear()
+                await self._sender_missing.wait()
+                self._sender_missing.clear()
         finally:
             await tasks.stop()
 
@@ -67,7 +70,9 @@ class Senders:
         del self.running[topic_id]
 
 
-class ScheduleCoordinator(Coordinator[State, Command, ScheduleChange, Senders]):
+class ScheduleCoordinator(
+    PartitionCoordinator[ScheduleStates, ScheduleCommand, ScheduleChange, ScheduleSenders]
+):
     """Manages the scheduled messages that are stored in one partition of `__schedules`."""
 
     _clock: ClusterClock
@@ -82,7 +87,8 @@ class ScheduleCoordinator(Coordinator[State, Command, ScheduleChange, Senders]):
         group: ReplicatedGroup,
     ) -> None:
         super().__init__(group, ScheduleMachine(), codec, clock, settings)
-        self._topic_access, self._caught_up = topic_access, caught_up
+        self._topic_access = topic_access
+        self._caught_up = caught_up
 
     def now_ms(self) -> int:
         """Return the cluster's time.
@@ -91,35 +97,39 @@ class ScheduleCoordinator(Coordinator[State, Command, ScheduleChange, Senders]):
         may be years ahead.
         """
         if not self._clock.was_confirmed:
-            raise unavailable("the clocks of most nodes have not agreed on the time yet")
+            raise leader_unavailable_error(
+                "the clocks of most nodes have not agreed on the time yet"
+            )
         return self._clock.wall_ms()
 
     def unconfirmed_now_ms(self) -> int:
         """Return the time even while it is a guess. Use it for reports, never to send anything."""
         return self._clock.wall_ms()
 
-    def begin(self) -> Senders:
+    def create_leader_state(self) -> ScheduleSenders:
         make = partial(
-            Sender,
+            ScheduleSender,
             execute=self.execute,
             topic_access=self._topic_access,
             now_ms=self.now_ms,
             caught_up=self._caught_up,
         )
-        return Senders(lambda: self.state, make)
+        return ScheduleSenders(lambda: self.state, make)
 
-    def follow(self, leading: Senders, records: Sequence[ScheduleChange], state: State) -> None:
+    def update_leader_state(
+        self, leading: ScheduleSenders, records: Sequence[ScheduleChange], state: ScheduleStates
+    ) -> None:
         for each in records:
             leading.wake(each.topic_id)
 
-    def machine_failed(self, failure: StateMachineFailed) -> None:
+    def on_machine_failed(self, failure: StateMachineFailed) -> None:
         log_failure(failure)
 
-    def task_failed(self, error: BaseException) -> None:
+    def on_task_failed(self, error: BaseException) -> None:
         log_failure(error)
 
 
-class ScheduleCoordinators(Coordinators[ScheduleCoordinator]):
+class ScheduleCoordinators(CoordinatorSet[ScheduleCoordinator]):
     """Manages the schedule coordinators of a node."""
 
     def __init__(
@@ -131,22 +141,22 @@ class ScheduleCoordinators(Coordinators[ScheduleCoordinator]):
         clock: ClusterClock,
         topic_access: TopicAccess,
     ) -> None:
-        super().__init__(InternalTopic(SCHEDULES, settings, cluster), cluster, host)
+        super().__init__(InternalTopic(SCHEDULES_TOPIC, settings, cluster), cluster, host)
         self._make = partial(
             ScheduleCoordinator, codec, clock, settings, topic_access, cluster.caught_up
         )
-        cluster.view.on_policy_changed(self._policy_changed)
+        cluster.view.on_policy_changed(self._on_policy_changed)
 
-    def _policy_changed(self) -> None:
+    def _on_policy_changed(self) -> None:
         for coordinator in self.coordinators():
-            if coordinator.leads:
-                coordinator.leading().wake_all()
+            if coordinator.is_leading:
+                coordinator.leader_state().wake_all()
 
     async def start(self) -> None:
         self._start_once_topic_exists()
 
-    def make(self, group: ReplicatedGroup) -> ScheduleCoordinator:
+    def create_coordinator(self, group: ReplicatedGroup) -> ScheduleCoordinator:
         return self._make(group)
 
-    def failed(self, error: BaseException) -> None:
+    def on_failure(self, error: BaseException) -> None:
         log_failure(error)

@@ -7,18 +7,18 @@ from heapq import merge
 from itertools import islice, takewhile
 from typing import Final
 
-from replication.runtime.machine import Decision
+from replication.runtime.machine import CommandDecision
 from streamlog.cluster.metadata.state import Topic
 from streamlog.model import shares
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.queues.schedule.state import (
     BY_TIME,
     CANCELLED,
-    EMPTY,
+    EMPTY_SCHEDULE,
     PENDING,
-    Entry,
-    Holding,
-    State,
+    ScheduledMessageEntry,
+    ScheduleStates,
+    ScheduleUsage,
 )
 from streamlog.queues.v1.queues_pb2 import Outbox
 from streamlog.queues.v1.schedules_pb2 import ScheduleChange, ScheduleEntry, ScheduleRound
@@ -32,65 +32,67 @@ ENDED_MAX: Final = 200_000
 Like PENDING_MAX and PENDING_BYTES_MAX, it applies to each coordinator, and is divided among its
 users.
 """
-REMEMBERED_MS: Final = 300_000
+ID_RETENTION_MS: Final = 300_000
 """How long the id of a sent or cancelled message is remembered."""
 STEP_ENTRIES: Final = 250
 """The most messages that one change sends or forgets."""
-ROUND_BYTES: Final = 512 << 10
+ROUND_BYTES_MAX: Final = 512 << 10
 
-Decided = Decision[ScheduleChange]
+ScheduleDecision = CommandDecision[ScheduleChange]
 
 
-def add(
-    topic_id: int, entry: ScheduleEntry, state: State, *, same: tuple[int, ...] = ()
-) -> Decided:
+def add_message(
+    topic_id: int, entry: ScheduleEntry, state: ScheduleStates, *, same: tuple[int, ...] = ()
+) -> ScheduleDecision:
     """Add a message once. Raises SCHEDULE_ID_IN_USE, SCHEDULE_FULL or OVERLOADED.
 
     `same` has further fingerprints under which this message may already be stored.
     """
-    known = state.get(topic_id, EMPTY).by_id.get(entry.id)
+    known = state.get(topic_id, EMPTY_SCHEDULE).by_id.get(entry.id)
     if known is None:
         _check_room(state, entry.owner.user, entry.ByteSize())
         change = ScheduleChange(topic_id=topic_id, added=entry)
-        return Decision((change,), pb.ScheduleResponse(created=True))
+        return CommandDecision((change,), pb.ScheduleResponse(created=True))
     if known.state != CANCELLED and known.parsed().fingerprint in (entry.fingerprint, *same):
-        return Decision((), pb.ScheduleResponse())
+        return CommandDecision((), pb.ScheduleResponse())
     which = "that was cancelled" if known.state == CANCELLED else "with another record or time"
     why = f"id {entry.id!r} belongs to a message {which}; choose another id"
     raise StreamlogError(Reason.SCHEDULE_ID_IN_USE, why)
 
 
-def _check_room(state: State, user: str, size_bytes: int) -> None:
+def _check_room(state: ScheduleStates, user: str, size_bytes: int) -> None:
     """Raise unless the user may add a message of this size; see `streamlog.model.shares`."""
     count = sum(len(each.pending) for each in state.values())
     used_bytes = sum(each.pending_bytes for each in state.values())
     ended = sum(len(each.ended) for each in state.values())
     if count < PENDING_MAX and used_bytes + size_bytes <= PENDING_BYTES_MAX and ended < ENDED_MAX:
         return
-    holdings = _holdings(state)
-    held = holdings.get(user, Holding())
-    if not shares.room(PENDING_MAX, count, held.pending):
-        raise _full(count, used_bytes, shares.explain(user, held.pending))
-    if size_bytes > shares.room(PENDING_BYTES_MAX, used_bytes, held.pending_bytes):
-        raise _full(count, used_bytes, shares.explain(user, held.pending_bytes))
+    holdings = _usage_by_user(state)
+    held = holdings.get(user, ScheduleUsage())
+    if not shares.available_to_user(PENDING_MAX, count, held.pending):
+        raise _schedule_full_error(count, used_bytes, shares.explain_refusal(user, held.pending))
+    if size_bytes > shares.available_to_user(PENDING_BYTES_MAX, used_bytes, held.pending_bytes):
+        raise _schedule_full_error(
+            count, used_bytes, shares.explain_refusal(user, held.pending_bytes)
+        )
     # Pending messages end whether or not there is room, so a user can exceed this limit.
-    ended = shares.counted(ENDED_MAX, (each.ended for each in holdings.values()))
-    if not shares.room(ENDED_MAX, ended, held.ended):
+    ended = shares.capped_total(ENDED_MAX, (each.ended for each in holdings.values()))
+    if not shares.available_to_user(ENDED_MAX, ended, held.ended):
         why = f"the topic's coordinator remembers {ENDED_MAX:,} recent ids, which is its limit"
-        why += shares.explain(user, held.ended)
+        why += shares.explain_refusal(user, held.ended)
         raise StreamlogError(Reason.OVERLOADED, why, retry_after_ms=1_000)
 
 
-def _holdings(state: State) -> dict[str, Holding]:
+def _usage_by_user(state: ScheduleStates) -> dict[str, ScheduleUsage]:
     """Return what each user holds in all topics of the coordinator."""
-    holdings: dict[str, Holding] = {}
+    holdings: dict[str, ScheduleUsage] = {}
     for schedule in state.values():
-        for user, holding in schedule.holdings.items():
+        for user, holding in schedule.usage_by_user.items():
             holdings[user] = holding.plus(holdings[user]) if user in holdings else holding
     return holdings
 
 
-def _full(count: int, used_bytes: int, share: str) -> StreamlogError:
+def _schedule_full_error(count: int, used_bytes: int, share: str) -> StreamlogError:
     return StreamlogError(
         Reason.SCHEDULE_FULL,
         f"the topic's coordinator holds {count:,} scheduled messages of {used_bytes:,} bytes, and"
@@ -99,35 +101,39 @@ def _full(count: int, used_bytes: int, share: str) -> StreamlogError:
     )
 
 
-def cancel(topic_id: int, id_: str, now_ms: int, state: State) -> Decided:
+def cancel(topic_id: int, id_: str, now_ms: int, state: ScheduleStates) -> ScheduleDecision:
     """Cancel the message if it is pending."""
-    if (found := state.get(topic_id, EMPTY).state_of(id_)) != PENDING:
-        return Decision((), pb.CancelScheduledResponse(state=found))
+    if (found := state.get(topic_id, EMPTY_SCHEDULE).state_of(id_)) != PENDING:
+        return CommandDecision((), pb.CancelScheduledResponse(state=found))
     change = ScheduleChange(topic_id=topic_id, cancelled=id_, time_ms=now_ms)
-    return Decision((change,), pb.CancelScheduledResponse(state=CANCELLED))
+    return CommandDecision((change,), pb.CancelScheduledResponse(state=CANCELLED))
 
 
-def move(topic_id: int, id_: str, due_ms: int, state: State) -> Decided:
+def move(topic_id: int, id_: str, due_ms: int, state: ScheduleStates) -> ScheduleDecision:
     """Change the message's due time if it is pending."""
-    found = state.get(topic_id, EMPTY).state_of(id_)
+    found = state.get(topic_id, EMPTY_SCHEDULE).state_of(id_)
     change = ScheduleChange(topic_id=topic_id, moved=id_, time_ms=due_ms)
-    return Decision((change,) if found == PENDING else (), pb.RescheduleResponse(state=found))
+    return CommandDecision(
+        (change,) if found == PENDING else (), pb.RescheduleResponse(state=found)
+    )
 
 
 def begin_round(
-    topic: Topic, fenced_append: Outbox, owners: Iterable[bytes], now_ms: int, state: State
-) -> Decided:
+    topic: Topic, fenced_append: Outbox, owners: Iterable[bytes], now_ms: int, state: ScheduleStates
+) -> ScheduleDecision:
     """Begin a round with the first due messages of these owners, unless there is a round."""
-    schedule = state.get(topic.topic_id, EMPTY)
-    room_bytes = min(ROUND_BYTES, topic.config.max_batch_bytes)
+    schedule = state.get(topic.topic_id, EMPTY_SCHEDULE)
+    room_bytes = min(ROUND_BYTES_MAX, topic.config.max_batch_bytes)
     pending = merge(*(schedule.by_owner.get(each, ()) for each in owners), key=BY_TIME)
-    ids = [each.id for each in fitting(_before(pending, now_ms), room_bytes)]
+    ids = [each.id for each in entries_that_fit(_entries_before(pending, now_ms), room_bytes)]
     began = ScheduleRound(outbox=fenced_append, partition_count=len(topic.partitions), ids=ids)
     change = ScheduleChange(topic_id=topic.topic_id, began=began)
-    return Decision((change,) if ids and schedule.round is None else (), None)
+    return CommandDecision((change,) if ids and schedule.round is None else (), None)
 
 
-def withdraw(topic_id: int, round_: ScheduleRound, ids: Collection[str], state: State) -> Decided:
+def withdraw_from_round(
+    topic_id: int, round_: ScheduleRound, ids: Collection[str], state: ScheduleStates
+) -> ScheduleDecision:
     """Take messages out of the round, which makes them pending again.
 
     The caller must know that the batches which have these messages were never stored.
@@ -135,27 +141,37 @@ def withdraw(topic_id: int, round_: ScheduleRound, ids: Collection[str], state: 
     rest = [each for each in round_.ids if each not in ids]
     began = ScheduleRound(outbox=round_.outbox, partition_count=round_.partition_count, ids=rest)
     change = ScheduleChange(topic_id=topic_id, began=began)
-    return Decision((change,) if state.get(topic_id, EMPTY).round == round_ else (), None)
+    return CommandDecision(
+        (change,) if state.get(topic_id, EMPTY_SCHEDULE).round == round_ else (), None
+    )
 
 
-def end_round(topic_id: int, sent: ScheduleRound, now_ms: int, state: State) -> Decided:
+def end_round(
+    topic_id: int, sent: ScheduleRound, now_ms: int, state: ScheduleStates
+) -> ScheduleDecision:
     """Mark the round as sent, once all of its messages are stored in the topic."""
     change = ScheduleChange(topic_id=topic_id, sent=True, time_ms=now_ms)
-    return Decision((change,) if state.get(topic_id, EMPTY).round == sent else (), None)
+    return CommandDecision(
+        (change,) if state.get(topic_id, EMPTY_SCHEDULE).round == sent else (), None
+    )
 
 
-def forget(topic_id: int, now_ms: int, state: State) -> Decided:
+def forget_old_ids(topic_id: int, now_ms: int, state: ScheduleStates) -> ScheduleDecision:
     """Forget the oldest ids that have been remembered for REMEMBERED_MS."""
-    old = list(_before(state.get(topic_id, EMPTY).ended, now_ms - REMEMBERED_MS))
-    return Decision((ScheduleChange(topic_id=topic_id, forgotten=len(old)),) if old else (), None)
+    old = list(_entries_before(state.get(topic_id, EMPTY_SCHEDULE).ended, now_ms - ID_RETENTION_MS))
+    return CommandDecision(
+        (ScheduleChange(topic_id=topic_id, forgotten=len(old)),) if old else (), None
+    )
 
 
-def drop(topic_id: int, _: State) -> Decided:
+def drop_schedule(topic_id: int, _: ScheduleStates) -> ScheduleDecision:
     """Drop the schedule of a deleted topic."""
-    return Decision((ScheduleChange(topic_id=topic_id, dropped=True),), None)
+    return CommandDecision((ScheduleChange(topic_id=topic_id, dropped=True),), None)
 
 
-def fitting(entries: Iterable[Entry], room_bytes: int) -> Iterator[Entry]:
+def entries_that_fit(
+    entries: Iterable[ScheduledMessageEntry], room_bytes: int
+) -> Iterator[ScheduledMessageEntry]:
     """Yield the first entry, and as many more as fit into `room_bytes`."""
     for number, entry in enumerate(entries):
         if (room_bytes := room_bytes - len(entry.stored)) < 0 and number:
@@ -163,7 +179,9 @@ def fitting(entries: Iterable[Entry], room_bytes: int) -> Iterator[Entry]:
         yield entry
 
 
-def _before(entries: Iterable[Entry], time_ms: int) -> Iterator[Entry]:
+def _entries_before(
+    entries: Iterable[ScheduledMessageEntry], time_ms: int
+) -> Iterator[ScheduledMessageEntry]:
     """Return the first entries whose time is before `time_ms`.
 
     The bound is exclusive, because a delay may have begun late in its first millisecond.

@@ -10,11 +10,11 @@ import logging
 from math import inf
 from typing import Final, NamedTuple
 
-from streamlog.access.owners import lacking
+from streamlog.access.owners import why_owner_denied
 from streamlog.cluster.metadata.state import Topic
 from streamlog.cluster.view import ClusterView
 from streamlog.model.access.entries import Operation, ResourceType
-from streamlog.queues.schedule.state import Schedule
+from streamlog.queues.schedule.state import TopicSchedule
 from streamlog.queues.v1.owner_pb2 import Owner
 
 REASONS_SHOWN_MAX: Final = 5
@@ -22,7 +22,7 @@ REASONS_SHOWN_MAX: Final = 5
 _LOG = logging.getLogger(__name__)
 
 
-class Due(NamedTuple):
+class DueOwners(NamedTuple):
     """The owners who have due messages, divided by whether they may write to the topic.
 
     Each owner is serialized as in `Entry.owner`.
@@ -44,15 +44,21 @@ class Due(NamedTuple):
 
 def held_reason(view: ClusterView, topic: Topic, owner: bytes) -> str:
     """Return why the owner's messages may not be stored now, or "" if they may."""
-    return lacking(view, Owner.FromString(owner), Operation.WRITE, ResourceType.TOPIC, topic.name)
+    return why_owner_denied(
+        view, Owner.FromString(owner), Operation.WRITE, ResourceType.TOPIC, topic.name
+    )
 
 
-def find_due(view: ClusterView, topic: Topic, schedule: Schedule, now_ms: int) -> Due:
+def find_due_owners(
+    view: ClusterView, topic: Topic, schedule: TopicSchedule, now_ms: int
+) -> DueOwners:
     """Check the permission of each owner who has a due message."""
     next_ms = next((each.time_ms for each in schedule.pending), inf)
     if next_ms >= now_ms:
-        return Due([], {}, next_ms)
-    allowed, held, next_ms = [], {}, inf
+        return DueOwners([], {}, next_ms)
+    allowed = []
+    held = {}
+    next_ms = inf
     for owner, owned in schedule.by_owner.items():
         if (due_ms := next(iter(owned)).time_ms) >= now_ms:
             next_ms = min(next_ms, due_ms)
@@ -60,11 +66,11 @@ def find_due(view: ClusterView, topic: Topic, schedule: Schedule, now_ms: int) -
             held[owner] = reason
         else:
             allowed.append(owner)
-    return Due(allowed, held, next_ms)
+    return DueOwners(allowed, held, next_ms)
 
 
-def log_changes(topic: Topic, before: dict[bytes, str], due: Due) -> None:
-    """Log each hold that has begun or was lifted since `before`, an earlier `Due.held`."""
+def log_hold_changes(topic: Topic, before: dict[bytes, str], due: DueOwners) -> None:
+    """Log each hold that has begun or was lifted since `before`, an earlier `DueOwners.held`."""
     for owner, reason in due.held.items():
         if before.get(owner) != reason:
             user = Owner.FromString(owner).user

@@ -13,9 +13,9 @@ from replication.background import is_defect
 from streamlog.cluster.metadata.state import Topic
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.partitioning import default_partitioner
-from streamlog.partitions.leader_calls import unavailable
+from streamlog.partitions.leader_calls import leader_unavailable_error
 from streamlog.queues.schedule import decisions, holds
-from streamlog.queues.schedule.state import Command, Schedule, State
+from streamlog.queues.schedule.state import ScheduleCommand, ScheduleStates, TopicSchedule
 from streamlog.queues.topic_access import TopicAccess
 from streamlog.queues.v1.queues_pb2 import Outbox
 from streamlog.queues.v1.schedules_pb2 import ScheduleRound
@@ -25,23 +25,23 @@ from streamlog.v1.record_pb2 import Record
 RETRY_S: Final = 0.1
 SLEEP_MS_MAX: Final = 5_000
 """The longest sleep, so that the sender notices a changed clock or a deleted topic."""
-FORGET_LATE_MS: Final = 1_000
+FORGET_DELAY_MS: Final = 1_000
 """An extra delay before ids are forgotten, so that one change forgets many."""
-LEAP_MS: Final = 1_000
+CLOCK_JUMP_MS: Final = 1_000
 """The wall clock has jumped if it gains more than this on the monotonic clock."""
-LEAP_HOLD_SHARE: Final = 0.2
+JUMP_HOLD_FRACTION: Final = 0.2
 """The fraction of REMEMBERED_MS for which no id is forgotten after a jump. That is twice as long as
 clients retry by default.
 """
 
 
-class Sender:
+class ScheduleSender:
     """Appends the due messages of one topic during one term of its coordinator."""
 
     def __init__(
         self,
         topic_id: int,
-        execute: Callable[[Command], Awaitable[object]],
+        execute: Callable[[ScheduleCommand], Awaitable[object]],
         topic_access: TopicAccess,
         now_ms: Callable[[], int],
         caught_up: asyncio.Event,
@@ -51,50 +51,50 @@ class Sender:
         `caught_up` is set once the node has the metadata that it missed while down.
         """
         self._caught_up = caught_up
-        self._topic_id, self._execute, self._topic_access, self._now_ms = (
-            topic_id,
-            execute,
-            topic_access,
-            now_ms,
-        )
-        self._fenced_append, self._fenced_append_is_used = Outbox(), True
-        self._stored: dict[int, None] = {}
+        self._topic_id = topic_id
+        self._execute = execute
+        self._topic_access = topic_access
+        self._now_ms = now_ms
+        self._fenced_append = Outbox()
+        self._fenced_append_is_used = True
+        self._stored_partitions: dict[int, None] = {}
         """The partitions that have stored their batch of the round."""
-        self._tried: dict[int, None] = {}
+        self._tried_partitions: dict[int, None] = {}
         """Partitions to which this sender may have written a batch of the round."""
-        self._withdrawn: dict[str, None] = {}
+        self._withdrawn_ids: dict[str, None] = {}
         """Ids that are being taken out of the round. The change may commit even if its call fails,
         so these must not be sent in this round, whatever permission returns."""
-        self._holds: dict[bytes, str] = {}
+        self._logged_holds: dict[bytes, str] = {}
         """The holds that were logged."""
-        self._wall_ahead_ms = self._held_until_ms = -inf
+        self._wall_ahead_ms = self._keep_ids_until_ms = -inf
         self.changed = asyncio.Event()
         self.problem = ""
 
-    async def run(self, state: Callable[[], State]) -> None:
+    async def run(self, state: Callable[[], ScheduleStates]) -> None:
         """Send messages and forget old ids until the schedule is empty."""
         while schedule := state().get(self._topic_id):
             self.changed.clear()
             try:
-                await self._step(schedule)
+                await self._run_step(schedule)
             except Exception as error:
                 if is_defect(error):
                     raise
                 self.problem = to_streamlog_error(error).message
                 await asyncio.sleep(RETRY_S)
 
-    async def _step(self, schedule: Schedule) -> None:
+    async def _run_step(self, schedule: TopicSchedule) -> None:
         """Do the next thing that is due: drop, forget, send a round, begin a round, or sleep."""
-        topic_id, now_ms = self._topic_id, self._now_ms()
+        topic_id = self._topic_id
+        now_ms = self._now_ms()
         ended_ms = next((each.time_ms for each in schedule.ended), inf)
-        forget_ms = ended_ms + decisions.REMEMBERED_MS + FORGET_LATE_MS
-        forget_ms = max(forget_ms, now_ms + self._held_ms(now_ms))
+        forget_ms = ended_ms + decisions.ID_RETENTION_MS + FORGET_DELAY_MS
+        forget_ms = max(forget_ms, now_ms + self._keep_ids_for_ms(now_ms))
         if self._topic_access.is_deleted(topic_id):
-            await self._execute(partial(decisions.drop, topic_id))
+            await self._execute(partial(decisions.drop_schedule, topic_id))
         elif forget_ms < now_ms:
-            await self._execute(partial(decisions.forget, topic_id, now_ms))
+            await self._execute(partial(decisions.forget_old_ids, topic_id, now_ms))
         elif schedule.round is not None:
-            await self._send(schedule, schedule.round, now_ms)
+            await self._send_round(schedule, schedule.round, now_ms)
             self.problem = ""
         elif (
             self._fenced_append_is_used
@@ -103,15 +103,17 @@ class Sender:
                 self._fenced_append, (topic_id, 0)
             )
             self._fenced_append_is_used = False
-        elif (due := self._due(schedule, now_ms)).allowed:
-            self._fenced_append_is_used, self._stored, self._tried, self._withdrawn = (
-                True,
-                {},
-                {},
-                {},
-            )
+        elif (due := self._find_due_owners(schedule, now_ms)).allowed:
+            self._fenced_append_is_used = True
+            self._stored_partitions = {}
+            self._tried_partitions = {}
+            self._withdrawn_ids = {}
             begin = partial(
-                decisions.begin_round, self._topic(), self._fenced_append, due.allowed, now_ms
+                decisions.begin_round,
+                self._require_topic(),
+                self._fenced_append,
+                due.allowed,
+                now_ms,
             )
             await self._execute(begin)
         else:
@@ -121,38 +123,45 @@ class Sender:
                 async with asyncio.timeout(sleep_ms / 1_000):
                     await self.changed.wait()
 
-    def _topic(self) -> Topic:
+    def _require_topic(self) -> Topic:
         if (topic := self._topic_access.view.topic_by_id(self._topic_id)) is None:
-            raise unavailable("the coordinator does not know the topic yet")
+            raise leader_unavailable_error("the coordinator does not know the topic yet")
         return topic
 
-    def _due(self, schedule: Schedule, now_ms: int) -> holds.Due:
-        topic = self._topic()
-        due = holds.find_due(self._topic_access.view, topic, schedule, now_ms)
+    def _find_due_owners(self, schedule: TopicSchedule, now_ms: int) -> holds.DueOwners:
+        topic = self._require_topic()
+        due = holds.find_due_owners(self._topic_access.view, topic, schedule, now_ms)
         if not self._caught_up.is_set() and (due.held or any(due.allowed)):
-            raise unavailable("the coordinator has just started, and may have missed a revocation")
-        holds.log_changes(topic, self._holds, due)
-        self._holds = due.held
+            raise leader_unavailable_error(
+                "the coordinator has just started, and may have missed a revocation"
+            )
+        holds.log_hold_changes(topic, self._logged_holds, due)
+        self._logged_holds = due.held
         return due
 
-    def _held_ms(self, now_ms: int) -> float:
+    def _keep_ids_for_ms(self, now_ms: int) -> float:
         """Return how much longer all ids must be kept.
 
         After the clock jumps, ids look old although their calls may still be retried. A new sender
         cannot rule out such a jump.
         """
         monotonic_ms = asyncio.get_running_loop().time() * 1_000
-        before_ms, self._wall_ahead_ms = self._wall_ahead_ms, now_ms - monotonic_ms
-        if self._wall_ahead_ms > before_ms + LEAP_MS:
-            self._held_until_ms = monotonic_ms + LEAP_HOLD_SHARE * decisions.REMEMBERED_MS
-        return self._held_until_ms - monotonic_ms
+        before_ms = self._wall_ahead_ms
+        self._wall_ahead_ms = now_ms - monotonic_ms
+        if self._wall_ahead_ms > before_ms + CLOCK_JUMP_MS:
+            self._keep_ids_until_ms = monotonic_ms + JUMP_HOLD_FRACTION * decisions.ID_RETENTION_MS
+        return self._keep_ids_until_ms - monotonic_ms
 
-    async def _send(self, schedule: Schedule, round_: ScheduleRound, now_ms: int) -> None:
+    async def _send_round(
+        self, schedule: TopicSchedule, round_: ScheduleRound, now_ms: int
+    ) -> None:
         """Append a round's messages to their partitions, and then commit the round's end."""
         batches: dict[int, list[Record]] = {}
         # A round that an earlier coordinator began may be in any partition already.
         is_own = round_.outbox == self._fenced_append
-        held_reason = cache(partial(holds.held_reason, self._topic_access.view, self._topic()))
+        held_reason = cache(
+            partial(holds.held_reason, self._topic_access.view, self._require_topic())
+        )
         for id_ in round_.ids:
             entry = schedule.entry(id_)
             record = entry.parsed().record
@@ -160,28 +169,30 @@ class Sender:
             key = record.key if record.HasField("key") else id_.encode()
             partition = default_partitioner(key) % round_.partition_count
             batches.setdefault(partition, []).append(record)
-            if is_own and partition not in self._tried and held_reason(entry.owner):
-                self._withdrawn[id_] = None
-        if withdrawn := [each for each in round_.ids if each in self._withdrawn]:
-            await self._execute(partial(decisions.withdraw, self._topic_id, round_, withdrawn))
+            if is_own and partition not in self._tried_partitions and held_reason(entry.owner):
+                self._withdrawn_ids[id_] = None
+        if withdrawn := [each for each in round_.ids if each in self._withdrawn_ids]:
+            await self._execute(
+                partial(decisions.withdraw_from_round, self._topic_id, round_, withdrawn)
+            )
             return
 
         async def append(partition: int) -> None:
             fenced_append = Outbox(partition=partition)
             fenced_append.MergeFrom(round_.outbox)
-            is_first_try = partition not in self._tried
-            self._tried[partition] = None
+            is_first_try = partition not in self._tried_partitions
+            self._tried_partitions[partition] = None
             try:
                 await self._topic_access.append(fenced_append, batches[partition])
             except StreamlogError as error:
                 if (
                     is_first_try and error.reason is Reason.LEADER_NOT_AVAILABLE
                 ):  # Nothing was done.
-                    del self._tried[partition]
+                    del self._tried_partitions[partition]
                 raise
-            self._stored[partition] = None
+            self._stored_partitions[partition] = None
 
-        appends = (append(each) for each in batches if each not in self._stored)
+        appends = (append(each) for each in batches if each not in self._stored_partitions)
         for error in await asyncio.gather(*appends, return_exceptions=True):
             if error is not None:
                 raise error

@@ -5,13 +5,13 @@ from __future__ import annotations
 from typing import Final
 
 from streamlog.cluster.view import ClusterView
-from streamlog.coordinators.forwarding import Forwarding
-from streamlog.model.cluster_version import STREAMS
+from streamlog.coordinators.forwarding import CoordinatorForwarder
+from streamlog.model.cluster_version import VERSION_WITH_STREAMS
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.partitions.leader_calls import LeaderCalls, unavailable
-from streamlog.partitions.partition import Partition
-from streamlog.queues.coordinator import QueueCoordinator, QueueCoordinators, unknown_queue
-from streamlog.queues.core.definition import checked
+from streamlog.partitions.leader_calls import PartitionLeaderCalls, leader_unavailable_error
+from streamlog.partitions.partition import LocalPartition
+from streamlog.queues.coordinator import QueueCoordinator, QueueCoordinators, unknown_native_queue
+from streamlog.queues.core.definition import validated_definition
 from streamlog.queues.v1 import stream_groups_pb2 as pb
 from streamlog.queues.v1.owner_pb2 import Owner
 from streamlog.queues.v1.queues_pb2 import StreamGroup
@@ -21,14 +21,16 @@ PENDING_MAX: Final = 50_000
 _SETTINGS: Final = {"max.open": str(PENDING_MAX), "max.deliveries": "-1", "breaker.percent": "-1"}
 
 
-class GroupCalls(Forwarding[QueueCoordinator]):
+class StreamGroupCalls(CoordinatorForwarder[QueueCoordinator]):
     """Sends requests to Redis consumer groups from any node. It checks no permissions."""
 
     def __init__(
-        self, view: ClusterView, calls: LeaderCalls, coordinators: QueueCoordinators
+        self, view: ClusterView, calls: PartitionLeaderCalls, coordinators: QueueCoordinators
     ) -> None:
-        super().__init__("consumer groups of streams", view, calls, coordinators, STREAMS)
-        calls.register_with_owner("StreamGroup", pb.GroupRequest, self._answer)
+        super().__init__(
+            "consumer groups of streams", view, calls, coordinators, VERSION_WITH_STREAMS
+        )
+        calls.register_with_owner("StreamGroup", pb.GroupRequest, self._answer_request)
         calls.register("ListStreamGroups", pb.GroupRequest, self._answer_list)
 
     async def call(self, request: pb.GroupRequest, caller: Owner) -> pb.GroupResponse:
@@ -41,45 +43,54 @@ class GroupCalls(Forwarding[QueueCoordinator]):
 
     async def groups_of(self, topic_id: int, prefix: str) -> list[pb.GroupStatus]:
         """Describe the groups of a stream, whose queues all have this prefix."""
-        topic, found = await self._internal_topic(), list[pb.GroupStatus]()
+        topic = await self._internal_topic()
+        found = list[pb.GroupStatus]()
         request = pb.GroupRequest(topic_id=topic_id, queue=prefix)
         for number in range(len(topic.partitions)):
             to = topic.topic_id, number
-            found += (await self._ask(to, "ListStreamGroups", request, pb.GroupResponse)).groups
+            found += (
+                await self._call_coordinator(to, "ListStreamGroups", request, pb.GroupResponse)
+            ).groups
         return sorted(found, key=lambda each: each.group.name)
 
     # At the coordinator.
 
-    async def _answer(
-        self, at: Partition, request: pb.GroupRequest, caller: Owner | None
+    async def _answer_request(
+        self, at: LocalPartition, request: pb.GroupRequest, caller: Owner | None
     ) -> pb.GroupResponse:
-        coordinator, caller = self._coordinator(at), caller or Owner()
+        coordinator = self._local_coordinator(at)
+        caller = caller or Owner()
         if (topic := self._view.topic_by_id(request.topic_id)) is None:
-            raise unavailable(f"the coordinator of queue {request.queue} does not know its topic")
+            raise leader_unavailable_error(
+                f"the coordinator of queue {request.queue} does not know its topic"
+            )
         if request.verb == pb.GROUP_VERB_CREATE:
-            return pb.GroupResponse(count=await _create(coordinator, request, topic.name, caller))
-        queue = await coordinator.queue(request.queue)
-        if (group := queue.group) is None or group.topic_id != request.topic_id:
-            raise unknown_queue(request.queue)
+            return pb.GroupResponse(
+                count=await _create_group(coordinator, request, topic.name, caller)
+            )
+        queue = await coordinator.running_queue(request.queue)
+        if (group := queue.stream_group) is None or group.topic_id != request.topic_id:
+            raise unknown_native_queue(request.queue)
         response = pb.GroupResponse()
         if request.verb == pb.GROUP_VERB_DESTROY:
             await queue.delete(DeleteQueueRequest())
         elif request.verb == pb.GROUP_VERB_WAIT:
-            await group.new.wait(caller.user)
+            await group.new_entries.wait_for_entries(caller.user)
         else:
-            response, has_committed = await group.answer(request)
+            response, has_committed = await group.handle_request(request)
             if not has_committed:
                 await coordinator.read(len)
         return response
 
-    async def _answer_list(self, at: Partition, request: pb.GroupRequest) -> pb.GroupResponse:
-        coordinator, response = self._coordinator(at), pb.GroupResponse()
+    async def _answer_list(self, at: LocalPartition, request: pb.GroupRequest) -> pb.GroupResponse:
+        coordinator = self._local_coordinator(at)
+        response = pb.GroupResponse()
         for name in await coordinator.read(sorted):
             stored = coordinator.state.get(name) if name.startswith(request.queue) else None
             if stored is None or stored.head.group.topic_id != request.topic_id:
                 continue
             try:
-                if group := (await coordinator.queue(name)).group:
+                if group := (await coordinator.running_queue(name)).stream_group:
                     response.groups.append(await group.status())
             except StreamlogError as error:
                 if error.reason is not Reason.UNKNOWN_QUEUE:
@@ -87,15 +98,17 @@ class GroupCalls(Forwarding[QueueCoordinator]):
         return response
 
 
-async def _create(
+async def _create_group(
     coordinator: QueueCoordinator, request: pb.GroupRequest, topic: str, owner: Owner
 ) -> int:
     """Create a group's queue. Return 1 if this call has created it, and 0 if another call has."""
     name = request.queue
     if (stored := await coordinator.read(lambda state: state.get(name))) is None:
-        definition = checked(QueueDefinition(bindings=[Binding(topic=topic)], settings=_SETTINGS))
+        definition = validated_definition(
+            QueueDefinition(bindings=[Binding(topic=topic)], settings=_SETTINGS)
+        )
         offsets = {(request.topic_id, 0): request.offset}
-        change = coordinator.first_change(name, definition, owner, offsets)
+        change = coordinator.creation_change(name, definition, owner, offsets)
         group = StreamGroup(
             topic_id=request.topic_id,
             name=request.name,
@@ -106,10 +119,10 @@ async def _create(
         change.head.group.CopyFrom(group)
         if await coordinator.execute(change):
             return 1
-        raise unavailable(f"queue {name} was created meanwhile")
+        raise leader_unavailable_error(f"queue {name} was created meanwhile")
     if not stored.head.HasField("group"):
         why = f"the group needs the queue {name}, which exists for another purpose"
         raise StreamlogError(Reason.QUEUE_EXISTS, why, {"queue": name})
     if stored.head.group.topic_id != request.topic_id:
-        raise unavailable(f"queue {name} is being deleted with its former stream")
+        raise leader_unavailable_error(f"queue {name} is being deleted with its former stream")
     return int(stored.head.group.created_by == request.call_id)

@@ -7,99 +7,103 @@ from typing import Final
 
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.queue import QueueConfig
-from streamlog.model.text import duration_text
-from streamlog.partitions.leader_calls import unavailable
-from streamlog.queues.core.dispatcher import Dispatcher, allows_runs
-from streamlog.queues.core.pending import Pending
-from streamlog.queues.core.staging import Staging
+from streamlog.model.text import format_duration
+from streamlog.partitions.leader_calls import leader_unavailable_error
+from streamlog.queues.core.dispatcher import QueueDispatcher, allows_runs
+from streamlog.queues.core.pending import PendingEntryList
+from streamlog.queues.core.staging import StagedAcknowledgements
 from streamlog.queues.core.state import DELAYED, READY, QueueState
-from streamlog.queues.intake import Intake
-from streamlog.queues.stream_groups.new_entries import NewEntries
-from streamlog.queues.stream_groups.pages import id_from, stored_id
-from streamlog.queues.stream_groups.pending_entries import PendingEntries
+from streamlog.queues.intake import TopicIntake
+from streamlog.queues.stream_groups.new_entries import NewEntryDelivery
+from streamlog.queues.stream_groups.pages import id_from_proto, id_to_proto
+from streamlog.queues.stream_groups.pending_entries import PendingEntryRequests
 from streamlog.queues.topic_access import TopicAccess
 from streamlog.queues.v1 import stream_groups_pb2 as pb
-from streamlog.queues.workers import Workers
+from streamlog.queues.workers import QueueWorkers
 from streamlog.v1.queue_service_pb2 import QueueDefinition
 
 ANSWERS_KEPT: Final = 64
 """How many of its last counts a group stores, so that a repeated call gets the same answer."""
 ABANDONED_MS: Final = 3_600_000
 """The queue reports a problem when its first pending entry has been idle for this long."""
-_DELIVERING: Final = (pb.GROUP_VERB_TAKE, pb.GROUP_VERB_REREAD, pb.GROUP_VERB_CLAIM)
+_DELIVERING_VERBS: Final = (pb.GROUP_VERB_TAKE, pb.GROUP_VERB_REREAD, pb.GROUP_VERB_CLAIM)
 
 
-class Group:
+class RunningStreamGroup:
     """The part of a running queue that makes it a Redis consumer group. Raises StreamlogError."""
 
     def __init__(
         self,
         stored: QueueState,
-        dispatcher: Dispatcher,
-        workers: Workers,
-        intake: Intake,
+        dispatcher: QueueDispatcher,
+        workers: QueueWorkers,
+        intake: TopicIntake,
         topic_access: TopicAccess,
-        staging: Staging,
+        staging: StagedAcknowledgements,
     ) -> None:
         self._staging = staging
-        self._queue, self._intake, self._topic_access = dispatcher, intake, topic_access
-        self._commits, self._now = workers.commits, workers.moment
+        self._dispatcher = dispatcher
+        self._intake = intake
+        self._topic_access = topic_access
+        self._commits = workers.commits
+        self._now = workers.current_time
         self.topic_id = dispatcher.head.group.topic_id
-        self.pending = pending = Pending(dispatcher, stored)
-        self.new = NewEntries(dispatcher, pending, workers, intake, topic_access)
-        self._old = PendingEntries(pending, topic_access, self._now)
-        self._attempts: dict[int, pb.GroupRequest] = {}
+        self.pending = pending = PendingEntryList(dispatcher, stored)
+        self.new_entries = NewEntryDelivery(dispatcher, pending, workers, intake, topic_access)
+        self._pending_entries = PendingEntryRequests(pending, topic_access, self._now)
+        self._latest_attempts: dict[int, pb.GroupRequest] = {}
         """The newest attempt of each running call. A lost connection may leave an older one."""
 
     def check_definition(self, after: QueueDefinition) -> None:
         """Refuse a definition with which the queue would not deliver one stream in its order."""
-        config, before = QueueConfig.from_overrides(after.settings), self._queue.definition
+        config = QueueConfig.from_overrides(after.settings)
+        before = self._dispatcher.definition
         if after.bindings != before.bindings or config.dead_letter_topic or not allows_runs(config):
             why = (
-                f"queue {self._queue.head.name} is the consumer group of a Redis stream, so its"
+                f"queue {self._dispatcher.head.name} is the consumer group of a Redis stream, so its"
                 " bindings, order, priority.levels and dead.letter.topic cannot be changed"
             )
             raise StreamlogError(Reason.INVALID_REQUEST, why)
 
     def problems(self) -> Iterator[str]:
         """Yield a warning if the oldest pending entry is abandoned, because nothing redelivers it."""
-        for id_ in self.pending.extremes()[:1]:
+        for id_ in self.pending.lowest_and_highest()[:1]:
             delivery = self.pending.delivery(id_)
             if (idle_ms := self._now().wall_ms - delivery.until_ms) >= ABANDONED_MS:
-                name = self.pending.names[delivery.holder].decode(errors="backslashreplace")
+                name = self.pending.holder_names[delivery.holder].decode(errors="backslashreplace")
                 yield (
                     f"the Redis consumer {name!r} has not acknowledged entry {id_[0]}-{id_[1]} for"
-                    f" {duration_text(idle_ms)}, so another should claim it with XAUTOCLAIM"
+                    f" {format_duration(idle_ms)}, so another should claim it with XAUTOCLAIM"
                 )
 
-    async def answer(self, request: pb.GroupRequest) -> tuple[pb.GroupResponse, bool]:
+    async def handle_request(self, request: pb.GroupRequest) -> tuple[pb.GroupResponse, bool]:
         """Handle a request. Return a response with only committed decisions, and whether it committed.
 
         Without a commit, the caller must confirm that this node still leads.
         """
-        self._attempts[request.call_id] = request
+        self._latest_attempts[request.call_id] = request
         try:
             response = await self._decide(request)
         finally:
-            if self._attempts.get(request.call_id) is request:
-                del self._attempts[request.call_id]
+            if self._latest_attempts.get(request.call_id) is request:
+                del self._latest_attempts[request.call_id]
             self._commits.wake()
-        commits = self._queue.open.has_changes or self.pending.must_commit
-        await self._commits.wait(0 if commits else self._queue.head.revision)
+        commits = self._dispatcher.open_messages.has_changes or self.pending.must_commit
+        await self._commits.wait_for_commit(0 if commits else self._dispatcher.head.revision)
         self._commits.check_running()
         return response, commits
 
     async def _decide(self, request: pb.GroupRequest) -> pb.GroupResponse:
-        if request.verb in _DELIVERING:
+        if request.verb in _DELIVERING_VERBS:
             return await self._deliver(request)
         if request.verb == pb.GROUP_VERB_LIST_PENDING:
-            return self._old.listed(request)
+            return self._pending_entries.list_entries(request)
         if request.verb == pb.GROUP_VERB_DESCRIBE:
             return pb.GroupResponse(groups=[await self.status(with_holders=True)])
-        group = self._queue.head.group
+        group = self._dispatcher.head.group
         if request.is_repeated and request.call_id in (answered := list(group.answered_calls)):
             return pb.GroupResponse(count=group.answers[answered.index(request.call_id)])
-        if count := self._change(request):
+        if count := self._apply_change(request):
             group.answered_calls.append(request.call_id)
             group.answers.append(count)
             del group.answered_calls[:-ANSWERS_KEPT], group.answers[:-ANSWERS_KEPT]
@@ -108,68 +112,74 @@ class Group:
 
     async def _deliver(self, request: pb.GroupRequest) -> pb.GroupResponse:
         def check_current() -> None:
-            if self._attempts.get(request.call_id) is not request:
-                raise unavailable("the call was repeated")
+            if self._latest_attempts.get(request.call_id) is not request:
+                raise leader_unavailable_error("the call was repeated")
 
-        readable = await self._readable()
+        readable = await self._readable_offsets()
         check_current()
-        self.pending.see(request.holder, self._now().wall_ms)
+        self.pending.touch_holder(request.holder, self._now().wall_ms)
         if request.verb == pb.GROUP_VERB_TAKE:
-            return await self.new.take(request, readable, check_current)
-        again = self._old.claim if request.verb == pb.GROUP_VERB_CLAIM else self._old.reread
+            return await self.new_entries.take(request, readable, check_current)
+        again = (
+            self._pending_entries.claim
+            if request.verb == pb.GROUP_VERB_CLAIM
+            else self._pending_entries.reread
+        )
         return await again(request, readable)
 
-    def _change(self, request: pb.GroupRequest) -> int:
+    def _apply_change(self, request: pb.GroupRequest) -> int:
         """Apply a request that needs no records, and return how many entries or consumers it changed."""
         pending = self.pending
         match request.verb:
             case pb.GROUP_VERB_ACKNOWLEDGE:
-                ids = [id_from(each) for each in request.ids]
+                ids = [id_from_proto(each) for each in request.ids]
                 counted = self._staging.staged_ids() & set(map(pending.row_of, ids))
                 return sum(pending.close(each, "acknowledged") for each in ids) - len(counted)
             case pb.GROUP_VERB_ADD_HOLDER:
                 if is_new := request.holder not in pending.holders:
-                    pending.see(request.holder, self._now().wall_ms)
+                    pending.touch_holder(request.holder, self._now().wall_ms)
                 return int(is_new)
             case pb.GROUP_VERB_DELETE_HOLDER:
                 return pending.delete_holder(request.holder)
             case pb.GROUP_VERB_GIVE_BACK:
-                for each in (ids := self.new.taken_by(request)):
+                for each in (ids := self.new_entries.entries_of_call(request)):
                     pending.release(each)
                 return len(ids)
             case pb.GROUP_VERB_SET_ID:
                 self._intake.stop_readers()
-                self._queue.restart_at({(self.topic_id, 0): request.offset})
-                self._intake.follow_topics()
-                self.start_after(id_from(request.first))
+                self._dispatcher.restart_at({(self.topic_id, 0): request.offset})
+                self._intake.sync_readers()
+                self.start_after(id_from_proto(request.first))
                 return 1
         raise StreamlogError(Reason.INVALID_REQUEST, f"the verb {request.verb} is not known")
 
     def start_after(self, id_: tuple[int, int]) -> None:
         """Record that the restarted queue must deliver only the entries after this id."""
-        self._queue.head.group.after.CopyFrom(stored_id(id_))
-        self._queue.head.group.last_delivered.CopyFrom(stored_id(id_))
+        self._dispatcher.head.group.after.CopyFrom(id_to_proto(id_))
+        self._dispatcher.head.group.last_delivered.CopyFrom(id_to_proto(id_))
 
-    async def _readable(self) -> range:
+    async def _readable_offsets(self) -> range:
         """Return the stream's readable offsets, which reflect every answered append and trim."""
         bounds = await self._topic_access.bounds((self.topic_id, 0))
         self._commits.check_running()
-        self._intake.follow_bounds((self.topic_id, 0), bounds)
+        self._intake.update_bounds((self.topic_id, 0), bounds)
         end = min(bounds.end, bounds.held_at) if bounds.HasField("held_at") else bounds.end
         return range(bounds.start, end)
 
     async def status(self, *, with_holders: bool = False) -> pb.GroupStatus:
         """Describe the group as it is in memory."""
-        await self._readable()
-        pending, counts, now_ms = self.pending, self._queue.open.counts, self._now().wall_ms
-        unread = self._intake.unread()
+        await self._readable_offsets()
+        pending = self.pending
+        counts = self._dispatcher.open_messages.counts
+        now_ms = self._now().wall_ms
+        unread = self._intake.unread_count()
         lag = counts[READY] + counts[DELAYED] + unread
         status = pb.GroupStatus(
-            group=self._queue.head.group,
+            group=self._dispatcher.head.group,
             holder_count=len(pending.holders),
             pending=pending.count(),
             lag=None if unread and self._intake.has_holes() else lag,
-            extremes=map(stored_id, pending.extremes()),
+            extremes=map(id_to_proto, pending.lowest_and_highest()),
         )
         for name, each in sorted(pending.holders.items()) if with_holders else ():
             status.holders.add(

@@ -14,29 +14,29 @@ from typing import Final
 
 from replication.wakeup import Wakeup
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.queues.core.dispatcher import Dispatcher, Lease
-from streamlog.queues.core.pending import Id, Pending
+from streamlog.queues.core.dispatcher import QueueDispatcher, RowLease
+from streamlog.queues.core.pending import PendingEntryList, PendingId
 from streamlog.queues.core.state import READY
-from streamlog.queues.intake import Intake
-from streamlog.queues.receivers import Receiver
-from streamlog.queues.rows import numbered
-from streamlog.queues.stream_groups.pages import Page, id_from, stored_id
+from streamlog.queues.intake import TopicIntake
+from streamlog.queues.receivers import QueueReceiver
+from streamlog.queues.rows import enumerate_records
+from streamlog.queues.stream_groups.pages import EntryPage, id_from_proto, id_to_proto
 from streamlog.queues.topic_access import TopicAccess
 from streamlog.queues.v1.stream_groups_pb2 import GroupRequest, GroupResponse
-from streamlog.queues.workers import Workers
+from streamlog.queues.workers import QueueWorkers
 
 TURN_MS: Final = 50
 """How long a woken consumer has to take the new entries before the next one is woken."""
 
 
-class _Waiter(Receiver):
+class _Waiter(QueueReceiver):
     """A waiting Redis consumer. It counts against the queue's limit of receivers, but gets no leases."""
 
-    def take(self, leases: Sequence[Lease], lease_ms: int, now_ms: float) -> None:
+    def accept_leases(self, leases: Sequence[RowLease], lease_ms: int, now_ms: float) -> None:
         raise NotImplementedError
 
 
-class NewEntries:
+class NewEntryDelivery:
     """Delivers the entries that no consumer of one group has got yet.
 
     The caller commits the decisions.
@@ -44,55 +44,64 @@ class NewEntries:
 
     def __init__(
         self,
-        dispatcher: Dispatcher,
-        pending: Pending,
-        workers: Workers,
-        intake: Intake,
+        dispatcher: QueueDispatcher,
+        pending: PendingEntryList,
+        workers: QueueWorkers,
+        intake: TopicIntake,
         topic_access: TopicAccess,
     ) -> None:
-        self._queue, self._pending, self._workers = dispatcher, pending, workers
-        self._intake, self._topic_access = intake, topic_access
+        self._dispatcher = dispatcher
+        self._pending = pending
+        self._workers = workers
+        self._intake = intake
+        self._topic_access = topic_access
         self._partition = dispatcher.head.group.topic_id, 0
-        self._line, self._changed, self._turn_ends_ms = asyncio.Lock(), Wakeup(), -inf
+        self._waiter_lock = asyncio.Lock()
+        self._changed = Wakeup()
+        self._turn_ends_ms = -inf
         self.notify = self._changed.notify
         """Wakes the waiting consumers. The queue calls it whenever there may be something to take."""
-        self.waiting = 0
+        self.waiting_count = 0
 
-    async def wait(self, user: str) -> None:
+    async def wait_for_entries(self, user: str) -> None:
         """Wait until it is this caller's turn, and `take` would return entries or an error."""
-        self.waiting += 1
+        self.waiting_count += 1
         try:
             with self._workers.attached(_Waiter(), user, self.notify):
-                async with self._line:
+                async with self._waiter_lock:
                     while (left_ms := self._wait_ms()) > 0:
                         with suppress(TimeoutError):
                             async with asyncio.timeout(left_ms / 1_000 if left_ms < inf else None):
                                 await self._changed.wait()
-                    self._turn_ends_ms = self._workers.moment().monotonic_ms + TURN_MS
+                    self._turn_ends_ms = self._workers.current_time().monotonic_ms + TURN_MS
         finally:
-            self.waiting -= 1
+            self.waiting_count -= 1
 
     def _wait_ms(self) -> float:
         """Return how long the first waiting consumer must still wait, which may be infinity."""
         self._workers.commits.check_running()
         self._check_not_stuck()
-        if not self._queue.open.has_offers():
+        if not self._dispatcher.open_messages.has_offers():
             return inf
-        due_ms = max(self._queue.next_delivery_ms, self._turn_ends_ms)
-        left_ms = due_ms - self._workers.moment().monotonic_ms
+        due_ms = max(self._dispatcher.next_delivery_ms, self._turn_ends_ms)
+        left_ms = due_ms - self._workers.current_time().monotonic_ms
         return max(1, left_ms) if left_ms > 0 else 0
 
     def _check_not_stuck(self) -> None:
         """Raise an error if the group cannot deliver, because it would otherwise look empty."""
-        queue = self._queue
-        if queue.held:
-            why = f"the group's queue {queue.head.name} delivers nothing, because {queue.held}"
+        queue = self._dispatcher
+        if queue.held_reason:
+            why = (
+                f"the group's queue {queue.head.name} delivers nothing, because {queue.held_reason}"
+            )
             raise StreamlogError(Reason.INVALID_REQUEST, why)
-        if queue.open.is_blocked() and self._intake.unread():
-            why = f"the group has reached its limit of {queue.open.limit:,} pending entries."
+        if queue.open_messages.is_blocked() and self._intake.unread_count():
+            why = (
+                f"the group has reached its limit of {queue.open_messages.limit:,} pending entries."
+            )
             raise StreamlogError(Reason.INVALID_REQUEST, why + " Acknowledge some with XACK.")
 
-    def taken_by(self, request: GroupRequest) -> list[Id]:
+    def entries_of_call(self, request: GroupRequest) -> list[PendingId]:
         """Return the entries that the holder got from earlier attempts of this call."""
         pending = self._pending
         ids = pending.ids(holder.id) if (holder := pending.holders.get(request.holder)) else ()
@@ -102,17 +111,20 @@ class NewEntries:
         self, request: GroupRequest, readable: range, check_current: Callable[[], None]
     ) -> GroupResponse:
         """Deliver the next entries. `check_current` raises if nobody waits for this attempt."""
-        queue, page = self._queue, Page(request.count)
-        if request.is_repeated and (ids := self.taken_by(request)):
-            found = await self._topic_access.records(list(map(self._pending.message, ids)))
+        queue = self._dispatcher
+        page = EntryPage(request.count)
+        if request.is_repeated and (ids := self.entries_of_call(request)):
+            found = await self._topic_access.read_records(list(map(self._pending.message, ids)))
             for id_, parts in zip(ids, found, strict=True):
                 page.add(id_, parts[0].records[0] if parts else None)
-        while page.room and queue.next_delivery_ms <= self._workers.moment().monotonic_ms:
-            if queue.open.has_offers():
+        while page.room and queue.next_delivery_ms <= self._workers.current_time().monotonic_ms:
+            if queue.open_messages.has_offers():
                 await self._take_from_first_row(request, readable, page, check_current)
                 continue
             is_behind = min(queue.cursors.get(self._partition, (inf,))) < readable.stop
-            if not (is_behind and await self._intake.read_for(frozenset([self._partition]))):
+            if not (
+                is_behind and await self._intake.read_from_partitions(frozenset([self._partition]))
+            ):
                 break
             await asyncio.sleep(0)
         self._turn_ends_ms = -inf
@@ -122,32 +134,43 @@ class NewEntries:
         return page.response
 
     async def _take_from_first_row(
-        self, request: GroupRequest, readable: range, page: Page, check_current: Callable[[], None]
+        self,
+        request: GroupRequest,
+        readable: range,
+        page: EntryPage,
+        check_current: Callable[[], None],
     ) -> None:
-        queue, held = self._queue, self._queue.open
+        queue = self._dispatcher
+        held = self._dispatcher.open_messages
         first, length = next(held.offered_rows())
         row = held.messages[first]
         length = min(length, page.room_for(row.size_bytes))
-        (parts,) = await self._topic_access.records([row.part(0, length)])
+        (parts,) = await self._topic_access.read_records([row.subrange(0, length)])
         check_current()
         if held.messages.get(first) is not row or first not in held.by_phase[READY]:
             return  # Another consumer was faster.
-        now, stored, group = self._workers.moment(), dict(numbered(parts)), queue.head.group
-        after, last, holder = id_from(group.after), id_from(group.last_delivered), 0
+        now = self._workers.current_time()
+        stored = dict(enumerate_records(parts))
+        group = queue.head.group
+        after = id_from_proto(group.after)
+        last = id_from_proto(group.last_delivered)
+        holder = 0
         if request.fixed_time_ms not in (0, after[0]):  # No entry could ever reach that time.
             after = 0, 0
-        length = queue.throttle.room(length, now.monotonic_ms)
+        length = queue.throttle.allowed_now(length, now.monotonic_ms)
         for index in range(length):
             record, timestamp_ms = stored.get(index, (None, 0))
             id_ = request.fixed_time_ms or max(1, timestamp_ms), row.offset + index
             is_deleted = record is None or id_[1] < readable.start
             if is_deleted or id_ <= after:
                 dropped = queue.drop_messages(range(first + index, first + index + 1))
-                queue.counted["deleted" if is_deleted else "filtered"] += dropped
+                queue.total_increments["deleted" if is_deleted else "filtered"] += dropped
                 continue
-            holder = holder or self._pending.see(request.holder, now.wall_ms, is_active=True)
+            holder = holder or self._pending.touch_holder(
+                request.holder, now.wall_ms, is_active=True
+            )
             self._pending.add(first + index, id_[0], holder, request.call_id, now.wall_ms)
             page.add(id_, record)
             last = max(last, id_)
-        group.last_delivered.CopyFrom(stored_id(last))
-        queue.throttle.delivered(length, now.monotonic_ms)
+        group.last_delivered.CopyFrom(id_to_proto(last))
+        queue.throttle.charge_deliveries(length, now.monotonic_ms)

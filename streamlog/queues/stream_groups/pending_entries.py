@@ -6,45 +6,53 @@ from collections.abc import Callable
 from itertools import islice
 from typing import Final
 
-from streamlog.queues.core.dispatcher import Now
-from streamlog.queues.core.pending import ANY_HOLDER, Id, Pending
-from streamlog.queues.stream_groups.pages import Page, id_from, stored_id
+from streamlog.queues.core.dispatcher import ClockReading
+from streamlog.queues.core.pending import ANY_HOLDER, PendingEntryList, PendingId
+from streamlog.queues.stream_groups.pages import EntryPage, id_from_proto, id_to_proto
 from streamlog.queues.topic_access import TopicAccess
 from streamlog.queues.v1.stream_groups_pb2 import GroupRequest, GroupResponse
 from streamlog.v1.record_pb2 import Record
 
-LOOKS_PER_CLAIM: Final = 10
+SCANNED_PER_CLAIM: Final = 10
 """As in Redis, a scan looks at this many pending entries for each one that it may claim."""
-LOOKS_MAX: Final = 5_000
+SCANNED_MAX: Final = 5_000
 """The most pending entries that one call looks at."""
 DELIVERIES_MAX: Final = (1 << 32) - 1
 
 
-class PendingEntries:
+class PendingEntryRequests:
     """Answers the requests about one group's pending entries. The caller commits the decisions.
 
     Other requests run while a record is read, so each entry is checked again after that.
     """
 
-    def __init__(self, pending: Pending, topic_access: TopicAccess, now: Callable[[], Now]) -> None:
-        self._pending, self._topic_access, self._now = pending, topic_access, now
+    def __init__(
+        self, pending: PendingEntryList, topic_access: TopicAccess, now: Callable[[], ClockReading]
+    ) -> None:
+        self._pending = pending
+        self._topic_access = topic_access
+        self._now = now
 
-    def listed(self, request: GroupRequest) -> GroupResponse:
+    def list_entries(self, request: GroupRequest) -> GroupResponse:
         """Return the entries in a range of ids, without their records."""
-        pending, page, holder = self._pending, Page(request.count), ANY_HOLDER
+        pending = self._pending
+        page = EntryPage(request.count)
+        holder = ANY_HOLDER
         if request.HasField("holder"):
             if request.holder not in pending.holders:
                 return page.response
             holder = pending.holders[request.holder].id
-        ids = pending.ids(holder, id_from(request.first), id_from(request.last))
+        ids = pending.ids(holder, id_from_proto(request.first), id_from_proto(request.last))
         for looks, id_ in enumerate(ids):
-            if not page.room or looks == LOOKS_MAX:
+            if not page.room or looks == SCANNED_MAX:
                 page.response.is_full |= page.room > 0
-                page.response.next.CopyFrom(stored_id(id_))
+                page.response.next.CopyFrom(id_to_proto(id_))
                 break
             if (idle_ms := self._idle_ms(id_)) >= request.idle_ms_min:
-                entry, delivery = page.add(id_), pending.delivery(id_)
-                entry.holder, entry.idle_ms = pending.names[delivery.holder], idle_ms
+                entry = page.add(id_)
+                delivery = pending.delivery(id_)
+                entry.holder = pending.holder_names[delivery.holder]
+                entry.idle_ms = idle_ms
                 entry.deliveries = delivery.attempts
         return page.response
 
@@ -53,17 +61,21 @@ class PendingEntries:
 
         A deleted one has no record, and stays pending.
         """
-        pending, page = self._pending, Page(request.count)
+        pending = self._pending
+        page = EntryPage(request.count)
         holder = pending.holders[request.holder].id
-        for id_ in list(islice(pending.ids(holder, id_from(request.first)), page.room + 1)):
+        for id_ in list(islice(pending.ids(holder, id_from_proto(request.first)), page.room + 1)):
             if not page.room:
-                page.response.next.CopyFrom(stored_id(id_))
+                page.response.next.CopyFrom(id_to_proto(id_))
                 break
-            record = await self._record(id_, readable)
-            if id_ in pending and pending.names[pending.delivery(id_).holder] == request.holder:
+            record = await self._read_record(id_, readable)
+            if (
+                id_ in pending
+                and pending.holder_names[pending.delivery(id_).holder] == request.holder
+            ):
                 page.add(id_, record)
                 if record is not None:
-                    self._deliver(id_, request, is_active=False)
+                    self._redeliver(id_, request, is_active=False)
         return page.response
 
     async def claim(self, request: GroupRequest, readable: range) -> GroupResponse:
@@ -71,49 +83,51 @@ class PendingEntries:
 
         Entries with deleted records stop being pending.
         """
-        pending, page = self._pending, Page(request.count)
-        looks = LOOKS_PER_CLAIM * page.room
-        scanned = islice(pending.ids(first=id_from(request.first)), looks + 1)
-        for id_ in list(map(id_from, request.ids) if request.ids else scanned):
+        pending = self._pending
+        page = EntryPage(request.count)
+        looks = SCANNED_PER_CLAIM * page.room
+        scanned = islice(pending.ids(first=id_from_proto(request.first)), looks + 1)
+        for id_ in list(map(id_from_proto, request.ids) if request.ids else scanned):
             if not page.room or page.response.count == looks:
-                page.response.next.CopyFrom(stored_id(id_))
+                page.response.next.CopyFrom(id_to_proto(id_))
                 break
             page.response.count += 1
             if id_[1] >= readable.start and not self._may_claim(id_, request):
                 continue
-            if (record := await self._record(id_, readable)) is None:
+            if (record := await self._read_record(id_, readable)) is None:
                 if pending.close(id_, "deleted"):
                     page.add_deleted(id_)
             elif self._may_claim(id_, request):
-                self._deliver(id_, request, is_active=True)
+                self._redeliver(id_, request, is_active=True)
                 page.add(id_, None if request.ids_only else record)
         return page.response
 
-    def _may_claim(self, id_: Id, request: GroupRequest) -> bool:
+    def _may_claim(self, id_: PendingId, request: GroupRequest) -> bool:
         return id_ in self._pending and (
-            self._idle_ms(id_) >= request.idle_ms_min or self._was_delivered(id_, request)
+            self._idle_ms(id_) >= request.idle_ms_min or self._was_delivered_by_call(id_, request)
         )
 
-    def _was_delivered(self, id_: Id, request: GroupRequest) -> bool:
+    def _was_delivered_by_call(self, id_: PendingId, request: GroupRequest) -> bool:
         return request.is_repeated and self._pending.delivery(id_).lease == request.call_id
 
-    def _idle_ms(self, id_: Id) -> int:
+    def _idle_ms(self, id_: PendingId) -> int:
         return max(0, self._now().wall_ms - self._pending.delivery(id_).until_ms)
 
-    async def _record(self, id_: Id, readable: range) -> Record | None:
+    async def _read_record(self, id_: PendingId, readable: range) -> Record | None:
         if id_[1] < readable.start or id_ not in self._pending:  # The cache outlasts a trim.
             return None
-        (parts,) = await self._topic_access.records([self._pending.message(id_)])
+        (parts,) = await self._topic_access.read_records([self._pending.message(id_)])
         return parts[0].records[0] if parts else None
 
-    def _deliver(self, id_: Id, request: GroupRequest, *, is_active: bool) -> None:
-        if self._was_delivered(id_, request):
+    def _redeliver(self, id_: PendingId, request: GroupRequest, *, is_active: bool) -> None:
+        if self._was_delivered_by_call(id_, request):
             return
-        pending, now_ms = self._pending, self._now().wall_ms
+        pending = self._pending
+        now_ms = self._now().wall_ms
         added = 0 if request.ids_only else 1
         deliveries = min(pending.delivery(id_).attempts + added, DELIVERIES_MAX)
         if request.HasField("deliveries"):
             deliveries = request.deliveries
-        holder = pending.see(request.holder, now_ms, is_active=is_active)
+        holder = pending.touch_holder(request.holder, now_ms, is_active=is_active)
         at_ms = now_ms - request.idle_ms if request.idle_ms <= now_ms else now_ms
-        pending.assign(id_, holder, request.call_id, at_ms, deliveries)
+        pending.redeliver(id_, holder, request.call_id, at_ms, deliveries)

@@ -11,12 +11,12 @@ from decimal import Decimal
 from typing import Any, Final
 from uuid import UUID
 
-from streamlog.schemas.avro.types import Type
+from streamlog.schemas.avro.types import AvroType
 
 _PRECISION_MAX: Final = 1000
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _LOCAL_EPOCH: Final = _EPOCH.replace(tzinfo=None)
-_KINDS: Final = {
+_UNDERLYING_KINDS: Final = {
     "date": ("int",),
     "time-millis": ("int",),
     "time-micros": ("long",),
@@ -29,20 +29,21 @@ _KINDS: Final = {
 }
 
 
-def logical_type(node: Type) -> str | None:
+def logical_type(node: AvroType) -> str | None:
     """Return the name of a type's logical type, if it has a valid one."""
     name = node.properties.get("logicalType")
-    if not isinstance(name, str) or node.kind not in _KINDS.get(name, ()):
+    if not isinstance(name, str) or node.kind not in _UNDERLYING_KINDS.get(name, ()):
         return None
     if name == "decimal":
-        precision, scale = node.properties.get("precision"), node.properties.get("scale", 0)
+        precision = node.properties.get("precision")
+        scale = node.properties.get("scale", 0)
         if type(precision) is not int or type(scale) is not int:
             return None
         return name if 0 <= scale <= precision and 1 <= precision <= _PRECISION_MAX else None
     return None if node.kind == "fixed" and node.size != 16 else name
 
 
-def from_stored(node: Type, name: str, stored: Any, *, native: bool) -> Any:
+def from_stored(node: AvroType, name: str, stored: Any, *, native: bool) -> Any:
     """Return the Python value, or its text, for a value of the underlying type."""
     try:
         value = _python_value(node, name, stored)
@@ -56,7 +57,7 @@ def from_stored(node: Type, name: str, stored: Any, *, native: bool) -> Any:
     return format(value, "f") if isinstance(value, Decimal) else str(value)
 
 
-def _python_value(node: Type, name: str, stored: Any) -> Any:
+def _python_value(node: AvroType, name: str, stored: Any) -> Any:
     if name == "decimal":
         if len(stored) > _PRECISION_MAX:
             raise OverflowError
@@ -67,7 +68,7 @@ def _python_value(node: Type, name: str, stored: Any) -> Any:
         return value if node.kind == "fixed" or str(value) == stored else stored
     if name == "date":
         return _EPOCH.date() + timedelta(days=stored)
-    elapsed = stored * _unit(name)
+    elapsed = stored * _time_unit_of(name)
     if name.startswith("time-"):
         if elapsed.days:
             raise OverflowError
@@ -75,7 +76,7 @@ def _python_value(node: Type, name: str, stored: Any) -> Any:
     return (_LOCAL_EPOCH if name.startswith("local") else _EPOCH) + elapsed
 
 
-def to_stored(node: Type, name: str, value: Any) -> Any:
+def to_stored(node: AvroType, name: str, value: Any) -> Any:
     """Return the value of the underlying type for a Python value or its text.
 
     Any other value is returned unchanged, so the number of a date or a time is also accepted.
@@ -89,41 +90,44 @@ def to_stored(node: Type, name: str, value: Any) -> Any:
     if name == "uuid":
         if node.kind == "string":
             return str(value) if isinstance(value, UUID) else value
-        return _parsed(UUID, value, "a UUID").bytes if isinstance(value, str | UUID) else value
+        return (
+            _parse_or_raise(UUID, value, "a UUID").bytes if isinstance(value, str | UUID) else value
+        )
     if not isinstance(value, str | date | time):
         return value
     if name == "date":
-        day = _parsed(date.fromisoformat, value, "a date such as 2030-01-31")
+        day = _parse_or_raise(date.fromisoformat, value, "a date such as 2030-01-31")
         return (day - _EPOCH.date()).days
     if name.startswith("time-"):
-        clock = _parsed(time.fromisoformat, value, "a time such as 23:59:00")
+        clock = _parse_or_raise(time.fromisoformat, value, "a time such as 23:59:00")
         if clock.tzinfo is not None:
             raise ValueError("a time without a time zone, such as 23:59:00")
         moment = datetime.combine(_EPOCH.date(), clock)
-        return (moment - _LOCAL_EPOCH) // _unit(name)
-    moment = _parsed(datetime.fromisoformat, value, "a time such as 2030-01-31T23:59:00Z")
+        return (moment - _LOCAL_EPOCH) // _time_unit_of(name)
+    moment = _parse_or_raise(datetime.fromisoformat, value, "a time such as 2030-01-31T23:59:00Z")
     if name.startswith("local"):
         if moment.tzinfo is not None:
             raise ValueError("a time without a time zone, such as 2030-01-31T23:59:00")
-        return (moment - _LOCAL_EPOCH) // _unit(name)
+        return (moment - _LOCAL_EPOCH) // _time_unit_of(name)
     if moment.tzinfo is None:
         raise ValueError("a time with a time zone, such as 2030-01-31T23:59:00Z")
-    return (moment - _EPOCH) // _unit(name)
+    return (moment - _EPOCH) // _time_unit_of(name)
 
 
-def _unit(name: str) -> timedelta:
+def _time_unit_of(name: str) -> timedelta:
     return timedelta(microseconds=1000 if name.endswith("millis") else 1)
 
 
-def _parsed(parse: Any, value: Any, expected: str) -> Any:
+def _parse_or_raise(parse: Any, value: Any, expected: str) -> Any:
     try:
         return parse(str(value))
     except ValueError:
         raise ValueError(expected) from None
 
 
-def _decimal_bytes(node: Type, value: str | int | float | Decimal) -> bytes:
-    precision, scale = node.properties["precision"], node.properties.get("scale", 0)
+def _decimal_bytes(node: AvroType, value: str | int | float | Decimal) -> bytes:
+    precision = node.properties["precision"]
+    scale = node.properties.get("scale", 0)
     refusal = ValueError(
         f"a decimal with at most {precision - scale} digits before the point and {scale} after it"
     )

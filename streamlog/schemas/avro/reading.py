@@ -11,19 +11,19 @@ import struct
 from typing import Any, Final
 
 from streamlog.schemas.avro.logical import from_stored, logical_type
-from streamlog.schemas.avro.types import Type
+from streamlog.schemas.avro.types import AvroType
 from streamlog.schemas.errors import InvalidPayload
-from streamlog.schemas.json_text import json_scalar, shortest_float32
+from streamlog.schemas.json_text import shortest_float32, to_json_scalar
 from streamlog.schemas.limits import LimitExceeded, payload_budget
 
-_FLOATS: Final = {"float": struct.Struct("<f"), "double": struct.Struct("<d")}
-_CUT_OFF: Final = "is cut off by the end of the payload"
+_FLOAT_STRUCTS: Final = {"float": struct.Struct("<f"), "double": struct.Struct("<d")}
+_TRUNCATED_PROBLEM: Final = "is cut off by the end of the payload"
 
 
-def read(root: Type, payload: bytes, *, native: bool) -> Any:
+def decode_avro(root: AvroType, payload: bytes, *, native: bool) -> Any:
     """Return the value of a payload, or raise `InvalidPayload`."""
     reader = _Reader(payload, native)
-    value = reader.value(root, 0)
+    value = reader.read_value(root, 0)
     if extra := len(payload) - reader.position:
         raise InvalidPayload(f"is followed by {extra:,} extra {'byte' if extra == 1 else 'bytes'}")
     return value
@@ -38,63 +38,63 @@ class _Reader:
         self._budget = payload_budget(len(payload))
         self.position = 0
 
-    def value(self, node: Type, depth: int) -> Any:
+    def read_value(self, node: AvroType, depth: int) -> Any:
         if node.kind == "union":
-            node = node.children[self._index(len(node.children), "union branch")]
+            node = node.children[self._read_index(len(node.children), "union branch")]
         kind = node.kind
         value: Any
         if kind == "string":
-            value = self._string()
+            value = self._read_string()
         elif kind == "long":
-            value = self._integer(64)
+            value = self._read_integer(64)
         elif kind == "int":
-            value = self._integer(32)
+            value = self._read_integer(32)
         elif kind == "null":
             return None
         elif kind == "record":
-            return self._record(node, depth + 1)
-        elif kind in _FLOATS:
-            (value,) = _FLOATS[kind].unpack(self._take(_FLOATS[kind].size))
+            return self._read_record(node, depth + 1)
+        elif kind in _FLOAT_STRUCTS:
+            (value,) = _FLOAT_STRUCTS[kind].unpack(self._read_bytes(_FLOAT_STRUCTS[kind].size))
             if kind == "float" and not self._native:
                 value = shortest_float32(value)
         elif kind == "boolean":
-            (byte,) = self._take(1)
+            (byte,) = self._read_bytes(1)
             if byte > 1:
                 raise InvalidPayload(f"is a boolean, but its byte is {byte}")
             return byte == 1
         elif kind == "enum":
-            return node.symbols[self._index(len(node.symbols), "enum symbol")]
+            return node.symbols[self._read_index(len(node.symbols), "enum symbol")]
         elif node.children:
-            return self._collection(node, depth + 1)
+            return self._read_array_or_map(node, depth + 1)
         else:
-            value = self._take(node.size if kind == "fixed" else self._integer(64))
+            value = self._read_bytes(node.size if kind == "fixed" else self._read_integer(64))
         if node.properties and (logical := logical_type(node)):
             value = from_stored(node, logical, value, native=self._native)
-        return value if self._native else json_scalar(value)
+        return value if self._native else to_json_scalar(value)
 
-    def _record(self, node: Type, depth: int) -> dict[str, Any]:
-        self._spend(len(node.fields), depth)
+    def _read_record(self, node: AvroType, depth: int) -> dict[str, Any]:
+        self._spend_budget(len(node.fields), depth)
         record = {}
         for name, field in node.fields.items():
             try:
-                record[name] = self.value(field.type, depth)
+                record[name] = self.read_value(field.type, depth)
             except InvalidPayload as error:
                 error.path.insert(0, name)
                 raise
         return record
 
-    def _collection(self, node: Type, depth: int) -> list[Any] | dict[str, Any]:
+    def _read_array_or_map(self, node: AvroType, depth: int) -> list[Any] | dict[str, Any]:
         is_map = node.kind == "map"
         items: dict[Any, Any] = {}
-        while count := self._integer(64):
+        while count := self._read_integer(64):
             # A negative count is followed by the size of the block, so that readers can skip it.
-            size = self._integer(64) if count < 0 else None
+            size = self._read_integer(64) if count < 0 else None
             start = self.position
-            self._spend(abs(count), depth)
+            self._spend_budget(abs(count), depth)
             for _ in range(abs(count)):
-                key = self._string() if is_map else len(items)
+                key = self._read_string() if is_map else len(items)
                 try:
-                    items[key] = self.value(node.children[0], depth)
+                    items[key] = self.read_value(node.children[0], depth)
                 except InvalidPayload as error:
                     error.path.insert(0, key)
                     raise
@@ -102,14 +102,15 @@ class _Reader:
                 raise InvalidPayload(f"has a block whose size is not the stated {size:,} bytes")
         return items if is_map else list(items.values())
 
-    def _spend(self, steps: int, depth: int) -> None:
+    def _spend_budget(self, steps: int, depth: int) -> None:
         try:
             self._budget.spend(steps, depth)
         except LimitExceeded as error:
             raise InvalidPayload(str(error)) from None
 
-    def _integer(self, bits: int) -> int:
-        payload, position = self._payload, self.position
+    def _read_integer(self, bits: int) -> int:
+        payload = self._payload
+        position = self.position
         number = shift = 0
         try:
             while (byte := payload[position]) > 127 and shift < bits:
@@ -117,29 +118,30 @@ class _Reader:
                 shift += 7
                 position += 1
         except IndexError:
-            raise InvalidPayload(_CUT_OFF) from None
+            raise InvalidPayload(_TRUNCATED_PROBLEM) from None
         number |= byte << shift
         if shift >= bits or number >> bits:
             raise InvalidPayload(f"has a number that does not fit into {bits} bits")
         self.position = position + 1
         return (number >> 1) ^ -(number & 1)
 
-    def _index(self, count: int, noun: str) -> int:
-        index = self._integer(32)
+    def _read_index(self, count: int, noun: str) -> int:
+        index = self._read_integer(32)
         if not 0 <= index < count:
             raise InvalidPayload(f"selects {noun} {index}, but the schema has only {count}")
         return index
 
-    def _take(self, size: int) -> bytes:
+    def _read_bytes(self, size: int) -> bytes:
         if size < 0:
             raise InvalidPayload(f"has the negative length {size}")
-        start, self.position = self.position, self.position + size
+        start = self.position
+        self.position = self.position + size
         if self.position > len(self._payload):
-            raise InvalidPayload(_CUT_OFF)
+            raise InvalidPayload(_TRUNCATED_PROBLEM)
         return self._payload[start : self.position]
 
-    def _string(self) -> str:
+    def _read_string(self) -> str:
         try:
-            return self._take(self._integer(64)).decode()
+            return self._read_bytes(self._read_integer(64)).decode()
         except UnicodeDecodeError:
             raise InvalidPayload("is not valid UTF-8") from None

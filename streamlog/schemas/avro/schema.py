@@ -13,16 +13,16 @@ from fastavro.schema import SchemaParseException, UnknownType
 
 from streamlog.schemas.avro.logical import from_stored, logical_type
 from streamlog.schemas.avro.printing import to_text
-from streamlog.schemas.avro.reading import read
-from streamlog.schemas.avro.resolution import Resolver
-from streamlog.schemas.avro.types import Type, invalid, link
-from streamlog.schemas.avro.writing import Converter
-from streamlog.schemas.errors import InvalidPayload, InvalidSchema, shortened, shown
-from streamlog.schemas.json_text import json_scalar, load_schema
-from streamlog.schemas.limits import CHECK_STEPS_MAX, PAYLOAD_STEPS_MAX, Budget, LimitExceeded
+from streamlog.schemas.avro.reading import decode_avro
+from streamlog.schemas.avro.resolution import AvroResolver
+from streamlog.schemas.avro.types import AvroType, invalid_avro_error, link_types
+from streamlog.schemas.avro.writing import AvroValueConverter
+from streamlog.schemas.errors import InvalidPayload, InvalidSchema, short_repr, shorten
+from streamlog.schemas.json_text import load_schema, to_json_scalar
+from streamlog.schemas.limits import CHECK_STEPS_MAX, PAYLOAD_STEPS_MAX, LimitExceeded, StepBudget
 from streamlog.schemas.schema import Comparison, Schema, SchemaType
 
-_WRAPPER: Final = "__streamlog_payload"
+_WRAPPER_RECORD_NAME: Final = "__streamlog_payload"
 
 
 class AvroSchema(Schema):
@@ -36,85 +36,101 @@ class AvroSchema(Schema):
 
     def __init__(self, text: str, references: Mapping[str, Self]) -> None:
         super().__init__(references)
-        self._definers: dict[str, AvroSchema] = {}
+        self._schema_by_type_name: dict[str, AvroSchema] = {}
         """The schema that defines each named type, which is this one or a reference."""
         for name, other in references.items():
             self._import_names(name, other)
-        known = {name: other._named[name] for name, other in self._definers.items()}  # noqa: SLF001
-        self._root, named = link(load_schema(text), known)
-        self._named: dict[str, Type] = {name: named[name] for name in named if name not in known}
+        known = {
+            name: other._named_types[name]  # noqa: SLF001
+            for name, other in self._schema_by_type_name.items()
+        }
+        self._root, named = link_types(load_schema(text), known)
+        self._named_types: dict[str, AvroType] = {
+            name: named[name] for name in named if name not in known
+        }
         self.canonical = to_text(self._root, known, normalize=False)
         self.normalized = to_text(self._root, known, normalize=True)
         self._drop_invalid_defaults()
-        self._parsed_names: dict[str, Any] = {
-            name: other._parsed_names[name]  # noqa: SLF001
-            for name, other in self._definers.items()
+        self._fastavro_named_types: dict[str, Any] = {
+            name: other._fastavro_named_types[name]  # noqa: SLF001
+            for name, other in self._schema_by_type_name.items()
         }
-        self._parsed = self._parse_with_fastavro()
+        self._fastavro_schema = self._parse_with_fastavro()
 
     def _import_names(self, reference: str, other: AvroSchema) -> None:
-        for name, definer in (other._definers | dict.fromkeys(other._named, other)).items():
-            if self._definers.setdefault(name, definer).fingerprint != definer.fingerprint:
+        for name, definer in (
+            other._schema_by_type_name | dict.fromkeys(other._named_types, other)
+        ).items():
+            if (
+                self._schema_by_type_name.setdefault(name, definer).fingerprint
+                != definer.fingerprint
+            ):
                 raise InvalidSchema(
-                    f"The reference {shown(reference)} and another one define the type "
-                    f"{shown(name)} in different schemas. Refer to one version of it."
+                    f"The reference {short_repr(reference)} and another one define the type "
+                    f"{short_repr(name)} in different schemas. Refer to one version of it."
                 )
 
     def _drop_invalid_defaults(self) -> None:
-        converter = Converter(Budget(CHECK_STEPS_MAX), defaults=True)
-        for record in self._named.values():
+        converter = AvroValueConverter(StepBudget(CHECK_STEPS_MAX), defaults=True)
+        for record in self._named_types.values():
             for field in list(record.fields.values()):
                 where = f"the field '{record.name}.{field.name}'"
                 try:
                     if field.has_default:
                         converter.convert(field.type, field.default)
                 except LimitExceeded as error:
-                    raise invalid(where, f"its default {error}") from None
+                    raise invalid_avro_error(where, f"its default {error}") from None
                 except InvalidPayload as error:
                     part = f"'{error.field}' in " if error.path else ""
                     problem = f"{part}its default {error.problem}"
-                    self.flaw = self.flaw or str(invalid(where, problem))
+                    self.flaw = self.flaw or str(invalid_avro_error(where, problem))
                     record.fields[field.name] = replace(field, has_default=False, default=None)
 
     def _parse_with_fastavro(self) -> Any:
         # fastavro refuses invalid logical types, which the specification says to ignore.
         # It needs no defaults, because the converter fills them in.
-        source = json.loads(self.canonical, object_hook=_encoding_only)
+        source = json.loads(self.canonical, object_hook=_strip_logical_and_default)
         # It also remembers the types of references only for a record, which adds no bytes.
-        record = {"type": "record", "name": _WRAPPER, "fields": [{"name": "value", "type": source}]}
+        record = {
+            "type": "record",
+            "name": _WRAPPER_RECORD_NAME,
+            "fields": [{"name": "value", "type": source}],
+        }
         try:
-            return fastavro.parse_schema(record, self._parsed_names)
+            return fastavro.parse_schema(record, self._fastavro_named_types)
         except (SchemaParseException, UnknownType) as error:
-            raise InvalidSchema(f"The Avro schema is invalid: {shortened(str(error))}.") from None
+            raise InvalidSchema(f"The Avro schema is invalid: {shorten(str(error))}.") from None
 
     def decode(self, payload: bytes, *, native: bool = False) -> Any:
-        if self._is_raw:
+        if self._is_raw_bytes:
             logical = logical_type(self._root)
             value = from_stored(self._root, logical, payload, native=native) if logical else payload
-            return value if native else json_scalar(value)
-        return read(self._root, payload, native=native)
+            return value if native else to_json_scalar(value)
+        return decode_avro(self._root, payload, native=native)
 
     def validate(self, payload: bytes) -> None:
         self.decode(payload, native=True)
 
     def encode(self, value: Any, message: str | None = None, *, native: bool = False) -> bytes:
         try:
-            datum = Converter(Budget(PAYLOAD_STEPS_MAX), native=native).convert(self._root, value)
+            datum = AvroValueConverter(StepBudget(PAYLOAD_STEPS_MAX), native=native).convert(
+                self._root, value
+            )
         except LimitExceeded as error:
             raise InvalidPayload(str(error)) from None
-        if self._is_raw:
+        if self._is_raw_bytes:
             return bytes(datum)
         output = io.BytesIO()
-        fastavro.schemaless_writer(output, self._parsed, {"value": datum})
+        fastavro.schemaless_writer(output, self._fastavro_schema, {"value": datum})
         return output.getvalue()
 
     @property
-    def _is_raw(self) -> bool:
+    def _is_raw_bytes(self) -> bool:
         return self._root.kind == "bytes"
 
     def problems_reading(self, writer: Self, comparison: Comparison) -> list[str]:
-        return Resolver(comparison).problems(self._root, writer._root, "The value")
+        return AvroResolver(comparison).find_problems(self._root, writer._root, "The value")
 
 
-def _encoding_only(source: dict[str, Any]) -> dict[str, Any]:
+def _strip_logical_and_default(source: dict[str, Any]) -> dict[str, Any]:
     return {key: value for key, value in source.items() if key not in ("logicalType", "default")}

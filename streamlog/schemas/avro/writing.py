@@ -15,13 +15,13 @@ from typing import Any, Final
 from uuid import UUID
 
 from streamlog.schemas.avro.logical import logical_type, to_stored
-from streamlog.schemas.avro.types import Type
-from streamlog.schemas.errors import InvalidPayload, shortened, shown
-from streamlog.schemas.json_text import NOT_FINITE, from_base64
-from streamlog.schemas.limits import Budget
+from streamlog.schemas.avro.types import AvroType
+from streamlog.schemas.errors import InvalidPayload, short_repr, shorten
+from streamlog.schemas.json_text import NON_FINITE_FLOAT_NAMES, from_base64
+from streamlog.schemas.limits import StepBudget
 
 _INTEGER_BITS: Final = {"int": 32, "long": 64}
-_EXPECTED: Final = {
+_EXPECTED_VALUE_BY_KIND: Final = {
     "null": "null",
     "boolean": "true or false",
     "int": "an integer of 32 bits",
@@ -36,78 +36,85 @@ _EXPECTED: Final = {
 _BYTES_PER_STEP: Final = 64
 
 
-class Converter:
+class AvroValueConverter:
     """Converts values until its budget is spent. Its methods then raise `LimitExceeded`."""
 
-    def __init__(self, budget: Budget, *, defaults: bool = False, native: bool = False) -> None:
+    def __init__(self, budget: StepBudget, *, defaults: bool = False, native: bool = False) -> None:
         """Create a converter for values, or for the `defaults` of fields.
 
         A default has the underlying type of its logical type, and one character for each byte.
         `Schema.encode` describes `native`.
         """
         self._budget = budget
-        self._defaults = defaults
+        self._converts_defaults = defaults
         self._native = native
 
-    def convert(self, node: Type, value: Any, depth: int = 0) -> Any:
+    def convert(self, node: AvroType, value: Any, depth: int = 0) -> Any:
         """Return fastavro's form of a value, or raise `InvalidPayload`."""
         size = len(value) if isinstance(value, str | bytes) else node.size
         self._budget.spend(1 + size // _BYTES_PER_STEP, depth)
         if node.kind == "union":
-            return self._union(node, value, depth)
+            return self._convert_union(node, value, depth)
         if node.kind == "record" and isinstance(value, Mapping):
-            return self._record(node, value, depth)
+            return self._convert_record(node, value, depth)
         if node.kind == "array" and isinstance(value, list | tuple):
             (items,) = node.children
-            return [self._child(index, items, item, depth) for index, item in enumerate(value)]
+            return [
+                self._convert_child(index, items, item, depth) for index, item in enumerate(value)
+            ]
         if node.kind == "map" and isinstance(value, Mapping):
             (items,) = node.children
-            return {_key(key): self._child(key, items, item, depth) for key, item in value.items()}
+            return {
+                _validate_map_key(key): self._convert_child(key, items, item, depth)
+                for key, item in value.items()
+            }
         stored = value
-        if node.properties and not self._defaults and (logical := logical_type(node)):
+        if node.properties and not self._converts_defaults and (logical := logical_type(node)):
             try:
                 stored = to_stored(node, logical, value)
             except ValueError as error:
-                raise InvalidPayload(f"must be {error}, but it is {shown(value)}") from None
+                raise InvalidPayload(f"must be {error}, but it is {short_repr(value)}") from None
         try:
-            return self._scalar(node, stored)
+            return self._convert_scalar(node, stored)
         except (ValueError, OverflowError):
-            expected = _expected(node, self._native)
-            raise InvalidPayload(f"must be {expected}, but it is {shown(value)}") from None
+            expected = _describe_expected(node, self._native)
+            raise InvalidPayload(f"must be {expected}, but it is {short_repr(value)}") from None
 
-    def _child(self, step: str | int, node: Type, value: Any, depth: int) -> Any:
+    def _convert_child(self, step: str | int, node: AvroType, value: Any, depth: int) -> Any:
         try:
             return self.convert(node, value, depth + 1)
         except InvalidPayload as error:
             error.path.insert(0, step)
             raise
 
-    def _record(self, node: Type, value: Mapping[Any, Any], depth: int) -> dict[str, Any]:
+    def _convert_record(
+        self, node: AvroType, value: Mapping[Any, Any], depth: int
+    ) -> dict[str, Any]:
         self._budget.spend(len(value) // 16)
         for name in value:
-            if name not in node.fields and not self._defaults:
+            if name not in node.fields and not self._converts_defaults:
                 raise InvalidPayload(f"is not in the {node}", [str(name)])
         record = {}
         for name, field in node.fields.items():
             if name in value:
-                record[name] = self._child(name, field.type, value[name], depth)
+                record[name] = self._convert_child(name, field.type, value[name], depth)
             elif field.has_default:
-                defaults = Converter(self._budget, defaults=True)
+                defaults = AvroValueConverter(self._budget, defaults=True)
                 record[name] = defaults.convert(field.type, field.default, depth + 1)
             elif any(branch.kind == "null" for branch in field.type.branches):
-                record[name] = self._child(name, field.type, None, depth)
+                record[name] = self._convert_child(name, field.type, None, depth)
             else:
                 raise InvalidPayload("is missing, and it has no default", [name])
         return record
 
-    def _union(self, node: Type, value: Any, depth: int) -> tuple[str, Any]:
+    def _convert_union(self, node: AvroType, value: Any, depth: int) -> tuple[str, Any]:
         self._budget.spend(len(node.children) // 4)
         attempts = [(branch, value) for branch in node.children]
-        if not self._defaults:
+        if not self._converts_defaults:
             attempts.sort(key=lambda attempt: _is_last_resort(attempt[0], value, self._native))
             if isinstance(value, Mapping):
                 # A record with exactly these fields is a better match than one that has defaults.
-                attempts.sort(key=lambda each: not _has_exactly(each[0], value))
+                attempts.sort(key=lambda each: not _has_exactly_these_fields(each[0], value))
             if isinstance(value, Mapping) and len(value) == 1:
                 # Avro's JSON encoding names the branch, as in {"string": "text"}.
                 named = (branch for branch in node.children if branch.label in value)
@@ -122,9 +129,9 @@ class Converter:
         deepest = max(reversed(errors), key=lambda error: len(error.path), default=None)
         if deepest and (deepest.path or len(errors) == 1):
             raise deepest
-        raise InvalidPayload(f"must have one of the types {node}, but it is {shown(value)}")
+        raise InvalidPayload(f"must have one of the types {node}, but it is {short_repr(value)}")
 
-    def _scalar(self, node: Type, value: Any) -> Any:
+    def _convert_scalar(self, node: AvroType, value: Any) -> Any:
         """Return the value to store, or raise ValueError or OverflowError."""
         kind = node.kind
         if value is None or isinstance(value, bool):
@@ -135,12 +142,14 @@ class Converter:
             if isinstance(value, int) and -bound <= value < bound:
                 return value
         elif kind in ("float", "double"):
-            if isinstance(value, int | float) or (isinstance(value, str) and value in NOT_FINITE):
+            if isinstance(value, int | float) or (
+                isinstance(value, str) and value in NON_FINITE_FLOAT_NAMES
+            ):
                 struct.pack("<f" if kind == "float" else "<d", float(value))
                 return float(value)
         elif kind in ("bytes", "fixed"):
             if isinstance(value, str) and not self._native:
-                value = value.encode("latin-1") if self._defaults else from_base64(value)
+                value = value.encode("latin-1") if self._converts_defaults else from_base64(value)
             if isinstance(value, bytes | bytearray) and (
                 kind == "bytes" or len(value) == node.size
             ):
@@ -151,11 +160,11 @@ class Converter:
         raise ValueError
 
 
-def _has_exactly(branch: Type, value: Mapping[Any, Any]) -> bool:
+def _has_exactly_these_fields(branch: AvroType, value: Mapping[Any, Any]) -> bool:
     return branch.kind == "record" and branch.fields.keys() == value.keys()
 
 
-def _is_last_resort(branch: Type, value: Any, native: bool) -> bool:
+def _is_last_resort(branch: AvroType, value: Any, native: bool) -> bool:
     """Return whether a union's branch would change the value, so that the others are tried first."""
     if native and logical_type(branch):
         return not isinstance(value, date | time | Decimal | UUID)
@@ -164,18 +173,18 @@ def _is_last_resort(branch: Type, value: Any, native: bool) -> bool:
     return branch.kind == "float" or (branch.kind == "double" and not isinstance(value, float))
 
 
-def _key(key: Any) -> str:
+def _validate_map_key(key: Any) -> str:
     if isinstance(key, str):
         with suppress(UnicodeEncodeError):
             key.encode()
             return key
-    raise InvalidPayload(f"has the key {shown(key)}, which is not a string of valid Unicode")
+    raise InvalidPayload(f"has the key {short_repr(key)}, which is not a string of valid Unicode")
 
 
-def _expected(node: Type, native: bool) -> str:
+def _describe_expected(node: AvroType, native: bool) -> str:
     if node.kind == "enum":
-        return f"one of the symbols {shortened(', '.join(node.symbols[:50]))}"
+        return f"one of the symbols {shorten(', '.join(node.symbols[:50]))}"
     if node.kind in ("bytes", "fixed"):
         size = f"{node.size} " if node.kind == "fixed" else ""
         return f"{size}bytes" if native else f"{size}bytes, or their base64 text"
-    return _EXPECTED[node.kind]
+    return _EXPECTED_VALUE_BY_KIND[node.kind]

@@ -10,7 +10,7 @@ from urllib.parse import unquote, urljoin
 
 import jsonschema_rs
 
-from streamlog.schemas.errors import InvalidSchema, shortened, shown
+from streamlog.schemas.errors import InvalidSchema, short_repr, shorten
 
 SUBSCHEMAS_MAX: Final = 20_000
 URI_CHARACTERS_MAX: Final = 2_000
@@ -21,9 +21,9 @@ _METASCHEMAS: Final = {
     2019: "https://json-schema.org/draft/2019-09/schema",
     2020: "https://json-schema.org/draft/2020-12/schema",
 }
-_DRAFTS: Final = {uri.partition(":")[2]: draft for draft, uri in _METASCHEMAS.items()}
+_DRAFT_BY_URI: Final = {uri.partition(":")[2]: draft for draft, uri in _METASCHEMAS.items()}
 _DEFAULT_DRAFT: Final = 7
-_FIRST_DRAFT: Final = {
+_FIRST_DRAFT_BY_KEYWORD: Final = {
     **dict.fromkeys(("const", "contains", "propertyNames"), 6),
     **dict.fromkeys(("if", "then", "else"), 7),
     **dict.fromkeys(("$anchor", "$defs", "$recursiveRef", "minContains", "maxContains"), 2019),
@@ -31,11 +31,11 @@ _FIRST_DRAFT: Final = {
     **dict.fromkeys(("unevaluatedItems", "unevaluatedProperties"), 2019),
     **dict.fromkeys(("prefixItems", "$dynamicAnchor", "$dynamicRef"), 2020),
 }
-_SCHEMAS_BY_NAME: Final = frozenset(
+_SCHEMA_MAP_KEYWORDS: Final = frozenset(
     ("properties", "patternProperties", "definitions", "$defs", "dependencies", "dependentSchemas")
 )
-_SCHEMA_LISTS: Final = frozenset(("allOf", "anyOf", "oneOf", "items", "prefixItems"))
-_SCHEMAS: Final = frozenset(
+_SCHEMA_LIST_KEYWORDS: Final = frozenset(("allOf", "anyOf", "oneOf", "items", "prefixItems"))
+_SINGLE_SCHEMA_KEYWORDS: Final = frozenset(
     (
         *("additionalProperties", "unevaluatedProperties", "propertyNames", "not", "if", "then"),
         *("else", "items", "additionalItems", "unevaluatedItems", "contains"),
@@ -47,9 +47,9 @@ _SCHEMAS: Final = frozenset(
 class Subschema:
     """A schema within a document."""
 
-    document: Document
+    document: JsonSchemaDocument
     source: Any
-    base: str
+    base_uri: str
     """The URI that its references are relative to."""
     pointer: str
     """The subschema's location in its document, for error messages."""
@@ -57,21 +57,25 @@ class Subschema:
     def keywords(self) -> dict[str, Any]:
         """Return the subschema's keywords, except the ones that only later drafts define."""
         draft = self.document.draft
-        return {key: item for key, item in self.source.items() if _FIRST_DRAFT.get(key, 0) <= draft}
+        return {
+            key: item
+            for key, item in self.source.items()
+            if _FIRST_DRAFT_BY_KEYWORD.get(key, 0) <= draft
+        }
 
     def child(self, *steps: str | int) -> Subschema:
         source = self.source
         for step in steps:
             source = source[step]
-        pointer = shortened("/".join((self.pointer, *map(str, steps))))
-        return Subschema(self.document, source, self.base, pointer).with_own_base()
+        pointer = shorten("/".join((self.pointer, *map(str, steps))))
+        return Subschema(self.document, source, self.base_uri, pointer).with_own_base_uri()
 
-    def with_own_base(self) -> Subschema:
+    def with_own_base_uri(self) -> Subschema:
         """Return the subschema with its `$id` as its base URI, if it has one."""
         identifier = self.identifier().partition("#")[0]
         if not identifier:
             return self
-        return Subschema(self.document, self.source, self.absolute(identifier), self.pointer)
+        return Subschema(self.document, self.source, self.absolute_uri(identifier), self.pointer)
 
     def identifier(self) -> str:
         draft = self.document.draft
@@ -80,19 +84,21 @@ class Subschema:
         identifier = self.source.get("id" if draft == 4 else "$id")
         return identifier if isinstance(identifier, str) else ""
 
-    def absolute(self, uri: str) -> str:
-        if len(self.base) + len(uri) > URI_CHARACTERS_MAX:
-            raise self.invalid(f"a URI exceeds the limit of {URI_CHARACTERS_MAX:,} characters")
+    def absolute_uri(self, uri: str) -> str:
+        if len(self.base_uri) + len(uri) > URI_CHARACTERS_MAX:
+            raise self.invalid_error(
+                f"a URI exceeds the limit of {URI_CHARACTERS_MAX:,} characters"
+            )
         try:
-            return urljoin(self.base, uri)
+            return urljoin(self.base_uri, uri)
         except ValueError:
-            raise self.invalid(f"{shown(uri)} is not a valid URI") from None
+            raise self.invalid_error(f"{short_repr(uri)} is not a valid URI") from None
 
-    def invalid(self, problem: str, *steps: str | int) -> InvalidSchema:
-        where = shortened("/".join((self.pointer, *map(str, steps))))
+    def invalid_error(self, problem: str, *steps: str | int) -> InvalidSchema:
+        where = shorten("/".join((self.pointer, *map(str, steps))))
         return InvalidSchema(f"The JSON schema is invalid at {where}: {problem}.")
 
-    def check(self) -> None:
+    def check_against_metaschema(self) -> None:
         """Check this schema against the metaschema, but not the schemas inside it.
 
         One level at a time, the place of an error is exact, and its message stays short.
@@ -100,9 +106,11 @@ class Subschema:
         if isinstance(self.source, bool):
             return
         if not isinstance(self.source, dict):
-            raise self.invalid(f"{shown(self.source)} is not a schema. Use an object or a boolean")
+            raise self.invalid_error(
+                f"{short_repr(self.source)} is not a schema. Use an object or a boolean"
+            )
         shallow = self.keywords()
-        for key, *inner in self._places():
+        for key, *inner in self._child_paths():
             if not inner:
                 shallow[key] = {}
             else:
@@ -110,75 +118,79 @@ class Subschema:
                     shallow[key] = shallow[key].copy()
                 shallow[key][inner[0]] = {}
         try:
-            _metaschema(self.document.draft).validate(shallow)
+            _metaschema_validator(self.document.draft).validate(shallow)
         except jsonschema_rs.ValidationError as error:
-            problem = shortened(error.message)
+            problem = shorten(error.message)
             if "anyOf" in problem:
-                problem = f"{shown(error.instance)} is not allowed here"
-            raise self.invalid(problem, *error.instance_path) from None
+                problem = f"{short_repr(error.instance)} is not allowed here"
+            raise self.invalid_error(problem, *error.instance_path) from None
 
     def children(self) -> Iterator[Subschema]:
         if isinstance(self.source, dict):
-            yield from (self.child(*steps) for steps in self._places())
+            yield from (self.child(*steps) for steps in self._child_paths())
 
-    def _places(self) -> Iterator[tuple[Any, ...]]:
+    def _child_paths(self) -> Iterator[tuple[Any, ...]]:
         for key, value in self.keywords().items():
-            if key in _SCHEMAS_BY_NAME and isinstance(value, dict):
+            if key in _SCHEMA_MAP_KEYWORDS and isinstance(value, dict):
                 yield from ((key, name) for name, item in value.items() if isinstance(item, dict))
-            elif key in _SCHEMA_LISTS and isinstance(value, list):
+            elif key in _SCHEMA_LIST_KEYWORDS and isinstance(value, list):
                 yield from (
                     (key, index) for index, item in enumerate(value) if isinstance(item, dict)
                 )
-            elif key in _SCHEMAS and isinstance(value, dict):
+            elif key in _SINGLE_SCHEMA_KEYWORDS and isinstance(value, dict):
                 yield (key,)
 
 
-class Document:
+class JsonSchemaDocument:
     """The JSON of one registered schema, with an index of its ids and anchors."""
 
-    def __init__(self, source: Any, references: Mapping[str, Document]) -> None:
+    def __init__(self, source: Any, references: Mapping[str, JsonSchemaDocument]) -> None:
         declared = source.get("$schema") if isinstance(source, dict) else None
         uri = str(declared).rstrip("#").partition(":")[2]
-        self.draft = _DRAFTS.get(uri, _DEFAULT_DRAFT)
-        self.root = Subschema(self, source, "", "#").with_own_base()
+        self.draft = _DRAFT_BY_URI.get(uri, _DEFAULT_DRAFT)
+        self.root = Subschema(self, source, "", "#").with_own_base_uri()
         self._references = references
-        self._resources = {self.root.base: self.root}
+        self._subschema_by_uri = {self.root.base_uri: self.root}
         self.anchors: dict[tuple[str, str], Subschema] = {}
         pending = [self.root]
         for subschema in pending:
-            subschema.check()
-            self._index(subschema)
+            subschema.check_against_metaschema()
+            self._index_ids_and_anchors(subschema)
             for child in subschema.children():
                 pending.append(child)
-                check_count(len(pending))
+                check_subschema_count(len(pending))
         for name, other in references.items():
-            self._resources.setdefault(self.root.absolute(name), other.root)
-            self._resources.setdefault(other.root.base, other.root)
+            self._subschema_by_uri.setdefault(self.root.absolute_uri(name), other.root)
+            self._subschema_by_uri.setdefault(other.root.base_uri, other.root)
 
-    def _index(self, subschema: Subschema) -> None:
+    def _index_ids_and_anchors(self, subschema: Subschema) -> None:
         if isinstance(subschema.source, dict):
-            self._resources.setdefault(subschema.base, subschema)
+            self._subschema_by_uri.setdefault(subschema.base_uri, subschema)
             keywords = subschema.keywords()
             old_style = subschema.identifier().partition("#")[2]
             for anchor in (old_style, keywords.get("$anchor"), keywords.get("$dynamicAnchor")):
                 if anchor:
-                    self.anchors[subschema.base, anchor] = subschema
+                    self.anchors[subschema.base_uri, anchor] = subschema
 
-    def resolve(self, user: Subschema, reference: str) -> Subschema:
+    def resolve_reference(self, referrer: Subschema, reference: str) -> Subschema:
         """Return the target of a `$ref` in this document, or raise `InvalidSchema`."""
         name, _, fragment = reference.partition("#")
-        target = self._resources.get(user.absolute(name) if name else user.base)
+        target = self._subschema_by_uri.get(
+            referrer.absolute_uri(name) if name else referrer.base_uri
+        )
         if target is None and name in self._references:
             target = self._references[name].root
         if target is None:
             advice = (
                 "Register that schema, and add a reference with this name. Nothing is downloaded"
             )
-            raise user.invalid(f"the schema has no reference named {shown(name)}. {advice}")
+            raise referrer.invalid_error(
+                f"the schema has no reference named {short_repr(name)}. {advice}"
+            )
         fragment = unquote(fragment)
         try:
             if fragment and not fragment.startswith("/"):
-                return target.document.anchors[target.base, fragment]
+                return target.document.anchors[target.base_uri, fragment]
             for token in fragment.split("/")[1:]:
                 step = token.replace("~1", "/").replace("~0", "~")
                 is_index = isinstance(target.source, list) and step.isdecimal()
@@ -186,11 +198,13 @@ class Document:
         except InvalidSchema:
             raise
         except (LookupError, TypeError, ValueError):
-            raise user.invalid(f"the target of {shown(reference)} does not exist") from None
+            raise referrer.invalid_error(
+                f"the target of {short_repr(reference)} does not exist"
+            ) from None
         return target
 
 
-def check_count(subschemas: int) -> None:
+def check_subschema_count(subschemas: int) -> None:
     """Raise `InvalidSchema` if there are too many subschemas."""
     if subschemas > SUBSCHEMAS_MAX:
         raise InvalidSchema(
@@ -200,7 +214,7 @@ def check_count(subschemas: int) -> None:
 
 
 @cache
-def _metaschema(draft: int) -> Any:
+def _metaschema_validator(draft: int) -> Any:
     """Return a validator for schemas. The library has the metaschemas built in."""
     source = {"$schema": _METASCHEMAS[draft], "$ref": _METASCHEMAS[draft]}
     return jsonschema_rs.validator_for(source, validate_formats=False, retriever=_never_download)

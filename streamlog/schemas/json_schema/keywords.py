@@ -7,42 +7,48 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from streamlog.schemas.errors import shown
-from streamlog.schemas.json_schema.nodes import SIZE_KEYWORDS, Node
+from streamlog.schemas.errors import short_repr
+from streamlog.schemas.json_schema.nodes import SIZE_KEYWORDS, JsonSchemaNode
 from streamlog.schemas.json_schema.validation import is_multiple
 
 
-def unensured(reader: Node, writer: tuple[Node, ...], kind: str) -> Iterator[str]:
+def rules_not_guaranteed(
+    reader: JsonSchemaNode, writer: tuple[JsonSchemaNode, ...], kind: str
+) -> Iterator[str]:
     """Yield the reader's rules for one kind of value that the writer does not ensure."""
     if kind in SIZE_KEYWORDS:
         lower, upper = SIZE_KEYWORDS[kind]
         if reader.bounds.get(lower):
-            yield from _bound(reader, writer, lower, 1)
-        yield from _bound(reader, writer, upper, -1)
+            yield from _bounds_not_guaranteed(reader, writer, lower, 1)
+        yield from _bounds_not_guaranteed(reader, writer, upper, -1)
     if kind in ("integer", "number"):
-        yield from _bound(reader, writer, "minimum", 1, "exclusiveMinimum")
-        yield from _bound(reader, writer, "maximum", -1, "exclusiveMaximum")
+        yield from _bounds_not_guaranteed(reader, writer, "minimum", 1, "exclusiveMinimum")
+        yield from _bounds_not_guaranteed(reader, writer, "maximum", -1, "exclusiveMaximum")
         divisors = [part.multiple_of for part in writer if part.multiple_of]
         divisors += [1] * (kind == "integer")
         if reader.multiple_of and not any(is_multiple(d, reader.multiple_of) for d in divisors):
-            yield f"multipleOf {shown(reader.multiple_of)}"
+            yield f"multipleOf {short_repr(reader.multiple_of)}"
     elif kind == "string" and reader.pattern:
         if all(not part.pattern or part.pattern.source != reader.pattern.source for part in writer):
-            yield f"pattern {shown(reader.pattern.source)}"
+            yield f"pattern {short_repr(reader.pattern.source)}"
     elif kind == "array" and reader.unique_items and not any(part.unique_items for part in writer):
         yield "uniqueItems"
 
 
-def _bound(
-    reader: Node, writer: tuple[Node, ...], inclusive: str, sign: int, exclusive: str = ""
+def _bounds_not_guaranteed(
+    reader: JsonSchemaNode,
+    writer: tuple[JsonSchemaNode, ...],
+    inclusive: str,
+    sign: int,
+    exclusive: str = "",
 ) -> Iterator[str]:
     """Yield the reader's bounds that the writer does not guarantee. `sign` is -1 for upper bounds."""
 
-    def strictness(node: Node) -> Iterator[tuple[tuple[float, bool], str]]:
+    def strictness(node: JsonSchemaNode) -> Iterator[tuple[tuple[float, bool], str]]:
         for keyword in (inclusive, exclusive):
             if keyword in node.bounds:
                 yield (sign * node.bounds[keyword], keyword == exclusive), keyword
 
     for needed, keyword in strictness(reader):
         if not any(given >= needed for part in writer for given, _ in strictness(part)):
-            yield f"{keyword} {shown(reader.bounds[keyword])}"
+            yield f"{keyword} {short_repr(reader.bounds[keyword])}"

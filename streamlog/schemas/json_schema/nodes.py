@@ -8,20 +8,24 @@ from dataclasses import dataclass, field
 from graphlib import CycleError, TopologicalSorter
 from typing import Any, Final
 
-from streamlog.schemas.errors import InvalidSchema, shown
-from streamlog.schemas.json_schema.documents import Document, Subschema, check_count
-from streamlog.schemas.json_schema.patterns import PATTERNS_MAX, Pattern
-from streamlog.schemas.limits import CHECK_STEPS_MAX, Budget, LimitExceeded
+from streamlog.schemas.errors import InvalidSchema, short_repr
+from streamlog.schemas.json_schema.documents import (
+    JsonSchemaDocument,
+    Subschema,
+    check_subschema_count,
+)
+from streamlog.schemas.json_schema.patterns import PATTERNS_MAX, Re2Pattern
+from streamlog.schemas.limits import CHECK_STEPS_MAX, LimitExceeded, StepBudget
 
-KINDS: Final = ("null", "boolean", "integer", "number", "string", "array", "object")
+VALUE_KINDS: Final = ("null", "boolean", "integer", "number", "string", "array", "object")
 """The kinds of values. They do not overlap, so here "number" is a number with a fraction."""
-ALL_KINDS: Final = frozenset(KINDS)
+ALL_KINDS: Final = frozenset(VALUE_KINDS)
 SIZE_KEYWORDS: Final = {
     "string": ("minLength", "maxLength"),
     "array": ("minItems", "maxItems"),
     "object": ("minProperties", "maxProperties"),
 }
-_HINTS: Final = {
+_KEYWORDS_BY_KIND: Final = {
     "integer": ("minimum", "maximum", "exclusiveMinimum", "exclusiveMaximum", "multipleOf"),
     "number": ("minimum", "maximum", "exclusiveMinimum", "exclusiveMaximum", "multipleOf"),
     "string": (*SIZE_KEYWORDS["string"], "pattern", "format"),
@@ -31,15 +35,15 @@ _HINTS: Final = {
         *("properties", "patternProperties", "additionalProperties", "required", "dependencies"),
     ),
 }
-_ANNOTATIONS: Final = frozenset(("$ref", "title", "description", "$comment", "examples"))
+_REF_AND_ANNOTATIONS: Final = frozenset(("$ref", "title", "description", "$comment", "examples"))
 
 
 @dataclass(eq=False, slots=True, repr=False)
-class Node:
+class JsonSchemaNode:
     """One subschema. The defaults of its attributes accept every value."""
 
     kinds: frozenset[str] = ALL_KINDS
-    hinted_kinds: frozenset[str] = frozenset()
+    implied_kinds: frozenset[str] = frozenset()
     """The kinds of value that the node's keywords apply to, which may be all that its author meant."""
     values: dict[str, Any] | None = None
     """The values of `enum` and `const`, by their `value_key`."""
@@ -47,40 +51,40 @@ class Node:
     bounds: dict[str, int | float] = field(default_factory=dict)
     """The limits of numbers and sizes, by their keywords in the latest draft."""
     multiple_of: int | float | None = None
-    pattern: Pattern | None = None
+    pattern: Re2Pattern | None = None
 
-    prefix_items: list[Node] = field(default_factory=list)
-    other_items: Node | None = None
-    unevaluated_items: Node | None = None
+    prefix_items: list[JsonSchemaNode] = field(default_factory=list)
+    other_items: JsonSchemaNode | None = None
+    unevaluated_items: JsonSchemaNode | None = None
     unique_items: bool = False
-    contains: Node | None = None
+    contains: JsonSchemaNode | None = None
     contains_evaluates: bool = False
 
-    properties: dict[str, Node] = field(default_factory=dict)
-    pattern_properties: dict[Pattern, Node] = field(default_factory=dict)
-    other_properties: Node | None = None
-    unevaluated_properties: Node | None = None
-    property_names: Node | None = None
+    properties: dict[str, JsonSchemaNode] = field(default_factory=dict)
+    pattern_properties: dict[Re2Pattern, JsonSchemaNode] = field(default_factory=dict)
+    other_properties: JsonSchemaNode | None = None
+    unevaluated_properties: JsonSchemaNode | None = None
+    property_names: JsonSchemaNode | None = None
     required: dict[str, None] = field(default_factory=dict)
     dependent_required: dict[str, list[str]] = field(default_factory=dict)
-    dependent_schemas: dict[str, Node] = field(default_factory=dict)
+    dependent_schemas: dict[str, JsonSchemaNode] = field(default_factory=dict)
 
-    all_of: list[Node] = field(default_factory=list)
+    all_of: list[JsonSchemaNode] = field(default_factory=list)
     """The schemas of `allOf`, and the target of a `$ref` that has other keywords beside it."""
-    any_of: list[Node] = field(default_factory=list)
-    one_of: list[Node] = field(default_factory=list)
-    negated: Node | None = None
-    condition: tuple[Node, Node, Node] | None = None
+    any_of: list[JsonSchemaNode] = field(default_factory=list)
+    one_of: list[JsonSchemaNode] = field(default_factory=list)
+    negated: JsonSchemaNode | None = None
+    condition: tuple[JsonSchemaNode, JsonSchemaNode, JsonSchemaNode] | None = None
     """The schemas of `if`, `then` and `else`."""
 
-    def in_place(self) -> Iterator[Node]:
+    def in_place_subschemas(self) -> Iterator[JsonSchemaNode]:
         """Yield the subschemas that apply to the same value as this one, except for `not`."""
         yield from (*self.all_of, *self.any_of, *self.one_of, *self.dependent_schemas.values())
         yield from self.condition or ()
 
 
-ANYTHING: Final = Node()
-NOTHING: Final = Node(kinds=frozenset())
+ACCEPT_ALL: Final = JsonSchemaNode()
+REJECT_ALL: Final = JsonSchemaNode(kinds=frozenset())
 
 
 def value_key(value: Any) -> str:
@@ -93,159 +97,178 @@ def value_key(value: Any) -> str:
     return repr(int(value) if isinstance(value, float) and value.is_integer() else value)
 
 
-def link(document: Document) -> tuple[Node, int]:
+def link_document(document: JsonSchemaDocument) -> tuple[JsonSchemaNode, int]:
     """Return the root node of a document, and the steps that one pass over all its keywords takes."""
     linker = _Linker()
     try:
-        root = linker.node(document.root)
-        while linker.pending:
-            linker.fill(*linker.pending.pop())
+        root = linker.node_for(document.root)
+        while linker.unfilled_nodes:
+            linker.fill_node(*linker.unfilled_nodes.pop())
     except LimitExceeded as error:
         raise InvalidSchema(f"Linking the schema {error}. Simplify its patterns.") from None
     linker.refuse_cycles()
-    return root, linker.weight
+    return root, linker.step_count
 
 
 class _Linker:
     def __init__(self) -> None:
-        self.pending: list[tuple[Node, Subschema]] = []
-        self.weight = 0
-        self._nodes: dict[int, Node] = {}
+        self.unfilled_nodes: list[tuple[JsonSchemaNode, Subschema]] = []
+        self.step_count = 0
+        self._nodes: dict[int, JsonSchemaNode] = {}
         """The node of each JSON object, by the object's identity."""
-        self._places: dict[Node, Subschema] = {}
-        self._patterns: dict[str, Pattern] = {}
-        self._budget = Budget(CHECK_STEPS_MAX)
+        self._subschema_by_node: dict[JsonSchemaNode, Subschema] = {}
+        self._patterns: dict[str, Re2Pattern] = {}
+        self._budget = StepBudget(CHECK_STEPS_MAX)
 
-    def node(self, subschema: Subschema) -> Node:
+    def node_for(self, subschema: Subschema) -> JsonSchemaNode:
         """Return the node of a subschema, which may be filled in later.
 
         A subschema that is only a reference gets the node of its target.
         """
         aliases: dict[int, None] = {}
-        while (node := self._known(subschema)) is None:
+        while (node := self._existing_node(subschema)) is None:
             source = subschema.source
             if id(source) in aliases:
-                raise _cycle(subschema)
-            subschema.check()  # A reference can point to a place that was not checked.
+                raise _cycle_error(subschema)
+            subschema.check_against_metaschema()  # A reference can point to a place that was not checked.
             aliases[id(source)] = None
-            check_count(len(self._nodes) + len(aliases))
+            check_subschema_count(len(self._nodes) + len(aliases))
             is_old = subschema.document.draft <= 7
             is_alias = "$ref" in source and (
-                "default" not in source if is_old else source.keys() <= _ANNOTATIONS
+                "default" not in source if is_old else source.keys() <= _REF_AND_ANNOTATIONS
             )
             if not is_alias:
-                node = Node()
-                self._places[node] = subschema
-                self.pending.append((node, subschema))
+                node = JsonSchemaNode()
+                self._subschema_by_node[node] = subschema
+                self.unfilled_nodes.append((node, subschema))
                 break
-            subschema = self._target(subschema)
+            subschema = self._reference_target(subschema)
         self._nodes.update(dict.fromkeys(aliases, node))
-        self.weight += 1
+        self.step_count += 1
         return node
 
-    def _known(self, subschema: Subschema) -> Node | None:
+    def _existing_node(self, subschema: Subschema) -> JsonSchemaNode | None:
         if isinstance(subschema.source, bool):
-            return ANYTHING if subschema.source else NOTHING
+            return ACCEPT_ALL if subschema.source else REJECT_ALL
         return self._nodes.get(id(subschema.source))
 
-    def _target(self, subschema: Subschema) -> Subschema:
+    def _reference_target(self, subschema: Subschema) -> Subschema:
         if not isinstance(reference := subschema.source["$ref"], str):
-            raise subschema.invalid("'$ref' must be a string")
-        return subschema.document.resolve(subschema, reference)
+            raise subschema.invalid_error("'$ref' must be a string")
+        return subschema.document.resolve_reference(subschema, reference)
 
-    def fill(self, node: Node, subschema: Subschema) -> None:
+    def fill_node(self, node: JsonSchemaNode, subschema: Subschema) -> None:
         keywords = subschema.keywords()
         node.has_default = "default" in keywords
         if "$ref" in keywords:
-            node.all_of.append(self.node(self._target(subschema)))
+            node.all_of.append(self.node_for(self._reference_target(subschema)))
             if subschema.document.draft <= 7:
                 return
         for name in ("$dynamicRef", "$recursiveRef"):
             if name in keywords:
-                raise subschema.invalid(f"{name} is not supported. Use $ref")
-        _fill_simple(node, keywords)
+                raise subschema.invalid_error(f"{name} is not supported. Use $ref")
+        _fill_simple_keywords(node, keywords)
         if "pattern" in keywords:
-            node.pattern = self._pattern(keywords["pattern"], subschema)
+            node.pattern = self._compile_pattern(keywords["pattern"], subschema)
         self._fill_array(node, subschema, keywords)
         self._fill_object(node, subschema, keywords)
-        node.all_of += self._list(subschema, keywords, "allOf")
-        node.any_of = self._list(subschema, keywords, "anyOf")
-        node.one_of = self._list(subschema, keywords, "oneOf")
-        node.negated = self._single(subschema, keywords, "not")
+        node.all_of += self._link_list(subschema, keywords, "allOf")
+        node.any_of = self._link_list(subschema, keywords, "anyOf")
+        node.one_of = self._link_list(subschema, keywords, "oneOf")
+        node.negated = self._link_optional(subschema, keywords, "not")
         if "if" in keywords:
             test, then, otherwise = (
-                self._single(subschema, keywords, key) or ANYTHING for key in ("if", "then", "else")
+                self._link_optional(subschema, keywords, key) or ACCEPT_ALL
+                for key in ("if", "then", "else")
             )
             node.condition = (test, then, otherwise)
 
-    def _fill_array(self, node: Node, subschema: Subschema, keywords: dict[str, Any]) -> None:
+    def _fill_array(
+        self, node: JsonSchemaNode, subschema: Subschema, keywords: dict[str, Any]
+    ) -> None:
         is_tuple = isinstance(keywords.get("items"), list)
         prefix, others = ("items", "additionalItems") if is_tuple else ("prefixItems", "items")
-        node.prefix_items = self._list(subschema, keywords, prefix)
-        node.other_items = self._single(subschema, keywords, others)
-        node.unevaluated_items = self._single(subschema, keywords, "unevaluatedItems")
-        node.contains = self._single(subschema, keywords, "contains")
+        node.prefix_items = self._link_list(subschema, keywords, prefix)
+        node.other_items = self._link_optional(subschema, keywords, others)
+        node.unevaluated_items = self._link_optional(subschema, keywords, "unevaluatedItems")
+        node.contains = self._link_optional(subschema, keywords, "contains")
         node.contains_evaluates = subschema.document.draft >= 2020
 
-    def _fill_object(self, node: Node, subschema: Subschema, keywords: dict[str, Any]) -> None:
+    def _fill_object(
+        self, node: JsonSchemaNode, subschema: Subschema, keywords: dict[str, Any]
+    ) -> None:
         for name in keywords.get("properties", ()):
-            node.properties[name] = self.node(subschema.child("properties", name))
+            node.properties[name] = self.node_for(subschema.child("properties", name))
         for source in keywords.get("patternProperties", ()):
-            child = self.node(subschema.child("patternProperties", source))
-            node.pattern_properties[self._pattern(source, subschema)] = child
-        node.other_properties = self._single(subschema, keywords, "additionalProperties")
-        node.unevaluated_properties = self._single(subschema, keywords, "unevaluatedProperties")
-        node.property_names = self._single(subschema, keywords, "propertyNames")
+            child = self.node_for(subschema.child("patternProperties", source))
+            node.pattern_properties[self._compile_pattern(source, subschema)] = child
+        node.other_properties = self._link_optional(subschema, keywords, "additionalProperties")
+        node.unevaluated_properties = self._link_optional(
+            subschema, keywords, "unevaluatedProperties"
+        )
+        node.property_names = self._link_optional(subschema, keywords, "propertyNames")
         for keyword in ("dependencies", "dependentRequired", "dependentSchemas"):
             for name, dependency in keywords.get(keyword, {}).items():
                 if isinstance(dependency, list):
                     node.dependent_required.setdefault(name, []).extend(dependency)
                 else:
-                    node.dependent_schemas[name] = self.node(subschema.child(keyword, name))
-        self.weight += len(node.required) + len(node.dependent_required)
+                    node.dependent_schemas[name] = self.node_for(subschema.child(keyword, name))
+        self.step_count += len(node.required) + len(node.dependent_required)
 
-    def _single(self, subschema: Subschema, keywords: dict[str, Any], key: str) -> Node | None:
-        return self.node(subschema.child(key)) if key in keywords else None
+    def _link_optional(
+        self, subschema: Subschema, keywords: dict[str, Any], key: str
+    ) -> JsonSchemaNode | None:
+        return self.node_for(subschema.child(key)) if key in keywords else None
 
-    def _list(self, subschema: Subschema, keywords: dict[str, Any], key: str) -> list[Node]:
+    def _link_list(
+        self, subschema: Subschema, keywords: dict[str, Any], key: str
+    ) -> list[JsonSchemaNode]:
         return [
-            self.node(subschema.child(key, index)) for index in range(len(keywords.get(key, ())))
+            self.node_for(subschema.child(key, index))
+            for index in range(len(keywords.get(key, ())))
         ]
 
-    def _pattern(self, source: str, subschema: Subschema) -> Pattern:
+    def _compile_pattern(self, source: str, subschema: Subschema) -> Re2Pattern:
         if source not in self._patterns:
-            if sum(pattern.expressions for pattern in self._patterns.values()) >= PATTERNS_MAX:
-                raise subschema.invalid(f"there are more than the limit of {PATTERNS_MAX} patterns")
+            if sum(pattern.expression_count for pattern in self._patterns.values()) >= PATTERNS_MAX:
+                raise subschema.invalid_error(
+                    f"there are more than the limit of {PATTERNS_MAX} patterns"
+                )
             try:
-                self._patterns[source] = Pattern(source)
+                self._patterns[source] = Re2Pattern(source)
             except ValueError as error:
                 advice = "Use a simpler pattern, without backreferences or lookaround"
-                problem = f"the pattern {shown(source)} is not supported ({error}). {advice}"
-                raise subschema.invalid(problem) from None
-            self._budget.spend(self._patterns[source].size)
-        self.weight += 1 + self._patterns[source].size // 16
+                problem = f"the pattern {short_repr(source)} is not supported ({error}). {advice}"
+                raise subschema.invalid_error(problem) from None
+            self._budget.spend(self._patterns[source].instruction_count)
+        self.step_count += 1 + self._patterns[source].instruction_count // 16
         return self._patterns[source]
 
     def refuse_cycles(self) -> None:
         """Refuse a schema that applies itself to the same value, since that never ends."""
-        edges = {node: [*node.in_place(), node.negated or NOTHING] for node in self._places}
+        edges = {
+            node: [*node.in_place_subschemas(), node.negated or REJECT_ALL]
+            for node in self._subschema_by_node
+        }
         try:
             TopologicalSorter(edges).prepare()
         except CycleError as error:
-            raise _cycle(self._places[error.args[1][0]]) from None
+            raise _cycle_error(self._subschema_by_node[error.args[1][0]]) from None
 
 
-def _cycle(subschema: Subschema) -> InvalidSchema:
-    return subschema.invalid(
+def _cycle_error(subschema: Subschema) -> InvalidSchema:
+    return subschema.invalid_error(
         "its references form a cycle. A schema may refer to itself only for a property or an item"
     )
 
 
-def _fill_simple(node: Node, keywords: dict[str, Any]) -> None:
+def _fill_simple_keywords(node: JsonSchemaNode, keywords: dict[str, Any]) -> None:
     if "type" in keywords:
         names = [keywords["type"]] if isinstance(keywords["type"], str) else keywords["type"]
         node.kinds = frozenset([*names, "integer"] if "number" in names else names)
-    node.hinted_kinds = frozenset(kind for kind in KINDS if keywords.keys() & _HINTS.get(kind, ()))
+    node.implied_kinds = frozenset(
+        kind for kind in VALUE_KINDS if keywords.keys() & _KEYWORDS_BY_KIND.get(kind, ())
+    )
     if "enum" in keywords:
         node.values = {value_key(value): value for value in keywords["enum"]}
     if "const" in keywords:

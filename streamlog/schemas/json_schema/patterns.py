@@ -11,8 +11,8 @@ from typing import Any, Final
 
 import re2
 
-from streamlog.schemas.errors import shortened
-from streamlog.schemas.limits import Budget
+from streamlog.schemas.errors import shorten
+from streamlog.schemas.limits import StepBudget
 
 PATTERNS_MAX: Final = 250
 LOOKAHEADS_MAX: Final = 16
@@ -21,12 +21,12 @@ PATTERN_MEMORY_BYTES_MAX: Final = 512 * 1024
 _TOKEN: Final = re.compile(
     r"\\u[dD][89abAB]\w\w\\u[dD][c-fC-F]\w\w|\\u[0-9A-Fa-f]{4}|\\u\{|\\.|\(\?[=!]|.", re.DOTALL
 )
-_SPACES: Final = r"\t-\r\p{Z}\x{FEFF}"
+_JAVASCRIPT_WHITESPACE: Final = r"\t-\r\p{Z}\x{FEFF}"
 """The characters that JavaScript counts as whitespace. RE2's own class has only ASCII characters."""
 _WORK_PER_STEP: Final = 512
 
 
-class Pattern:
+class Re2Pattern:
     """A compiled regular expression.
 
     Attributes:
@@ -39,35 +39,37 @@ class Pattern:
         if len(source) > PATTERN_CHARACTERS_MAX:
             raise ValueError(f"it exceeds the limit of {PATTERN_CHARACTERS_MAX:,} characters")
         self.source = source
-        parts = _split(_tokens(source))
+        parts = _split_lookaheads(_tokenize(source))
         if len(parts) - 1 > LOOKAHEADS_MAX:
             raise ValueError(f"it has more than the limit of {LOOKAHEADS_MAX} lookaheads")
-        self._parts = [(_compiled(text), wanted) for text, wanted in parts]
-        self.expressions = len(parts)
-        self.size = sum(int(part.programsize) for part, _ in self._parts)
+        self._parts = [(_compile_re2(text), wanted) for text, wanted in parts]
+        self.expression_count = len(parts)
+        self.instruction_count = sum(int(part.programsize) for part, _ in self._parts)
 
-    def matches(self, text: str, budget: Budget) -> bool:
+    def matches(self, text: str, budget: StepBudget) -> bool:
         encoded = text.encode(errors="surrogatepass")
-        budget.spend(2 * len(self._parts) + self.size * len(encoded) // _WORK_PER_STEP)
+        budget.spend(2 * len(self._parts) + self.instruction_count * len(encoded) // _WORK_PER_STEP)
         return all((part.search(encoded) is not None) == wanted for part, wanted in self._parts)
 
 
-def _tokens(source: str) -> list[str]:
+def _tokenize(source: str) -> list[str]:
     """Split a pattern into tokens in RE2's syntax. A whole character class is one token."""
     tokens: list[str] = []
     in_class = False
     for piece in _TOKEN.findall(source):
         if in_class:
-            tokens[-1] += {"\\s": _SPACES, "[": "\\["}.get(piece) or _escape(piece)
+            tokens[-1] += {"\\s": _JAVASCRIPT_WHITESPACE, "[": "\\["}.get(
+                piece
+            ) or _translate_unicode_escape(piece)
             in_class = piece != "]"
         else:
-            spaces = {"\\s": f"[{_SPACES}]", "\\S": f"[^{_SPACES}]"}
-            tokens.append(spaces.get(piece) or _escape(piece))
+            spaces = {"\\s": f"[{_JAVASCRIPT_WHITESPACE}]", "\\S": f"[^{_JAVASCRIPT_WHITESPACE}]"}
+            tokens.append(spaces.get(piece) or _translate_unicode_escape(piece))
             in_class = piece == "["
     return ["(?s:.)" if piece == "[^]" else piece for piece in tokens]
 
 
-def _escape(piece: str) -> str:
+def _translate_unicode_escape(piece: str) -> str:
     if not piece.startswith("\\u") or len(piece) == 2:
         return piece
     if piece.endswith("{"):
@@ -76,13 +78,14 @@ def _escape(piece: str) -> str:
     return f"\\x{{{ord(character):X}}}"
 
 
-def _split(tokens: list[str]) -> list[tuple[str, bool]]:
+def _split_lookaheads(tokens: list[str]) -> list[tuple[str, bool]]:
     """Split a pattern's leading lookaheads into separate expressions.
 
     Return each expression with whether it must match or must not.
     """
     parts = []
-    start, depth = 1, 0
+    start = 1
+    depth = 0
     for index, piece in enumerate(tokens):
         depth += piece.startswith("(") - (piece == ")")
         if depth == 0 and piece == "|":
@@ -95,7 +98,7 @@ def _split(tokens: list[str]) -> list[tuple[str, bool]]:
     return [*parts, ("".join(tokens[:1] + tokens[start:]), True)]
 
 
-def _compiled(text: str) -> Any:
+def _compile_re2(text: str) -> Any:
     options = re2.Options()
     options.log_errors = False
     options.never_capture = True
@@ -107,4 +110,4 @@ def _compiled(text: str) -> Any:
         reason = reason.decode(errors="replace") if isinstance(reason, bytes) else str(reason)
         if "too large" in reason:
             reason = f"it needs more than the limit of {PATTERN_MEMORY_BYTES_MAX:,} bytes"
-        raise ValueError(shortened(reason)) from None
+        raise ValueError(shorten(reason)) from None

@@ -6,11 +6,11 @@ import json
 from collections.abc import Mapping
 from typing import Any, Final, Self
 
-from streamlog.schemas.errors import InvalidPayload, shortened
-from streamlog.schemas.json_schema.documents import Document
-from streamlog.schemas.json_schema.inclusion import Inclusion
-from streamlog.schemas.json_schema.nodes import link
-from streamlog.schemas.json_schema.validation import Validator
+from streamlog.schemas.errors import InvalidPayload, shorten
+from streamlog.schemas.json_schema.documents import JsonSchemaDocument
+from streamlog.schemas.json_schema.inclusion import InclusionChecker
+from streamlog.schemas.json_schema.nodes import link_document
+from streamlog.schemas.json_schema.validation import JsonValueValidator
 from streamlog.schemas.json_text import (
     InvalidJson,
     as_json_text,
@@ -33,8 +33,8 @@ class JsonSchema(Schema):
         super().__init__(references)
         source = load_schema(text)
         documents = {name: other.document for name, other in references.items()}
-        self.document: Document = Document(source, documents)
-        self._root, self._weight = link(self.document)
+        self.document: JsonSchemaDocument = JsonSchemaDocument(source, documents)
+        self._root, self._steps_per_pass = link_document(self.document)
         self.canonical = dumps(source)
         self.normalized = dumps(source, sort_keys=True)
 
@@ -42,8 +42,8 @@ class JsonSchema(Schema):
         try:
             value = loads(payload.decode())
             # Even a short payload may have to be tried against each of many alternatives.
-            budget = payload_budget(len(payload), extra=_STEPS_PER_SUBSCHEMA * self._weight)
-            Validator(budget).check(self._root, value)
+            budget = payload_budget(len(payload), extra=_STEPS_PER_SUBSCHEMA * self._steps_per_pass)
+            JsonValueValidator(budget).check(self._root, value)
         except UnicodeDecodeError:
             raise InvalidPayload("is not valid UTF-8") from None
         except (InvalidJson, LimitExceeded) as error:
@@ -60,9 +60,9 @@ class JsonSchema(Schema):
                 default=as_json_text,
             ).encode()
         except (ValueError, TypeError, RecursionError) as error:
-            raise InvalidPayload(f"cannot be written as JSON ({shortened(str(error))})") from None
+            raise InvalidPayload(f"cannot be written as JSON ({shorten(str(error))})") from None
         self.validate(payload)
         return payload
 
     def problems_reading(self, writer: Self, comparison: Comparison) -> list[str]:
-        return Inclusion(comparison).problems(self._root, (writer._root,))
+        return InclusionChecker(comparison).find_problems(self._root, (writer._root,))

@@ -7,9 +7,14 @@ from fractions import Fraction
 from itertools import islice
 from typing import Any, Final
 
-from streamlog.schemas.errors import InvalidPayload, shortened, shown
-from streamlog.schemas.json_schema.nodes import KINDS, SIZE_KEYWORDS, Node, value_key
-from streamlog.schemas.limits import Budget
+from streamlog.schemas.errors import InvalidPayload, short_repr, shorten
+from streamlog.schemas.json_schema.nodes import (
+    SIZE_KEYWORDS,
+    VALUE_KINDS,
+    JsonSchemaNode,
+    value_key,
+)
+from streamlog.schemas.limits import StepBudget
 
 _KIND_OF_TYPE: Final = {
     type(None): "null",
@@ -26,11 +31,11 @@ _NUMBER_BOUNDS: Final = {
     "exclusiveMinimum": (operator.gt, "greater than"),
     "exclusiveMaximum": (operator.lt, "less than"),
 }
-_UNITS: Final = {"string": "characters", "array": "items", "object": "properties"}
+_SIZE_UNIT_BY_KIND: Final = {"string": "characters", "array": "items", "object": "properties"}
 _STEPS_PER_DIVISION: Final = 8
 _STEPS_PER_FAILURE: Final = 5
 
-Evaluated = set[str | int]
+EvaluatedMembers = set[str | int]
 """The properties or items of a value that some keyword has looked at."""
 
 
@@ -44,16 +49,16 @@ def is_multiple(number: int | float, divisor: int | float) -> bool:
     return Fraction(str(number)) % Fraction(str(divisor)) == 0
 
 
-class Validator:
+class JsonValueValidator:
     """Checks values until its budget is spent. Its methods then raise `LimitExceeded`."""
 
-    def __init__(self, budget: Budget) -> None:
+    def __init__(self, budget: StepBudget) -> None:
         self._budget = budget
 
-    def accepts(self, node: Node, value: Any, depth: int) -> bool:
-        return not isinstance(self._attempt(node, value, depth), InvalidPayload)
+    def accepts(self, node: JsonSchemaNode, value: Any, depth: int) -> bool:
+        return not isinstance(self._try_check(node, value, depth), InvalidPayload)
 
-    def check(self, node: Node, value: Any, depth: int = 0) -> Evaluated:
+    def check(self, node: JsonSchemaNode, value: Any, depth: int = 0) -> EvaluatedMembers:
         """Raise `InvalidPayload` unless the value is valid."""
         self._budget.spend(1, depth)
         kind = kind_of(value)
@@ -61,111 +66,130 @@ class Validator:
             if not node.kinds:
                 raise InvalidPayload("is not allowed by the schema")
             hidden = "integer" if "number" in node.kinds else ""
-            types = " or ".join(name for name in KINDS if name in node.kinds and name != hidden)
-            raise InvalidPayload(f"must have the type {types}, but it is {_brief(value)}")
-        if node.values is not None and self._key(value) not in node.values:
-            allowed = ", ".join(map(_brief, islice(node.values.values(), 5)))
+            types = " or ".join(
+                name for name in VALUE_KINDS if name in node.kinds and name != hidden
+            )
+            raise InvalidPayload(
+                f"must have the type {types}, but it is {_describe_briefly(value)}"
+            )
+        if node.values is not None and self._budgeted_value_key(value) not in node.values:
+            allowed = ", ".join(map(_describe_briefly, islice(node.values.values(), 5)))
             more = ", …" * (len(node.values) > 5)
-            raise InvalidPayload(f"must be one of [{allowed}{more}], but it is {_brief(value)}")
+            raise InvalidPayload(
+                f"must be one of [{allowed}{more}], but it is {_describe_briefly(value)}"
+            )
         if node.bounds:
             _check_bounds(node, value, kind)
-        evaluated: Evaluated = set()
+        evaluated: EvaluatedMembers = set()
         if kind == "object":
-            self._object(node, value, evaluated, depth + 1)
+            self._check_object(node, value, evaluated, depth + 1)
         elif kind == "array":
-            self._array(node, value, evaluated, depth + 1)
+            self._check_array(node, value, evaluated, depth + 1)
         elif kind == "string":
             if node.pattern and not node.pattern.matches(value, self._budget):
-                raise InvalidPayload(f"must match the pattern {shown(node.pattern.source)}")
+                raise InvalidPayload(f"must match the pattern {short_repr(node.pattern.source)}")
         elif node.multiple_of is not None and kind in ("integer", "number"):
             self._budget.spend(_STEPS_PER_DIVISION)
             if not is_multiple(value, node.multiple_of):
-                raise InvalidPayload(f"must be a multiple of {shown(node.multiple_of)}")
+                raise InvalidPayload(f"must be a multiple of {short_repr(node.multiple_of)}")
         if node.all_of or node.any_of or node.one_of or node.negated or node.condition:
-            self._combinations(node, value, evaluated, depth + 1)
+            self._check_combinators(node, value, evaluated, depth + 1)
         if kind == "object" and node.unevaluated_properties:
-            self._rest(node.unevaluated_properties, value, value, evaluated, depth + 1)
+            self._check_unevaluated(node.unevaluated_properties, value, value, evaluated, depth + 1)
         elif kind == "array" and node.unevaluated_items:
-            self._rest(node.unevaluated_items, value, range(len(value)), evaluated, depth + 1)
+            self._check_unevaluated(
+                node.unevaluated_items, value, range(len(value)), evaluated, depth + 1
+            )
         return evaluated
 
-    def _attempt(self, node: Node, value: Any, depth: int) -> Evaluated | InvalidPayload:
+    def _try_check(
+        self, node: JsonSchemaNode, value: Any, depth: int
+    ) -> EvaluatedMembers | InvalidPayload:
         try:
             return self.check(node, value, depth)
         except InvalidPayload as error:
             self._budget.spend(_STEPS_PER_FAILURE)
             return error.with_traceback(None)
 
-    def _child(self, node: Node, parent: Any, step: str | int, depth: int) -> None:
+    def _check_child(self, node: JsonSchemaNode, parent: Any, step: str | int, depth: int) -> None:
         try:
             self.check(node, parent[step], depth)
         except InvalidPayload as error:
             error.path.insert(0, step)
             raise
 
-    def _rest(self, node: Node, value: Any, steps: Any, evaluated: Evaluated, depth: int) -> None:
+    def _check_unevaluated(
+        self, node: JsonSchemaNode, value: Any, steps: Any, evaluated: EvaluatedMembers, depth: int
+    ) -> None:
         for step in steps:
             if step not in evaluated:
-                self._child(node, value, step, depth)
+                self._check_child(node, value, step, depth)
                 evaluated.add(step)
 
-    def _key(self, value: Any) -> str:
+    def _budgeted_value_key(self, value: Any) -> str:
         key = value_key(value)
         self._budget.spend(1 + len(key) // (64 if isinstance(value, str) else 4))
         return key
 
-    def _object(self, node: Node, value: dict[str, Any], evaluated: Evaluated, depth: int) -> None:
+    def _check_object(
+        self, node: JsonSchemaNode, value: dict[str, Any], evaluated: EvaluatedMembers, depth: int
+    ) -> None:
         self._budget.spend((len(value) + len(node.required)) // 8)
         for name in node.required:
             if name not in value:
                 raise InvalidPayload("is required, but it is missing", [name])
         for name in value:
             if name in node.properties:
-                self._child(node.properties[name], value, name, depth)
+                self._check_child(node.properties[name], value, name, depth)
                 evaluated.add(name)
             for pattern, child in node.pattern_properties.items():
                 if pattern.matches(name, self._budget):
-                    self._child(child, value, name, depth)
+                    self._check_child(child, value, name, depth)
                     evaluated.add(name)
             if node.property_names and not self.accepts(node.property_names, name, depth):
                 raise InvalidPayload("has a name that 'propertyNames' does not allow", [name])
             for other in node.dependent_required.get(name, ()):
                 self._budget.spend(1)
                 if other not in value:
-                    raise InvalidPayload(
-                        f"is required when '{shortened(name)}' is present", [other]
-                    )
+                    raise InvalidPayload(f"is required when '{shorten(name)}' is present", [other])
         if node.other_properties:
-            self._rest(node.other_properties, value, value, evaluated, depth)
+            self._check_unevaluated(node.other_properties, value, value, evaluated, depth)
         for name in value if node.dependent_schemas else ():
             if name in node.dependent_schemas:
                 evaluated |= self.check(node.dependent_schemas[name], value, depth)
 
-    def _array(self, node: Node, value: list[Any], evaluated: Evaluated, depth: int) -> None:
+    def _check_array(
+        self, node: JsonSchemaNode, value: list[Any], evaluated: EvaluatedMembers, depth: int
+    ) -> None:
         for index in range(min(len(value), len(node.prefix_items))):
-            self._child(node.prefix_items[index], value, index, depth)
+            self._check_child(node.prefix_items[index], value, index, depth)
             evaluated.add(index)
         if node.other_items:
-            self._rest(node.other_items, value, range(len(value)), evaluated, depth)
-        if node.unique_items and len({self._key(item) for item in value}) < len(value):
+            self._check_unevaluated(node.other_items, value, range(len(value)), evaluated, depth)
+        if node.unique_items and len({self._budgeted_value_key(item) for item in value}) < len(
+            value
+        ):
             raise InvalidPayload("must not have the same item twice")
         if node.contains:
             found = [n for n, item in enumerate(value) if self.accepts(node.contains, item, depth)]
-            lowest, highest = node.bounds.get("minContains", 1), node.bounds.get("maxContains")
+            lowest = node.bounds.get("minContains", 1)
+            highest = node.bounds.get("maxContains")
             if len(found) < lowest or (highest is not None and len(found) > highest):
                 limit = f"at least {lowest}" if len(found) < lowest else f"at most {highest}"
                 raise InvalidPayload(f"must have {limit} items that match 'contains'")
             if node.contains_evaluates:
                 evaluated.update(found)
 
-    def _combinations(self, node: Node, value: Any, evaluated: Evaluated, depth: int) -> None:
+    def _check_combinators(
+        self, node: JsonSchemaNode, value: Any, evaluated: EvaluatedMembers, depth: int
+    ) -> None:
         for child in node.all_of:
             evaluated |= self.check(child, value, depth)
         for keyword, children in (("anyOf", node.any_of), ("oneOf", node.one_of)):
-            results = [self._attempt(child, value, depth) for child in children]
+            results = [self._try_check(child, value, depth) for child in children]
             matches = [result for result in results if isinstance(result, set)]
             if children and not matches:
-                raise _most_helpful(keyword, children, results, kind_of(value))
+                raise _most_helpful_error(keyword, children, results, kind_of(value))
             if keyword == "oneOf" and len(matches) > 1:
                 raise InvalidPayload("matches more than one of the schemas in 'oneOf'")
             evaluated.update(*matches)
@@ -173,27 +197,31 @@ class Validator:
             raise InvalidPayload("must not match the schema in 'not'")
         if node.condition:
             test, then, otherwise = node.condition
-            result = self._attempt(test, value, depth)
+            result = self._try_check(test, value, depth)
             if isinstance(result, set):
                 evaluated |= result | self.check(then, value, depth)
             else:
                 evaluated |= self.check(otherwise, value, depth)
 
 
-def _check_bounds(node: Node, value: Any, kind: str) -> None:
+def _check_bounds(node: JsonSchemaNode, value: Any, kind: str) -> None:
     if kind in SIZE_KEYWORDS:
         lowest, highest = (node.bounds.get(key, len(value)) for key in SIZE_KEYWORDS[kind])
         if not lowest <= len(value) <= highest:
             limit = f"at least {lowest}" if len(value) < lowest else f"at most {highest}"
-            raise InvalidPayload(f"must have {limit} {_UNITS[kind]}, but it has {len(value)}")
+            raise InvalidPayload(
+                f"must have {limit} {_SIZE_UNIT_BY_KIND[kind]}, but it has {len(value)}"
+            )
     elif kind in ("integer", "number"):
         for keyword, (holds, words) in _NUMBER_BOUNDS.items():
             if keyword in node.bounds and not holds(value, bound := node.bounds[keyword]):
-                raise InvalidPayload(f"must be {words} {shown(bound)}, but it is {shown(value)}")
+                raise InvalidPayload(
+                    f"must be {words} {short_repr(bound)}, but it is {short_repr(value)}"
+                )
 
 
-def _most_helpful(
-    keyword: str, children: list[Node], errors: list[Any], kind: str
+def _most_helpful_error(
+    keyword: str, children: list[JsonSchemaNode], errors: list[Any], kind: str
 ) -> InvalidPayload:
     """Return the error of the only alternative for this kind of value, or a general one."""
     fitting: list[InvalidPayload] = [
@@ -204,6 +232,6 @@ def _most_helpful(
     return InvalidPayload(f"matches none of the schemas in '{keyword}'")
 
 
-def _brief(value: Any) -> str:
+def _describe_briefly(value: Any) -> str:
     """Describe a value in constant time, because an alternative may fail many times."""
-    return f"an {kind_of(value)}" if isinstance(value, list | dict) else shown(value)
+    return f"an {kind_of(value)}" if isinstance(value, list | dict) else short_repr(value)

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import Final
 
-from streamlog.schemas.errors import path_text
+from streamlog.schemas.errors import format_field_path
 from streamlog.schemas.schema import Comparison
 
-Path = tuple[str | int, ...]
-_KINDS: Final = {
+FieldPath = tuple[str | int, ...]
+_PHRASE_BY_KIND: Final = {
     "null": "null",
     "boolean": "a boolean",
     "integer": "an integer",
@@ -19,46 +19,44 @@ _KINDS: Final = {
 }
 
 
-class Wording:
+class IncompatibilityWording:
     """Writes the messages about incompatible JSON schemas, for one direction of a check."""
 
     def __init__(self, comparison: Comparison) -> None:
-        self._backward = comparison.backward
-        names = ("the new schema", comparison.earlier)
-        self._reader, self._writer = names if comparison.backward else reversed(names)
+        self._backward = comparison.is_backward
+        names = ("the new schema", comparison.earlier_name)
+        self._reader_name, self._writer_name = names if comparison.is_backward else reversed(names)
 
-    def kind(self, path: Path, kind: str) -> str:
-        return self.value(path, _KINDS[kind])
+    def describe_refused_kind(self, path: FieldPath, kind: str) -> str:
+        return self.describe_refused_value(path, _PHRASE_BY_KIND[kind])
 
-    def value(self, path: Path, value: str) -> str:
+    def describe_refused_value(self, path: FieldPath, value: str) -> str:
         advice = "Keep allowing that." if self._backward else "Keep refusing that."
-        return f"{_subject(path)} may be {value} in {self._writer}, but not in {self._reader}. {advice}"
+        return f"{_field_phrase(path)} may be {value} in {self._writer_name}, but not in {self._reader_name}. {advice}"
 
-    def stricter(self, path: Path, keyword: str) -> str:
+    def describe_stricter_rule(self, path: FieldPath, keyword: str) -> str:
         advice = "Remove or loosen it." if self._backward else "Keep that rule."
-        problem = f"has a rule in {self._reader} that {self._writer} does not ensure: {keyword}"
-        return f"{_subject(path)} {problem}. {advice}"
+        problem = (
+            f"has a rule in {self._reader_name} that {self._writer_name} does not ensure: {keyword}"
+        )
+        return f"{_field_phrase(path)} {problem}. {advice}"
 
-    def required(self, path: Path) -> str:
+    def describe_newly_required(self, path: FieldPath) -> str:
         advice = (
             "Make it optional, or give it a default." if self._backward else "Keep requiring it."
         )
-        return (
-            f"{_subject(path)} is required in {self._reader}, but not in {self._writer}. {advice}"
-        )
+        return f"{_field_phrase(path)} is required in {self._reader_name}, but not in {self._writer_name}. {advice}"
 
-    def closed(self, path: Path) -> str:
+    def describe_closed_model(self, path: FieldPath) -> str:
         advice = "Keep allowing it." if self._backward else "Leave it out, or use a BACKWARD level."
-        problem = f"is allowed in {self._writer}, but the content model of {self._reader} is closed"
-        return f"{_subject(path)} {problem} to it. {advice}"
+        problem = f"is allowed in {self._writer_name}, but the content model of {self._reader_name} is closed"
+        return f"{_field_phrase(path)} {problem} to it. {advice}"
 
-    def open(self, path: Path) -> str:
+    def describe_open_model(self, path: FieldPath) -> str:
         advice = "Use a FORWARD level, or start a subject that sets additionalProperties to false."
-        problem = (
-            f"is declared only in {self._reader}, and the open content model of {self._writer}"
-        )
-        return f"{_subject(path)} {problem} allows any value for it. {advice if self._backward else 'Keep it.'}"
+        problem = f"is declared only in {self._reader_name}, and the open content model of {self._writer_name}"
+        return f"{_field_phrase(path)} {problem} allows any value for it. {advice if self._backward else 'Keep it.'}"
 
 
-def _subject(path: Path) -> str:
-    return f"The field '{path_text(path)}'" if path else "The value"
+def _field_phrase(path: FieldPath) -> str:
+    return f"The field '{format_field_path(path)}'" if path else "The value"

@@ -12,99 +12,110 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import Any, Final
 
-from streamlog.schemas.errors import shortened
+from streamlog.schemas.errors import shorten
 from streamlog.schemas.limits import PROBLEMS_MAX
-from streamlog.schemas.protobuf.fields import is_map, is_map_entry, is_repeated, is_required, kind
+from streamlog.schemas.protobuf.fields import (
+    field_kind,
+    is_map,
+    is_map_entry,
+    is_repeated,
+    is_required,
+)
 from streamlog.schemas.schema import Comparison
 
-_INTERCHANGEABLE: Final = (
+_INTERCHANGEABLE_TYPES: Final = (
     ("int32", "int64", "uint32", "uint64", "bool", "enum"),
     ("sint32", "sint64"),
     ("fixed32", "sfixed32"),
     ("fixed64", "sfixed64"),
     ("string", "bytes"),
 )
-_FAMILIES: Final = {name: family[0] for family in _INTERCHANGEABLE for name in family}
-_NEW_NUMBER: Final = "Keep the field as it was, and add a field with a new number."
+_FAMILY_BY_TYPE: Final = {name: family[0] for family in _INTERCHANGEABLE_TYPES for name in family}
+_NEW_NUMBER_ADVICE: Final = "Keep the field as it was, and add a field with a new number."
 _STEPS_PER_FIELD: Final = 2
 
 
-def problems(reader: Any, writer: Any, comparison: Comparison) -> list[str]:
+def find_problems(reader: Any, writer: Any, comparison: Comparison) -> list[str]:
     """Return the reasons why one file descriptor cannot read the data of another."""
     if reader.package != writer.package:
         old, new = comparison.old_and_new(reader.package, writer.package)
-        change = f"The package is '{old}' in {comparison.earlier}, but now '{new}'."
+        change = f"The package is '{old}' in {comparison.earlier_name}, but now '{new}'."
         return [f"{change} Keep the package, or use another subject."]
-    return list(islice(_Evolution(comparison).file(reader, writer), PROBLEMS_MAX))
+    return list(islice(_EvolutionChecker(comparison).compare_files(reader, writer), PROBLEMS_MAX))
 
 
-class _Evolution:
+class _EvolutionChecker:
     def __init__(self, comparison: Comparison) -> None:
         self._comparison = comparison
-        self._earlier = comparison.earlier
-        self._pending: deque[tuple[Any, Any]] = deque()
-        self._seen: set[tuple[str, str]] = set()
+        self._earlier_name = comparison.earlier_name
+        self._pending_pairs: deque[tuple[Any, Any]] = deque()
+        self._seen_pairs: set[tuple[str, str]] = set()
 
-    def file(self, reader: Any, writer: Any) -> Iterator[str]:
-        yield from self._declared(reader.message_types_by_name, writer.message_types_by_name)
-        while self._pending:
-            yield from self._message(*self._pending.popleft())
+    def compare_files(self, reader: Any, writer: Any) -> Iterator[str]:
+        yield from self._compare_declared_messages(
+            reader.message_types_by_name, writer.message_types_by_name
+        )
+        while self._pending_pairs:
+            yield from self._compare_messages(*self._pending_pairs.popleft())
 
     def _compare_later(self, reader: Any, writer: Any) -> None:
-        if (reader.full_name, writer.full_name) not in self._seen:
-            self._seen.add((reader.full_name, writer.full_name))
-            self._pending.append((reader, writer))
+        if (reader.full_name, writer.full_name) not in self._seen_pairs:
+            self._seen_pairs.add((reader.full_name, writer.full_name))
+            self._pending_pairs.append((reader, writer))
 
-    def _declared(self, readers: Any, writers: Any) -> Iterator[str]:
+    def _compare_declared_messages(self, readers: Any, writers: Any) -> Iterator[str]:
         self._comparison.budget.spend(len(writers))
         for name, writer in sorted(writers.items()):
-            subject = f"The message '{shortened(writer.full_name)}'"
+            subject = f"The message '{shorten(writer.full_name)}'"
             if is_map_entry(writer):
                 continue
             if name in readers:
                 self._compare_later(readers[name], writer)
-            elif self._comparison.backward:
-                yield f"{subject} of {self._earlier} was removed. Keep it, because data may use it."
+            elif self._comparison.is_backward:
+                yield f"{subject} of {self._earlier_name} was removed. Keep it, because data may use it."
             else:
                 yield (
-                    f"{subject} is not in {self._earlier}, which cannot read it. "
+                    f"{subject} is not in {self._earlier_name}, which cannot read it. "
                     "Declare it in a referenced schema, or use a BACKWARD compatibility level."
                 )
 
-    def _message(self, reader: Any, writer: Any) -> Iterator[str]:
+    def _compare_messages(self, reader: Any, writer: Any) -> Iterator[str]:
         fields = len(reader.fields) + len(writer.fields)
         self._comparison.budget.spend(1 + _STEPS_PER_FIELD * fields)
-        read, written = reader.fields_by_number, writer.fields_by_number
+        read = reader.fields_by_number
+        written = writer.fields_by_number
         for field in reader.fields:
             if field.number in written:
-                yield from self._field(field, written[field.number])
+                yield from self._compare_fields(field, written[field.number])
             elif is_required(field):
-                yield self._required(field, is_new=self._comparison.backward)
+                yield self._describe_required_field(field, is_new=self._comparison.is_backward)
         for field in writer.fields:
             if is_required(field) and field.number not in read:
-                yield self._required(field, is_new=not self._comparison.backward)
+                yield self._describe_required_field(field, is_new=not self._comparison.is_backward)
         for oneof in writer.oneofs:
             lost = [field for field in oneof.fields if field.number not in read]
             if lost and (len(lost) < len(oneof.fields) or oneof.name in reader.oneofs_by_name):
-                yield self._lost_alternative(lost[0], oneof.name)
+                yield self._describe_lost_oneof_field(lost[0], oneof.name)
         for oneof in reader.oneofs:
-            yield from self._merged(oneof, written)
-        yield from self._declared(reader.nested_types_by_name, writer.nested_types_by_name)
+            yield from self._check_merged_into_oneof(oneof, written)
+        yield from self._compare_declared_messages(
+            reader.nested_types_by_name, writer.nested_types_by_name
+        )
 
-    def _field(self, reader: Any, writer: Any) -> Iterator[str]:
+    def _compare_fields(self, reader: Any, writer: Any) -> Iterator[str]:
         old, new = self._comparison.old_and_new(reader, writer)
-        is_number = _family(reader) not in ("string", "message", "group")
+        is_number = _type_family(reader) not in ("string", "message", "group")
         if not self._types_match(reader, writer) or (
             is_number and is_repeated(reader) != is_repeated(writer)
         ):
-            change = f"has the type {_type(old)} in {self._earlier}, but now {_type(new)}"
-            yield f"{_subject(new)} {change}. {_NEW_NUMBER}"
+            change = f"has the type {_format_type(old)} in {self._earlier_name}, but now {_format_type(new)}"
+            yield f"{_field_phrase(new)} {change}. {_NEW_NUMBER_ADVICE}"
         elif is_required(reader) and not is_required(writer):
-            where = "the new schema" if self._comparison.backward else self._earlier
-            yield f"{_subject(new)} is required only in {where}. {_NEW_NUMBER}"
+            where = "the new schema" if self._comparison.is_backward else self._earlier_name
+            yield f"{_field_phrase(new)} is required only in {where}. {_NEW_NUMBER_ADVICE}"
 
     def _types_match(self, reader: Any, writer: Any) -> bool:
-        if _family(reader) != _family(writer) or is_map(reader) != is_map(writer):
+        if _type_family(reader) != _type_family(writer) or is_map(reader) != is_map(writer):
             return False
         if is_map(reader):
             pairs = zip(reader.message_type.fields, writer.message_type.fields, strict=True)
@@ -116,21 +127,21 @@ class _Evolution:
         self._compare_later(reader.message_type, writer.message_type)
         return True
 
-    def _required(self, field: Any, *, is_new: bool) -> str:
+    def _describe_required_field(self, field: Any, *, is_new: bool) -> str:
         if is_new:
-            return f"{_subject(field)} is required, but not in {self._earlier}. Make it optional."
-        return f"{_subject(field)} is required in {self._earlier}, but it was removed. Keep it."
+            return f"{_field_phrase(field)} is required, but not in {self._earlier_name}. Make it optional."
+        return f"{_field_phrase(field)} is required in {self._earlier_name}, but it was removed. Keep it."
 
-    def _lost_alternative(self, field: Any, oneof: str) -> str:
-        if self._comparison.backward:
-            change = f"of {self._earlier} was removed from the oneof '{oneof}'"
-            return f"{_subject(field)} {change}. Keep it, and mark it as deprecated."
+    def _describe_lost_oneof_field(self, field: Any, oneof: str) -> str:
+        if self._comparison.is_backward:
+            change = f"of {self._earlier_name} was removed from the oneof '{oneof}'"
+            return f"{_field_phrase(field)} {change}. Keep it, and mark it as deprecated."
         return (
-            f"{_subject(field)} was added to the oneof '{oneof}', which {self._earlier} would read "
+            f"{_field_phrase(field)} was added to the oneof '{oneof}', which {self._earlier_name} would read "
             "as not set. Add it outside the oneof, or use a BACKWARD compatibility level."
         )
 
-    def _merged(self, oneof: Any, written: Any) -> Iterator[str]:
+    def _check_merged_into_oneof(self, oneof: Any, written: Any) -> Iterator[str]:
         """Report fields that the writer can set together, but that share a oneof in the reader."""
         origins = {}
         for field in oneof.fields:
@@ -139,27 +150,29 @@ class _Evolution:
                 origins[origin.name if origin else field.number] = field
         if len(origins) > 1:
             first, second, *_ = origins.values()
-            where = "the new schema" if self._comparison.backward else self._earlier
+            where = "the new schema" if self._comparison.is_backward else self._earlier_name
             yield (
-                f"{_subject(first)} and the field '{second.name}' share the oneof '{oneof.name}' "
+                f"{_field_phrase(first)} and the field '{second.name}' share the oneof '{oneof.name}' "
                 f"only in {where}, which would lose one of them. Leave both where they were."
             )
 
 
-def _family(field: Any) -> str:
-    return _FAMILIES.get(kind(field), kind(field))
+def _type_family(field: Any) -> str:
+    return _FAMILY_BY_TYPE.get(field_kind(field), field_kind(field))
 
 
 def _local_name(message: Any) -> str:
     return str(message.full_name.removeprefix(f"{message.file.package}."))
 
 
-def _subject(field: Any) -> str:
-    return f"The field '{shortened(field.full_name)}' (number {field.number})"
+def _field_phrase(field: Any) -> str:
+    return f"The field '{shorten(field.full_name)}' (number {field.number})"
 
 
-def _type(field: Any) -> str:
+def _format_type(field: Any) -> str:
     if is_map(field):
-        return f"map<{', '.join(_type(part) for part in field.message_type.fields)}>"
+        return f"map<{', '.join(_format_type(part) for part in field.message_type.fields)}>"
     named = field.message_type or field.enum_type
-    return "repeated " * is_repeated(field) + shortened(named.full_name if named else kind(field))
+    return "repeated " * is_repeated(field) + shorten(
+        named.full_name if named else field_kind(field)
+    )

@@ -8,7 +8,7 @@ from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.descriptor_pb2 import FieldDescriptorProto
 from google.protobuf.message import Message
 
-_HAS_LABEL: Final = not hasattr(FieldDescriptor, "is_repeated")
+_LIBRARY_USES_LABEL: Final = not hasattr(FieldDescriptor, "is_repeated")
 
 
 def message_class(message: Any) -> Any:
@@ -22,11 +22,11 @@ def message_class(message: Any) -> Any:
 
 
 def is_repeated(field: Any) -> bool:
-    return bool(field.label == field.LABEL_REPEATED if _HAS_LABEL else field.is_repeated)
+    return bool(field.label == field.LABEL_REPEATED if _LIBRARY_USES_LABEL else field.is_repeated)
 
 
 def is_required(field: Any) -> bool:
-    return bool(field.label == field.LABEL_REQUIRED if _HAS_LABEL else field.is_required)
+    return bool(field.label == field.LABEL_REQUIRED if _LIBRARY_USES_LABEL else field.is_required)
 
 
 def is_map(field: Any) -> bool:
@@ -37,11 +37,11 @@ def is_map_entry(message: Any) -> bool:
     return bool(message.has_options and message.GetOptions().map_entry)
 
 
-def kind(field: Any) -> str:
+def field_kind(field: Any) -> str:
     """Return the name of a scalar type, or enum, message or group."""
-    return _KINDS[field.type]
+    return _KIND_BY_TYPE_NUMBER[field.type]
 
 
-_KINDS: Final = {
+_KIND_BY_TYPE_NUMBER: Final = {
     number: name.removeprefix("TYPE_").lower() for name, number in FieldDescriptorProto.Type.items()
 }

@@ -18,13 +18,13 @@ from google.protobuf.descriptor_pb2 import (
     ServiceDescriptorProto,
 )
 
-from streamlog.schemas.protobuf.tokens import Tokens, quoted
+from streamlog.schemas.protobuf.tokens import TokenCursor, quote_literal
 
 NESTING_MAX: Final = 31
 """The deepest nesting of messages, and of braces in an option. protoc limits messages alike."""
 FIELD_NUMBER_MAX: Final = 2**29 - 1
 ENUM_NUMBER_MAX: Final = 2**31 - 1
-SCALARS: Final = {
+SCALAR_TYPES: Final = {
     name.removeprefix("TYPE_").lower(): number
     for name, number in FieldDescriptorProto.Type.items()
     if name not in ("TYPE_MESSAGE", "TYPE_ENUM", "TYPE_GROUP")
@@ -34,13 +34,13 @@ LABELS: Final = {
     "required": FieldDescriptorProto.LABEL_REQUIRED,
     "repeated": FieldDescriptorProto.LABEL_REPEATED,
 }
-NO_GROUPS: Final = "groups are not supported. Use a nested message"
-ONLY_2023: Final = "only edition 2023 is supported. Use it, or proto2 or proto3"
+GROUPS_UNSUPPORTED: Final = "groups are not supported. Use a nested message"
+EDITION_UNSUPPORTED: Final = "only edition 2023 is supported. Use it, or proto2 or proto3"
 
 
 def parse_file(text: str) -> FileDescriptorProto:
     """Return the descriptor of a .proto file, or raise `InvalidSchema`."""
-    return _Parser(text).file()
+    return _Parser(text).parse()
 
 
 def camel_case(name: str) -> str:
@@ -49,61 +49,63 @@ def camel_case(name: str) -> str:
     return first + "".join(part[:1].upper() + part[1:] for part in others)
 
 
-def entry_name(field_name: str) -> str:
+def map_entry_name(field_name: str) -> str:
     """Return the name of the message that holds a key and a value of a map field."""
     return camel_case(f"_{field_name}") + "Entry"
 
 
 class _Parser:
     def __init__(self, text: str) -> None:
-        self._tokens = Tokens(text)
+        self._tokens = TokenCursor(text)
         self._file = FileDescriptorProto()
 
-    def file(self) -> FileDescriptorProto:
-        tokens, file = self._tokens, self._file
+    def parse(self) -> FileDescriptorProto:
+        tokens = self._tokens
+        file = self._file
         if tokens.text in ("syntax", "edition"):
-            self._syntax()
+            self._parse_syntax()
         while tokens.kind != "end":
             if tokens.accept("import"):
                 if tokens.accept("public"):
                     file.public_dependency.append(len(file.dependency))
                 elif tokens.accept("weak"):
                     file.weak_dependency.append(len(file.dependency))
-                file.dependency.append(tokens.string())
+                file.dependency.append(tokens.take_string())
                 tokens.expect(";")
             elif not file.package and tokens.accept("package"):
                 if tokens.text == ".":
-                    raise tokens.unexpected("a name")
-                file.package = tokens.dotted_name()
+                    raise tokens.unexpected_token_error("a name")
+                file.package = tokens.take_dotted_name()
                 tokens.expect(";")
             elif tokens.accept("message"):
-                self._message(file.message_type.add(), 1)
+                self._parse_message(file.message_type.add(), 1)
             elif tokens.accept("enum"):
-                self._enum(file.enum_type.add())
+                self._parse_enum(file.enum_type.add())
             elif tokens.accept("service"):
-                self._service(file.service.add())
+                self._parse_service(file.service.add())
             elif tokens.accept("extend"):
-                self._extend(file)
-            elif not self._option_statement(file):
-                raise tokens.unexpected("a declaration, such as 'message' or 'enum'")
+                self._parse_extend(file)
+            elif not self._accept_option_statement(file):
+                raise tokens.unexpected_token_error("a declaration, such as 'message' or 'enum'")
         return file
 
-    def _syntax(self) -> None:
+    def _parse_syntax(self) -> None:
         tokens = self._tokens
         keyword = tokens.take()
         tokens.expect("=")
-        value = tokens.string()
+        value = tokens.take_string()
         if keyword == "edition":
             if value != "2023":
-                raise tokens.error(ONLY_2023)
-            self._file.syntax, self._file.edition = "editions", EDITION_2023
+                raise tokens.error(EDITION_UNSUPPORTED)
+            self._file.syntax = "editions"
+            self._file.edition = EDITION_2023
         elif value == "proto3":
             self._file.syntax = value
         elif value != "proto2":
             raise tokens.error("the syntax must be proto2 or proto3")
         tokens.expect(";")
 
-    def _body(self, owner: Any) -> Iterator[None]:
+    def _each_body_statement(self, owner: Any) -> Iterator[None]:
         """Yield once for each statement between braces, for the caller to parse.
 
         The options of the `owner` are parsed here instead.
@@ -111,40 +113,41 @@ class _Parser:
         self._tokens.expect("{")
         while not self._tokens.accept("}"):
             if self._tokens.kind == "end":
-                raise self._tokens.unexpected("'}'")
-            if not self._option_statement(owner):
+                raise self._tokens.unexpected_token_error("'}'")
+            if not self._accept_option_statement(owner):
                 yield
 
-    def _message(self, message: DescriptorProto, depth: int) -> None:
+    def _parse_message(self, message: DescriptorProto, depth: int) -> None:
         tokens = self._tokens
         if depth > NESTING_MAX:
             raise tokens.error(f"messages are nested deeper than the limit of {NESTING_MAX} levels")
-        message.name = tokens.word()
-        for _ in self._body(message):
+        message.name = tokens.take_word()
+        for _ in self._each_body_statement(message):
             if tokens.accept("message"):
-                self._message(message.nested_type.add(), depth + 1)
+                self._parse_message(message.nested_type.add(), depth + 1)
             elif tokens.accept("enum"):
-                self._enum(message.enum_type.add())
+                self._parse_enum(message.enum_type.add())
             elif tokens.accept("extend"):
-                self._extend(message)
+                self._parse_extend(message)
             elif tokens.accept("oneof"):
                 index = len(message.oneof_decl)
-                for _ in self._body(message.oneof_decl.add(name=tokens.word())):
-                    self._field(message.field.add(oneof_index=index))
+                for _ in self._each_body_statement(message.oneof_decl.add(name=tokens.take_word())):
+                    self._parse_field(message.field.add(oneof_index=index))
                 if not message.field or not _is_in_oneof(message.field[-1], index):
                     raise tokens.error("the oneof before this place needs at least one field")
             elif tokens.accept("reserved"):
-                self._reserved(message, 1, FIELD_NUMBER_MAX, end_offset=1)
+                self._parse_reserved(message, 1, FIELD_NUMBER_MAX, end_offset=1)
             elif tokens.accept("extensions"):
-                self._extension_ranges(message)
+                self._parse_extension_ranges(message)
             elif tokens.text == "map" and tokens.peek() == "<":
-                self._map_field(message)
+                self._parse_map_field(message)
             else:
-                self._field(message.field.add())
+                self._parse_field(message.field.add())
         _add_synthetic_oneofs(message)
 
-    def _field(self, field: FieldDescriptorProto) -> None:
-        tokens, syntax = self._tokens, self._file.syntax
+    def _parse_field(self, field: FieldDescriptorProto) -> None:
+        tokens = self._tokens
+        syntax = self._file.syntax
         field.label = LABELS.get(tokens.text, field.LABEL_OPTIONAL)
         if tokens.text in LABELS:
             if field.HasField("oneof_index"):
@@ -154,184 +157,188 @@ class _Parser:
             if tokens.take() == "optional" and syntax == "proto3":
                 field.proto3_optional = True
         elif not syntax and not field.HasField("oneof_index"):
-            raise tokens.unexpected("optional, required or repeated, which proto2 needs")
+            raise tokens.unexpected_token_error(
+                "optional, required or repeated, which proto2 needs"
+            )
         if tokens.text == "group":
-            raise tokens.error(NO_GROUPS)
-        self._type(field)
-        self._name_and_number(field)
+            raise tokens.error(GROUPS_UNSUPPORTED)
+        self._parse_field_type(field)
+        self._parse_name_and_number(field)
 
-    def _map_field(self, message: DescriptorProto) -> None:
+    def _parse_map_field(self, message: DescriptorProto) -> None:
         tokens = self._tokens
         entry = message.nested_type.add()
         entry.options.map_entry = True
         tokens.take()
         for number, (name, before) in enumerate((("key", "<"), ("value", ",")), 1):
             tokens.expect(before)
-            self._type(entry.field.add(name=name, number=number, label=LABELS["optional"]))
+            self._parse_field_type(
+                entry.field.add(name=name, number=number, label=LABELS["optional"])
+            )
         tokens.expect(">")
         field = message.field.add(label=LABELS["repeated"])
-        self._name_and_number(field)
-        field.type_name = entry.name = entry_name(field.name)
+        self._parse_name_and_number(field)
+        field.type_name = entry.name = map_entry_name(field.name)
 
-    def _type(self, field: FieldDescriptorProto) -> None:
-        name = self._tokens.dotted_name()
-        if name in SCALARS:
-            field.type = SCALARS[name]
+    def _parse_field_type(self, field: FieldDescriptorProto) -> None:
+        name = self._tokens.take_dotted_name()
+        if name in SCALAR_TYPES:
+            field.type = SCALAR_TYPES[name]
         else:
             field.type_name = name
 
-    def _name_and_number(self, field: FieldDescriptorProto) -> None:
+    def _parse_name_and_number(self, field: FieldDescriptorProto) -> None:
         tokens = self._tokens
-        field.name = tokens.word()
+        field.name = tokens.take_word()
         tokens.expect("=")
-        field.number = tokens.integer(1, FIELD_NUMBER_MAX)
-        for _ in self._bracketed():
+        field.number = tokens.take_integer(1, FIELD_NUMBER_MAX)
+        for _ in self._each_bracketed_item():
             if tokens.accept("default"):
                 tokens.expect("=")
-                field.default_value = self._default(field)
+                field.default_value = self._parse_default(field)
             elif tokens.accept("json_name"):
                 tokens.expect("=")
-                field.json_name = tokens.string()
+                field.json_name = tokens.take_string()
             else:
-                self._option(field)
+                self._parse_option(field)
         tokens.expect(";")
 
-    def _default(self, field: FieldDescriptorProto) -> str:
+    def _parse_default(self, field: FieldDescriptorProto) -> str:
         tokens = self._tokens
         if field.type_name or field.type == field.TYPE_BOOL:
-            return tokens.word()
+            return tokens.take_word()
         if field.type == field.TYPE_STRING:
-            return tokens.string()
+            return tokens.take_string()
         if field.type == field.TYPE_BYTES:
-            return quoted(tokens.string_bytes())[1:-1]
+            return quote_literal(tokens.take_string_bytes())[1:-1]
         if field.type in (field.TYPE_FLOAT, field.TYPE_DOUBLE):
             sign = "-" * tokens.accept("-")
             if tokens.text[:2] in ("0x", "0X"):
-                return sign + str(tokens.integer(0, 2**64 - 1))
+                return sign + str(tokens.take_integer(0, 2**64 - 1))
             if tokens.text in ("inf", "nan"):
                 return sign + tokens.take()
             if tokens.kind != "number":
-                raise tokens.unexpected("a number")
+                raise tokens.unexpected_token_error("a number")
             return sign + repr(float(tokens.take().rstrip("fF")))
         name = FieldDescriptorProto.Type.Name(field.type)
         bound = 1 << int(name[-2:])
         if name.startswith(("TYPE_U", "TYPE_FIXED")):
-            return str(tokens.integer(0, bound - 1))
-        return str(tokens.integer(-bound // 2, bound // 2 - 1))
+            return str(tokens.take_integer(0, bound - 1))
+        return str(tokens.take_integer(-bound // 2, bound // 2 - 1))
 
-    def _extend(self, owner: FileDescriptorProto | DescriptorProto) -> None:
-        extendee = self._tokens.dotted_name()
+    def _parse_extend(self, owner: FileDescriptorProto | DescriptorProto) -> None:
+        extendee = self._tokens.take_dotted_name()
         self._tokens.expect("{")
         while not self._tokens.accept("}"):
-            self._field(owner.extension.add(extendee=extendee))
+            self._parse_field(owner.extension.add(extendee=extendee))
 
-    def _enum(self, enum: EnumDescriptorProto) -> None:
+    def _parse_enum(self, enum: EnumDescriptorProto) -> None:
         tokens = self._tokens
-        enum.name = tokens.word()
-        for _ in self._body(enum):
+        enum.name = tokens.take_word()
+        for _ in self._each_body_statement(enum):
             if tokens.accept("reserved"):
-                self._reserved(enum, -ENUM_NUMBER_MAX - 1, ENUM_NUMBER_MAX, end_offset=0)
+                self._parse_reserved(enum, -ENUM_NUMBER_MAX - 1, ENUM_NUMBER_MAX, end_offset=0)
                 continue
-            value = enum.value.add(name=tokens.word())
+            value = enum.value.add(name=tokens.take_word())
             tokens.expect("=")
-            value.number = tokens.integer(-ENUM_NUMBER_MAX - 1, ENUM_NUMBER_MAX)
-            for _ in self._bracketed():
-                self._option(value)
+            value.number = tokens.take_integer(-ENUM_NUMBER_MAX - 1, ENUM_NUMBER_MAX)
+            for _ in self._each_bracketed_item():
+                self._parse_option(value)
             tokens.expect(";")
 
-    def _service(self, service: ServiceDescriptorProto) -> None:
+    def _parse_service(self, service: ServiceDescriptorProto) -> None:
         tokens = self._tokens
-        service.name = tokens.word()
-        for _ in self._body(service):
+        service.name = tokens.take_word()
+        for _ in self._each_body_statement(service):
             tokens.expect("rpc")
-            method = service.method.add(name=tokens.word())
+            method = service.method.add(name=tokens.take_word())
             tokens.expect("(")
             if tokens.accept("stream"):
                 method.client_streaming = True
-            method.input_type = tokens.dotted_name()
+            method.input_type = tokens.take_dotted_name()
             for text in (")", "returns", "("):
                 tokens.expect(text)
             if tokens.accept("stream"):
                 method.server_streaming = True
-            method.output_type = tokens.dotted_name()
+            method.output_type = tokens.take_dotted_name()
             tokens.expect(")")
             if not tokens.accept(";"):
-                for _ in self._body(method):
-                    raise tokens.unexpected("'option' or '}'")
+                for _ in self._each_body_statement(method):
+                    raise tokens.unexpected_token_error("'option' or '}'")
 
-    def _reserved(self, owner: Any, lowest: int, highest: int, *, end_offset: int) -> None:
+    def _parse_reserved(self, owner: Any, lowest: int, highest: int, *, end_offset: int) -> None:
         """Read reserved names or numbers. Only a message's ranges have exclusive ends."""
         tokens = self._tokens
-        for _ in self._separated():
+        for _ in self._each_list_item():
             if tokens.kind in ("string", "word"):
                 owner.reserved_name.append(
-                    tokens.word() if tokens.kind == "word" else tokens.string()
+                    tokens.take_word() if tokens.kind == "word" else tokens.take_string()
                 )
             else:
-                start, last = self._range(lowest, highest)
+                start, last = self._parse_range(lowest, highest)
                 owner.reserved_range.add(start=start, end=last + end_offset)
         tokens.expect(";")
 
-    def _extension_ranges(self, message: DescriptorProto) -> None:
-        for _ in self._separated():
-            start, last = self._range(1, FIELD_NUMBER_MAX)
+    def _parse_extension_ranges(self, message: DescriptorProto) -> None:
+        for _ in self._each_list_item():
+            start, last = self._parse_range(1, FIELD_NUMBER_MAX)
             message.extension_range.add(start=start, end=last + 1)
-        for _ in self._bracketed():
+        for _ in self._each_bracketed_item():
             # These options only guide the compiler, which leaves them out of generated code too.
-            self._option(DescriptorProto.ExtensionRange())
+            self._parse_option(DescriptorProto.ExtensionRange())
         self._tokens.expect(";")
 
-    def _range(self, lowest: int, highest: int) -> tuple[int, int]:
-        start = self._tokens.integer(lowest, highest)
+    def _parse_range(self, lowest: int, highest: int) -> tuple[int, int]:
+        start = self._tokens.take_integer(lowest, highest)
         if not self._tokens.accept("to"):
             return start, start
-        return start, highest if self._tokens.accept("max") else self._tokens.integer(
+        return start, highest if self._tokens.accept("max") else self._tokens.take_integer(
             start, highest
         )
 
-    def _separated(self) -> Iterator[None]:
+    def _each_list_item(self) -> Iterator[None]:
         """Yield once for each item of a comma-separated list, for the caller to parse."""
         yield
         while self._tokens.accept(","):
             yield
 
-    def _bracketed(self) -> Iterator[None]:
+    def _each_bracketed_item(self) -> Iterator[None]:
         """Yield once for each item of an optional list in square brackets, for the caller to parse."""
         if self._tokens.accept("["):
-            yield from self._separated()
+            yield from self._each_list_item()
             self._tokens.expect("]")
 
-    def _option_statement(self, owner: Any) -> bool:
+    def _accept_option_statement(self, owner: Any) -> bool:
         """Read an option or an empty statement, if one is next."""
         if self._tokens.accept("option"):
-            self._option(owner)
+            self._parse_option(owner)
             self._tokens.expect(";")
             return True
         return self._tokens.accept(";")
 
-    def _option(self, owner: Any) -> None:
+    def _parse_option(self, owner: Any) -> None:
         tokens = self._tokens
         option = owner.options.uninterpreted_option.add()
         while not option.name or tokens.accept("."):
             if len(option.name) == NESTING_MAX:
                 raise tokens.error(f"an option's name exceeds the limit of {NESTING_MAX} parts")
             if tokens.accept("("):
-                option.name.add(name_part=tokens.dotted_name(), is_extension=True)
+                option.name.add(name_part=tokens.take_dotted_name(), is_extension=True)
                 tokens.expect(")")
             else:
-                option.name.add(name_part=tokens.word(), is_extension=False)
+                option.name.add(name_part=tokens.take_word(), is_extension=False)
         tokens.expect("=")
         if tokens.kind == "string":
-            option.string_value = tokens.string_bytes()
+            option.string_value = tokens.take_string_bytes()
         elif tokens.accept("{"):
-            option.aggregate_value = self._aggregate()
+            option.aggregate_value = self._parse_aggregate_value()
         else:
             sign = "-" * tokens.accept("-")
             if tokens.kind not in ("word", "number"):
-                raise tokens.unexpected("the option's value")
+                raise tokens.unexpected_token_error("the option's value")
             option.identifier_value = sign + tokens.take()
 
-    def _aggregate(self) -> str:
+    def _parse_aggregate_value(self) -> str:
         """Read up to the closing brace, and return what lies before it with uniform spacing."""
         tokens = self._tokens
         parts: list[str] = []
@@ -340,10 +347,11 @@ class _Parser:
             if tokens.text in ("{", "<", "["):
                 closers.append({"{": "}", "<": ">", "[": "]"}[tokens.text])
             elif tokens.text in ("}", ">", "]", "") and tokens.text != (closer := closers.pop()):
-                raise tokens.unexpected(f"'{closer}'")
+                raise tokens.unexpected_token_error(f"'{closer}'")
             if len(closers) > NESTING_MAX:
                 raise tokens.error(f"an option is nested deeper than the limit of {NESTING_MAX}")
-            kind, text = tokens.kind, tokens.take()
+            kind = tokens.kind
+            text = tokens.take()
             if not closers:
                 return "".join(parts).strip()
             is_joined = (kind, tokens.text) == ("word", ".") or (text, tokens.kind) == (".", "word")

@@ -10,18 +10,18 @@ from typing import Final
 
 from google.protobuf.descriptor_pb2 import FileDescriptorProto
 
-from streamlog.schemas.errors import shown
-from streamlog.schemas.protobuf.tokens import invalid
+from streamlog.schemas.errors import short_repr
+from streamlog.schemas.protobuf.tokens import invalid_protobuf_error
 
-_GOOGLE: Final = {
+_GOOGLE_FILES_BY_FOLDER: Final = {
     "google/protobuf": "any api descriptor duration empty field_mask source_context struct "
     "timestamp type wrappers",
     "google/type": "calendar_period color date datetime dayofweek decimal expr fraction interval "
     "latlng localized_text money month phone_number postal_address quaternion timeofday",
 }
-_MODULES: Final = {
+_MODULE_BY_FILE_NAME: Final = {
     f"{folder}/{name}.proto": f"{folder.replace('/', '.')}.{name}_pb2"
-    for folder, names in _GOOGLE.items()
+    for folder, names in _GOOGLE_FILES_BY_FOLDER.items()
     for name in names.split()
 }
 CONFLUENT_FILES: Final = {
@@ -55,39 +55,41 @@ CONFLUENT_FILES: Final = {
 
 
 @dataclass(frozen=True, slots=True)
-class File:
+class LinkedProtoFile:
     """A linked .proto file with its imports. It is never changed."""
 
     descriptor: FileDescriptorProto
-    imports: Mapping[str, File]
+    imports: Mapping[str, LinkedProtoFile]
     """Everything that the file imports, directly or not. Each file comes after its own imports."""
 
 
 @cache
-def google_file(name: str) -> File | None:
+def google_file(name: str) -> LinkedProtoFile | None:
     """Return one of Google's well-known files, or None for any other name."""
-    if name not in _MODULES:
+    if name not in _MODULE_BY_FILE_NAME:
         return None
-    serialized = importlib.import_module(_MODULES[name]).DESCRIPTOR.serialized_pb
+    serialized = importlib.import_module(_MODULE_BY_FILE_NAME[name]).DESCRIPTOR.serialized_pb
     descriptor = FileDescriptorProto.FromString(serialized)
     direct = {other: file for other in descriptor.dependency if (file := google_file(other))}
-    return File(descriptor, with_indirect(direct))
+    return LinkedProtoFile(descriptor, with_transitive_imports(direct))
 
 
-def with_indirect(direct: Mapping[str, File]) -> dict[str, File]:
+def with_transitive_imports(direct: Mapping[str, LinkedProtoFile]) -> dict[str, LinkedProtoFile]:
     """Return the files and everything that they import, each after its own imports."""
-    files: dict[str, File] = {}
+    files: dict[str, LinkedProtoFile] = {}
     for direct_name, direct_file in direct.items():
         for name, file in (*direct_file.imports.items(), (direct_name, direct_file)):
             known = files.setdefault(name, file)
             if known is not file and known.descriptor != file.descriptor:
-                problem = f"two different versions of {shown(name)} are imported. Refer to only one"
-                raise invalid(f"the import {shown(direct_name)}", problem)
+                problem = (
+                    f"two different versions of {short_repr(name)} are imported. Refer to only one"
+                )
+                raise invalid_protobuf_error(f"the import {short_repr(direct_name)}", problem)
     return files
 
 
-def visible(
-    descriptor: FileDescriptorProto, files: Mapping[str, File]
+def visible_imports(
+    descriptor: FileDescriptorProto, files: Mapping[str, LinkedProtoFile]
 ) -> list[FileDescriptorProto]:
     """Return the files whose names a file may use: its imports, and their public imports."""
     names = list(descriptor.dependency)

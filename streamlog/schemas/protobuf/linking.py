@@ -15,27 +15,27 @@ from google.protobuf.descriptor_pb2 import (
 )
 from google.protobuf.descriptor_pool import DescriptorPool
 
-from streamlog.schemas.errors import InvalidSchema, shortened, shown
-from streamlog.schemas.limits import Budget
-from streamlog.schemas.protobuf.grammar import NESTING_MAX, NO_GROUPS, SCALARS
-from streamlog.schemas.protobuf.imports import File
-from streamlog.schemas.protobuf.tokens import NAME_CHARACTERS_MAX, invalid
+from streamlog.schemas.errors import InvalidSchema, short_repr, shorten
+from streamlog.schemas.limits import StepBudget
+from streamlog.schemas.protobuf.grammar import GROUPS_UNSUPPORTED, NESTING_MAX, SCALAR_TYPES
+from streamlog.schemas.protobuf.imports import LinkedProtoFile
+from streamlog.schemas.protobuf.tokens import NAME_CHARACTERS_MAX, invalid_protobuf_error
 
 DECLARATIONS_MAX: Final = 20_000
 """The most messages, fields, enum values and other named parts in one file."""
-_CHILDREN: Final = {
+_CHILD_ATTRIBUTES: Final = {
     "FileDescriptorProto": ("message_type", "enum_type", "extension", "service"),
     "DescriptorProto": ("field", "oneof_decl", "nested_type", "enum_type", "extension"),
     "EnumDescriptorProto": ("value",),
     "ServiceDescriptorProto": ("method",),
 }
-_MAP_KEYS: Final = frozenset(
-    SCALARS[name] for name in SCALARS.keys() - {"float", "double", "bytes"}
+_MAP_KEY_TYPES: Final = frozenset(
+    SCALAR_TYPES[name] for name in SCALAR_TYPES.keys() - {"float", "double", "bytes"}
 )
-_FOR_THE_LIBRARY: Final = range(19_000, 20_000)
+_RESERVED_FIELD_NUMBERS: Final = range(19_000, 20_000)
 
 
-def declarations(file: FileDescriptorProto) -> Iterator[tuple[str, Any]]:
+def iterate_declarations(file: FileDescriptorProto) -> Iterator[tuple[str, Any]]:
     """Yield the file and everything that it declares, each with its full name."""
     pending: list[tuple[str, Any, int]] = [(file.package, file, 0)]
     count = 0
@@ -43,12 +43,12 @@ def declarations(file: FileDescriptorProto) -> Iterator[tuple[str, Any]]:
         name, item, depth = pending.pop()
         if len(name) > NAME_CHARACTERS_MAX:
             problem = f"the full name exceeds the limit of {NAME_CHARACTERS_MAX} characters"
-            raise invalid(shown(name), problem)
+            raise invalid_protobuf_error(short_repr(name), problem)
         if depth > NESTING_MAX + 2:  # A map's entry and its fields add two levels.
             problem = f"messages are nested deeper than the limit of {NESTING_MAX} levels"
-            raise invalid(shown(name), problem)
+            raise invalid_protobuf_error(short_repr(name), problem)
         yield name, item
-        for attribute in _CHILDREN.get(type(item).__name__, ()):
+        for attribute in _CHILD_ATTRIBUTES.get(type(item).__name__, ()):
             count += len(getattr(item, attribute))
             if count > DECLARATIONS_MAX:
                 raise InvalidSchema(
@@ -56,23 +56,23 @@ def declarations(file: FileDescriptorProto) -> Iterator[tuple[str, Any]]:
                     "and other declarations. Split it into schemas that refer to each other."
                 )
             children = reversed(getattr(item, attribute))
-            pending += [(_joined(name, child.name), child, depth + 1) for child in children]
+            pending += [(_join_name(name, child.name), child, depth + 1) for child in children]
 
 
-class Names:
+class ProtoNameResolver:
     """Resolves the names that a .proto file uses, by Protobuf's rules for scopes."""
 
-    def __init__(self, files: Iterable[FileDescriptorProto], budget: Budget) -> None:
+    def __init__(self, files: Iterable[FileDescriptorProto], budget: StepBudget) -> None:
         self._budget = budget
-        self._declared: dict[str, Any] = {}
+        self._declarations: dict[str, Any] = {}
         for file in files:
             package = file.package
-            for name, item in declarations(file):
+            for name, item in iterate_declarations(file):
                 is_extension = isinstance(item, FieldDescriptorProto) and item.extendee
                 if is_extension or isinstance(item, DescriptorProto | EnumDescriptorProto):
-                    self._declared[name] = item
+                    self._declarations[name] = item
             while package:
-                self._declared.setdefault(package, file)
+                self._declarations.setdefault(package, file)
                 package = package.rpartition(".")[0]
 
     def find(self, name: str, scope: str, kinds: tuple[type, ...]) -> tuple[str, Any] | None:
@@ -83,49 +83,51 @@ class Names:
         first, dot, _ = name.partition(".")
         while first and scope:
             self._budget.spend(1 + len(scope) // 64)
-            found = self._declared.get(f"{scope}.{first}")
+            found = self._declarations.get(f"{scope}.{first}")
             if found is not None and (dot or isinstance(found, kinds)):
                 break
             scope = scope.rpartition(".")[0]
-        full_name = _joined(scope, name) if first else name[1:]
-        found = self._declared.get(full_name)
+        full_name = _join_name(scope, name) if first else name[1:]
+        found = self._declarations.get(full_name)
         return (full_name, found) if isinstance(found, kinds) else None
 
-    def type(self, name: str, user: str, *kinds: type) -> tuple[str, Any]:
+    def resolve_type(self, name: str, referrer: str, *kinds: type) -> tuple[str, Any]:
         """Return the absolute name and the declaration of a type that a field or method names."""
-        found = self.find(name, user.rpartition(".")[0], kinds)
+        found = self.find(name, referrer.rpartition(".")[0], kinds)
         if found is None:
             advice = "Declare it, or import its file and add a reference to that schema"
-            raise invalid(f"'{user}'", f"the type {shown(name)} is unknown. {advice}")
+            raise invalid_protobuf_error(
+                f"'{referrer}'", f"the type {short_repr(name)} is unknown. {advice}"
+            )
         return f".{found[0]}", found[1]
 
 
-def resolve_types(file: FileDescriptorProto, names: Names) -> None:
+def resolve_types(file: FileDescriptorProto, names: ProtoNameResolver) -> None:
     """Make the name of each type absolute, and say for each field whether it is an enum."""
-    for name, item in declarations(file):
+    for name, item in iterate_declarations(file):
         if isinstance(item, FieldDescriptorProto):
             if item.type == item.TYPE_GROUP:
-                raise invalid(f"'{name}'", NO_GROUPS)
+                raise invalid_protobuf_error(f"'{name}'", GROUPS_UNSUPPORTED)
             if item.type_name:
                 kinds = (DescriptorProto, EnumDescriptorProto)
-                item.type_name, target = names.type(item.type_name, name, *kinds)
+                item.type_name, target = names.resolve_type(item.type_name, name, *kinds)
                 is_message = isinstance(target, DescriptorProto)
                 item.type = item.TYPE_MESSAGE if is_message else item.TYPE_ENUM
                 is_map = is_message and target.options.map_entry
                 if is_map and item.label != item.LABEL_REPEATED:
-                    raise invalid(
+                    raise invalid_protobuf_error(
                         f"'{name}'", "only a map field may have a map's entry as its type"
                     )
             if item.extendee:
-                item.extendee, _ = names.type(item.extendee, name, DescriptorProto)
+                item.extendee, _ = names.resolve_type(item.extendee, name, DescriptorProto)
         elif isinstance(item, MethodDescriptorProto):
-            item.input_type, _ = names.type(item.input_type, name, DescriptorProto)
-            item.output_type, _ = names.type(item.output_type, name, DescriptorProto)
+            item.input_type, _ = names.resolve_type(item.input_type, name, DescriptorProto)
+            item.output_type, _ = names.resolve_type(item.output_type, name, DescriptorProto)
 
 
 def check_rules(file: FileDescriptorProto) -> None:
     """Refuse numbers and names that conflict, and maps with invalid keys."""
-    for name, item in declarations(file):
+    for name, item in iterate_declarations(file):
         if isinstance(item, DescriptorProto):
             ranges = [(span.start, span.end) for span in item.reserved_range]
             ranges += [(span.start, span.end) for span in item.extension_range]
@@ -136,8 +138,10 @@ def check_rules(file: FileDescriptorProto) -> None:
             ranges = [(span.start, span.end + 1) for span in item.reserved_range]
             aliases = item.options.allow_alias
             _check_members(name, item.value, ranges, item.reserved_name, aliases=aliases)
-        elif isinstance(item, FieldDescriptorProto) and item.number in _FOR_THE_LIBRARY:
-            raise invalid(f"'{name}'", "Protobuf reserves 19000 to 19999. Use another number")
+        elif isinstance(item, FieldDescriptorProto) and item.number in _RESERVED_FIELD_NUMBERS:
+            raise invalid_protobuf_error(
+                f"'{name}'", "Protobuf reserves 19000 to 19999. Use another number"
+            )
 
 
 def _check_members(
@@ -152,26 +156,32 @@ def _check_members(
     spans = [(start, end, "a reserved or extension range") for start, end in ranges]
     for member in members:
         if member.name in reserved:
-            raise invalid(f"'{owner}.{member.name}'", "the name is reserved. Use another name")
+            raise invalid_protobuf_error(
+                f"'{owner}.{member.name}'", "the name is reserved. Use another name"
+            )
         spans.append(
             (member.number, member.number + 1, "a value" if aliases else f"'{member.name}'")
         )
     for (_, end, first), (start, _, second) in pairwise(sorted(spans)):
         if start < end and not first == second == "a value":
             problem = f"the number {start} belongs to both {first} and {second}. Use another number"
-            raise invalid(f"'{owner}'", problem)
+            raise invalid_protobuf_error(f"'{owner}'", problem)
 
 
 def _check_map_entry(name: str, entry: DescriptorProto) -> None:
     fields = [(field.name, field.number, field.label) for field in entry.field]
     optional = FieldDescriptorProto.LABEL_OPTIONAL
     if fields != [("key", 1, optional), ("value", 2, optional)] or entry.nested_type:
-        raise invalid(f"'{name}'", "a map's entry must have only the fields key = 1 and value = 2")
-    if entry.field[0].type not in _MAP_KEYS:
-        raise invalid(f"'{name}'", "the key of a map must be an integer, a bool or a string")
+        raise invalid_protobuf_error(
+            f"'{name}'", "a map's entry must have only the fields key = 1 and value = 2"
+        )
+    if entry.field[0].type not in _MAP_KEY_TYPES:
+        raise invalid_protobuf_error(
+            f"'{name}'", "the key of a map must be an integer, a bool or a string"
+        )
 
 
-def build_pool(file: FileDescriptorProto, imports: Mapping[str, File]) -> DescriptorPool:
+def build_pool(file: FileDescriptorProto, imports: Mapping[str, LinkedProtoFile]) -> DescriptorPool:
     """Have the library validate a file, and return a new pool with it and its imports."""
     pool = DescriptorPool()
     try:
@@ -182,9 +192,9 @@ def build_pool(file: FileDescriptorProto, imports: Mapping[str, File]) -> Descri
         pool.AddSerializedFile(file.SerializeToString())
     except (TypeError, ValueError) as error:
         problem = str(error).removeprefix("Couldn't build proto file into descriptor pool: ")
-        raise InvalidSchema(f"The Protobuf schema is invalid: {shortened(problem)}.") from None
+        raise InvalidSchema(f"The Protobuf schema is invalid: {shorten(problem)}.") from None
     return pool
 
 
-def _joined(scope: str, name: str) -> str:
+def _join_name(scope: str, name: str) -> str:
     return f"{scope}.{name}" if scope else name

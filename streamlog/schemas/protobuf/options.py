@@ -19,41 +19,50 @@ from google.protobuf.descriptor_pb2 import (
 from google.protobuf.descriptor_pool import DescriptorPool
 from google.protobuf.message import DecodeError, EncodeError, Message
 
-from streamlog.schemas.errors import shortened
+from streamlog.schemas.errors import shorten
 from streamlog.schemas.protobuf.fields import message_class
-from streamlog.schemas.protobuf.linking import Names, declarations
-from streamlog.schemas.protobuf.tokens import invalid, quoted
+from streamlog.schemas.protobuf.linking import ProtoNameResolver, iterate_declarations
+from streamlog.schemas.protobuf.tokens import invalid_protobuf_error, quote_literal
 
 
-def interpret(file: FileDescriptorProto, names: Names, pool: DescriptorPool | None) -> None:
+def interpret_options(
+    file: FileDescriptorProto, names: ProtoNameResolver, pool: DescriptorPool | None
+) -> None:
     """Interpret the standard options, or with a pool, the custom options that it declares.
 
     There are two passes, because the standard options affect how the pool is built.
     """
-    for name, item in declarations(file):
+    for name, item in iterate_declarations(file):
         written = list(item.options.uninterpreted_option)
         if not written:
             continue
-        interpreted = _in_pool(item.options, pool) if pool else type(item.options)()
+        interpreted = _empty_options_from_pool(item.options, pool) if pool else type(item.options)()
         kept = []
         try:
             for option in written:
-                text = _text_format(option, name, names, interpreted, custom=pool is not None)
+                text = _to_text_format(option, name, names, interpreted, custom=pool is not None)
                 if text is None:
                     kept.append(UninterpretedOption.FromString(option.SerializeToString()))
                 else:
                     text_format.Merge(text, interpreted, descriptor_pool=DescriptorPool())
             serialized = interpreted.SerializeToString()
         except (text_format.Error, EncodeError, ValueError, TypeError) as error:
-            problem = shortened(str(error).rpartition(" : ")[2].rstrip("."))
-            raise invalid(f"'{name or 'the file'}'", f"an option is invalid ({problem})") from None
+            problem = shorten(str(error).rpartition(" : ")[2].rstrip("."))
+            raise invalid_protobuf_error(
+                f"'{name or 'the file'}'", f"an option is invalid ({problem})"
+            ) from None
         item.options.ClearField("uninterpreted_option")
         item.options.MergeFromString(serialized)
         item.options.uninterpreted_option.extend(kept)
 
 
-def _text_format(
-    option: UninterpretedOption, scope: str, names: Names, options: Message, *, custom: bool
+def _to_text_format(
+    option: UninterpretedOption,
+    scope: str,
+    names: ProtoNameResolver,
+    options: Message,
+    *,
+    custom: bool,
 ) -> str | None:
     """Return an option in Protobuf's text format, or None if this pass cannot interpret it."""
     path = []
@@ -63,18 +72,18 @@ def _text_format(
             if found is None:
                 return None
             path.append(f"[{found[0]}]")
-        elif path or _is_standard(part.name_part, options):
+        elif path or _is_standard_option(part.name_part, options):
             path.append(part.name_part)
         else:
             return None
-    return f"{' { '.join(path)}: {_written_value(option)}{' }' * (len(path) - 1)}"
+    return f"{' { '.join(path)}: {_uninterpreted_value_text(option)}{' }' * (len(path) - 1)}"
 
 
-def _is_standard(name: str, options: Message) -> bool:
+def _is_standard_option(name: str, options: Message) -> bool:
     return name in options.DESCRIPTOR.fields_by_name and name != "uninterpreted_option"
 
 
-def _in_pool(options: Message, pool: DescriptorPool) -> Any:
+def _empty_options_from_pool(options: Message, pool: DescriptorPool) -> Any:
     """Return an empty message of the same type, which knows the extensions in the pool."""
     try:
         return message_class(pool.FindMessageTypeByName(options.DESCRIPTOR.full_name))()
@@ -86,15 +95,17 @@ def option_texts(item: Any, pool: DescriptorPool) -> list[str]:
     """Return a declaration's options, each as `name = value`."""
     if not item.HasField("options"):
         return []
-    options = _in_pool(item.options, pool)
+    options = _empty_options_from_pool(item.options, pool)
     try:
         options.MergeFromString(item.options.SerializePartialToString())
     except DecodeError:
-        raise invalid(f"'{item.name}'", "the bytes of an option are damaged") from None
+        raise invalid_protobuf_error(
+            f"'{item.name}'", "the bytes of an option are damaged"
+        ) from None
     texts = list(_interpreted_texts(options))
     for option in item.options.uninterpreted_option:
         parts = (f"({n.name_part})" if n.is_extension else str(n.name_part) for n in option.name)
-        texts.append(f"{'.'.join(parts)} = {_written_value(option)}")
+        texts.append(f"{'.'.join(parts)} = {_uninterpreted_value_text(option)}")
     return texts
 
 
@@ -111,16 +122,16 @@ def _interpreted_texts(options: Message) -> Iterator[str]:
                 )
                 yield f"{name} = {{ {body} }}"
             elif isinstance(value, str | bytes):
-                yield f"{name} = {quoted(value)}"
+                yield f"{name} = {quote_literal(value)}"
             elif field.enum_type and value in field.enum_type.values_by_number:
                 yield f"{name} = {field.enum_type.values_by_number[value].name}"
             else:
                 yield f"{name} = {str(value).lower()}"
 
 
-def _written_value(option: UninterpretedOption) -> str:
+def _uninterpreted_value_text(option: UninterpretedOption) -> str:
     if option.HasField("string_value"):
-        return quoted(option.string_value)
+        return quote_literal(option.string_value)
     if option.HasField("aggregate_value"):
         return f"{{ {option.aggregate_value} }}"
     number = option.positive_int_value or option.negative_int_value or option.double_value

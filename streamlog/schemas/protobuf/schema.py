@@ -12,26 +12,26 @@ from google.protobuf.descriptor_pb2 import EDITION_2023, FileDescriptorProto
 from google.protobuf.descriptor_pool import DescriptorPool
 from google.protobuf.message import DecodeError, EncodeError, Message
 
-from streamlog.schemas.errors import InvalidPayload, InvalidSchema, shortened, shown
+from streamlog.schemas.errors import InvalidPayload, InvalidSchema, short_repr, shorten
 from streamlog.schemas.limits import (
     CHECK_STEPS_MAX,
     PAYLOAD_STEPS_MAX,
-    Budget,
     LimitExceeded,
+    StepBudget,
     payload_budget,
 )
 from streamlog.schemas.protobuf import evolution, linking, options, values, wire
 from streamlog.schemas.protobuf.fields import is_repeated, message_class
-from streamlog.schemas.protobuf.grammar import ONLY_2023, parse_file
+from streamlog.schemas.protobuf.grammar import EDITION_UNSUPPORTED, parse_file
 from streamlog.schemas.protobuf.imports import (
     CONFLUENT_FILES,
-    File,
+    LinkedProtoFile,
     google_file,
-    visible,
-    with_indirect,
+    visible_imports,
+    with_transitive_imports,
 )
 from streamlog.schemas.protobuf.printing import to_text
-from streamlog.schemas.protobuf.tokens import invalid
+from streamlog.schemas.protobuf.tokens import invalid_protobuf_error
 from streamlog.schemas.schema import Comparison, Schema, SchemaType, check_size
 
 _FILE_NAME: Final = "default"
@@ -48,49 +48,51 @@ class ProtobufSchema(Schema):
     def __init__(self, text: str, references: Mapping[str, Self]) -> None:
         super().__init__(references)
         is_serialized = _BASE64.fullmatch(text.strip())
-        self._load(_deserialized(text) if is_serialized else parse_file(text))
-        self.canonical = self._text(normalize=False)
+        self._load_descriptor(_descriptor_from_base64(text) if is_serialized else parse_file(text))
+        self.canonical = self._format_text(normalize=False)
         if self.canonical != text:
             # Whatever the spelling was, the descriptor is that of the text which gets stored.
             check_size(self.canonical, "The schema's canonical form")
-            self._load(parse_file(self.canonical))
-            self.canonical = self._text(normalize=False)
-        self.normalized = self._text(normalize=True)
+            self._load_descriptor(parse_file(self.canonical))
+            self.canonical = self._format_text(normalize=False)
+        self.normalized = self._format_text(normalize=True)
 
-    def _load(self, descriptor: FileDescriptorProto) -> None:
+    def _load_descriptor(self, descriptor: FileDescriptorProto) -> None:
         descriptor.name = _FILE_NAME
-        direct = {name: self._import(name) for name in descriptor.dependency}
+        direct = {name: self._find_import(name) for name in descriptor.dependency}
         if len(direct) < len(descriptor.dependency):
-            raise invalid("the imports", "a file is imported twice. Remove one import")
-        self.file = File(descriptor, with_indirect(direct))
+            raise invalid_protobuf_error(
+                "the imports", "a file is imported twice. Remove one import"
+            )
+        self.file = LinkedProtoFile(descriptor, with_transitive_imports(direct))
         try:
-            self._pool = _link(descriptor, self.file.imports)
+            self._pool = _link_descriptor(descriptor, self.file.imports)
         except LimitExceeded as error:
             raise InvalidSchema(
                 f"Resolving the schema's names {error}. Use absolute names."
             ) from None
         self._descriptor = self._pool.FindFileByName(_FILE_NAME)
-        self._classes: dict[tuple[int, ...], Any] = {}
+        self._class_by_indexes: dict[tuple[int, ...], Any] = {}
 
-    def _import(self, name: str) -> File:
+    def _find_import(self, name: str) -> LinkedProtoFile:
         if name in CONFLUENT_FILES:
             return _confluent_file(name)
         if file := google_file(name):
             return file
         if name not in self.references:
             problem = "the schema has no reference with that name. Register the file, and add one"
-            raise invalid(f"the import {shown(name)}", problem)
+            raise invalid_protobuf_error(f"the import {short_repr(name)}", problem)
         return self.references[name].file
 
-    def _text(self, *, normalize: bool) -> str:
+    def _format_text(self, *, normalize: bool) -> str:
         try:
             return to_text(self.file.descriptor, self._pool, normalize=normalize)
         except InvalidSchema:
             raise
         except (ValueError, LookupError, TypeError) as error:
             # The library accepts some descriptors that no .proto file can describe.
-            raise invalid(
-                "its descriptor", f"a part is damaged ({shortened(repr(error))})"
+            raise invalid_protobuf_error(
+                "its descriptor", f"a part is damaged ({shorten(repr(error))})"
             ) from None
 
     @cached_property
@@ -101,44 +103,45 @@ class ProtobufSchema(Schema):
         # Fields with their default take no bytes, so even a short payload can have many.
         budget = payload_budget(len(payload), extra=_DEFAULT_FIELDS_MAX)
         try:
-            return values.to_value(self._parse(payload), budget, native=native)
+            return values.message_to_value(self._parse_payload(payload), budget, native=native)
         except LimitExceeded as error:
             raise InvalidPayload(str(error)) from None
 
     def decode_message(self, payload: bytes, kind: Any) -> Any:
         indexes, position = wire.read_indexes(payload)
-        written, wanted = self._class(tuple(indexes)).DESCRIPTOR, kind.DESCRIPTOR
+        written = self._message_class_at(tuple(indexes)).DESCRIPTOR
+        wanted = kind.DESCRIPTOR
         if written.full_name != wanted.full_name:
-            raise InvalidPayload(f"is a {shortened(written.full_name)}, not a {wanted.full_name}")
+            raise InvalidPayload(f"is a {shorten(written.full_name)}, not a {wanted.full_name}")
         try:
             message = kind.FromString(payload[position:])
         except DecodeError:
             raise InvalidPayload(f"is not a valid {wanted.full_name}") from None
-        _check_required(message)
+        _check_required_fields(message)
         return message
 
     def validate(self, payload: bytes) -> None:
-        self._parse(payload)
+        self._parse_payload(payload)
 
-    def _parse(self, payload: bytes) -> Any:
+    def _parse_payload(self, payload: bytes) -> Any:
         indexes, position = wire.read_indexes(payload)
-        message = self._class(tuple(indexes))()
-        wire.check(message.DESCRIPTOR, payload, position)
+        message = self._message_class_at(tuple(indexes))()
+        wire.check_wire_format(message.DESCRIPTOR, payload, position)
         try:
             message.MergeFromString(payload[position:])
         except DecodeError:
             raise InvalidPayload(f"is not a valid {message.DESCRIPTOR.full_name}") from None
-        _check_required(message)
+        _check_required_fields(message)
         return message
 
     def encode(self, value: Any, message: str | None = None, *, native: bool = False) -> bytes:
         if isinstance(value, Message):
             return self._encode_message(value)
-        indexes = (0,) if message is None else self.indexes(message)
-        result = self._class(indexes)()
+        indexes = (0,) if message is None else self.message_indexes(message)
+        result = self._message_class_at(indexes)()
         try:
-            values.fill(result, value, Budget(PAYLOAD_STEPS_MAX), native=native)
-            _check_required(result)
+            values.fill_message(result, value, StepBudget(PAYLOAD_STEPS_MAX), native=native)
+            _check_required_fields(result)
             return wire.write_indexes(indexes) + bytes(result.SerializeToString(deterministic=True))
         except LimitExceeded as error:
             raise InvalidPayload(str(error)) from None
@@ -147,27 +150,29 @@ class ProtobufSchema(Schema):
 
     def _encode_message(self, message: Message) -> bytes:
         """Write an instance of a generated class, which may be from another version of the file."""
-        _check_required(message)
-        indexes = wire.write_indexes(self.indexes(message.DESCRIPTOR.full_name))
+        _check_required_fields(message)
+        indexes = wire.write_indexes(self.message_indexes(message.DESCRIPTOR.full_name))
         payload = indexes + message.SerializeToString(deterministic=True)
         self.validate(payload)
         return payload
 
-    def _class(self, indexes: tuple[int, ...]) -> Any:
-        if indexes not in self._classes:
+    def _message_class_at(self, indexes: tuple[int, ...]) -> Any:
+        if indexes not in self._class_by_indexes:
             names = [self.file.descriptor.package]
             messages = self.file.descriptor.message_type
             for index in indexes:
                 if index >= len(messages) or messages[index].options.map_entry:
-                    problem = f"needs the message at {shown(list(indexes))}, which the schema lacks"
+                    problem = (
+                        f"needs the message at {short_repr(list(indexes))}, which the schema lacks"
+                    )
                     raise InvalidPayload(problem)
                 names.append(messages[index].name)
                 messages = messages[index].nested_type
             descriptor = self._pool.FindMessageTypeByName(".".join(names).removeprefix("."))
-            self._classes[indexes] = message_class(descriptor)
-        return self._classes[indexes]
+            self._class_by_indexes[indexes] = message_class(descriptor)
+        return self._class_by_indexes[indexes]
 
-    def indexes(self, name: str) -> tuple[int, ...]:
+    def message_indexes(self, name: str) -> tuple[int, ...]:
         """Return the indexes that select a message in a payload, given the message's name.
 
         The name may include the package. Raises InvalidPayload.
@@ -178,36 +183,44 @@ class ProtobufSchema(Schema):
         for part in local_name.split("."):
             names = [message.name for message in messages]
             if part not in names:
-                known = shortened(", ".join(_names(self.file.descriptor.message_type))) or "none"
-                problem = f"needs the message {shown(name)}, but the schema's messages are: {known}"
+                known = (
+                    shorten(", ".join(_message_names(self.file.descriptor.message_type))) or "none"
+                )
+                problem = (
+                    f"needs the message {short_repr(name)}, but the schema's messages are: {known}"
+                )
                 raise InvalidPayload(problem)
             indexes.append(names.index(part))
             messages = messages[indexes[-1]].nested_type
         return tuple(indexes)
 
     def problems_reading(self, writer: Self, comparison: Comparison) -> list[str]:
-        return evolution.problems(self._descriptor, writer._descriptor, comparison)
+        return evolution.find_problems(self._descriptor, writer._descriptor, comparison)
 
 
-def _names(messages: Iterable[Any], prefix: str = "") -> Iterator[str]:
+def _message_names(messages: Iterable[Any], prefix: str = "") -> Iterator[str]:
     """Yield the names of messages and of their nested messages, except for the entries of maps."""
     for message in messages:
         if not message.options.map_entry:
             yield prefix + message.name
-            yield from _names(message.nested_type, f"{prefix}{message.name}.")
+            yield from _message_names(message.nested_type, f"{prefix}{message.name}.")
 
 
-def _link(descriptor: FileDescriptorProto, imports: Mapping[str, File]) -> DescriptorPool:
-    names = linking.Names([*visible(descriptor, imports), descriptor], Budget(CHECK_STEPS_MAX))
-    options.interpret(descriptor, names, None)
+def _link_descriptor(
+    descriptor: FileDescriptorProto, imports: Mapping[str, LinkedProtoFile]
+) -> DescriptorPool:
+    names = linking.ProtoNameResolver(
+        [*visible_imports(descriptor, imports), descriptor], StepBudget(CHECK_STEPS_MAX)
+    )
+    options.interpret_options(descriptor, names, None)
     linking.resolve_types(descriptor, names)
     linking.check_rules(descriptor)
     pool = linking.build_pool(descriptor, imports)
-    options.interpret(descriptor, names, pool)
+    options.interpret_options(descriptor, names, pool)
     return pool
 
 
-def _deserialized(text: str) -> FileDescriptorProto:
+def _descriptor_from_base64(text: str) -> FileDescriptorProto:
     try:
         descriptor = FileDescriptorProto.FromString(base64.b64decode(text))
         descriptor.SerializeToString()
@@ -218,30 +231,34 @@ def _deserialized(text: str) -> FileDescriptorProto:
             "The schema is neither a .proto file nor a FileDescriptorProto in base64."
         )
     if descriptor.syntax == "editions" and descriptor.edition != EDITION_2023:
-        raise invalid("its edition", ONLY_2023)
+        raise invalid_protobuf_error("its edition", EDITION_UNSUPPORTED)
     descriptor.ClearField("source_code_info")
-    list(linking.declarations(descriptor))  # This checks the limits before the slower pass below.
-    _check_text(descriptor)
+    list(
+        linking.iterate_declarations(descriptor)
+    )  # This checks the limits before the slower pass below.
+    _check_strings_are_utf8(descriptor)
     return descriptor
 
 
-def _check_text(message: Any) -> None:
+def _check_strings_are_utf8(message: Any) -> None:
     """Refuse strings that are not UTF-8. The library returns those as bytes."""
     for field, value in message.ListFields():
         if field.message_type or field.type == field.TYPE_STRING:
             for item in value if is_repeated(field) else [value]:
                 if field.message_type:
-                    _check_text(item)
+                    _check_strings_are_utf8(item)
                 elif isinstance(item, bytes):
-                    raise invalid(f"the text {shown(item)}", "it is not valid UTF-8")
+                    raise invalid_protobuf_error(
+                        f"the text {short_repr(item)}", "it is not valid UTF-8"
+                    )
 
 
 @cache
-def _confluent_file(name: str) -> File:
+def _confluent_file(name: str) -> LinkedProtoFile:
     return ProtobufSchema(CONFLUENT_FILES[name], {}).file
 
 
-def _check_required(message: Any) -> None:
+def _check_required_fields(message: Any) -> None:
     if not message.IsInitialized():
         raise InvalidPayload(
             "is required, but it is missing", message.FindInitializationErrors()[:1]

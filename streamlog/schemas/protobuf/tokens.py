@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from streamlog.schemas.errors import InvalidSchema, shortened, shown
+from streamlog.schemas.errors import InvalidSchema, short_repr, shorten
 
 NAME_CHARACTERS_MAX: Final = 500
 _TOKEN: Final = re.compile(
@@ -23,18 +23,18 @@ _ESCAPE: Final = re.compile(
     rb"\\([0-7]{1,3}|[xX][0-9A-Fa-f]{1,2}|u[0-9A-Fa-f]{4}|U[0-9A-Fa-f]{8}|.)", re.DOTALL
 )
 _SIMPLE_ESCAPES: Final = dict(zip(b"abfnrtv\\'\"?", b"\a\b\f\n\r\t\v\\'\"?", strict=True))
-_QUOTED: Final = {code: f"\\{code:03o}" for code in (*range(32), 127)} | {
+_STRING_ESCAPES: Final = {code: f"\\{code:03o}" for code in (*range(32), 127)} | {
     ord(character): f"\\{letter}" for character, letter in zip('\n\r\t"\\', 'nrt"\\', strict=True)
 }
-_QUOTED_BYTES: Final = _QUOTED | {code: f"\\{code:03o}" for code in range(128, 256)}
+_BYTES_ESCAPES: Final = _STRING_ESCAPES | {code: f"\\{code:03o}" for code in range(128, 256)}
 
 
-def invalid(where: str, problem: str) -> InvalidSchema:
+def invalid_protobuf_error(where: str, problem: str) -> InvalidSchema:
     """Return the error for a broken rule at a place in the schema."""
-    return InvalidSchema(f"The Protobuf schema is invalid at {shortened(where)}: {problem}.")
+    return InvalidSchema(f"The Protobuf schema is invalid at {shorten(where)}: {problem}.")
 
 
-class Tokens:
+class TokenCursor:
     """A cursor over the tokens of a text.
 
     Attributes:
@@ -59,7 +59,7 @@ class Tokens:
         if self.kind == "junk":
             if self.text in "\"'/":
                 raise self.error("a string or a comment starts here, but it does not end")
-            raise self.error(f"the character {shown(self.text)} is not allowed here")
+            raise self.error(f"the character {short_repr(self.text)} is not allowed here")
         return taken
 
     def peek(self) -> str:
@@ -76,21 +76,21 @@ class Tokens:
 
     def expect(self, text: str) -> None:
         if not self.accept(text):
-            raise self.unexpected(f"'{text}'")
+            raise self.unexpected_token_error(f"'{text}'")
 
-    def word(self) -> str:
+    def take_word(self) -> str:
         if self.kind != "word":
-            raise self.unexpected("a name")
-        return self._limited(self.take())
+            raise self.unexpected_token_error("a name")
+        return self._check_name_length(self.take())
 
-    def dotted_name(self) -> str:
+    def take_dotted_name(self) -> str:
         """Take a name such as `a.b.C` or `.a.b.C`."""
-        name = "." * self.accept(".") + self.word()
+        name = "." * self.accept(".") + self.take_word()
         while self.accept("."):
-            name = self._limited(f"{name}.{self.word()}")
+            name = self._check_name_length(f"{name}.{self.take_word()}")
         return name
 
-    def integer(self, lowest: int, highest: int) -> int:
+    def take_integer(self, lowest: int, highest: int) -> int:
         sign = -1 if lowest < 0 and self.accept("-") else 1
         if _INTEGER.fullmatch(self.text):
             base = 16 if self.text[1:2] in ("x", "X") else 8 if self.text[0] == "0" else 10
@@ -98,12 +98,12 @@ class Tokens:
             if lowest <= number <= highest:
                 self.take()
                 return number
-        raise self.unexpected(f"an integer between {lowest} and {highest}")
+        raise self.unexpected_token_error(f"an integer between {lowest} and {highest}")
 
-    def string_bytes(self) -> bytes:
+    def take_string_bytes(self) -> bytes:
         """Take one string literal, or several in a row, which count as one."""
         if self.kind != "string":
-            raise self.unexpected("a string in quotes")
+            raise self.unexpected_token_error("a string in quotes")
         parts = []
         while self.kind == "string":
             try:
@@ -113,23 +113,23 @@ class Tokens:
             self.take()
         return b"".join(parts)
 
-    def string(self) -> str:
+    def take_string(self) -> str:
         try:
-            return self.string_bytes().decode()
+            return self.take_string_bytes().decode()
         except UnicodeDecodeError:
             raise self.error("the string before this place is not valid UTF-8") from None
 
-    def unexpected(self, expected: str) -> InvalidSchema:
-        found = "the end of the text" if self.kind == "end" else shown(self.text)
+    def unexpected_token_error(self, expected: str) -> InvalidSchema:
+        found = "the end of the text" if self.kind == "end" else short_repr(self.text)
         return self.error(f"expected {expected}, but found {found}")
 
     def error(self, problem: str) -> InvalidSchema:
         """Return an error at the current token."""
         line = self._source.count("\n", 0, self._start) + 1
         column = self._start - self._source.rfind("\n", 0, self._start)
-        return invalid(f"line {line}, column {column}", problem)
+        return invalid_protobuf_error(f"line {line}, column {column}", problem)
 
-    def _limited(self, name: str) -> str:
+    def _check_name_length(self, name: str) -> str:
         if len(name) > NAME_CHARACTERS_MAX:
             raise self.error(f"a name exceeds the limit of {NAME_CHARACTERS_MAX} characters")
         return name
@@ -137,10 +137,10 @@ class Tokens:
 
 def unescape(text: str) -> bytes:
     """Return the bytes of a string literal without its quotes, or raise ValueError."""
-    return _ESCAPE.sub(_escaped_bytes, text.encode())
+    return _ESCAPE.sub(_decode_escape, text.encode())
 
 
-def _escaped_bytes(match: re.Match[bytes]) -> bytes:
+def _decode_escape(match: re.Match[bytes]) -> bytes:
     body = match[1]
     if body[:1] in b"01234567":
         return bytes([int(body, 8)])
@@ -152,8 +152,8 @@ def _escaped_bytes(match: re.Match[bytes]) -> bytes:
     return bytes([_SIMPLE_ESCAPES[body[0]]])
 
 
-def quoted(value: str | bytes) -> str:
+def quote_literal(value: str | bytes) -> str:
     """Return the value as a quoted and escaped string literal of a .proto file."""
     if isinstance(value, bytes):
-        return f'"{value.decode("latin-1").translate(_QUOTED_BYTES)}"'
-    return f'"{value.translate(_QUOTED)}"'
+        return f'"{value.decode("latin-1").translate(_BYTES_ESCAPES)}"'
+    return f'"{value.translate(_STRING_ESCAPES)}"'

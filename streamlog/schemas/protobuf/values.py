@@ -13,25 +13,30 @@ from typing import Any, Final
 
 from google.protobuf import json_format
 
-from streamlog.schemas.errors import InvalidPayload, shortened, shown
-from streamlog.schemas.json_text import NOT_FINITE, from_base64, json_scalar, shortest_float32
-from streamlog.schemas.limits import Budget
-from streamlog.schemas.protobuf.fields import is_map, is_repeated, kind
+from streamlog.schemas.errors import InvalidPayload, short_repr, shorten
+from streamlog.schemas.json_text import (
+    NON_FINITE_FLOAT_NAMES,
+    from_base64,
+    shortest_float32,
+    to_json_scalar,
+)
+from streamlog.schemas.limits import StepBudget
+from streamlog.schemas.protobuf.fields import field_kind, is_map, is_repeated
 
-_WRAPPERS: Final = "google/protobuf/wrappers.proto"
-_WITH_OWN_JSON: Final = frozenset(
+_WRAPPERS_FILE: Final = "google/protobuf/wrappers.proto"
+_FILES_WITH_SPECIAL_JSON: Final = frozenset(
     f"google/protobuf/{name}.proto" for name in ("timestamp", "duration", "field_mask", "struct")
 )
 _FLOAT32_MAX: Final = 3.4028235e38
 
 
-def to_value(message: Any, budget: Budget, *, native: bool) -> Any:
+def message_to_value(message: Any, budget: StepBudget, *, native: bool) -> Any:
     """Return the value of a message. `Schema.decode` describes `native`."""
     descriptor = message.DESCRIPTOR
     budget.spend(len(descriptor.fields))
-    if descriptor.file.name == _WRAPPERS:
-        return _item(descriptor.fields[0], message.value, budget, native)
-    if descriptor.file.name in _WITH_OWN_JSON:
+    if descriptor.file.name == _WRAPPERS_FILE:
+        return _field_to_value(descriptor.fields[0], message.value, budget, native)
+    if descriptor.file.name in _FILES_WITH_SPECIAL_JSON:
         try:
             if native and descriptor.name == "Timestamp":
                 return message.ToDatetime(UTC)
@@ -46,53 +51,59 @@ def to_value(message: Any, budget: Budget, *, native: bool) -> Any:
         if is_map(field):
             part = field.message_type.fields[1]
             result[field.name] = {
-                key if native else _key_text(key): _item(part, value[key], budget, native)
+                key if native else _map_key_text(key): _field_to_value(
+                    part, value[key], budget, native
+                )
                 for key in sorted(value)
             }
         elif is_repeated(field):
-            result[field.name] = [_item(field, item, budget, native) for item in value]
+            result[field.name] = [_field_to_value(field, item, budget, native) for item in value]
         elif not field.has_presence or message.HasField(field.name):
-            result[field.name] = _item(field, value, budget, native)
+            result[field.name] = _field_to_value(field, value, budget, native)
     return result
 
 
-def _item(field: Any, value: Any, budget: Budget, native: bool) -> Any:
+def _field_to_value(field: Any, value: Any, budget: StepBudget, native: bool) -> Any:
     if field.message_type:
-        return to_value(value, budget, native=native)
+        return message_to_value(value, budget, native=native)
     if field.enum_type:
         known = field.enum_type.values_by_number.get(value)
         return known.name if known else value
     if native:
         return value
-    return json_scalar(shortest_float32(value) if kind(field) == "float" else value)
+    return to_json_scalar(shortest_float32(value) if field_kind(field) == "float" else value)
 
 
-def _key_text(key: str | int | bool) -> str:
+def _map_key_text(key: str | int | bool) -> str:
     return str(key).lower() if isinstance(key, bool) else str(key)
 
 
-def fill(message: Any, value: Any, budget: Budget, depth: int = 0, *, native: bool) -> None:
+def fill_message(
+    message: Any, value: Any, budget: StepBudget, depth: int = 0, *, native: bool
+) -> None:
     """Set the fields of an empty message from a value, or raise `InvalidPayload`."""
     descriptor = message.DESCRIPTOR
     budget.spend(1 + len(descriptor.fields) // 16, depth)
     message.SetInParent()
-    if descriptor.file.name == _WRAPPERS:
-        _set(message, descriptor.fields[0], value, budget, depth, native)
-    elif descriptor.file.name in _WITH_OWN_JSON and not _is_spelled_out(descriptor, value):
+    if descriptor.file.name == _WRAPPERS_FILE:
+        _set_field(message, descriptor.fields[0], value, budget, depth, native)
+    elif descriptor.file.name in _FILES_WITH_SPECIAL_JSON and not _is_given_as_fields(
+        descriptor, value
+    ):
         _fill_well_known(message, value)
     elif isinstance(value, Mapping):
         for name, item in value.items():
             field = _field_named(descriptor, name, budget)
             try:
-                _set(message, field, item, budget, depth, native)
+                _set_field(message, field, item, budget, depth, native)
             except InvalidPayload as error:
                 error.path.insert(0, field.name)
                 raise
     else:
-        raise InvalidPayload(f"must be an object, but it is {shown(value)}")
+        raise InvalidPayload(f"must be an object, but it is {short_repr(value)}")
 
 
-def _is_spelled_out(descriptor: Any, value: Any) -> bool:
+def _is_given_as_fields(descriptor: Any, value: Any) -> bool:
     return isinstance(value, Mapping) and descriptor.name in ("Timestamp", "Duration", "FieldMask")
 
 
@@ -114,21 +125,23 @@ def _fill_well_known(message: Any, value: Any) -> None:
         RecursionError,
     ):
         example = {"Timestamp": " such as 2030-01-31T23:59:00Z", "Duration": " such as 1.5s"}
-        problem = f"must be a {name}{example.get(name, '')}, but it is {shown(value)}"
+        problem = f"must be a {name}{example.get(name, '')}, but it is {short_repr(value)}"
         raise InvalidPayload(problem) from None
 
 
-def _field_named(descriptor: Any, name: Any, budget: Budget) -> Any:
+def _field_named(descriptor: Any, name: Any, budget: StepBudget) -> Any:
     if isinstance(name, str) and name.isascii() and name in descriptor.fields_by_name:
         return descriptor.fields_by_name[name]
     budget.spend(len(descriptor.fields) // 16)
     for field in descriptor.fields:
         if field.json_name == name:
             return field
-    raise InvalidPayload(f"is not in the message {shortened(descriptor.full_name)}", [str(name)])
+    raise InvalidPayload(f"is not in the message {shorten(descriptor.full_name)}", [str(name)])
 
 
-def _set(message: Any, field: Any, value: Any, budget: Budget, depth: int, native: bool) -> None:
+def _set_field(
+    message: Any, field: Any, value: Any, budget: StepBudget, depth: int, native: bool
+) -> None:
     takes_null = field.message_type and field.message_type.full_name == "google.protobuf.Value"
     if value is None and not takes_null:
         return
@@ -138,54 +151,62 @@ def _set(message: Any, field: Any, value: Any, budget: Budget, depth: int, nativ
     if is_repeated(field):
         _set_collection(target, field, value, budget, depth, native)
     elif field.message_type:
-        fill(target, value, budget, depth + 1, native=native)
+        fill_message(target, value, budget, depth + 1, native=native)
     else:
-        setattr(message, field.name, _scalar(field, value, native))
+        setattr(message, field.name, _convert_scalar(field, value, native))
 
 
 def _set_collection(
-    target: Any, field: Any, value: Any, budget: Budget, depth: int, native: bool
+    target: Any, field: Any, value: Any, budget: StepBudget, depth: int, native: bool
 ) -> None:
     key_field, item_field = field.message_type.fields if is_map(field) else (None, field)
     if not isinstance(value, Mapping if key_field else list | tuple):
         raise InvalidPayload(
-            f"must be {'an object' if key_field else 'a list'}, but it is {shown(value)}"
+            f"must be {'an object' if key_field else 'a list'}, but it is {short_repr(value)}"
         )
     budget.spend(len(value))
     for step, item in value.items() if isinstance(value, Mapping) else enumerate(value):
         try:
             if key_field and item_field.message_type:
-                fill(target[_key(key_field, step)], item, budget, depth + 2, native=native)
+                fill_message(
+                    target[_convert_map_key(key_field, step)],
+                    item,
+                    budget,
+                    depth + 2,
+                    native=native,
+                )
             elif key_field:
-                target[_key(key_field, step)] = _scalar(item_field, item, native)
+                target[_convert_map_key(key_field, step)] = _convert_scalar(
+                    item_field, item, native
+                )
             elif item_field.message_type:
-                fill(target.add(), item, budget, depth + 1, native=native)
+                fill_message(target.add(), item, budget, depth + 1, native=native)
             else:
-                target.append(_scalar(item_field, item, native))
+                target.append(_convert_scalar(item_field, item, native))
         except InvalidPayload as error:
             error.path.insert(0, str(step) if key_field else step)
             raise
 
 
-def _key(field: Any, key: Any) -> Any:
-    is_bool_text = kind(field) == "bool" and key in ("true", "false")
-    return key == "true" if is_bool_text else _scalar(field, key, native=False)
+def _convert_map_key(field: Any, key: Any) -> Any:
+    is_bool_text = field_kind(field) == "bool" and key in ("true", "false")
+    return key == "true" if is_bool_text else _convert_scalar(field, key, native=False)
 
 
-def _scalar(field: Any, value: Any, native: bool) -> Any:
+def _convert_scalar(field: Any, value: Any, native: bool) -> Any:
     try:
-        return _converted(field, kind(field), value, native)
+        return _coerce_scalar(field, field_kind(field), value, native)
     except (ValueError, OverflowError):
-        expected = f"a valid {kind(field)}"
+        expected = f"a valid {field_kind(field)}"
         if field.enum_type:
             names = ", ".join(item.name for item in field.enum_type.values)
-            expected = f"one of the values {shortened(names)}"
-        elif kind(field) == "bytes":
+            expected = f"one of the values {shorten(names)}"
+        elif field_kind(field) == "bytes":
             expected = "bytes" if native else "bytes, or their base64 text"
-        raise InvalidPayload(f"must be {expected}, but it is {shown(value)}") from None
+        raise InvalidPayload(f"must be {expected}, but it is {short_repr(value)}") from None
 
 
-def _converted(field: Any, name: str, value: Any, native: bool) -> Any:
+def _coerce_scalar(field: Any, name: str, value: Any, native: bool) -> Any:
     """Return the value to store, or raise ValueError or OverflowError."""
     if name == "bool" or isinstance(value, bool):
         if name == "bool" and isinstance(value, bool):
@@ -197,7 +218,9 @@ def _converted(field: Any, name: str, value: Any, native: bool) -> Any:
         if isinstance(value, bytes | bytearray) or (isinstance(value, str) and not native):
             return from_base64(value) if isinstance(value, str) else bytes(value)
     elif name in ("float", "double"):
-        if isinstance(value, int | float) or (isinstance(value, str) and value in NOT_FINITE):
+        if isinstance(value, int | float) or (
+            isinstance(value, str) and value in NON_FINITE_FLOAT_NAMES
+        ):
             number = float(value)
             if name == "double" or not _FLOAT32_MAX < abs(number) < float("inf"):
                 return number

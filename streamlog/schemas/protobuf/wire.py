@@ -14,12 +14,12 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from streamlog.schemas.errors import InvalidPayload
-from streamlog.schemas.limits import DEPTH_MAX, Budget, LimitExceeded, payload_budget
-from streamlog.schemas.protobuf.fields import is_repeated, kind
+from streamlog.schemas.limits import DEPTH_MAX, LimitExceeded, StepBudget, payload_budget
+from streamlog.schemas.protobuf.fields import field_kind, is_repeated
 from streamlog.schemas.protobuf.grammar import FIELD_NUMBER_MAX
 
 _VARINT, _FIXED64, _SIZED, _GROUP_START, _GROUP_END, _FIXED32 = range(6)
-_WIDTHS: Final = {_FIXED64: 8, _FIXED32: 4}
+_BYTES_BY_WIRE_TYPE: Final = {_FIXED64: 8, _FIXED32: 4}
 _WIRE_TYPES: Final = {
     **dict.fromkeys(("double", "fixed64", "sfixed64"), _FIXED64),
     **dict.fromkeys(("float", "fixed32", "sfixed32"), _FIXED32),
@@ -27,16 +27,16 @@ _WIRE_TYPES: Final = {
     "group": _GROUP_START,
 }
 _FIELDS_PER_STEP: Final = 8
-_CUT_OFF: Final = "is cut off before its end"
+_TRUNCATED_PROBLEM: Final = "is cut off before its end"
 
 
 def read_indexes(payload: bytes) -> tuple[list[int], int]:
     """Return the message indexes, and the position of the message."""
     try:
-        count, position = _varint(payload, 0, len(payload))
+        count, position = _read_varint(payload, 0, len(payload))
         numbers = []
         for _ in range(min(count // 2, DEPTH_MAX)):
-            number, position = _varint(payload, position, len(payload))
+            number, position = _read_varint(payload, position, len(payload))
             numbers.append(number)
         if count // 2 <= DEPTH_MAX and not any(number & 1 for number in (count, *numbers)):
             return [number // 2 for number in numbers] or [0], position
@@ -57,20 +57,24 @@ def write_indexes(indexes: Sequence[int]) -> bytes:
     return bytes(output)
 
 
-def check(message: Any, payload: bytes, position: int) -> None:
+def check_wire_format(message: Any, payload: bytes, position: int) -> None:
     """Raise `InvalidPayload` unless the rest of the payload is a well-formed message.
 
     Fields with unknown numbers are allowed, as they are for any reader.
     """
-    _Checker(payload, payload_budget(len(payload))).fields(message, position, len(payload), 0)
+    _WireChecker(payload, payload_budget(len(payload))).check_fields(
+        message, position, len(payload), 0
+    )
 
 
-class _Checker:
-    def __init__(self, payload: bytes, budget: Budget) -> None:
+class _WireChecker:
+    def __init__(self, payload: bytes, budget: StepBudget) -> None:
         self._payload = payload
         self._budget = budget
 
-    def fields(self, message: Any, position: int, end: int, depth: int, group: int = 0) -> int:
+    def check_fields(
+        self, message: Any, position: int, end: int, depth: int, group: int = 0
+    ) -> int:
         """Check fields up to `end`, or to the end of a `group`, and return the next position."""
         known = message.fields_by_number if message else {}
         try:
@@ -78,28 +82,29 @@ class _Checker:
         except LimitExceeded as error:
             raise InvalidPayload(str(error)) from None
         while position < end:
-            tag, position = _varint(self._payload, position, end)
-            number, wire_type = tag >> 3, tag & 7
+            tag, position = _read_varint(self._payload, position, end)
+            number = tag >> 3
+            wire_type = tag & 7
             if group and (number, wire_type) == (group, _GROUP_END):
                 return position
             if not 0 < number <= FIELD_NUMBER_MAX or wire_type in (_GROUP_END, 6, 7):
                 raise InvalidPayload(f"has the invalid tag {tag}")
             field = known.get(number)
             if field is None and message and message.extension_ranges:
-                field = _extension(message, number)
+                field = _find_extension(message, number)
             try:
-                position = self._value(field, number, wire_type, position, end, depth)
+                position = self._check_value(field, number, wire_type, position, end, depth)
             except InvalidPayload as error:
                 error.path.insert(0, field.name if field else f"number {number}")
                 raise
         if group:
-            raise InvalidPayload(_CUT_OFF)
+            raise InvalidPayload(_TRUNCATED_PROBLEM)
         return position
 
-    def _value(
+    def _check_value(
         self, field: Any, number: int, wire_type: int, position: int, end: int, depth: int
     ) -> int:
-        name = kind(field) if field else ""
+        name = field_kind(field) if field else ""
         expected = _WIRE_TYPES.get(name, _VARINT) if field else wire_type
         is_packed = wire_type == _SIZED and expected not in (_SIZED, _GROUP_START)
         if wire_type != expected and not (is_packed and is_repeated(field)):
@@ -107,17 +112,17 @@ class _Checker:
                 f"has the wire type {wire_type}, which does not fit its {name} type"
             )
         if wire_type == _VARINT:
-            return _varint(self._payload, position, end)[1]
+            return _read_varint(self._payload, position, end)[1]
         if wire_type == _GROUP_START:
-            return self.fields(field and field.message_type, position, end, depth + 1, number)
-        size = _WIDTHS.get(wire_type)
+            return self.check_fields(field and field.message_type, position, end, depth + 1, number)
+        size = _BYTES_BY_WIRE_TYPE.get(wire_type)
         if size is None:
-            size, position = _varint(self._payload, position, end)
+            size, position = _read_varint(self._payload, position, end)
         stop = position + size
         if stop > end:
-            raise InvalidPayload(_CUT_OFF)
+            raise InvalidPayload(_TRUNCATED_PROBLEM)
         if name == "message":
-            self.fields(field.message_type, position, stop, depth + 1)
+            self.check_fields(field.message_type, position, stop, depth + 1)
         elif name == "string":
             try:
                 self._payload[position:stop].decode()
@@ -125,20 +130,20 @@ class _Checker:
                 raise InvalidPayload("is not valid UTF-8") from None
         elif is_packed and expected == _VARINT:
             while position < stop:
-                _, position = _varint(self._payload, position, stop)
-        elif is_packed and size % _WIDTHS[expected]:
-            raise InvalidPayload(_CUT_OFF)
+                _, position = _read_varint(self._payload, position, stop)
+        elif is_packed and size % _BYTES_BY_WIRE_TYPE[expected]:
+            raise InvalidPayload(_TRUNCATED_PROBLEM)
         return stop
 
 
-def _extension(message: Any, number: int) -> Any:
+def _find_extension(message: Any, number: int) -> Any:
     try:
         return message.file.pool.FindExtensionByNumber(message, number)
     except KeyError:
         return None
 
 
-def _varint(payload: bytes, position: int, end: int) -> tuple[int, int]:
+def _read_varint(payload: bytes, position: int, end: int) -> tuple[int, int]:
     number = shift = 0
     while position < end:
         byte = payload[position]
@@ -149,4 +154,4 @@ def _varint(payload: bytes, position: int, end: int) -> tuple[int, int]:
         shift += 7
         if shift == 70:
             raise InvalidPayload("has a number that does not fit into 64 bits")
-    raise InvalidPayload(_CUT_OFF)
+    raise InvalidPayload(_TRUNCATED_PROBLEM)

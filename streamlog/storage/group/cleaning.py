@@ -24,12 +24,12 @@ from replication.errors import invariant
 from replication.types import Offset, Position
 from streamlog.storage.group.group_files import LogHost
 from streamlog.storage.group.records import StoredRecords
-from streamlog.storage.history.history_file import FileWriter, HistoryFile
+from streamlog.storage.history.history_file import HistoryFile, HistoryFileWriter
 from streamlog.storage.history.rewriter import Rewriter
-from streamlog.storage.history.sieve import CALL_BYTES, KeyMap, Rules, cost_bytes
-from streamlog.storage.segments.orders import Order
+from streamlog.storage.history.sieve import BYTES_PER_CALL, KeyMap, Rules, cost_bytes
+from streamlog.storage.segments.orders import CleaningOrder
 from streamlog.storage.segments.segment_index import NO_TIMESTAMP
-from streamlog.storage.segments.transactions import Transactions
+from streamlog.storage.segments.transactions import LogTransactions
 
 READ_BYTES: Final = 256 << 10
 READS_PER_SECOND: Final = 256
@@ -54,10 +54,10 @@ class CleaningSettings:
     secret: bytes
     """Sixteen random bytes, so that nobody can choose keys whose digests collide."""
     bytes_per_second: int = 0
-    """The rate that `Pace` keeps to, or 0 if it is not known."""
+    """The rate that `CleaningPacer` keeps to, or 0 if it is not known."""
 
 
-class Pace(Protocol):
+class CleaningPacer(Protocol):
     """Limits the rate of a cleaning pass."""
 
     async def __call__(self, size_bytes: int, /, *, is_read: bool = True) -> None:
@@ -67,7 +67,7 @@ class Pace(Protocol):
         """
 
 
-class _Source(NamedTuple):
+class _SourceFile(NamedTuple):
     """A file of the history, or the part of a segment that is to be cleaned."""
 
     base: Offset
@@ -78,28 +78,28 @@ class _Source(NamedTuple):
     file: HistoryFile | None
 
 
-def is_due(records: StoredRecords, order: Order) -> bool:
+def is_cleaning_due(records: StoredRecords, order: CleaningOrder) -> bool:
     """Return whether the cleaning order requires a cleaning pass on this replica."""
     return records.cleaned_end < order.rewrite_below or is_compaction_due(records, order)
 
 
-def is_compaction_due(records: StoredRecords, order: Order) -> bool:
+def is_compaction_due(records: StoredRecords, order: CleaningOrder) -> bool:
     """Return whether this replica has yet to remove old values or tombstones for the order."""
     history = records.history
     tombstone = history.first_tombstone
-    return max(history.manifest.compacted, order.start) < order.compact_below or (
+    return max(history.manifest.compacted_below, order.start) < order.compact_below or (
         tombstone is not None and tombstone < order.tombstones_below
     )
 
 
-async def drop_deleted(records: StoredRecords, order: Order) -> None:
+async def drop_deleted_files(records: StoredRecords, order: CleaningOrder) -> None:
     """Remove the history's files that are deleted or in the tier, or that nothing lists.
 
     Raises LogCorrupt if records are lost, because the unlisted files may then be their last trace.
     """
-    records.check_whole()
+    records.check_no_gap()
     history = records.history
-    first = max(order.start, records.released, records.remote_end)
+    first = max(order.start, records.released_below, records.remote_end)
     if history.files and history.files[0].info.end <= first:
         kept = [file for file in history.files if file.info.end > first]
         start = max(order.start, history.manifest.start)
@@ -107,7 +107,9 @@ async def drop_deleted(records: StoredRecords, order: Order) -> None:
     await history.remove_unlisted()
     if not history.closed and not any(file.directory.is_damaged for file in history.files):
         damage = records.segments.directory.resources.damage
-        damage.close(records.creation.group_id, Position(0), repaired=False, of_snapshot=True)
+        damage.close_report(
+            records.creation.group_id, Position(0), repaired=False, of_snapshot=True
+        )
 
 
 class CleaningPass:
@@ -116,25 +118,29 @@ class CleaningPass:
     def __init__(
         self,
         records: StoredRecords,
-        order: Order,
+        order: CleaningOrder,
         settings: CleaningSettings,
         host: LogHost,
-        pace: Pace,
-        transactions: Transactions | None,
+        pace: CleaningPacer,
+        transactions: LogTransactions | None,
     ) -> None:
         """`order` is committed, and a checkpoint covers the log up to its `rewrite_below`.
 
         `transactions` has none open below that position. The pass does not see aborted records, so
         they replace no others, and never reach the history.
         """
-        self._records, self._history, self._order = records, records.history, order
-        self._settings, self._host, self._pace = settings, host, pace
+        self._records = records
+        self._history = records.history
+        self._order = order
+        self._settings = settings
+        self._host = host
+        self._pace = pace
         self._worker = host.segment_logs.resources.worker
         self._deleted_below = max(order.start, self._history.manifest.start)
         self._start = max(self._deleted_below, records.remote_end)
         self._transactions = transactions
         self._read_bytes = READ_BYTES
-        self.removed = 0
+        self.removed_count = 0
         """The number of records that the pass has removed so far."""
 
     async def run(self) -> None:
@@ -143,7 +149,9 @@ class CleaningPass:
         Raises DiskFull, LogCorrupt, MalformedPayload, HistoryClosed or StorageFailed, and
         OffsetOutOfRange if the records are deleted meanwhile. A later pass continues the work.
         """
-        records, history, order = self._records, self._history, self._order
+        records = self._records
+        history = self._history
+        order = self._order
         offset_at = records.creation.offset_at
         erasures = tuple(
             (offset_at(each.position), each.erasure)
@@ -155,18 +163,21 @@ class CleaningPass:
         if mapped < order.compact_below:
             end = records.creation.first_position(mapped)
         rules = Rules(self._start, keys, min(order.tombstones_below, mapped), erasures)
-        for group in self._groups(await self._sources(offset_at(end))):
+        for group in self._group_sources(await self._list_sources(offset_at(end))):
             if not await self._is_unchanged(group, rules, mapped):
-                await self._replace(group, await self._rewrite(group, rules))
+                await self._replace_sources(group, await self._rewrite_sources(group, rules))
         end = max(end, history.manifest.end)
-        manifest = replace(history.manifest, start=self._deleted_below, end=end, compacted=mapped)
-        await history.commit(manifest, self._files)
+        manifest = replace(
+            history.manifest, start=self._deleted_below, end=end, compacted_below=mapped
+        )
+        await history.commit(manifest, self._retained_files)
 
     async def _map_keys(self) -> tuple[KeyMap | None, Offset]:
         """Map each key to its latest offset. Return the map, and the offset below which to compact."""
-        offset, end = max(self._history.manifest.compacted, self._start), self._order.compact_below
+        offset = max(self._history.manifest.compacted_below, self._start)
+        end = self._order.compact_below
         if offset >= end:
-            return None, max(self._history.manifest.compacted, end)
+            return None, max(self._history.manifest.compacted_below, end)
         keys = KeyMap(self._settings.map_bytes, offset, end, self._settings.secret)
         # The first keys would make the system provide the whole table at once, and delay producers.
         for begin in range(0, keys.table_bytes - TOUCH_BYTES, TOUCH_BYTES):
@@ -174,17 +185,17 @@ class CleaningPass:
             await self._pace(TOUCH_BYTES, is_read=False)
         while offset < end and not keys.is_full:
             offset = await self._worker.run(
-                partial(keys.add, await self._read(offset, end), offset)
+                partial(keys.add, await self._read_frames(offset, end), offset)
             )
         return keys, min(offset, end)
 
-    async def _sources(self, end: Offset) -> list[_Source]:
+    async def _list_sources(self, end: Offset) -> list[_SourceFile]:
         """Return the history's files, followed by the segments' uncleaned ranges below `end`."""
         sources = []
-        for file in self._files:
+        for file in self._retained_files:
             info = file.info
             times_ms = info.created_at_ms, info.max_timestamp_ms
-            sources.append(_Source(info.base, info.end, info.size_bytes, *times_ms, file))
+            sources.append(_SourceFile(info.base, info.end, info.size_bytes, *times_ms, file))
         offset_at = self._records.creation.offset_at
         base = max(self._history.end_offset, self._start)
         for segment in list(self._records.segments.segments):
@@ -192,24 +203,26 @@ class CleaningPass:
                 if segment.max_timestamp_ms is None:
                     await segment.load_index()
                 times_ms = segment.created_at_ms, segment.max_timestamp_ms or NO_TIMESTAMP
-                sources.append(_Source(base, stop, segment.size, *times_ms, None))
+                sources.append(_SourceFile(base, stop, segment.size, *times_ms, None))
                 base = stop
         return sources
 
     @property
-    def _files(self) -> list[HistoryFile]:
+    def _retained_files(self) -> list[HistoryFile]:
         """The history's files, without any that moved to the tier just before the pass began."""
         return [file for file in self._history.files if file.info.end > self._start]
 
     @property
-    def _file_bytes(self) -> int:
+    def _target_file_bytes(self) -> int:
         wanted = max(self._settings.file_bytes, 2 * self._history.size_bytes // FILES_MAX)
         return min(wanted, FILE_BYTES_MAX)
 
-    def _groups(self, sources: Sequence[_Source]) -> Iterator[list[_Source]]:
+    def _group_sources(self, sources: Sequence[_SourceFile]) -> Iterator[list[_SourceFile]]:
         """Yield lists of adjacent source files. Each list is to be merged into one file."""
-        group: list[_Source] = []
-        size_bytes, file_bytes, age_ms = 0, self._file_bytes, self._settings.file_age_ms
+        group: list[_SourceFile] = []
+        size_bytes = 0
+        file_bytes = self._target_file_bytes
+        age_ms = self._settings.file_age_ms
         for source in sources:
             if group and (
                 size_bytes + source.size_bytes > file_bytes
@@ -218,13 +231,16 @@ class CleaningPass:
                 or (age_ms is not None and source.created_at_ms - group[0].created_at_ms > age_ms)
             ):
                 yield group
-                group, size_bytes = [], 0
+                group = []
+                size_bytes = 0
             group.append(source)
             size_bytes += source.size_bytes
         if group:
             yield group
 
-    async def _is_unchanged(self, group: Sequence[_Source], rules: Rules, mapped: Offset) -> bool:
+    async def _is_unchanged(
+        self, group: Sequence[_SourceFile], rules: Rules, mapped: Offset
+    ) -> bool:
         """Return whether `group` is a single history file from which no record would be removed."""
         offset, end, *_, file = group[0]
         if len(group) > 1 or file is None:
@@ -236,57 +252,66 @@ class CleaningPass:
             return True
         reached: Offset | None = offset
         while reached is not None and reached < end:
-            frames = await self._read(reached, end)
-            reached = await self._worker.run(partial(rules.survives_to, frames))
+            frames = await self._read_frames(reached, end)
+            reached = await self._worker.run(partial(rules.end_if_all_kept, frames))
         return reached is not None
 
-    async def _rewrite(self, group: Sequence[_Source], rules: Rules) -> list[HistoryFile]:
+    async def _rewrite_sources(
+        self, group: Sequence[_SourceFile], rules: Rules
+    ) -> list[HistoryFile]:
         """Write the sources' surviving records to a new file, or to several if they have grown."""
         files: list[HistoryFile] = []
-        offset, end = max(group[0].base, self._start), group[-1].end
-        identity, level = (
-            self._records.segments.directory.identity,
-            self._settings.compression_level,
-        )
+        offset = max(group[0].base, self._start)
+        end = group[-1].end
+        identity = self._records.segments.directory.identity
+        level = self._settings.compression_level
         newest_ms = max(source.newest_ms for source in group)
         while offset < end:
             rewriter = Rewriter(rules, identity, offset, level)
             writer = self._history.new_file(offset, group[0].created_at_ms)
-            while rewriter.end < end and writer.size_bytes < self._file_bytes:
-                frames = await self._read(rewriter.end, end)
-                await self._write(writer, await self._worker.run(partial(rewriter.feed, frames)))
-            await self._write(writer, await self._worker.run(rewriter.finish))
-            async with self._history.changing():
+            while rewriter.end < end and writer.size_bytes < self._target_file_bytes:
+                frames = await self._read_frames(rewriter.end, end)
+                await self._write_frames(
+                    writer, await self._worker.run(partial(rewriter.feed, frames))
+                )
+            await self._write_frames(writer, await self._worker.run(rewriter.finish))
+            async with self._history.locked_for_change():
                 files.append(await writer.finish(rewriter.first_tombstone, newest_ms))
-            offset, self.removed = writer.end, self.removed + rewriter.removed
+            offset = writer.end
+            self.removed_count = self.removed_count + rewriter.removed_count
         invariant(offset == end, "a source ends where a batch does", offset=offset, end=end)
         return files
 
-    async def _replace(self, group: Sequence[_Source], new: Sequence[HistoryFile]) -> None:
+    async def _replace_sources(
+        self, group: Sequence[_SourceFile], new: Sequence[HistoryFile]
+    ) -> None:
         """Commit a manifest that lists the new files, and remove the files that they replace."""
-        history, base, end = self._history, group[0].base, group[-1].end
-        before = [file for file in self._files if file.info.end <= base]
+        history = self._history
+        base = group[0].base
+        end = group[-1].end
+        before = [file for file in self._retained_files if file.info.end <= base]
         after = [file for file in history.files if file.info.base >= end]
         position = max(history.manifest.end, self._records.creation.first_position(end))
         manifest = replace(history.manifest, start=self._deleted_below, end=position)
         await history.commit(manifest, [*before, *new, *after])
         await history.remove_unlisted()
 
-    async def _read(self, offset: Offset, end: Offset) -> bytes:
+    async def _read_frames(self, offset: Offset, end: Offset) -> bytes:
         position = self._records.creation.first_position(end)
         frames = await self._records.read_local(
             offset, position, self._read_bytes, self._transactions
         )
-        cost, self._read_bytes = cost_bytes(frames), READ_BYTES
+        cost = cost_bytes(frames)
+        self._read_bytes = READ_BYTES
         if cost == len(frames):  # If they were compressed, one call could not handle more.
             allowed_bytes = self._settings.bytes_per_second // READS_PER_SECOND
-            self._read_bytes = max(READ_BYTES, min(allowed_bytes, CALL_BYTES))
+            self._read_bytes = max(READ_BYTES, min(allowed_bytes, BYTES_PER_CALL))
         await self._pace(cost)
         return frames
 
-    async def _write(self, writer: FileWriter, frames: bytes) -> None:
+    async def _write_frames(self, writer: HistoryFileWriter, frames: bytes) -> None:
         if frames:
-            self._host.space.check(len(frames))
-            self._host.space.appended(len(frames))
-            async with self._history.changing():
+            self._host.space.check_room(len(frames))
+            self._host.space.count_appended_bytes(len(frames))
+            async with self._history.locked_for_change():
                 await writer.append(frames)

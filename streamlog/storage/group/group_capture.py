@@ -20,8 +20,8 @@ from replication.types import GroupCreation, Position
 from replication.v1.membership_mapping import group_creation_to_proto
 from streamlog.storage import storage_codec
 from streamlog.storage.group.group_files import GroupFiles
-from streamlog.storage.group.log_start import LogStart
-from streamlog.storage.group.write_queue import GroupState, Write, WriteQueue
+from streamlog.storage.group.log_start import LogStartMover
+from streamlog.storage.group.write_queue import GroupWrite, RaftGroupState, WriteQueue
 from streamlog.storage.segments.segment_file import SegmentCheckpoint
 from streamlog.storage.v1 import storage_pb2
 from streamlog.storage.v1.storage_mapping import (
@@ -53,8 +53,8 @@ class GroupCapture:
         *,
         files: GroupFiles,
         queue: WriteQueue,
-        start: LogStart,
-        state: Callable[[], GroupState],
+        start: LogStartMover,
+        state: Callable[[], RaftGroupState],
     ) -> None:
         """`base_lsn` covers the state that the group began with."""
         self._creation = creation
@@ -62,36 +62,37 @@ class GroupCapture:
         self._files = files
         self._queue = queue
         self._start = start
-        self._state = state
-        self._last_write = Write(None, (), lsn=base_lsn)
-        self._history: list[Write] | None = None
+        self._current_state = state
+        self._last_write = GroupWrite(None, (), lsn=base_lsn)
+        self._writes_during_capture: list[GroupWrite] | None = None
         self._truncations = 0
 
-    def wrote(self, write: Write) -> None:
+    def record_write(self, write: GroupWrite) -> None:
         """Record the group's newest write. The group's state must already reflect it."""
-        if self._history is not None:
-            write.state = self._state()
-            self._history.append(write)
+        if self._writes_during_capture is not None:
+            write.state = self._current_state()
+            self._writes_during_capture.append(write)
         self._last_write = write
 
-    def truncated(self) -> None:
+    def on_truncated(self) -> None:
         """Make a capture that is in progress start over."""
         self._truncations += 1
 
     async def capture(self) -> CapturedGroup:
         """Fsync the files and return the state that a checkpoint may store. Raises StorageFailed."""
-        while (captured := await self._files.run_alone(self._checkpoint_files)) is None:
+        while (captured := await self._files.run_exclusively(self._checkpoint_files)) is None:
             pass
-        await self._queue.settled(self._queue.last_index)
+        await self._queue.wait_until_durable(self._queue.last_index)
         durable, write = captured
-        state, write.state = write.state, None
+        state = write.state
+        write.state = None
         assert state is not None
         lsn = max(write.lsn, self._base_lsn)
         end = durable.end.end if durable is not None else Position(0)
-        message = self._encode(state, durable, lsn)
+        message = self._checkpoint_message(state, durable, lsn)
         return CapturedGroup(lsn, end, message.SerializeToString(deterministic=True))
 
-    async def _checkpoint_files(self) -> tuple[SegmentCheckpoint | None, Write] | None:
+    async def _checkpoint_files(self) -> tuple[SegmentCheckpoint | None, GroupWrite] | None:
         """Fsync the files, and return their durable end and the write that produced it.
 
         Return None if a truncation happened meanwhile.
@@ -99,12 +100,13 @@ class GroupCapture:
         first = self._last_write
         if first.lsn:
             # Copy the write, so that a later capture does not find this state on it.
-            first = Write(None, (), lsn=first.lsn)
-        first.state = self._state()
-        self._history = history = [first]
-        segments, truncations = self._files.segments, self._truncations
+            first = GroupWrite(None, (), lsn=first.lsn)
+        first.state = self._current_state()
+        self._writes_during_capture = history = [first]
+        segments = self._files.segments
+        truncations = self._truncations
         durable = await segments.checkpoint() if segments is not None else None
-        self._history = None
+        self._writes_during_capture = None
         if self._truncations != truncations:
             return None
         if durable is None:
@@ -112,11 +114,11 @@ class GroupCapture:
         found = [w for w in history if w.state is not None and w.state.end == durable.end]
         invariant(found, "a checkpoint ends where some write ended", end=durable.end)
         assert found[0].state is not None
-        self._start.captured(found[0].state.start.end, durable.end.end)
+        self._start.on_captured(found[0].state.start.end, durable.end.end)
         return durable, found[0]
 
-    def _encode(
-        self, state: GroupState, durable: SegmentCheckpoint | None, lsn: int
+    def _checkpoint_message(
+        self, state: RaftGroupState, durable: SegmentCheckpoint | None, lsn: int
     ) -> storage_pb2.GroupCheckpoint:
         message = storage_pb2.GroupCheckpoint(
             creation=group_creation_to_proto(self._creation),

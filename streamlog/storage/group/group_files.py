@@ -28,12 +28,12 @@ from streamlog.storage.disk_space import DiskSpace
 from streamlog.storage.group.write_queue import WriteQueue
 from streamlog.storage.journal.journal import Journal
 from streamlog.storage.segments.segment_log import SegmentLog
-from streamlog.storage.segments.segment_logs import SegmentLogs
+from streamlog.storage.segments.segment_logs import SegmentLogFactory
 from streamlog.storage.store_settings import StoreSettings
 
 ResultT = TypeVar("ResultT")
 
-REPAIRED_WITHIN_S: Final = 30.0
+REPAIR_TIMEOUT_S: Final = 30.0
 """How long to wait for the repair of files that are damaged where they must be cut. After that the
 node stops. Until then, appended entries stay in the journal, and no checkpoint shortens it.
 """
@@ -58,35 +58,35 @@ class LogHost(Protocol):
     def settings(self) -> StoreSettings: ...
 
     @property
-    def segment_logs(self) -> SegmentLogs: ...
+    def segment_logs(self) -> SegmentLogFactory: ...
 
     @property
     def space(self) -> DiskSpace: ...
 
-    def admit(self, size_bytes: int, *, essential: bool) -> None:
+    def check_capacity(self, size_bytes: int, *, essential: bool) -> None:
         """Raise DiskFull or Overloaded if `size_bytes` of data cannot be accepted.
 
         `essential` marks a log that must keep working on a full disk.
         """
         ...
 
-    def appended(self, size_bytes: int) -> None:
+    def count_appended_bytes(self, size_bytes: int) -> None:
         """Count bytes that were appended."""
         ...
 
-    def changed(self, group_id: GroupId) -> None:
+    def mark_changed(self, group_id: GroupId) -> None:
         """Mark the group to be captured by the next checkpoint."""
         ...
 
-    def completed(self, group_id: GroupId, sequence: WriteSequence) -> None:
+    def on_write_durable(self, group_id: GroupId, sequence: WriteSequence) -> None:
         """Report a durable write to the listener when the flush is done."""
         ...
 
-    def segments_written(self, group_id: GroupId, pending_bytes: int) -> None:
+    def set_unwritten_bytes(self, group_id: GroupId, pending_bytes: int) -> None:
         """Note how many appended bytes of the group are not in its files yet."""
         ...
 
-    def direct_written(self, size_bytes: int) -> None:
+    def count_direct_append(self, size_bytes: int) -> None:
         """Count a large append that went straight to its segment."""
         ...
 
@@ -124,47 +124,47 @@ class GroupFiles:
         self._write_bytes = write_bytes
         self.segments: SegmentLog | None = None
         """The segment log. It may be replaced only before any work begins, or within a job."""
-        self._working = False
+        self._is_working = False
         self._jobs: list[_QueuedJob] = []
         self._job_arrived: asyncio.Future[None] | None = None
         """Wakes the task while it waits for a job that may run before a cut."""
         self._cut_failed_s: float | None = None
         """When a cut first failed because of damaged files."""
-        self._truncations = 0
-        self._write_wanted = False
+        self._pending_truncations = 0
+        self._is_write_requested = False
         self._failure: StorageFailed | None = None
 
-    def appended(self) -> None:
+    def on_appended(self) -> None:
         """Note an append, and start writing if enough bytes are pending."""
         assert self.segments is not None
         pending = self.segments.tail.pending_bytes
-        self._host.segments_written(self._group_id, pending)
+        self._host.set_unwritten_bytes(self._group_id, pending)
         if pending >= self._write_bytes:
-            self.kick()
+            self.start_work_if_needed()
 
     def write_soon(self) -> None:
         """Start writing the pending frames, however few there are."""
-        self._write_wanted = True
-        self.kick()
+        self._is_write_requested = True
+        self.start_work_if_needed()
 
-    def truncated(self) -> Callable[[], None]:
+    def pause_for_truncation(self) -> Callable[[], None]:
         """Suspend file work for a truncation. Return the callback to call when it is durable."""
-        self._truncations += 1
-        return self._truncation_durable
+        self._pending_truncations += 1
+        return self._on_truncation_durable
 
-    def _truncation_durable(self) -> None:
-        self._truncations -= 1
-        self._wake()
-        self.kick()
+    def _on_truncation_durable(self) -> None:
+        self._pending_truncations -= 1
+        self._wake_repair_wait()
+        self.start_work_if_needed()
 
-    def kick(self) -> None:
+    def start_work_if_needed(self) -> None:
         """Start the task that works on the files, if there is work and the task is not running."""
-        if self._working or self._failure is not None or not self._has_work():
+        if self._is_working or self._failure is not None or not self._has_work():
             return
-        self._working = True
-        self._host.spawn(self._work(), f"files of group {self._group_id}")
+        self._is_working = True
+        self._host.spawn(self._work_until_idle(), f"files of group {self._group_id}")
 
-    async def run_alone(
+    async def run_exclusively(
         self, job: Callable[[], Awaitable[ResultT]], *, before_cut: bool = False
     ) -> ResultT:
         """Run a job with exclusive use of the files, and return its result.
@@ -176,8 +176,8 @@ class GroupFiles:
             raise self._failure
         done: asyncio.Future[ResultT] = asyncio.get_running_loop().create_future()
         self._jobs.append(_QueuedJob(job, before_cut, done))
-        self._wake()
-        self.kick()
+        self._wake_repair_wait()
+        self.start_work_if_needed()
         return await done
 
     def fail(self, error: StorageFailed) -> None:
@@ -187,54 +187,54 @@ class GroupFiles:
             done = self._jobs.pop(0).done
             if not done.done():
                 done.set_exception(error)
-        self._wake()
+        self._wake_repair_wait()
 
     def _has_work(self) -> bool:
-        if self._truncations:
+        if self._pending_truncations:
             return False
         if self._jobs or self._queue.has_direct_appends:
             return True
         if self.segments is None:
             return False
         pending = self.segments.pending_bytes
-        if pending >= self._write_bytes or (self._write_wanted and pending > 0):
+        if pending >= self._write_bytes or (self._is_write_requested and pending > 0):
             return True
         return self.segments.needs_cut
 
-    async def _work(self) -> None:
+    async def _work_until_idle(self) -> None:
         try:
             while self._failure is None and self._has_work():
-                await self._step()
+                await self._do_next_step()
         except (OSError, LogCorrupt) as error:
             self._host.fail(StorageFailed(f"segment write of group {self._group_id}", str(error)))
         finally:
-            self._working = False
+            self._is_working = False
 
-    async def _step(self) -> None:
+    async def _do_next_step(self) -> None:
         segments = self.segments
         if segments is not None and segments.needs_cut:
-            await self._cut(segments)
+            await self._cut_or_repair_files(segments)
             return
         covered = self._queue.direct_appends()
         if covered:
             assert segments is not None
-            await segments.write_through()
+            await segments.write_and_sync()
             if self._failure is None:
                 for write in covered:
                     if write.direct is not None:
-                        self._host.direct_written(write.direct.place.length)
-                self._queue.direct_written(covered)
-                self._host.segments_written(self._group_id, segments.pending_bytes)
+                        self._host.count_direct_append(write.direct.place.length)
+                self._queue.on_direct_appends_synced(covered)
+                self._host.set_unwritten_bytes(self._group_id, segments.pending_bytes)
             return
         if self._jobs:
-            await self._run(self._jobs.pop(0))
+            await self._run_job(self._jobs.pop(0))
             return
         assert segments is not None
-        self._write_wanted = False
+        self._is_write_requested = False
         await segments.write_pending()
-        self._host.segments_written(self._group_id, segments.pending_bytes)
+        self._host.set_unwritten_bytes(self._group_id, segments.pending_bytes)
 
-    async def _cut(self, segments: SegmentLog) -> None:
+    async def _cut_or_repair_files(self, segments: SegmentLog) -> None:
         """Cut the files or, if they are damaged, run a job that may repair them.
 
         Raises LogCorrupt if no such job arrives in time.
@@ -245,21 +245,25 @@ class GroupFiles:
             now_s = asyncio.get_running_loop().time()
             if self._cut_failed_s is None:
                 self._cut_failed_s = now_s
-            waiting = await self._job_before_cut(self._cut_failed_s + REPAIRED_WITHIN_S)
+            waiting = await self._wait_for_repair_job(self._cut_failed_s + REPAIR_TIMEOUT_S)
             if waiting is not None:
-                await self._run(waiting)
+                await self._run_job(waiting)
             elif self._failure is None:
                 raise
         else:
             self._cut_failed_s = None
 
-    async def _job_before_cut(self, deadline_s: float) -> _QueuedJob | None:
+    async def _wait_for_repair_job(self, deadline_s: float) -> _QueuedJob | None:
         """Wait for a job that may run before the file cut. Return None on timeout or disk failure."""
         while self._failure is None:
-            able = [] if self._truncations else [each for each in self._jobs if each.before_cut]
-            if able:
-                self._jobs.remove(able[0])
-                return able[0]
+            allowed_jobs = (
+                []
+                if self._pending_truncations
+                else [each for each in self._jobs if each.before_cut]
+            )
+            if allowed_jobs:
+                self._jobs.remove(allowed_jobs[0])
+                return allowed_jobs[0]
             self._job_arrived = asyncio.get_running_loop().create_future()
             try:
                 async with asyncio.timeout_at(deadline_s):
@@ -270,12 +274,13 @@ class GroupFiles:
                 self._job_arrived = None
         return None
 
-    def _wake(self) -> None:
+    def _wake_repair_wait(self) -> None:
         if self._job_arrived is not None and not self._job_arrived.done():
             self._job_arrived.set_result(None)
 
-    async def _run(self, waiting: _QueuedJob) -> None:
-        job, done = waiting.job, waiting.done
+    async def _run_job(self, waiting: _QueuedJob) -> None:
+        job = waiting.job
+        done = waiting.done
         try:
             result = await job()
         except (OSError, StorageFailed) as error:

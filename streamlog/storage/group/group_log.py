@@ -26,7 +26,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from itertools import takewhile
 
-from replication.errors import LogCorrupt, StorageFailed, invariant, violate
+from replication.errors import LogCorrupt, StorageFailed, invariant, raise_violation
 from replication.log import HistoryCopy, LogInstaller
 from replication.types import (
     EntryMeta,
@@ -42,26 +42,26 @@ from replication.types import (
 from replication.v1.membership_mapping import group_creation_to_proto
 from streamlog.storage import storage_codec
 from streamlog.storage.damage import DamageReports
-from streamlog.storage.group.cleaning import CleaningPass, CleaningSettings, Pace
+from streamlog.storage.group.cleaning import CleaningPacer, CleaningPass, CleaningSettings
 from streamlog.storage.group.group_capture import CapturedGroup, GroupCapture
 from streamlog.storage.group.group_files import GroupFiles, LogHost
 from streamlog.storage.group.group_snapshot import GroupSnapshot
 from streamlog.storage.group.install import begin_install, remove_file
-from streamlog.storage.group.log_start import LogStart
+from streamlog.storage.group.log_start import LogStartMover
 from streamlog.storage.group.records import StoredRecords
 from streamlog.storage.group.write_queue import (
     DirectAppend,
-    GroupState,
-    Write,
+    GroupWrite,
+    RaftGroupState,
     WriteQueue,
-    append_frames,
+    build_append_frames,
 )
-from streamlog.storage.history.history import History
+from streamlog.storage.history.history import ReplicaHistory
 from streamlog.storage.history.history_copy import IncomingHistory
 from streamlog.storage.journal.frame import FrameKind, encode_hard_state, encode_truncate
 from streamlog.storage.journal.journal import PendingFrame
-from streamlog.storage.segments.log_state import Duplicate, Fresh
-from streamlog.storage.segments.orders import Order, runs_between_segments
+from streamlog.storage.segments.log_state import DuplicateBatch, FreshBatch
+from streamlog.storage.segments.orders import CleaningOrder, split_at_segment_starts
 from streamlog.storage.segments.segment import FetchCopy
 from streamlog.storage.segments.segment_log import SegmentLog
 from streamlog.storage.segments.segment_logs import history_directory, log_directory, snapshot_path
@@ -74,7 +74,7 @@ from streamlog.storage.storage_codec import (
 from streamlog.storage.v1 import storage_pb2
 from streamlog.storage.v1.storage_mapping import log_position_to_proto
 
-NOTHING = LogPosition(Term(0), Position(0))
+EMPTY_LOG = LogPosition(Term(0), Position(0))
 
 
 class GroupLog:
@@ -83,7 +83,7 @@ class GroupLog:
     def __init__(
         self,
         creation: GroupCreation,
-        state: GroupState,
+        state: RaftGroupState,
         segments: SegmentLog | None,
         host: LogHost,
         *,
@@ -101,7 +101,7 @@ class GroupLog:
         self._frame_bytes_max = host.settings.journal.frame_bytes_max
         self._direct_bytes = host.settings.direct_bytes_effective
         self._queue = WriteQueue(
-            creation.group_id, host.journal, self._frame_bytes_max, host.completed
+            creation.group_id, host.journal, self._frame_bytes_max, host.on_write_durable
         )
         self._snapshot = GroupSnapshot(creation, host)
         self._files = GroupFiles(
@@ -111,22 +111,24 @@ class GroupLog:
             write_bytes=host.settings.segment_write_bytes,
         )
         self._files.segments = segments
-        self._start = LogStart(creation.group_id, state.start, self._files, host, self._start_moved)
+        self._start = LogStartMover(
+            creation.group_id, state.start, self._files, host, self._on_start_moved
+        )
         self._capture = GroupCapture(
             creation,
             lsn,
             files=self._files,
             queue=self._queue,
             start=self._start,
-            state=self._state,
+            state=self._current_state,
         )
         self._records: StoredRecords | None = None
-        self._incoming: History | None = None
+        self._incoming_history: ReplicaHistory | None = None
         """The history of the latest install. It must not be written once the log is deleted."""
-        self.orders: Sequence[Order] = ()
+        self.orders: Sequence[CleaningOrder] = ()
         """The log's cleaning orders, committed or not. Most logs never have one."""
         if segments is not None:
-            self._use(segments, self._new_history(state.generation))
+            self._use_records(segments, self._new_history(state.generation))
 
     # What replication reads.
 
@@ -140,11 +142,11 @@ class GroupLog:
 
     @property
     def start(self) -> LogPosition:
-        return self._segments.start if self._segments is not None else NOTHING
+        return self._segments.start if self._segments is not None else EMPTY_LOG
 
     @property
     def end(self) -> LogPosition:
-        return self._segments.end if self._segments is not None else NOTHING
+        return self._segments.end if self._segments is not None else EMPTY_LOG
 
     @property
     def terms(self) -> Sequence[tuple[Term, Position]]:
@@ -193,17 +195,17 @@ class GroupLog:
     def segment_log(self) -> SegmentLog:
         """The segment log. Raises LogCorrupt while the replica waits for a snapshot install."""
         if self._segments is None:
-            raise self._not_there()
+            raise self._missing_log_error()
         return self._segments
 
     @property
     def records(self) -> StoredRecords:
         """The records. Raises LogCorrupt while the replica waits for a snapshot install."""
         if self._records is None:
-            raise self._not_there()
+            raise self._missing_log_error()
         return self._records
 
-    def _not_there(self) -> LogCorrupt:
+    def _missing_log_error(self) -> LogCorrupt:
         return LogCorrupt(
             self._creation.group_id, "the log", "damaged; waits for a copy from a peer"
         )
@@ -247,7 +249,7 @@ class GroupLog:
 
     def check_sequence(
         self, producer_id: int, epoch: int, base_sequence: int, count: int
-    ) -> Fresh | Duplicate:
+    ) -> FreshBatch | DuplicateBatch:
         """Check the sequence number of an idempotent producer's batch. Raises StreamlogError."""
         return self.segment_log.state.check_sequence(producer_id, epoch, base_sequence, count)
 
@@ -260,32 +262,32 @@ class GroupLog:
         """
         # A log that snapshots keep short cannot fill the disk. It is also needed to free space,
         # because deleting a topic writes to the metadata log.
-        self._host.admit(size_bytes, essential=self._creation.freed_by_snapshots)
+        self._host.check_capacity(size_bytes, essential=self._creation.freed_by_snapshots)
 
     def append(
         self, write: WriteSequence, frames: Sequence[bytes], entries: Sequence[EntryMeta]
     ) -> None:
         for entry in entries:
             if entry.control:
-                *earlier, last = runs_between_segments(frames, entries)
+                *earlier, last = split_at_segment_starts(frames, entries)
                 for run in earlier:
-                    self._append(None, frames[run], entries[run])
-                self._append(write, frames[last], entries[last])
-                self._note_orders()
+                    self._append_run(None, frames[run], entries[run])
+                self._append_run(write, frames[last], entries[last])
+                self._notify_cleaner()
                 return
-        self._append(write, frames, entries)
+        self._append_run(write, frames, entries)
 
-    def _append(
+    def _append_run(
         self, write: WriteSequence | None, frames: Sequence[bytes], entries: Sequence[EntryMeta]
     ) -> None:
         """Append entries that all go to one segment, and submit their write."""
         segments = self.segment_log
         begin = segments.end
         if not entries or entries[0].base != begin.end:
-            violate("an append connects to the end", first=entries[:1], end=begin.end)
+            raise_violation("an append connects to the end", first=entries[:1], end=begin.end)
         place = segments.append(frames, entries)
         size = place.length
-        self._host.appended(size)
+        self._host.count_appended_bytes(size)
         for entry in entries:
             if entry.membership is not None:
                 self._memberships = (*self._memberships, (entry.base, entry.membership))
@@ -293,19 +295,23 @@ class GroupLog:
                 self._log_starts = (*self._log_starts, (entry.base, entry.log_start))
         group_id = self._creation.group_id
         purge = None
-        if self.orders and self.orders[-1].position >= begin.end and self._erases_from(begin.end):
+        if (
+            self.orders
+            and self.orders[-1].position >= begin.end
+            and self._has_erasure_from(begin.end)
+        ):
             # Once the order is durable, so are the journal frames of all records that it erases.
             purge = partial(self._host.request_journal_purge, self._creation.topic_id)
         if size >= self._direct_bytes:
             direct = DirectAppend(frames, entries, begin, place)
-            self._submit(Write(write, (), direct=direct, on_durable=purge))
-            self._files.kick()
+            self._submit_write(GroupWrite(write, (), direct=direct, on_durable=purge))
+            self._files.start_work_if_needed()
         else:
-            pending = append_frames(group_id, frames, entries, begin, self._frame_bytes_max)
-            self._submit(Write(write, pending, on_durable=purge))
-        self._files.appended()
+            pending = build_append_frames(group_id, frames, entries, begin, self._frame_bytes_max)
+            self._submit_write(GroupWrite(write, pending, on_durable=purge))
+        self._files.on_appended()
 
-    def _erases_from(self, position: Position) -> bool:
+    def _has_erasure_from(self, position: Position) -> bool:
         """Return whether a cleaning order at or above the position erases keys."""
         newer = takewhile(lambda order: order.position >= position, reversed(self.orders))
         return any(order.erasure for order in newer)
@@ -319,14 +325,16 @@ class GroupLog:
             end=self.end.end,
         )
         self.segment_log.truncate(end)
-        self._capture.truncated()
-        self._start.truncated(end)
+        self._capture.on_truncated()
+        self._start.on_truncated(end)
         self._memberships = tuple(
             entry for index, entry in enumerate(self._memberships) if index == 0 or entry[0] < end
         )
         self._log_starts = tuple(entry for entry in self._log_starts if entry[0] < end)
-        self._queue.cut(end)
-        self._journal(FrameKind.TRUNCATE, encode_truncate(end), write, self._files.truncated())
+        self._queue.truncate(end)
+        self._journal_frame(
+            FrameKind.TRUNCATE, encode_truncate(end), write, self._files.pause_for_truncation()
+        )
 
     def save_hard_state(self, write: WriteSequence, state: HardState) -> None:
         invariant(
@@ -337,36 +345,37 @@ class GroupLog:
         )
         self._hard_state = state
         content = encode_hard_state(state.term, state.vote)
-        self._journal(FrameKind.HARD_STATE, content, write)
+        self._journal_frame(FrameKind.HARD_STATE, content, write)
 
     def log_start_committed(self, start: Position) -> None:
         """Move the log's start to `start` once a checkpoint covers everything below it."""
-        if self._segments is not None and start > self._start.wanted.end:
-            self._want_start(start)
+        if self._segments is not None and start > self._start.requested_start.end:
+            self._request_start(start)
 
     async def save_snapshot(self, through: LogPosition, data: bytes) -> None:
         segments = self.segment_log
         await self._snapshot.save(self._generation, through, data)
         if self._segments is not segments:
             return  # An install replaced the log meanwhile, with a newer snapshot.
-        self._snapshot.replaced()
+        self._snapshot.on_replaced()
         bases = [segment.base for segment in segments.segments]
         start = Position(max((base for base in bases if base <= through.end), default=0))
-        if start > self._start.wanted.end:
-            self._want_start(start)
+        if start > self._start.requested_start.end:
+            self._request_start(start)
             await self._host.checkpoint_now()
-            await self._start.apply()
+            await self._start.move_if_safe()
 
     async def load_snapshot(self) -> tuple[LogPosition, bytes] | None:
-        """Load the snapshot that the log's start requires. See `snapshot_file.load_below`."""
+        """Load the snapshot that the log's start requires. See `snapshot_file.load_for_start`."""
         while True:
-            segments, start = self._segments, self._start.wanted.end
+            segments = self._segments
+            start = self._start.requested_start.end
             try:
                 loaded = await self._snapshot.load(self._generation, start)
             except LogCorrupt as error:
                 if self._segments is segments:
                     if segments is not None:
-                        self._snapshot.damaged(start, error)
+                        self._snapshot.report_damage(start, error)
                     raise
             else:
                 if self._segments is segments:
@@ -381,8 +390,8 @@ class GroupLog:
         snapshot: bytes | None,
         history: bytes = b"",
     ) -> LogInstaller:
-        self._refuse_copy()
-        empty = self._incoming = self._new_history(self._generation + 1)
+        self._refuse_install_if_lost()
+        empty = self._incoming_history = self._new_history(self._generation + 1)
         return await begin_install(
             self._host.segment_logs,
             self._creation,
@@ -392,13 +401,13 @@ class GroupLog:
             log_state=log_state,
             snapshot=snapshot,
             incoming=IncomingHistory(empty, history),
-            take_over=self._take_over,
+            take_over=self._switch_to_installed_log,
         )
 
     async def copy_history(self) -> HistoryCopy | None:
         return await self.records.copy_history() if self.orders else None
 
-    def _refuse_copy(self) -> None:
+    def _refuse_install_if_lost(self) -> None:
         if self._lost:
             raise LogCorrupt(
                 self._creation.group_id,
@@ -410,7 +419,7 @@ class GroupLog:
     def accept_loss(self) -> asyncio.Future[None]:
         invariant(self._segments is not None, "a log goes on that is not there")
         self._lost = False
-        self._host.changed(self._creation.group_id)
+        self._host.mark_changed(self._creation.group_id)
         name = f"go on with group {self._creation.group_id}"
         return self._host.spawn(self._host.checkpoint_now(), name)
 
@@ -421,28 +430,29 @@ class GroupLog:
         not match the range, StorageFailed, or whatever `fetch` raises. The file is unchanged in
         those cases.
         """
-        segments, damage = self.segment_log, self._damage
+        segments = self.segment_log
+        damage = self._damage
         group_id = self._creation.group_id
-        segment = await self._files.run_alone(
+        segment = await self._files.run_exclusively(
             partial(segments.begin_repair, start), before_cut=True
         )
         if segment is None or self._segments is not segments:
-            damage.close(group_id, start, repaired=False)
+            damage.close_report(group_id, start, repaired=False)
             return False
         size = await segment.stage_copy(fetch)
 
         async def replace() -> bool:
             return self._segments is segments and await segments.finish_repair(segment, size)
 
-        replaced = await self._files.run_alone(replace, before_cut=True)
-        damage.close(group_id, start, repaired=replaced)
-        self._start.apply_soon()  # Moving the start may have waited for this repair.
+        replaced = await self._files.run_exclusively(replace, before_cut=True)
+        damage.close_report(group_id, start, repaired=replaced)
+        self._start.move_in_background()  # Moving the start may have waited for this repair.
         return replaced
 
     # For the cleaner.
 
     async def begin_cleaning(
-        self, order: Order, settings: CleaningSettings, pace: Pace
+        self, order: CleaningOrder, settings: CleaningSettings, pace: CleaningPacer
     ) -> CleaningPass:
         """Prepare a pass for a committed order below the stable end. Raises StorageFailed.
 
@@ -459,21 +469,22 @@ class GroupLog:
         """Move the log's start to the end of its history."""
         self.log_start_committed(self.records.history.manifest.end)
 
-    async def release_tiered(self, order: Order, end: Offset) -> None:
+    async def release_tiered(self, order: CleaningOrder, end: Offset) -> None:
         """Drop the whole local files below `end`, which the committed `order` has moved to the tier.
 
         A checkpoint must cover the order first. Otherwise a crash could leave a log that lacks the
         records and does not know where they are. Raises StorageFailed.
         """
-        records, offset_at = self.records, self._creation.offset_at
-        if end > records.released and self._start.checkpointed_end <= order.position:
+        records = self.records
+        offset_at = self._creation.offset_at
+        if end > records.released_below and self._start.checkpointed_end <= order.position:
             await self._host.checkpoint_now()
         if records is self._records and self._start.checkpointed_end > order.position:
-            records.released = max(records.released, end)
+            records.released_below = max(records.released_below, end)
             bases = (Position(each.base) for each in records.segments.segments)
             moved = (base for base in bases if offset_at(base) <= end and base <= order.position)
             self.log_start_committed(max(moved, default=Position(0)))
-            self._note_orders()  # The cleaner removes the files of the history.
+            self._notify_cleaner()  # The cleaner removes the files of the history.
 
     # For the store.
 
@@ -487,55 +498,55 @@ class GroupLog:
         """The number of the directory that holds the segments."""
         return self._generation
 
-    async def resume_start(self) -> None:
+    async def resume_start_move(self) -> None:
         """Complete a move of the start that a restart interrupted. A checkpoint must precede this.
 
         Raft reads the start only once, and would otherwise serve deleted records again.
         """
-        await self._start.apply()
+        await self._start.move_if_safe()
 
     async def capture(self) -> CapturedGroup:
         """Capture the group's state for a checkpoint. See `group_capture`."""
         return await self._capture.capture()
 
-    def checkpointed(self, captured: CapturedGroup) -> None:
+    def on_checkpointed(self, captured: CapturedGroup) -> None:
         """Note that the checkpoint with this capture is durable, so that the start may move."""
-        self._start.checkpointed(captured.end)
+        self._start.on_checkpointed(captured.end)
 
-    def created(self) -> None:
+    def journal_creation(self) -> None:
         """Write the Raft group's creation to the journal."""
         content = group_creation_to_proto(self._creation).SerializeToString(deterministic=True)
-        self._journal(FrameKind.CREATED, content)
+        self._journal_frame(FrameKind.CREATED, content)
 
     async def delete(self) -> None:
         """Write the Raft group's deletion to the journal, durably. Raises StorageFailed."""
-        self._journal(FrameKind.DELETED, b"")
-        await self.settled()
+        self._journal_frame(FrameKind.DELETED, b"")
+        await self.wait_until_durable()
 
     def write_soon(self) -> None:
         """Start writing the pending frames to the segment files."""
         self._files.write_soon()
 
-    async def settled(self) -> None:
+    async def wait_until_durable(self) -> None:
         """Wait until every write so far is durable. Raises StorageFailed."""
-        await self._queue.settled(self._queue.last_index)
+        await self._queue.wait_until_durable(self._queue.last_index)
 
     async def close(self) -> None:
         """Close the files."""
-        if self._incoming is not None:
-            await self._incoming.close()
+        if self._incoming_history is not None:
+            await self._incoming_history.close()
         if self._records is not None:
             await self._records.history.close()
             await self._records.segments.close()
 
-    async def close_alone(self) -> None:
+    async def close_when_idle(self) -> None:
         """Close the files of a group that is being deleted, once no work on them is in progress."""
 
         async def job() -> None:
             await self.close()
             self._files.segments = None
 
-        await self._files.run_alone(job, before_cut=True)
+        await self._files.run_exclusively(job, before_cut=True)
 
     def fail(self, error: StorageFailed) -> None:
         """Make all later writes and file work raise `error`."""
@@ -544,7 +555,7 @@ class GroupLog:
 
     # Private helpers.
 
-    def _journal(
+    def _journal_frame(
         self,
         kind: FrameKind,
         content: bytes,
@@ -552,12 +563,12 @@ class GroupLog:
         on_durable: Callable[[], None] | None = None,
     ) -> None:
         frame = PendingFrame(kind, self._creation.group_id, (content,))
-        self._submit(Write(write, (frame,), on_durable=on_durable))
+        self._submit_write(GroupWrite(write, (frame,), on_durable=on_durable))
 
-    def _state(self) -> GroupState:
-        return GroupState(
+    def _current_state(self) -> RaftGroupState:
+        return RaftGroupState(
             self._generation,
-            self._start.wanted,
+            self._start.requested_start,
             self.end,
             self._hard_state,
             self._memberships,
@@ -566,65 +577,69 @@ class GroupLog:
             self._lost,
         )
 
-    def _submit(self, write: Write) -> None:
-        self._capture.wrote(write)
+    def _submit_write(self, write: GroupWrite) -> None:
+        self._capture.record_write(write)
         self._queue.submit(write)
-        self._host.changed(self._creation.group_id)
+        self._host.mark_changed(self._creation.group_id)
 
-    def _want_start(self, start: Position) -> None:
+    def _request_start(self, start: Position) -> None:
         """Request that the log begin at `start`, and write that request to the journal."""
         term = self.term_at(start)
         invariant(term is not None, "a start lies within the log", start=start, end=self.end.end)
         assert term is not None
-        durable = self._start.want(LogPosition(term, start))
+        durable = self._start.request_start(LogPosition(term, start))
         self._log_starts = pending_log_starts(self._log_starts, start)
-        message = storage_pb2.LogStartMoved(start=log_position_to_proto(self._start.wanted))
-        self._journal(FrameKind.LOG_START, message.SerializeToString(), on_durable=durable)
+        message = storage_pb2.LogStartMoved(
+            start=log_position_to_proto(self._start.requested_start)
+        )
+        self._journal_frame(FrameKind.LOG_START, message.SerializeToString(), on_durable=durable)
 
     @property
     def _damage(self) -> DamageReports:
         return self._host.segment_logs.resources.damage
 
-    def _new_history(self, generation: int) -> History:
-        return History(self._host.segment_logs, self._creation, generation, self._host.fail)
+    def _new_history(self, generation: int) -> ReplicaHistory:
+        return ReplicaHistory(self._host.segment_logs, self._creation, generation, self._host.fail)
 
-    def _use(self, segments: SegmentLog, history: History) -> None:
+    def _use_records(self, segments: SegmentLog, history: ReplicaHistory) -> None:
         self._records = StoredRecords(self._creation, segments, history, self._start)
         self.orders = self._records.orders
-        self._note_orders()
+        self._notify_cleaner()
 
-    def _note_orders(self) -> None:
+    def _notify_cleaner(self) -> None:
         """Notify the cleaner that this log may have work for it, if the log has cleaning orders."""
         if self.orders:
             resources = self._host.segment_logs.resources
-            resources.ordered.add(self._creation.group_id, resources.clock.monotonic_ms())
+            resources.logs_to_clean.add(self._creation.group_id, resources.clock.monotonic_ms())
 
-    def _start_moved(self) -> None:
+    def _on_start_moved(self) -> None:
         self._memberships = rebase_memberships(self._memberships, self.start.end)
 
-    async def _take_over(
-        self, message: storage_pb2.InstalledLog, segments: SegmentLog, history: History
+    async def _switch_to_installed_log(
+        self, message: storage_pb2.InstalledLog, segments: SegmentLog, history: ReplicaHistory
     ) -> None:
         """Replace the log with the installed copy, first in memory and then in the journal."""
-        group_id, disk = self._creation.group_id, self._host.segment_logs.disk
+        group_id = self._creation.group_id
+        disk = self._host.segment_logs.disk
         old_generation = self._generation
 
         async def job() -> None:
-            old, self._segments = self._records, segments
-            self._use(segments, history)
+            old = self._records
+            self._segments = segments
+            self._use_records(segments, history)
             self._generation = message.generation
-            self._start.replaced(segments.start, segments.end.end)
+            self._start.on_log_replaced(segments.start, segments.end.end)
             self._memberships = storage_codec.decode_memberships(message.memberships)
             self._log_starts = storage_codec.decode_log_starts(message.log_starts)
             self._files.segments = segments
-            self._snapshot.replaced()
-            self._journal(FrameKind.INSTALLED, message.SerializeToString())
+            self._snapshot.on_replaced()
+            self._journal_frame(FrameKind.INSTALLED, message.SerializeToString())
             if old is not None:
                 await old.history.close()
                 await old.segments.close()
 
-        await self._files.run_alone(job, before_cut=True)
-        await self._queue.settled(self._queue.last_index)
+        await self._files.run_exclusively(job, before_cut=True)
+        await self._queue.wait_until_durable(self._queue.last_index)
         # The journal may hold records that the copy no longer has.
         self._host.request_journal_purge(self._creation.topic_id)
         try:

@@ -10,7 +10,7 @@ from replication.errors import DiskFull, LogCorrupt, StorageFailed
 from replication.ports import Disk
 from replication.types import GroupCreation, LogPosition, Position
 from streamlog.storage import snapshot_file
-from streamlog.storage.damage import DamagedRange
+from streamlog.storage.damage import DamagedLogRange
 from streamlog.storage.group.group_files import LogHost
 from streamlog.storage.segments.segment_file import SegmentIdentity
 from streamlog.storage.segments.segment_logs import snapshot_path
@@ -25,32 +25,32 @@ class GroupSnapshot:
 
     async def save(self, generation: int, through: LogPosition, data: bytes) -> None:
         """Replace the snapshot, which is durable on return. Raises DiskFull or StorageFailed."""
-        disk, path, identity = self._place(generation)
+        disk, path, identity = self._file_location(generation)
         try:
             if await disk.free_bytes() < len(data):
                 raise DiskFull(len(data), await disk.free_bytes())
             await snapshot_file.save(disk, path, identity, through, data)
         except OSError as error:
-            raise self._failed("saving a snapshot", error) from error
+            raise self._report_failure("saving a snapshot", error) from error
 
     async def load(self, generation: int, start: Position) -> tuple[LogPosition, bytes] | None:
-        """Load the snapshot for a log that begins at `start`. See `snapshot_file.load_below`.
+        """Load the snapshot for a log that begins at `start`. See `snapshot_file.load_for_start`.
 
         Raises LogCorrupt or StorageFailed.
         """
-        disk, path, identity = self._place(generation)
+        disk, path, identity = self._file_location(generation)
         freed = self._creation.freed_by_snapshots
         try:
-            return await snapshot_file.load_below(
+            return await snapshot_file.load_for_start(
                 disk, path, identity, start, freed_by_snapshots=freed
             )
         except OSError as error:
-            raise self._failed("reading a snapshot", error) from error
+            raise self._report_failure("reading a snapshot", error) from error
 
-    def damaged(self, start: Position, error: LogCorrupt) -> None:
+    def report_damage(self, start: Position, error: LogCorrupt) -> None:
         """Report that the state below `start` is unavailable."""
         self._host.segment_logs.resources.damage.report(
-            DamagedRange(
+            DamagedLogRange(
                 self._creation.group_id,
                 Position(0),
                 start,
@@ -60,18 +60,18 @@ class GroupSnapshot:
             )
         )
 
-    def replaced(self) -> None:
+    def on_replaced(self) -> None:
         """Close the damage report, because a new snapshot was saved or installed."""
-        self._host.segment_logs.resources.damage.close(
+        self._host.segment_logs.resources.damage.close_report(
             self._creation.group_id, Position(0), repaired=True, of_snapshot=True
         )
 
-    def _place(self, generation: int) -> tuple[Disk, str, SegmentIdentity]:
+    def _file_location(self, generation: int) -> tuple[Disk, str, SegmentIdentity]:
         logs = self._host.segment_logs
         path = snapshot_path(self._creation.group_id, generation)
         return logs.disk, path, logs.identity(self._creation)
 
-    def _failed(self, doing: str, error: OSError) -> StorageFailed:
-        failure = StorageFailed(doing, str(error))
+    def _report_failure(self, operation: str, error: OSError) -> StorageFailed:
+        failure = StorageFailed(operation, str(error))
         self._host.fail(failure)
         return failure

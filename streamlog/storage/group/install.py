@@ -23,12 +23,12 @@ from replication.errors import LogCorrupt, StorageFailed, invariant
 from replication.ports import Disk
 from replication.types import GroupCreation, LogPosition, Membership, Offset
 from streamlog.storage import snapshot_file
-from streamlog.storage.history.history import History
+from streamlog.storage.history.history import ReplicaHistory
 from streamlog.storage.history.history_copy import IncomingHistory
-from streamlog.storage.segments.orders import runs_between_segments
+from streamlog.storage.segments.orders import split_at_segment_starts
 from streamlog.storage.segments.segment_log import SegmentLog
 from streamlog.storage.segments.segment_logs import (
-    SegmentLogs,
+    SegmentLogFactory,
     group_directory,
     log_directory,
     snapshot_path,
@@ -47,7 +47,7 @@ from streamlog.storage.v1.storage_mapping import log_position_to_proto, segment_
 
 _WRITE_BYTES: Final = 1 << 20
 
-TakeOver = Callable[[storage_pb2.InstalledLog, SegmentLog, History], Awaitable[None]]
+SwitchToCopy = Callable[[storage_pb2.InstalledLog, SegmentLog, ReplicaHistory], Awaitable[None]]
 """Switches a log to its installed copy, and returns when the INSTALLED journal frame is durable."""
 
 
@@ -58,16 +58,16 @@ class StagedInstall:
     It implements replication.log.LogInstaller, and `begin_install` creates it.
     """
 
-    logs: SegmentLogs
+    logs: SegmentLogFactory
     creation: GroupCreation
     generation: int
     start: LogPosition
     memberships: MembershipsAt
     segments: SegmentLog
-    incoming: IncomingHistory
-    take_over: TakeOver
+    incoming_history: IncomingHistory
+    switch_to_copy: SwitchToCopy
     log_starts: LogStartsAt = ()
-    ended: bool = False
+    has_ended: bool = False
 
     @property
     def end(self) -> LogPosition:
@@ -75,17 +75,17 @@ class StagedInstall:
 
     @property
     def may_finish(self) -> bool:
-        return self.incoming.is_ordered_by(self.segments.state.orders)
+        return self.incoming_history.is_covered_by_orders(self.segments.state.orders)
 
     @property
     def history_end(self) -> Offset:
-        return self.incoming.end
+        return self.incoming_history.end
 
     async def write_history(self, frames: bytes) -> None:
-        await self.incoming.write(frames)
+        await self.incoming_history.write(frames)
 
     async def write(self, frames: bytes) -> None:
-        self.incoming.check_complete()
+        self.incoming_history.check_complete()
         entries, parts = self.logs.codec.split(self.creation, frames)
         if not entries:
             return
@@ -97,7 +97,7 @@ class StagedInstall:
                 f"frames from log position {entries[0].base}, term {entries[0].term} do not connect to "
                 f"{end.end}, term {end.term}",
             )
-        for run in runs_between_segments(parts, entries):
+        for run in split_at_segment_starts(parts, entries):
             self.segments.append(parts[run], entries[run])
         added = tuple((e.base, e.membership) for e in entries if e.membership is not None)
         self.memberships = (*self.memberships, *added)
@@ -109,12 +109,13 @@ class StagedInstall:
                 raise StorageFailed("writing a copy of a log", str(error)) from error
 
     async def finish(self) -> None:
-        invariant(not self.ended, "an install ends once")
-        self.ended = True
-        group_id, disk = self.creation.group_id, self.logs.disk
+        invariant(not self.has_ended, "an install ends once")
+        self.has_ended = True
+        group_id = self.creation.group_id
+        disk = self.logs.disk
         staging = staging_directory(group_id, self.generation)
         final = log_directory(group_id, self.generation)
-        await self.incoming.finish()
+        await self.incoming_history.finish()
         try:
             durable = await self.segments.checkpoint()
             await self.segments.close()
@@ -136,17 +137,17 @@ class StagedInstall:
             memberships=encode_memberships(self.memberships),
             log_starts=encode_log_starts(pending_log_starts(self.log_starts, self.start.end)),
         )
-        await self.take_over(message, segments, self.incoming.history)
+        await self.switch_to_copy(message, segments, self.incoming_history.history)
 
     async def abort(self) -> None:
-        if self.ended:
+        if self.has_ended:
             return
-        self.ended = True
+        self.has_ended = True
         await self.segments.close()
-        await self.incoming.history.close()
+        await self.incoming_history.history.close()
         staging = staging_directory(self.creation.group_id, self.generation)
         try:
-            await self.logs.disk.remove_tree(self.incoming.history.path)
+            await self.logs.disk.remove_tree(self.incoming_history.history.path)
             await self.logs.disk.remove_tree(staging)
             await remove_file(
                 self.logs.disk, snapshot_path(self.creation.group_id, self.generation)
@@ -156,7 +157,7 @@ class StagedInstall:
 
 
 async def begin_install(
-    logs: SegmentLogs,
+    logs: SegmentLogFactory,
     creation: GroupCreation,
     *,
     generation: int,
@@ -165,7 +166,7 @@ async def begin_install(
     log_state: bytes,
     snapshot: bytes | None,
     incoming: IncomingHistory,
-    take_over: TakeOver,
+    take_over: SwitchToCopy,
 ) -> StagedInstall:
     """Create the staging directory, and remove any earlier attempt.
 

@@ -20,24 +20,24 @@ from replication.types import GroupId, LogPosition, Position
 from streamlog.storage.group.group_files import GroupFiles, LogHost
 
 
-class LogStart:
+class LogStartMover:
     """Tracks the requested start of one log, and moves the start there when that is safe."""
 
     def __init__(
         self,
         group_id: GroupId,
-        wanted: LogPosition,
+        requested_start: LogPosition,
         files: GroupFiles,
         host: LogHost,
         on_moved: Callable[[], None],
     ) -> None:
-        self.wanted = wanted
+        self.requested_start = requested_start
         """The start as journalled. The segment log's own start follows later."""
         self._group_id = group_id
         self._files = files
         self._host = host
         self._on_moved = on_moved
-        self._journalled = True
+        self._is_journalled = True
         end = files.segments.end.end if files.segments is not None else Position(0)
         self._checkpointed_end = end
         self._captured_end = end
@@ -52,45 +52,46 @@ class LogStart:
         """The position up to which a durable checkpoint covers the log."""
         return self._checkpointed_end
 
-    def want(self, start: LogPosition) -> Callable[[], None]:
+    def request_start(self, start: LogPosition) -> Callable[[], None]:
         """Request a new start. Return the callback to call when its journal frame is durable."""
-        self.wanted = start
-        self._journalled = False
+        self.requested_start = start
+        self._is_journalled = False
 
         def durable() -> None:
-            self._journalled = self.wanted == start
-            self.apply_soon()
+            self._is_journalled = self.requested_start == start
+            self.move_in_background()
 
         return durable
 
-    def truncated(self, end: Position) -> None:
+    def on_truncated(self, end: Position) -> None:
         """Handle a truncation, after which checkpoints no longer cover the log from `end` on."""
         self._checkpointed_end = min(self._checkpointed_end, end)
         self._captured_end = min(self._captured_end, end)
 
-    def captured(self, start: Position, end: Position) -> None:
+    def on_captured(self, start: Position, end: Position) -> None:
         """Note that the checkpoint that is being taken stores `start` and everything below `end`."""
-        self._captured_start, self._captured_end = start, end
+        self._captured_start = start
+        self._captured_end = end
 
-    def checkpointed(self, end: Position) -> None:
+    def on_checkpointed(self, end: Position) -> None:
         """Note that the checkpoint is durable up to `end`, and move the start if that allows it."""
         self._checkpointed_end = min(end, self._captured_end)
         self._checkpointed_start = self._captured_start
-        self.apply_soon()
+        self.move_in_background()
 
-    def replaced(self, start: LogPosition, end: Position) -> None:
+    def on_log_replaced(self, start: LogPosition, end: Position) -> None:
         """Reset the state for an installed log that is fsynced up to `end`."""
-        self.wanted = start
-        self._journalled = True
+        self.requested_start = start
+        self._is_journalled = True
         self._checkpointed_end = self._captured_end = end
         self._checkpointed_start = self._captured_start = Position(0)
 
-    def apply_soon(self) -> None:
+    def move_in_background(self) -> None:
         """Move the log's start in the background, if that is safe now."""
         if self._may_move():
-            self._host.spawn(self.apply(), f"move the start of group {self._group_id}")
+            self._host.spawn(self.move_if_safe(), f"move the start of group {self._group_id}")
 
-    async def apply(self) -> None:
+    async def move_if_safe(self) -> None:
         """Move the log's start and remove the segments below it, if that is safe now."""
         if not self._may_move():
             return
@@ -101,23 +102,24 @@ class LogStart:
                 return
             self.is_moving = True
             try:
-                await segments.move_start(self._target())
+                await segments.move_start(self._target_start())
             finally:
                 self.is_moving = False
             self._on_moved()
 
         try:
-            await self._files.run_alone(job)
+            await self._files.run_exclusively(job)
         except (StorageFailed, LogCorrupt):
             return  # The error was already reported. The move is retried after a repair.
 
-    def _target(self) -> Position:
+    def _target_start(self) -> Position:
         """Return the requested start if it is durable and checkpointed, else the checkpoint's own."""
-        is_covered = self._journalled and self.wanted.end <= self._checkpointed_end
-        return self.wanted.end if is_covered else self._checkpointed_start
+        is_covered = self._is_journalled and self.requested_start.end <= self._checkpointed_end
+        return self.requested_start.end if is_covered else self._checkpointed_start
 
     def _may_move(self) -> bool:
         segments = self._files.segments
         return (
-            segments is not None and segments.start.end < self._target() <= self._checkpointed_end
+            segments is not None
+            and segments.start.end < self._target_start() <= self._checkpointed_end
         )

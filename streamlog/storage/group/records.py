@@ -22,16 +22,16 @@ from functools import cached_property
 
 from replication.errors import LogCorrupt, OffsetOutOfRange
 from replication.types import GroupCreation, Offset, Position
-from streamlog.model.batch import with_offsets
-from streamlog.storage.damage import DamagedRange
-from streamlog.storage.group.log_start import LogStart
-from streamlog.storage.history.history import History
+from streamlog.model.batch import drop_offsetless_frames
+from streamlog.storage.damage import DamagedLogRange
+from streamlog.storage.group.log_start import LogStartMover
+from streamlog.storage.history.history import ReplicaHistory
 from streamlog.storage.history.history_copy import OutgoingHistory
-from streamlog.storage.segments.orders import NO_ORDER, Order, committed_order
+from streamlog.storage.segments.orders import NO_ORDER, CleaningOrder, committed_order
 from streamlog.storage.segments.retention import RetentionPolicy, SegmentExtent
 from streamlog.storage.segments.segment_log import SegmentLog
 from streamlog.storage.segments.time_lookup import find_record, find_timestamp
-from streamlog.storage.segments.transactions import Transactions
+from streamlog.storage.segments.transactions import LogTransactions
 from streamlog.storage.tier.reader import TierReader
 
 
@@ -39,51 +39,57 @@ class StoredRecords:
     """The records of one generation of one log. A snapshot install replaces this object."""
 
     def __init__(
-        self, creation: GroupCreation, segments: SegmentLog, history: History, start: LogStart
+        self,
+        creation: GroupCreation,
+        segments: SegmentLog,
+        history: ReplicaHistory,
+        start: LogStartMover,
     ) -> None:
         self.creation = creation
         self.segments = segments
         self.history = history
-        self.orders: Sequence[Order] = segments.state.orders
+        self.orders: Sequence[CleaningOrder] = segments.state.orders
         """The log's cleaning orders, committed or not. The list changes with appends and truncations."""
         self._start = start
-        self.released = Offset(0)
+        self.released_below = Offset(0)
         """The offset below which this replica drops its local records, because the tier has them."""
 
     @cached_property
-    def remote(self) -> TierReader:
+    def tier_reader(self) -> TierReader:
         """The reader of the offsets below `remote_end`."""
-        cache = self.segments.directory.resources.remote
+        cache = self.segments.directory.resources.remote_cache
         return TierReader(cache, self.creation, self.segments, lambda: self.cleaned_end)
 
     # Bounds.
 
     @property
-    def last_order(self) -> Order:
+    def last_order(self) -> CleaningOrder:
         """The newest cleaning order, committed or not."""
         return self.orders[-1] if self.orders else NO_ORDER
 
     def start(self, raft_start: Position, commit_end: Position) -> tuple[Offset, Offset | None]:
-        """Return the first retained offset, and its `Order.data_start` if an order has set it."""
+        """Return the first retained offset, and its `CleaningOrder.data_start` if an order has set it."""
         order = committed_order(self.orders, commit_end)
-        if not self.last_order.owns_start:
+        if not self.last_order.defines_start:
             start = self.creation.offset_at(raft_start)
             return (order.start, order.data_start) if order.start > start else (start, None)
-        if not order.owns_start:  # After a restart, a replica has yet to learn the commit.
-            order = next(each for each in self.orders if each.owns_start)
+        if not order.defines_start:  # After a restart, a replica has yet to learn the commit.
+            order = next(each for each in self.orders if each.defines_start)
         start = self.history.manifest.start
         return (order.start, order.data_start) if order.start >= start else (start, start)
 
     @property
     def cleaned_end(self) -> Position:
         """The position below which the Raft log has nothing left to clean."""
-        return max(self.history.manifest.end, self._start.wanted.end)
+        return max(self.history.manifest.end, self._start.requested_start.end)
 
     @property
     def local_start(self) -> Offset:
         """The offset from which the history and the Raft log have the records without a gap."""
-        history, end = self.history, self.cleaned_end
-        files, offset = history.files, self.creation.offset_at(end)
+        history = self.history
+        end = self.cleaned_end
+        files = history.files
+        offset = self.creation.offset_at(end)
         is_joined = files and history.manifest.end == end and files[-1].info.end == offset
         return files[0].info.base if is_joined else offset
 
@@ -94,33 +100,35 @@ class StoredRecords:
         return min(tier.end, self.local_start) if tier else Offset(0)
 
     @property
-    def has_compacted_required(self) -> bool:
+    def has_required_compaction(self) -> bool:
         """Whether this replica has compacted as far as the last order requires of all replicas."""
         order = self.last_order
-        return max(self.history.manifest.compacted, order.start) >= order.required_below
+        return max(self.history.manifest.compacted_below, order.start) >= order.required_below
 
-    def serves(self, offset: Offset, commit_end: Position) -> bool:
+    def may_serve(self, offset: Offset, commit_end: Position) -> bool:
         """Return whether a reader at this offset may use this replica. Raises LogCorrupt.
 
         It may not while other replicas are free to remove tombstones whose keys still have older
         records here. A reader that moved to another replica would otherwise miss the deletion.
         """
-        self.check_whole()
+        self.check_no_gap()
         if offset < self.history.end_offset and commit_end < self.history.manifest.end:
             return False  # After a restart, a replica has yet to learn the commit.
-        return offset >= self.last_order.required_below or self.has_compacted_required
+        return offset >= self.last_order.required_below or self.has_required_compaction
 
-    def check_whole(self) -> None:
+    def check_no_gap(self) -> None:
         """Report damage and raise LogCorrupt if records are missing between history and Raft log."""
-        order, history = self.last_order, self.history
-        raft_start = self.creation.offset_at(self._start.wanted.end)
-        if order.owns_start and max(order.needed_from, history.end_offset) < raft_start:
-            group_id, directory = self.creation.group_id, self.segments.directory
+        order = self.last_order
+        history = self.history
+        raft_start = self.creation.offset_at(self._start.requested_start.end)
+        if order.defines_start and max(order.needed_on_disk_from, history.end_offset) < raft_start:
+            group_id = self.creation.group_id
+            directory = self.segments.directory
             detail = f"has no records from offset {history.end_offset} to {raft_start}"
             if not directory.closed:
-                end = self._start.wanted.end
+                end = self._start.requested_start.end
                 directory.resources.damage.report(
-                    DamagedRange(
+                    DamagedLogRange(
                         group_id,
                         Position(0),
                         end,
@@ -146,7 +154,8 @@ class StoredRecords:
         """
         if not (raw := await self.segments.extents(policy, now_ms)):
             return []
-        manifest, position = self.history.manifest, self.creation.first_position
+        manifest = self.history.manifest
+        position = self.creation.first_position
         cleaned = [
             SegmentExtent(
                 position(file.end), file.size_bytes, file.max_timestamp_ms, file.created_at_ms
@@ -165,11 +174,11 @@ class StoredRecords:
     # Reading. Control entries that take no offset are left out.
 
     @property
-    def transactions(self) -> Transactions | None:
+    def transactions(self) -> LogTransactions | None:
         """The log's transactions, or None if it has never had one. They are valid below `stable_end`."""
         return self.segments.state.transactions
 
-    def holder_of(self, end: Position) -> str:
+    def oldest_open_transaction_id(self, end: Position) -> str:
         """Return the transactional id of the oldest open transaction below `end`, or ""."""
         table = self.transactions
         oldest = table.oldest if table is not None else None
@@ -185,57 +194,69 @@ class StoredRecords:
         return end if (oldest := state.transactions.oldest) is None else min(end, oldest.position)
 
     def read_nowait(
-        self, offset: Offset, end: Position, max_bytes: int, hiding: Transactions | None = None
+        self,
+        offset: Offset,
+        end: Position,
+        max_bytes: int,
+        transactions: LogTransactions | None = None,
     ) -> bytes | None:
         """Read like `read`, or return None if that would have to wait."""
         if self.orders and offset < self.remote_end:
-            return self.remote.read_nowait(offset, max_bytes)
+            return self.tier_reader.read_nowait(offset, max_bytes)
         if offset < self.history.end_offset:
             self._check_retained(offset)
             file = self.history.file_of(offset)
             return file.log.read_nowait(Position(offset), Position(file.info.end), max_bytes)
-        frames = self.segments.read_nowait(self._within(offset, end), end, max_bytes)
-        return frames and self._shown(frames, hiding)
+        frames = self.segments.read_nowait(self._position_of(offset, end), end, max_bytes)
+        return frames and self._visible_frames(frames, transactions)
 
     async def read(
-        self, offset: Offset, end: Position, max_bytes: int, hiding: Transactions | None = None
+        self,
+        offset: Offset,
+        end: Position,
+        max_bytes: int,
+        transactions: LogTransactions | None = None,
     ) -> bytes:
         """Return frames up to about `max_bytes`, beginning with the one that holds the offset.
 
-        `end` bounds the read from the Raft log. Batches that are aborted according to `hiding` are
+        `end` bounds the read from the Raft log. Batches that are aborted according to `transactions` are
         returned without their records. The history and the tier have only committed records. Raises
         LogCorrupt, OffsetOutOfRange, OSError, or the errors of `TierReader`.
         """
         if not self.orders or offset >= self.remote_end:
             try:
-                return await self.read_local(offset, end, max_bytes, hiding)
+                return await self.read_local(offset, end, max_bytes, transactions)
             except OffsetOutOfRange:
                 if offset >= self.remote_end:  # Otherwise it has just moved to the tier.
                     raise
-        return await self.remote.read(offset, max_bytes)
+        return await self.tier_reader.read(offset, max_bytes)
 
     async def read_local(
-        self, offset: Offset, end: Position, max_bytes: int, hiding: Transactions | None = None
+        self,
+        offset: Offset,
+        end: Position,
+        max_bytes: int,
+        transactions: LogTransactions | None = None,
     ) -> bytes:
         """Read like `read`, but never from the object store."""
         history = self.history
         if offset >= history.end_offset:
             try:
-                frames = await self.segments.read(self._within(offset, end), end, max_bytes)
-                return self._shown(frames, hiding)
+                frames = await self.segments.read(self._position_of(offset, end), end, max_bytes)
+                return self._visible_frames(frames, transactions)
             except OffsetOutOfRange:
                 if offset >= history.end_offset:  # Otherwise it has just moved to the history.
                     raise
         self._check_retained(offset)
-        with history.using(file := history.file_of(offset)):
+        with history.pin_files(file := history.file_of(offset)):
             return await file.read(offset, max_bytes)
 
-    def _shown(self, frames: bytes, hiding: Transactions | None) -> bytes:
+    def _visible_frames(self, frames: bytes, transactions: LogTransactions | None) -> bytes:
         """Drop the control entries that take no offset, and empty the aborted batches."""
-        frames = with_offsets(frames, self.creation.slot_bits)
-        return frames if hiding is None else hiding.hide_aborted(frames)
+        frames = drop_offsetless_frames(frames, self.creation.slot_bits)
+        return frames if transactions is None else transactions.hide_aborted(frames)
 
-    async def find(
+    async def find_first_record(
         self, offset: Offset, end: Position, timestamp_ms: int | None = None
     ) -> tuple[Offset, int] | None:
         """Return the offset and timestamp of the first record from `offset` on, or None.
@@ -245,7 +266,9 @@ class StoredRecords:
         """
         while True:
             if offset < (remote_end := self.remote_end):
-                if found := await self.remote.find(offset, remote_end, timestamp_ms):
+                if found := await self.tier_reader.find_first_record(
+                    offset, remote_end, timestamp_ms
+                ):
                     return found
                 offset = remote_end
                 continue
@@ -264,17 +287,18 @@ class StoredRecords:
         history = self.history
         while True:
             cleaned_end = history.end_offset
-            with history.using(*(files := history.files)):
+            with history.pin_files(*(files := history.files)):
                 for file in files:
-                    start, file_end = Position(offset), Position(file.info.end)
-                    if found := await _find(file.log, start, file_end, timestamp_ms):
+                    start = Position(offset)
+                    file_end = Position(file.info.end)
+                    if found := await _find_in_log(file.log, start, file_end, timestamp_ms):
                         return found
-            start = self._within(max(offset, cleaned_end), end)
-            found = await _find(self.segments, start, end, timestamp_ms)
+            start = self._position_of(max(offset, cleaned_end), end)
+            found = await _find_in_log(self.segments, start, end, timestamp_ms)
             if history.end_offset == cleaned_end:
                 return found
 
-    def _within(self, offset: Offset, end: Position) -> Position:
+    def _position_of(self, offset: Offset, end: Position) -> Position:
         """Return a position within the entry that holds `offset`, or `end` if it has that offset."""
         creation = self.creation
         return end if offset == creation.offset_at(end) else creation.last_position(offset)
@@ -289,16 +313,18 @@ class StoredRecords:
 
     async def copy_history(self) -> OutgoingHistory | None:
         """Implement replication.log.ReplicaLog.copy_history."""
-        if not self.last_order.owns_start:
+        if not self.last_order.defines_start:
             return None
-        self.check_whole()
+        self.check_no_gap()
         # Without the order that led to the history, the receiver would not know that it has one.
-        start, cleaned = self.segments.position_at(self.cleaned_end), self.history.manifest.end
+        start = self.segments.position_at(self.cleaned_end)
+        cleaned = self.history.manifest.end
         ordered = next(each.position for each in self.orders if each.rewrite_below >= cleaned)
         end_min = max(start.end, Position(ordered + 1)) if cleaned else start.end
         local_start = Offset(0)
         if (moved := self._order_of_local_start()) is not None:
-            local_start, end_min = self.local_start, max(end_min, Position(moved.position + 1))
+            local_start = self.local_start
+            end_min = max(end_min, Position(moved.position + 1))
         copy = OutgoingHistory(self.history, start, end_min, local_start)
         try:
             state, end = await self.segments.state_at(copy.start.end)
@@ -311,15 +337,16 @@ class StoredRecords:
         copy.log_state = frozen.serialize()
         return copy
 
-    def _order_of_local_start(self) -> Order | None:
+    def _order_of_local_start(self) -> CleaningOrder | None:
         """Return the tiering order that allowed this replica to drop its files below `local_start`."""
-        tiered, start = [each for each in self.orders if each.tier], self.local_start
+        tiered = [each for each in self.orders if each.tier]
+        start = self.local_start
         if not tiered or tiered[0].start >= start:
             return None
-        return next((each for each in tiered if each.needed_from >= start), None)
+        return next((each for each in tiered if each.needed_on_disk_from >= start), None)
 
 
-async def _find(
+async def _find_in_log(
     log: SegmentLog, start: Position, end: Position, timestamp_ms: int | None
 ) -> tuple[Offset, int] | None:
     if timestamp_ms is None:

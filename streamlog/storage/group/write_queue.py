@@ -20,7 +20,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
 
-from replication.errors import StorageFailed, violate
+from replication.errors import StorageFailed, raise_violation
 from replication.types import (
     EntryMeta,
     GroupId,
@@ -33,12 +33,12 @@ from replication.types import (
 from streamlog.model.batch import extend_checksum
 from streamlog.storage.journal.frame import (
     APPEND_PREFIX_BYTES,
-    AppendHead,
+    AppendFramePrefix,
     FrameKind,
-    encode_append_head,
+    encode_append_prefix,
 )
 from streamlog.storage.journal.journal import Journal, PendingFrame
-from streamlog.storage.segments.segment_file import SegmentPlace
+from streamlog.storage.segments.segment_file import SegmentLocation
 from streamlog.storage.storage_codec import (
     LogStartsAt,
     MembershipsAt,
@@ -51,7 +51,7 @@ from streamlog.storage.v1.storage_mapping import log_position_to_proto
 
 
 @dataclass(frozen=True, slots=True)
-class GroupState:
+class RaftGroupState:
     """The state of a Raft group after one of its writes, which a checkpoint stores."""
 
     generation: int
@@ -72,11 +72,11 @@ class DirectAppend:
     frames: Sequence[bytes]
     entries: Sequence[EntryMeta]
     begin: LogPosition
-    place: SegmentPlace
+    place: SegmentLocation
 
 
 @dataclass(slots=True, eq=False)
-class Write:
+class GroupWrite:
     """One write of a Raft group, such as an append, a truncation or a vote, until it is durable."""
 
     sequence: WriteSequence | None
@@ -88,11 +88,11 @@ class Write:
     index: int = 0
     lsn: int = 0
     """The LSN of the write's last frame, or 0 until it is durable."""
-    state: GroupState | None = None
+    state: RaftGroupState | None = None
     """The group's state after this write. It is kept only while the group is being captured."""
 
 
-def append_frames(
+def build_append_frames(
     group_id: GroupId,
     frames: Sequence[bytes],
     entries: Sequence[EntryMeta],
@@ -101,21 +101,27 @@ def append_frames(
 ) -> list[PendingFrame]:
     """Pack the entries into one journal frame, or into several if one would be too large."""
     pending: list[PendingFrame] = []
-    first, size, configures = 0, APPEND_PREFIX_BYTES, False
-    base, term_before = begin.end, begin.term
+    first = 0
+    size = APPEND_PREFIX_BYTES
+    configures = False
+    base = begin.end
+    term_before = begin.term
     for stop, entry in enumerate(entries, start=1):
         size += len(frames[stop - 1])
         configures |= entry.membership is not None or entry.log_start is not None
         if stop == len(frames) or size + len(frames[stop]) > frame_bytes_max:
-            head = AppendHead(base, entry.end, term_before, entry.term, configures)
-            content = [encode_append_head(head), *frames[first:stop]]
+            head = AppendFramePrefix(base, entry.end, term_before, entry.term, configures)
+            content = [encode_append_prefix(head), *frames[first:stop]]
             pending.append(PendingFrame(FrameKind.APPEND, group_id, content))
-            first, size, configures = stop, APPEND_PREFIX_BYTES, False
-            base, term_before = entry.end, entry.term
+            first = stop
+            size = APPEND_PREFIX_BYTES
+            configures = False
+            base = entry.end
+            term_before = entry.term
     return pending
 
 
-def reference_frame(group_id: GroupId, direct: DirectAppend) -> PendingFrame:
+def build_reference_frame(group_id: GroupId, direct: DirectAppend) -> PendingFrame:
     """Build the journal frame that refers to a large append whose bytes are fsynced."""
     crc = 0
     for frame in direct.frames:
@@ -150,49 +156,49 @@ class WriteQueue:
         self._journal = journal
         self._frame_bytes_max = frame_bytes_max
         self._on_completed = on_completed
-        self._waiting: list[Write] = []
-        self._settling: list[tuple[int, asyncio.Future[None]]] = []
+        self._waiting_writes: list[GroupWrite] = []
+        self._durability_waiters: list[tuple[int, asyncio.Future[None]]] = []
         self._failure: StorageFailed | None = None
-        self._last_enqueued: Write | None = None
-        self._skipped: list[tuple[Write | None, Write]] = []
+        self._last_enqueued: GroupWrite | None = None
+        self._skipped_writes: list[tuple[GroupWrite | None, GroupWrite]] = []
         self.last_index = 0
         self.durable_index = 0
 
-    def submit(self, write: Write) -> None:
+    def submit(self, write: GroupWrite) -> None:
         """Queue a write. Raises StorageFailed."""
         if self._failure is not None:
             raise self._failure
         self.last_index += 1
         write.index = self.last_index
-        if self._waiting or write.direct is not None:
-            self._waiting.append(write)
+        if self._waiting_writes or write.direct is not None:
+            self._waiting_writes.append(write)
         else:
-            self._enqueue(write)
+            self._enqueue_in_journal(write)
 
     @property
     def has_direct_appends(self) -> bool:
         """Whether a direct append is waiting for its fsync. Other writes wait only behind one."""
-        return bool(self._waiting)
+        return bool(self._waiting_writes)
 
-    def direct_appends(self) -> list[Write]:
+    def direct_appends(self) -> list[GroupWrite]:
         """Return the direct appends that are not yet in their segment files, in order."""
-        return [write for write in self._waiting if write.direct is not None]
+        return [write for write in self._waiting_writes if write.direct is not None]
 
-    def direct_written(self, covered: Sequence[Write]) -> None:
+    def on_direct_appends_synced(self, covered: Sequence[GroupWrite]) -> None:
         """Journal the references to fsynced direct appends, and the writes that waited for them.
 
         Appends that a truncation has meanwhile turned into journal appends get no reference.
         """
         for write in covered:
             if write.direct is not None:
-                write.frames = (reference_frame(self._group_id, write.direct),)
+                write.frames = (build_reference_frame(self._group_id, write.direct),)
                 write.direct = None
-        self._release()
+        self._enqueue_ready_writes()
 
-    def cut(self, end: Position) -> None:
+    def truncate(self, end: Position) -> None:
         """Truncate the waiting writes at `end`. Afterwards no direct append is waiting."""
         clipped = False
-        for write in self._waiting:
+        for write in self._waiting_writes:
             direct = write.direct
             if direct is None:
                 # Appends that follow a truncated one are entirely above the cut.
@@ -203,65 +209,65 @@ class WriteQueue:
             clipped = clipped or kept < len(direct.entries)
             write.direct = None
             if kept:
-                write.frames = append_frames(
+                write.frames = build_append_frames(
                     self._group_id,
                     direct.frames[:kept],
                     direct.entries[:kept],
                     direct.begin,
                     self._frame_bytes_max,
                 )
-        self._release()
+        self._enqueue_ready_writes()
 
-    async def settled(self, index: int) -> None:
+    async def wait_until_durable(self, index: int) -> None:
         """Wait until the write with this index is durable. Raises StorageFailed."""
         if self._failure is not None:
             raise self._failure
         if self.durable_index >= index:
             return
         done: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        self._settling.append((index, done))
+        self._durability_waiters.append((index, done))
         await done
 
     def fail(self, error: StorageFailed) -> None:
         """Fail all waiters and all later writes."""
         self._failure = error
-        while self._settling:
-            _, done = self._settling.pop(0)
+        while self._durability_waiters:
+            _, done = self._durability_waiters.pop(0)
             if not done.done():
                 done.set_exception(error)
 
-    def _release(self) -> None:
+    def _enqueue_ready_writes(self) -> None:
         """Pass the waiting writes to the journal, up to the first unfinished direct append."""
-        while self._waiting and self._waiting[0].direct is None:
-            write = self._waiting.pop(0)
+        while self._waiting_writes and self._waiting_writes[0].direct is None:
+            write = self._waiting_writes.pop(0)
             if write.frames:
-                self._enqueue(write)
+                self._enqueue_in_journal(write)
             else:
                 # A truncation removed the whole append. It takes the LSN of the previous write,
                 # and its completion is reported together with that of the truncation.
-                self._skipped.append((self._last_enqueued, write))
+                self._skipped_writes.append((self._last_enqueued, write))
 
-    def _enqueue(self, write: Write) -> None:
+    def _enqueue_in_journal(self, write: GroupWrite) -> None:
         if not write.frames:
-            violate("a write has frames", index=write.index)
+            raise_violation("a write has frames", index=write.index)
         self._last_enqueued = write
-        write.frames[-1].on_durable = partial(self._durable, write)
+        write.frames[-1].on_durable = partial(self._on_write_durable, write)
         for frame in write.frames:
             self._journal.enqueue(frame)
 
-    def _durable(self, write: Write, last_frame: PendingFrame) -> None:
+    def _on_write_durable(self, write: GroupWrite, last_frame: PendingFrame) -> None:
         write.lsn = last_frame.lsn
         write.frames = ()  # The log keeps its last write, so release the bytes.
         self.durable_index = write.index
-        for before, skipped in self._skipped:
+        for before, skipped in self._skipped_writes:
             skipped.lsn = before.lsn if before is not None else 0
-        self._skipped.clear()
+        self._skipped_writes.clear()
         if write.on_durable is not None:
             write.on_durable()
             write.on_durable = None
         if write.sequence is not None:
             self._on_completed(self._group_id, write.sequence)
-        pending = self._settling
+        pending = self._durability_waiters
         for _ in range(len(pending)):
             index, done = pending.pop(0)
             if index > write.index:

@@ -30,15 +30,19 @@ from typing import Final
 from replication.errors import ReplicationError, StorageFailed
 from replication.types import GroupCreation, Offset, Position
 from streamlog.storage.history.history_file import (
-    FileDirectory,
-    FileInfo,
-    FileWriter,
     HistoryFile,
+    HistoryFileDirectory,
+    HistoryFileInfo,
+    HistoryFileWriter,
     directory_name,
 )
 from streamlog.storage.log_file import read_log_file, write_log_file
 from streamlog.storage.sealed_file import DamagedFile, UnknownVersion
-from streamlog.storage.segments.segment_logs import SegmentLogs, group_directory, history_directory
+from streamlog.storage.segments.segment_logs import (
+    SegmentLogFactory,
+    group_directory,
+    history_directory,
+)
 from streamlog.storage.v1 import storage_pb2
 
 MANIFEST: Final = "manifest"
@@ -50,7 +54,7 @@ class HistoryClosed(ReplicationError):
 
 
 @dataclass(frozen=True, slots=True)
-class Manifest:
+class HistoryManifest:
     """The list of a history's files, and its bounds.
 
     The message `HistoryManifest` in storage.proto describes the fields.
@@ -58,8 +62,8 @@ class Manifest:
 
     start: Offset = Offset(0)
     end: Position = Position(0)
-    compacted: Offset = Offset(0)
-    files: tuple[FileInfo, ...] = ()
+    compacted_below: Offset = Offset(0)
+    files: tuple[HistoryFileInfo, ...] = ()
     local_start: Offset = Offset(0)
 
     def encode(self) -> bytes:
@@ -67,7 +71,7 @@ class Manifest:
         message = storage_pb2.HistoryManifest(
             start_offset=self.start,
             end_position=self.end,
-            compacted_offset=self.compacted,
+            compacted_offset=self.compacted_below,
             local_start_offset=self.local_start,
         )
         for file in self.files:
@@ -83,11 +87,11 @@ class Manifest:
         return message.SerializeToString()
 
     @classmethod
-    def decode(cls, content: bytes) -> Manifest:
+    def decode(cls, content: bytes) -> HistoryManifest:
         """Parse a serialized HistoryManifest. Raises DecodeError."""
         message = storage_pb2.HistoryManifest.FromString(content)
         files = tuple(
-            FileInfo(
+            HistoryFileInfo(
                 file.serial,
                 Offset(file.base_offset),
                 Offset(file.end_offset),
@@ -100,7 +104,8 @@ class Manifest:
             )
             for file in message.files
         )
-        start, compacted = Offset(message.start_offset), Offset(message.compacted_offset)
+        start = Offset(message.start_offset)
+        compacted = Offset(message.compacted_offset)
         return cls(
             start,
             Position(message.end_position),
@@ -110,10 +115,10 @@ class Manifest:
         )
 
 
-_EMPTY: Final = Manifest()
+_EMPTY: Final = HistoryManifest()
 
 
-class History:
+class ReplicaHistory:
     """The cleaned records that replace the beginning of one generation of a Raft log.
 
     Only one task at a time may change a history.
@@ -121,25 +126,27 @@ class History:
 
     def __init__(
         self,
-        logs: SegmentLogs,
+        logs: SegmentLogFactory,
         creation: GroupCreation,
         generation: int,
         on_failed: Callable[[StorageFailed], None],
     ) -> None:
         """Make an empty history. `on_failed` is called if a write to the disk fails."""
-        self._logs, self.creation, self._on_failed = logs, creation, on_failed
+        self._logs = logs
+        self.creation = creation
+        self._on_failed = on_failed
         self.path = history_directory(creation.group_id, generation)
         self.manifest = _EMPTY
         self.files: tuple[HistoryFile, ...] = ()
         self.end_offset = Offset(0)
         """The offset below which records are read from the history."""
         self.first_tombstone: Offset | None = None
-        self.copies = 0
+        self.outgoing_copies = 0
         """The number of snapshot installs that are sending this history."""
         self.closed = False
-        self._unlisted: dict[str, HistoryFile | None] = {}
+        self._unlisted_files: dict[str, HistoryFile | None] = {}
         """The paths to remove, each with its file if a reader may still use it."""
-        self._serial = 0
+        self._last_serial = 0
         self._lock = asyncio.Lock()
 
     async def open(self, log_end: Position) -> None:
@@ -149,24 +156,26 @@ class History:
             return
         # If the previous process was killed, the manifest's name may exist only in the page cache.
         await disk.sync_directory(self.path)
-        manifest = await self._stored_manifest()
+        manifest = await self._read_manifest()
         if manifest is not None and manifest.end <= log_end:
-            files = [HistoryFile(self._directory(info.serial), info) for info in manifest.files]
-            self._adopt(manifest, files)
-        self._serial = max((int(name) for name in names if name.isdecimal()), default=0)
-        self._serial = max([self._serial, *(info.serial for info in self.manifest.files)])
+            files = [
+                HistoryFile(self._file_directory(info.serial), info) for info in manifest.files
+            ]
+            self._use_manifest(manifest, files)
+        self._last_serial = max((int(name) for name in names if name.isdecimal()), default=0)
+        self._last_serial = max([self._last_serial, *(info.serial for info in self.manifest.files)])
         listed = {file.directory.path for file in self.files}
         paths = (f"{self.path}/{name}" for name in names if name.isdecimal())
-        self._unlisted = {path: None for path in paths if path not in listed}
+        self._unlisted_files = {path: None for path in paths if path not in listed}
 
     async def close(self) -> None:
         """Wait for a change that is in progress, and close the files."""
         self.closed = True
         async with self._lock:
-            for file in (*self.files, *self._unlisted.values()):
+            for file in (*self.files, *self._unlisted_files.values()):
                 if file is not None:
                     await file.log.close()
-            if self._serial:
+            if self._last_serial:
                 await self._logs.resources.files.forget_directory(self.path)
 
     # Reading.
@@ -179,27 +188,27 @@ class History:
     @property
     def has_unlisted_files(self) -> bool:
         """Whether files that the manifest does not list are still on the disk."""
-        return bool(self._unlisted)
+        return bool(self._unlisted_files)
 
     def file_of(self, offset: Offset) -> HistoryFile:
         """Return the file that holds the offset, which must lie within the files."""
         return self.files[bisect_right(self.files, offset, key=lambda file: file.info.base) - 1]
 
     @contextmanager
-    def using(self, *files: HistoryFile) -> Iterator[None]:
+    def pin_files(self, *files: HistoryFile) -> Iterator[None]:
         """Keep these files on the disk during a `with` block, even if they are replaced."""
         for file in files:
-            file.users += 1
+            file.pin_count += 1
         try:
             yield
         finally:
             for file in files:
-                file.users -= 1
+                file.pin_count -= 1
 
     # Changing. Each method raises HistoryClosed or StorageFailed.
 
     @asynccontextmanager
-    async def changing(self) -> AsyncIterator[None]:
+    async def locked_for_change(self) -> AsyncIterator[None]:
         """Allow a `with` block to write into the directory, and handle a failure of the disk."""
         async with self._lock:
             if self.closed:
@@ -211,83 +220,92 @@ class History:
                 self._on_failed(failure)
                 raise failure from error
 
-    def new_file(self, base: Offset, created_at_ms: int) -> FileWriter:
+    def new_file(self, base: Offset, created_at_ms: int) -> HistoryFileWriter:
         """Begin a new history file, and return its writer.
 
         Unless a `commit` lists the file first, `remove_unlisted` removes it. The writer's methods must be
-        called within `changing`.
+        called within `locked_for_change`.
         """
-        self._serial += 1
-        writer = FileWriter(self._directory(self._serial), self._serial, base, created_at_ms)
-        self._unlisted[writer.directory.path] = None
+        self._last_serial += 1
+        writer = HistoryFileWriter(
+            self._file_directory(self._last_serial), self._last_serial, base, created_at_ms
+        )
+        self._unlisted_files[writer.directory.path] = None
         return writer
 
-    async def commit(self, manifest: Manifest, files: Sequence[HistoryFile]) -> None:
+    async def commit(self, manifest: HistoryManifest, files: Sequence[HistoryFile]) -> None:
         """Durably replace the stored manifest with `manifest`, changed to list `files`."""
-        manifest, disk = (
-            replace(manifest, files=tuple(file.info for file in files)),
-            self._logs.disk,
-        )
-        async with self.changing():
+        manifest = replace(manifest, files=tuple(file.info for file in files))
+        disk = self._logs.disk
+        async with self.locked_for_change():
             # If this call is cancelled, either manifest may be the valid one. Keep the files of both.
             for file in files:
-                self._unlisted.pop(file.directory.path, None)
+                self._unlisted_files.pop(file.directory.path, None)
             if self.manifest is _EMPTY:
                 await disk.make_directory(self.path)
                 await disk.sync_directory(group_directory(self.creation.group_id))
             await disk.sync_directory(self.path)
-            await self._store(manifest)
+            await self._write_manifest(manifest)
             kept = {info.serial for info in manifest.files}
             for file in self.files:
                 if file.info.serial not in kept:
-                    self._unlisted[file.directory.path] = file
-            self._adopt(manifest, files)
+                    self._unlisted_files[file.directory.path] = file
+            self._use_manifest(manifest, files)
 
     async def remove_unlisted(self) -> None:
         """Durably remove the files that the manifest does not list, except those that are in use."""
-        unused = [path for path, file in self._unlisted.items() if file is None or not file.users]
+        unused = [
+            path
+            for path, file in self._unlisted_files.items()
+            if file is None or not file.pin_count
+        ]
         if not unused:
             return
-        async with self.changing():
+        async with self.locked_for_change():
             for path in unused:
-                if (file := self._unlisted[path]) is not None:
+                if (file := self._unlisted_files[path]) is not None:
                     await file.log.close()
                 await self._logs.resources.files.forget_directory(path)
                 await self._logs.disk.remove_tree(path)
             await self._logs.disk.make_directory(self.path)
             await self._logs.disk.sync_directory(self.path)
             for path in unused:
-                del self._unlisted[path]
+                del self._unlisted_files[path]
 
     async def scrub_manifest(self) -> None:
         """Read the manifest from the disk, and write it again if it is damaged."""
-        async with self.changing():
-            if self.manifest is not _EMPTY and await self._stored_manifest() != self.manifest:
-                await self._store(self.manifest)
+        async with self.locked_for_change():
+            if self.manifest is not _EMPTY and await self._read_manifest() != self.manifest:
+                await self._write_manifest(self.manifest)
 
-    def _adopt(self, manifest: Manifest, files: Sequence[HistoryFile]) -> None:
-        self.manifest, self.files = manifest, tuple(files)
+    def _use_manifest(self, manifest: HistoryManifest, files: Sequence[HistoryFile]) -> None:
+        self.manifest = manifest
+        self.files = tuple(files)
         self.end_offset = self.creation.offset_at(manifest.end)
         tombstones = (info.first_tombstone for info in manifest.files)
         self.first_tombstone = next((each for each in tombstones if each is not None), None)
 
-    def _directory(self, serial: int) -> FileDirectory:
-        logs, creation = self._logs, self.creation
+    def _file_directory(self, serial: int) -> HistoryFileDirectory:
+        logs = self._logs
+        creation = self.creation
         settings = partial(logs.settings_of, creation)
-        path, identity = f"{self.path}/{directory_name(serial)}", logs.identity(creation)
-        return FileDirectory(logs.resources, path, identity, settings, creation.slot_bits)
+        path = f"{self.path}/{directory_name(serial)}"
+        identity = logs.identity(creation)
+        return HistoryFileDirectory(logs.resources, path, identity, settings, creation.slot_bits)
 
-    async def _store(self, manifest: Manifest) -> None:
-        path, identity = f"{self.path}/{MANIFEST}", self._logs.identity(self.creation)
+    async def _write_manifest(self, manifest: HistoryManifest) -> None:
+        path = f"{self.path}/{MANIFEST}"
+        identity = self._logs.identity(self.creation)
         await write_log_file(self._logs.disk, path, MANIFEST_MAGIC, identity, manifest.encode())
 
-    async def _stored_manifest(self) -> Manifest | None:
+    async def _read_manifest(self) -> HistoryManifest | None:
         """Return the manifest on the disk, or None if it is missing or damaged."""
-        path, identity = f"{self.path}/{MANIFEST}", self._logs.identity(self.creation)
+        path = f"{self.path}/{MANIFEST}"
+        identity = self._logs.identity(self.creation)
         try:
             content = await read_log_file(self._logs.disk, path, MANIFEST_MAGIC, identity)
         except UnknownVersion as error:
             raise StorageFailed("reading a history", str(error)) from error
         except DamagedFile:
             return None
-        return None if content is None else Manifest.decode(content)
+        return None if content is None else HistoryManifest.decode(content)

@@ -18,9 +18,9 @@ from google.protobuf.message import DecodeError
 from replication.errors import LogCorrupt
 from replication.types import LogPosition, Offset, Position
 from streamlog.model.batch import CorruptFrame, iterate_frames
-from streamlog.storage.history.history import History, Manifest
-from streamlog.storage.history.history_file import FileWriter, HistoryFile
-from streamlog.storage.segments.orders import NO_ORDER, Order
+from streamlog.storage.history.history import HistoryManifest, ReplicaHistory
+from streamlog.storage.history.history_file import HistoryFile, HistoryFileWriter
+from streamlog.storage.segments.orders import NO_ORDER, CleaningOrder
 
 
 class OutgoingHistory:
@@ -30,56 +30,57 @@ class OutgoingHistory:
     """
 
     def __init__(
-        self, history: History, start: LogPosition, end_min: Position, local_start: Offset
+        self, history: ReplicaHistory, start: LogPosition, end_min: Position, local_start: Offset
     ) -> None:
-        self.start, self.end_min = start, end_min
+        self.start = start
+        self.end_min = end_min
         self.log_state = b""
         """The creator sets this, after the files are safe from removal."""
         self.manifest = replace(history.manifest, local_start=local_start).encode()
         self._history = history
-        self._unsent = list(reversed(history.files))
+        self._unsent_files = list(reversed(history.files))
         self._offset = history.files[0].info.base if history.files else Offset(0)
-        self._using = ExitStack()
-        self._using.enter_context(history.using(*history.files))
-        history.copies += 1
+        self._file_pins = ExitStack()
+        self._file_pins.enter_context(history.pin_files(*history.files))
+        history.outgoing_copies += 1
 
     @property
     def read_end(self) -> Position:
         return self._history.creation.first_position(self._offset)
 
     async def read(self, max_bytes: int) -> bytes:
-        if not self._unsent:
+        if not self._unsent_files:
             return b""
-        file = self._unsent[-1]
+        file = self._unsent_files[-1]
         frames = await file.read(self._offset, max_bytes)
         for _, header in iterate_frames(frames):
             self._offset = Offset(header.end_offset)
         if self._offset == file.info.end:
-            self._unsent.pop()
+            self._unsent_files.pop()
         return frames
 
     def skip_to(self, offset: Offset) -> None:
         self._offset = max(self._offset, offset)
-        while self._unsent and self._unsent[-1].info.end <= offset:
-            self._unsent.pop()
+        while self._unsent_files and self._unsent_files[-1].info.end <= offset:
+            self._unsent_files.pop()
 
     def close(self) -> None:
-        self._history.copies -= 1
-        self._using.close()
+        self._history.outgoing_copies -= 1
+        self._file_pins.close()
 
 
 class IncomingHistory:
     """Writes the history that a snapshot install receives into a new, empty history."""
 
-    def __init__(self, history: History, manifest: bytes) -> None:
+    def __init__(self, history: ReplicaHistory, manifest: bytes) -> None:
         """`manifest` is empty if the sender has no history. Raises LogCorrupt."""
         self.history = history
         try:
-            self._manifest = Manifest.decode(manifest)
+            self._manifest = HistoryManifest.decode(manifest)
         except DecodeError as error:
-            raise self._mismatch(f"its manifest is malformed: {error}") from error
+            raise self._mismatch_error(f"its manifest is malformed: {error}") from error
         self._files: list[HistoryFile] = []
-        self._writer: FileWriter | None = None
+        self._writer: HistoryFileWriter | None = None
         self.end = Offset(0)
         """The offset below which all frames are stored."""
 
@@ -88,38 +89,43 @@ class IncomingHistory:
 
         A sender that continues an interrupted copy may repeat frames, which are left out.
         """
-        if not (frames := self._without_repeats(frames)):
+        if not (frames := self._drop_repeated_frames(frames)):
             return
         if len(self._files) == len(self._manifest.files):
-            raise self._mismatch("it has more frames than its manifest lists")
+            raise self._mismatch_error("it has more frames than its manifest lists")
         info = self._manifest.files[len(self._files)]
         writer = self._writer = self._writer or self.history.new_file(info.base, info.created_at_ms)
-        async with self.history.changing():
+        async with self.history.locked_for_change():
             await writer.append(frames)
             self.end = writer.end
             if writer.end < info.end:
                 return
             if (writer.end, writer.size_bytes) != (info.end, info.size_bytes):
-                raise self._mismatch(f"a file ends at offset {writer.end}, which {info} does not")
+                raise self._mismatch_error(
+                    f"a file ends at offset {writer.end}, which {info} does not"
+                )
             self._files.append(await writer.finish(info.first_tombstone, info.max_timestamp_ms))
             self._writer = None
 
-    def _without_repeats(self, frames: bytes) -> bytes:
+    def _drop_repeated_frames(self, frames: bytes) -> bytes:
         try:
             new = (at for at, header in iterate_frames(frames) if header.end_offset > self.end)
             return frames[next(new, len(frames)) :]
         except CorruptFrame as error:
-            raise self._mismatch(error.detail) from error
+            raise self._mismatch_error(error.detail) from error
 
-    def is_ordered_by(self, orders: Sequence[Order]) -> bool:
+    def is_covered_by_orders(self, orders: Sequence[CleaningOrder]) -> bool:
         """Return whether these cleaning orders account for the received history and its tier."""
-        last, manifest = orders[-1] if orders else NO_ORDER, self._manifest
-        return last.rewrite_below >= manifest.end and last.needed_from >= manifest.local_start
+        last = orders[-1] if orders else NO_ORDER
+        manifest = self._manifest
+        return (
+            last.rewrite_below >= manifest.end and last.needed_on_disk_from >= manifest.local_start
+        )
 
     def check_complete(self) -> None:
         """Raise LogCorrupt unless all files have arrived."""
         if (count := len(self._files)) < len(self._manifest.files):
-            raise self._mismatch(f"only {count} of {len(self._manifest.files)} files arrived")
+            raise self._mismatch_error(f"only {count} of {len(self._manifest.files)} files arrived")
 
     async def finish(self) -> None:
         """Make the history durable. Raises LogCorrupt or StorageFailed."""
@@ -127,7 +133,7 @@ class IncomingHistory:
         if self._manifest.end:
             await self.history.commit(replace(self._manifest, local_start=Offset(0)), self._files)
 
-    def _mismatch(self, detail: str) -> LogCorrupt:
+    def _mismatch_error(self, detail: str) -> LogCorrupt:
         return LogCorrupt(
             self.history.creation.group_id, "a history that is being received", detail
         )

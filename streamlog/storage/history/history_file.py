@@ -13,7 +13,7 @@ from typing import Final
 from replication.errors import LogCorrupt
 from replication.types import LogPosition, Offset, Position, Term
 from streamlog.model.batch import CorruptFrame, check_frame, iterate_frames
-from streamlog.storage.damage import DamagedRange
+from streamlog.storage.damage import DamagedLogRange
 from streamlog.storage.segments.segment import Segment
 from streamlog.storage.segments.segment_directory import SegmentDirectory
 from streamlog.storage.segments.segment_log import SegmentLog
@@ -23,7 +23,7 @@ SYNC_BYTES: Final = 256 << 10
 
 
 @dataclass(frozen=True, slots=True)
-class FileInfo:
+class HistoryFileInfo:
     """The manifest's entry for one file. `HistoryFile` in storage.proto describes the fields."""
 
     serial: int
@@ -40,7 +40,7 @@ def directory_name(serial: int) -> str:
     return f"{serial:010d}"
 
 
-class FileDirectory(SegmentDirectory):
+class HistoryFileDirectory(SegmentDirectory):
     """The directory of one history file.
 
     Its `slot_bits` are those of the Raft log, because damage is reported in that log's positions.
@@ -48,7 +48,7 @@ class FileDirectory(SegmentDirectory):
 
     is_damaged = False
 
-    def damaged(self, base: int, end: int, where: str, detail: str) -> LogCorrupt:
+    def report_damage(self, base: int, end: int, where: str, detail: str) -> LogCorrupt:
         """Report the damage as that of a snapshot, so that the whole log is replaced by a copy.
 
         Another replica's bytes cannot repair one file. That replica may have removed a tombstone
@@ -58,9 +58,10 @@ class FileDirectory(SegmentDirectory):
         if not self.closed:
             self.is_damaged = True
             bits = self.slot_bits
-            start, reach = Position(0), Position(end << bits)
+            start = Position(0)
+            reach = Position(end << bits)
             self.resources.damage.report(
-                DamagedRange(
+                DamagedLogRange(
                     group_id, start, reach, where, detail, of_snapshot=True, slot_bits=bits
                 )
             )
@@ -70,10 +71,10 @@ class FileDirectory(SegmentDirectory):
 class HistoryFile:
     """A completely written file of a history. `log` reads it, with the same checks as for a segment."""
 
-    def __init__(self, directory: FileDirectory, info: FileInfo) -> None:
+    def __init__(self, directory: HistoryFileDirectory, info: HistoryFileInfo) -> None:
         self.directory = directory
         self.info = info
-        self.users = 0
+        self.pin_count = 0
         """The number of reads and copies that use the file. It is not removed while there are any."""
         self.log = SegmentLog(directory, LogPosition(Term(0), Position(info.base)))
         self.log.add_segment(
@@ -85,7 +86,7 @@ class HistoryFile:
                 info.created_at_ms,
                 sealed=True,
                 index_saved=True,
-                file_extent=info.size_bytes,
+                file_bytes=info.size_bytes,
                 last_timestamp_ms=info.max_timestamp_ms,
             )
         )
@@ -98,11 +99,11 @@ class HistoryFile:
         return await self.log.read(Position(offset), Position(self.info.end), max_bytes)
 
 
-class FileWriter:
+class HistoryFileWriter:
     """Writes a new file from its beginning. Nothing refers to the file until a manifest lists it."""
 
     def __init__(
-        self, directory: FileDirectory, serial: int, base: Offset, created_at_ms: int
+        self, directory: HistoryFileDirectory, serial: int, base: Offset, created_at_ms: int
     ) -> None:
         self.directory = directory
         self._serial = serial
@@ -122,15 +123,17 @@ class FileWriter:
 
     async def append(self, frames: bytes) -> None:
         """Check and write whole frames that begin at `end`. Raises LogCorrupt or OSError."""
-        segment, directory, begin = self._segment, self.directory, self._segment.size
+        segment = self._segment
+        directory = self.directory
+        begin = self._segment.size
         try:
             for at, header in iterate_frames(frames):
                 check_frame(frames, at, header)
-                directory.check_frame_place(header, segment.end, at)
+                directory.check_frame_identity(header, segment.end, at)
                 segment.append(header, frames[at : at + header.frame_bytes], header.end_offset)
         except CorruptFrame as error:
             raise LogCorrupt(directory.identity.group_id, directory.path, error.detail) from error
-        if not segment.file_extent:
+        if not segment.file_bytes:
             await directory.resources.disk.make_directory(directory.path)
         await segment.write(begin, [frames])
         if segment.size - self._synced_bytes >= SYNC_BYTES:
@@ -149,7 +152,7 @@ class FileWriter:
         await segment.save_index()
         self.directory.resources.indexes.forget(segment)
         assert segment.max_timestamp_ms is not None
-        info = FileInfo(
+        info = HistoryFileInfo(
             self._serial,
             Offset(segment.base),
             self.end,

@@ -38,7 +38,7 @@ from streamlog.v1.record_pb2 import Record, RecordSet
 MERGED_BYTES: Final = 256 << 10
 """The uncompressed size of a merged batch, unless one record is larger. It is well below the sizes
 that consumers fetch by default."""
-SPAN_MAX: Final = 1 << 30
+BATCH_OFFSETS_MAX: Final = 1 << 30
 """The most offsets that one batch covers. Kafka's format allows 2^31."""
 
 _KEPT_FLAGS: Final = format_.APPEND_TIME | format_.HAS_EXPIRY
@@ -46,10 +46,10 @@ _DELTA_MS_MAX: Final = 2**63 - 1
 
 
 @dataclass(slots=True)
-class _Merged:
+class _MergedBatch:
     """The records of the batch that is being built."""
 
-    like: BatchHeader
+    first_header: BatchHeader
     """The header of the first batch that contributed a record."""
     flags: int = 0
     was_compressed: bool = False
@@ -59,10 +59,12 @@ class _Merged:
     size_bytes: int = 0
     max_timestamp_ms: int = NO_TIMESTAMP
 
-    def takes(self, header: BatchHeader) -> bool:
-        like = self.like
-        has_append_time = like.append_time or header.append_time
-        return header is like or (not has_append_time and like.schema_id == header.schema_id)
+    def may_merge(self, header: BatchHeader) -> bool:
+        first_header = self.first_header
+        has_append_time = first_header.has_append_time or header.has_append_time
+        return header is first_header or (
+            not has_append_time and first_header.schema_id == header.schema_id
+        )
 
     def add(
         self, serialized: bytes, count: int, flags: int, was_compressed: bool, latest_ms: int
@@ -80,17 +82,19 @@ class Rewriter:
 
     def __init__(self, rules: Rules, identity: SegmentIdentity, base: Offset, level: int) -> None:
         """`level` is the zstd level. With 0, records that were not compressed stay uncompressed."""
-        self._rules, self._identity, self._level = rules, identity, level
+        self._rules = rules
+        self._identity = identity
+        self._compression_level = level
         self._compressor = new_compressor(max(level, 1))
         self._decompress = sieve.new_decompress()
         self._base = base
         """The offset at which the next frame begins."""
         self._term = 0
-        self._merged: _Merged | None = None
+        self._merged: _MergedBatch | None = None
         self._frames: list[bytes] = []
         self.end = base
         """The offset after the last frame that was fed."""
-        self.removed = 0
+        self.removed_count = 0
         """The number of records that did not survive."""
         self.first_tombstone: Offset | None = None
 
@@ -100,32 +104,34 @@ class Rewriter:
         The first of `frames` must hold the offset `end`. Raises MalformedPayload.
         """
         if self._feed_compiled(frames):
-            return self._taken()
+            return self._take_frames()
         for header, payload in sieve.first_batches(frames):
-            base, keeps = header.base_offset, self._rules.keeps
+            base = header.base_offset
+            keeps = self._rules.keeps
             kept = [
                 r for r in sieve.checked_records(header, payload) if keeps(r, base + r.offset_delta)
             ]
-            self.removed += 0 if header.control else header.record_count - len(kept)
+            self.removed_count += 0 if header.control else header.record_count - len(kept)
             if self.first_tombstone is None:
                 deletes = (r for r in kept if r.HasField("key") and not r.HasField("value"))
                 self.first_tombstone = next((Offset(base + r.offset_delta) for r in deletes), None)
             if len(kept) == header.record_count and base >= self._base and _is_large(header):
-                self._close(Offset(base), header.term)
-                self._copy(header, payload)
+                self._complete_frames(Offset(base), header.term)
+                self._copy_batch(header, payload)
             else:
                 for record in kept:
-                    self._merge(header, record)
+                    self._merge_record(header, record)
             self.end, self._term = Offset(header.end_offset), header.term
-        return self._taken()
+        return self._take_frames()
 
     def finish(self) -> bytes:
         """Return the remaining frames, which reach to `end`."""
-        self._close(self.end, self._term)
-        return self._taken()
+        self._complete_frames(self.end, self._term)
+        return self._take_frames()
 
-    def _taken(self) -> bytes:
-        frames, self._frames = self._frames, []
+    def _take_frames(self) -> bytes:
+        frames = self._frames
+        self._frames = []
         return b"".join(frames)
 
     def _feed_compiled(self, frames: bytes) -> bool:
@@ -134,56 +140,58 @@ class Rewriter:
             return False
         building = (0, 0, 0, 0, False)
         if merged := self._merged:
-            like = merged.like
+            first_header = merged.first_header
             building = (
                 merged.count,
                 merged.size_bytes,
-                like.schema_id,
-                like.first_timestamp_ms,
-                like.append_time,
+                first_header.schema_id,
+                first_header.first_timestamp_ms,
+                first_header.has_append_time,
             )
-        bounds = (MERGED_BYTES, SPAN_MAX, self._base, self._term)
+        bounds = (MERGED_BYTES, BATCH_OFFSETS_MAX, self._base, self._term)
         result = codec.rewrite(
-            frames, self._decompress, sieve.CALL_BYTES, self._rules.compiled, bounds, building
+            frames, self._decompress, sieve.BYTES_PER_CALL, self._rules.compiled, bounds, building
         )
         if result is None:
             return False
         pieces, removed, tombstone, end, last_term = result
         for at, offset, closes, term, survivors in pieces:
-            header, self._term = read_header(frames, at), term
+            header = read_header(frames, at)
+            self._term = term
             if closes:
-                self._close(Offset(offset), header.term)
+                self._complete_frames(Offset(offset), header.term)
             if survivors[0]:
-                self._merged = self._merged or _Merged(header)
+                self._merged = self._merged or _MergedBatch(header)
                 self._merged.add(*survivors)
             else:
-                self._copy(header, header.payload(frames, at))
-        self.removed += removed
+                self._copy_batch(header, header.payload(frames, at))
+        self.removed_count += removed
         if self.first_tombstone is None and tombstone is not None:
             self.first_tombstone = Offset(tombstone)
-        self.end, self._term = Offset(end), last_term
+        self.end = Offset(end)
+        self._term = last_term
         return True
 
-    def _copy(self, header: BatchHeader, payload: bytes) -> None:
-        self._frames.append(_copy_of(header, payload))
+    def _copy_batch(self, header: BatchHeader, payload: bytes) -> None:
+        self._frames.append(_frame_without_slot(header, payload))
         self._base = Offset(header.end_offset)
 
-    def _merge(self, header: BatchHeader, record: Record) -> None:
+    def _merge_record(self, header: BatchHeader, record: Record) -> None:
         offset = Offset(header.base_offset + record.offset_delta)
         time_ms = header.first_timestamp_ms + record.timestamp_delta_ms
         record.offset_delta = record.timestamp_delta_ms = 0
         merged = self._merged
-        if offset - self._base >= SPAN_MAX or (
+        if offset - self._base >= BATCH_OFFSETS_MAX or (
             merged is not None
             and (
-                not merged.takes(header)
+                not merged.may_merge(header)
                 or merged.count == format_.RECORDS_PER_BATCH_MAX
                 or merged.size_bytes + record.ByteSize() > MERGED_BYTES
             )
         ):
-            self._close(offset, header.term)
-        merged = self._merged = self._merged or _Merged(header)
-        delta_ms = time_ms - merged.like.first_timestamp_ms
+            self._complete_frames(offset, header.term)
+        merged = self._merged = self._merged or _MergedBatch(header)
+        delta_ms = time_ms - merged.first_header.first_timestamp_ms
         record.offset_delta = offset - self._base
         record.timestamp_delta_ms = max(-_DELTA_MS_MAX, min(delta_ms, _DELTA_MS_MAX))
         merged.add(
@@ -191,20 +199,23 @@ class Rewriter:
             1,
             header.format_and_flags,
             header.codec != format_.CODEC_NONE,
-            header.max_timestamp_ms if header.append_time else time_ms,
+            header.max_timestamp_ms if header.has_append_time else time_ms,
         )
         self._term = header.term
 
-    def _close(self, end: Offset, term: int) -> None:
+    def _complete_frames(self, end: Offset, term: int) -> None:
         """Emit frames up to `end`. Empty batches cover any offsets that the merged batch cannot span."""
         while self._base < end:
-            span = min(end - self._base, SPAN_MAX)
-            self._frames.append(self._draft(span).frame(self._base, self._term or term))
-            self._base, self._merged = Offset(self._base + span), None
+            span = min(end - self._base, BATCH_OFFSETS_MAX)
+            self._frames.append(
+                self._draft_merged_batch(span).frame(self._base, self._term or term)
+            )
+            self._base = Offset(self._base + span)
+            self._merged = None
 
-    def _draft(self, span: int) -> BatchDraft:
+    def _draft_merged_batch(self, span: int) -> BatchDraft:
         merged = self._merged
-        compresses = merged is not None and (self._level > 0 or merged.was_compressed)
+        compresses = merged is not None and (self._compression_level > 0 or merged.was_compressed)
         plain = b"".join(merged.parts) if merged else b""
         encoded = encode_serialized(plain, self._compressor if compresses else None)
         draft = BatchDraft(
@@ -221,8 +232,8 @@ class Rewriter:
         )
         if merged is not None:
             draft.format_and_flags |= merged.flags
-            draft.schema_id = merged.like.schema_id
-            draft.first_timestamp_ms = merged.like.first_timestamp_ms
+            draft.schema_id = merged.first_header.schema_id
+            draft.first_timestamp_ms = merged.first_header.first_timestamp_ms
             latest_ms = merged.max_timestamp_ms
             draft.max_timestamp_ms = max(-TIMESTAMP_MS_MAX, min(latest_ms, TIMESTAMP_MS_MAX))
         draft.payload_checksum = payload_crc32c(draft, draft.payload)
@@ -237,15 +248,15 @@ def _is_large(header: BatchHeader) -> bool:
     )
 
 
-_COPIED: Final = tuple(
+_COPIED_FIELDS: Final = tuple(
     each.name
     for each in fields(BatchDraft)
     if each.name not in {"payload", "payload_checksum", "delete_horizon_ms"}
 )
 
 
-def _copy_of(header: BatchHeader, payload: bytes) -> bytes:
+def _frame_without_slot(header: BatchHeader, payload: bytes) -> bytes:
     """Return the frame without its slot, because the positions of a history are offsets."""
-    copied = {name: getattr(header, name) for name in _COPIED}
+    copied = {name: getattr(header, name) for name in _COPIED_FIELDS}
     draft = BatchDraft(payload=payload, payload_checksum=header.payload_crc32c, **copied)
     return draft.frame(header.base_offset, header.term)

@@ -29,17 +29,17 @@ from streamlog.model.kafka_compression import decompress
 from streamlog.model.kafka_records import records_of
 from streamlog.model.record_set import (
     MalformedPayload,
-    inflate,
+    decompress_payload,
     new_decompressor,
 )
 from streamlog.storage.segments.orders import Erasure
 from streamlog.v1.record_pb2 import Record
 
-CALL_BYTES: Final = 1 << 20
+BYTES_PER_CALL: Final = 1 << 20
 """One call on the worker stops after the batch that brings it to this many uncompressed bytes."""
-KEY_BYTES: Final = 130
+MEMORY_PER_KEY_BYTES: Final = 130
 """The memory that a key takes in a KeyMap without the compiled code."""
-LOAD_MAX: Final = 0.9
+LOAD_FACTOR_MAX: Final = 0.9
 """The share of the compiled table's slots that keys may take. Lookups get slow near 1."""
 
 
@@ -48,7 +48,7 @@ def first_batches(frames: bytes) -> Iterator[tuple[BatchHeader, bytes]]:
     size_bytes = 0
     for at, header in iterate_frames(frames):
         yield header, header.payload(frames, at)
-        if (size_bytes := size_bytes + header.uncompressed_bytes) >= CALL_BYTES:
+        if (size_bytes := size_bytes + header.uncompressed_bytes) >= BYTES_PER_CALL:
             return
 
 
@@ -59,7 +59,7 @@ def cost_bytes(frames: bytes) -> int:
     It is at least the stored size of all frames, which had to be read.
     """
     codec = compiled_sieve.codec
-    size_bytes = codec.uncompressed_bytes(frames, CALL_BYTES) if codec else None
+    size_bytes = codec.uncompressed_bytes(frames, BYTES_PER_CALL) if codec else None
     if size_bytes is None:
         size_bytes = sum(header.uncompressed_bytes for header, _ in first_batches(frames))
     return max(size_bytes, len(frames))
@@ -89,7 +89,9 @@ def new_decompress() -> Decompress:
         try:
             if header.version == format_.KAFKA_FORMAT_VERSION:
                 return decompress(payload, header.codec)
-            return inflate(payload, header.codec, header.uncompressed_bytes, decompressor)
+            return decompress_payload(
+                payload, header.codec, header.uncompressed_bytes, decompressor
+            )
         except MalformedPayload:
             return None
 
@@ -120,12 +122,14 @@ class KeyMap:
 
     def __init__(self, memory_bytes: int, start: Offset, end: Offset, secret: bytes) -> None:
         """The range is [start, end). `secret` is 16 random bytes that key the digests."""
-        self._start, self._end = start, end
+        self._start = start
+        self._end = end
         self._secret = secret
-        self._codec, self._decompress = compiled_sieve.codec, new_decompress()
-        self._capacity = memory_bytes // KEY_BYTES
+        self._codec = compiled_sieve.codec
+        self._decompress = new_decompress()
+        self._capacity = memory_bytes // MEMORY_PER_KEY_BYTES
         if self._codec:
-            self._capacity = int(memory_bytes // self._codec.SLOT_BYTES * LOAD_MAX)
+            self._capacity = int(memory_bytes // self._codec.SLOT_BYTES * LOAD_FACTOR_MAX)
         self.table_bytes = 0
         """The memory that the table has reserved."""
         self.table = self._new_table(self._capacity)
@@ -141,7 +145,7 @@ class KeyMap:
             end := self._codec.map_keys(
                 frames,
                 self._decompress,
-                CALL_BYTES,
+                BYTES_PER_CALL,
                 self.table,
                 self._capacity,
                 self._start,
@@ -171,7 +175,7 @@ class KeyMap:
         if self._codec is None:
             return _DigestTable(self._secret)
         # The range has at most one key per offset. A half-empty table is the fastest.
-        slots = min(int(keys / LOAD_MAX), 2 * (self._end - self._start))
+        slots = min(int(keys / LOAD_FACTOR_MAX), 2 * (self._end - self._start))
         self.table_bytes = slots * self._codec.SLOT_BYTES
         return self._codec.KeyTable(slots + 1, self._secret)
 
@@ -208,18 +212,19 @@ class Rules:
             return False
         return not any(offset < below and erasure.covers(key) for below, erasure in self.erasures)
 
-    def survives_to(self, frames: bytes) -> Offset | None:
+    def end_if_all_kept(self, frames: bytes) -> Offset | None:
         """Return the end offset of the leading frames if all their records are kept, and otherwise None.
 
         Raises MalformedPayload.
         """
         if (codec := compiled_sieve.codec) and (
-            counted := codec.count_removed(frames, new_decompress(), CALL_BYTES, self.compiled)
+            counted := codec.count_removed(frames, new_decompress(), BYTES_PER_CALL, self.compiled)
         ):
             return None if counted[0] else Offset(counted[1])
         end = None
         for header, payload in first_batches(frames):
-            base, end = header.base_offset, Offset(header.end_offset)
+            base = header.base_offset
+            end = Offset(header.end_offset)
             if not all(
                 self.keeps(r, base + r.offset_delta) for r in checked_records(header, payload)
             ):

@@ -28,8 +28,8 @@ from dataclasses import dataclass
 from typing import Final
 
 from replication.background import start_background
-from replication.ports import Disk, File
-from streamlog.storage.disk_space import NO_SPACE, PAUSE_S
+from replication.ports import Disk, DiskFile
+from streamlog.storage.disk_space import NO_SPACE_ERRNOS, SPACE_RETRY_PAUSE_S
 from streamlog.storage.journal import journal_file
 from streamlog.storage.journal.journal_file import OpenJournalFile
 
@@ -45,7 +45,7 @@ class _LiveFile:
     """
 
 
-class FileSupply:
+class JournalFileSupply:
     """Creates, recycles, zeroes and removes a journal's files, and keeps a spare one ready."""
 
     def __init__(
@@ -68,19 +68,20 @@ class FileSupply:
         self._file_bytes = file_bytes
         self._files_max = files_max
         self._on_failed = on_failed
-        self._may_grow, self._is_filling = may_grow, is_filling
-        self._live: list[_LiveFile] = []
-        self._free: list[int] = []
-        self._written: dict[int, None] = {}
+        self._may_grow = may_grow
+        self._is_filling = is_filling
+        self._live_files: list[_LiveFile] = []
+        self._free_files: list[int] = []
+        self._written_files: dict[int, None] = {}
         """The files that may hold frames, from their present use or an earlier one."""
-        self._stale: dict[int, None] = {}
+        self._stale_files: dict[int, None] = {}
         self._zero_below = 0
         self._next_sequence = 1
         self._spare: OpenJournalFile | None = None
-        self._preparing: asyncio.Task[None] | None = None
-        self._changed = asyncio.Event()
+        self._prepare_task: asyncio.Task[None] | None = None
+        self._spare_ready_or_failed = asyncio.Event()
         self._running = False
-        self._awaited = False
+        self._is_flush_waiting = False
         self._failure: Exception | None = None
         self.stalls = 0
         """How often a flush waited for a file."""
@@ -97,50 +98,51 @@ class FileSupply:
         # If the previous process was killed, its newest file name may exist only in the page
         # cache. That name must be durable before the next one is.
         await self._disk.sync_directory(journal_file.DIRECTORY)
-        self._free = [sequence for sequence in old_sequences if sequence < released_below]
-        self._live = [
+        self._free_files = [sequence for sequence in old_sequences if sequence < released_below]
+        self._live_files = [
             _LiveFile(sequence, 0) for sequence in old_sequences if sequence >= released_below
         ]
-        self._written = dict.fromkeys(old_sequences)
+        self._written_files = dict.fromkeys(old_sequences)
         self._next_sequence = max(old_sequences, default=0) + 1
         while True:
             try:
-                first = await self._make()
+                first = await self._create_or_recycle_file()
                 break
             except OSError as error:
-                if error.errno not in NO_SPACE:
+                if error.errno not in NO_SPACE_ERRNOS:
                     raise
-                await asyncio.sleep(PAUSE_S)  # The node cannot start without this file.
+                await asyncio.sleep(SPACE_RETRY_PAUSE_S)  # The node cannot start without this file.
         self._make_live(first.sequence, next_lsn)
         return first
 
-    def begin(self) -> None:
+    def start(self) -> None:
         """Start preparing spare files."""
         self._running = True
-        self._prepare()
+        self._start_work_if_needed()
 
     async def next_file(self, next_lsn: int) -> OpenJournalFile:
         """Return the file for the frames from `next_lsn` on, once it is ready. Raises OSError."""
         if self._spare is None:
             self.stalls += 1
-            self._awaited = True
+            self._is_flush_waiting = True
         while self._spare is None:
             if self._failure is not None:
                 raise self._failure
-            self._changed.clear()
-            self._prepare()
-            await self._changed.wait()
-        self._awaited = False
-        following, self._spare = self._spare, None
+            self._spare_ready_or_failed.clear()
+            self._start_work_if_needed()
+            await self._spare_ready_or_failed.wait()
+        self._is_flush_waiting = False
+        following = self._spare
+        self._spare = None
         self._make_live(following.sequence, next_lsn)
-        self._prepare()
+        self._start_work_if_needed()
         return following
 
     async def close(self) -> None:
         """Stop preparing files and close the spare. Raises OSError."""
         self._running = False
-        if self._preparing is not None:
-            await asyncio.wait([self._preparing])
+        if self._prepare_task is not None:
+            await asyncio.wait([self._prepare_task])
         if self._spare is not None:
             await self._spare.file.close()
             self._spare = None
@@ -148,47 +150,47 @@ class FileSupply:
     @property
     def live_count(self) -> int:
         """The number of files that no checkpoint has released."""
-        return len(self._live)
+        return len(self._live_files)
 
     @property
     def unused_count(self) -> int:
         """The number of files that can still become live before one must be released."""
-        return max(0, self._files_max - len(self._live))
+        return max(0, self._files_max - len(self._live_files))
 
     def file_holding(self, lsn: int) -> int:
         """Return the sequence number of the file that holds, or will hold, the frame."""
-        found = self._live[0].sequence
-        for live in self._live:
+        found = self._live_files[0].sequence
+        for live in self._live_files:
             if live.first_lsn <= lsn:
                 found = live.sequence
         return found
 
     def first_lsn_of(self, sequence: int) -> int:
         """Return the LSN of the first frame, written or not, of a live file of this process."""
-        return next(live.first_lsn for live in self._live if live.sequence == sequence)
+        return next(live.first_lsn for live in self._live_files if live.sequence == sequence)
 
     def release_below(self, sequence: int) -> None:
         """Release the files below `sequence` for recycling, except the one being written."""
-        while len(self._live) > 1 and self._live[0].sequence < sequence:
-            self._free.append(self._live.pop(0).sequence)
-        self._prepare()
+        while len(self._live_files) > 1 and self._live_files[0].sequence < sequence:
+            self._free_files.append(self._live_files.pop(0).sequence)
+        self._start_work_if_needed()
 
     # Purging.
 
     @property
     def first_live_sequence(self) -> int:
         """The sequence number of the oldest file that no checkpoint has released."""
-        return self._live[0].sequence
+        return self._live_files[0].sequence
 
     @property
     def current_sequence(self) -> int:
         """The sequence number of the file that is being written."""
-        return self._live[-1].sequence
+        return self._live_files[-1].sequence
 
     @property
     def newest_stale(self) -> int | None:
         """The highest sequence number of a stale file, or None if no file is stale."""
-        return max(self._stale, default=None)
+        return max(self._stale_files, default=None)
 
     @property
     def can_switch_early(self) -> bool:
@@ -197,110 +199,123 @@ class FileSupply:
 
     def mark_stale(self) -> None:
         """Mark every file that may hold frames as stale."""
-        self._stale = dict(self._written)
+        self._stale_files = dict(self._written_files)
 
     def zero_below(self, sequence: int) -> None:
         """Zero the stale files below `sequence` in the background. No checkpoint may need them."""
         self._zero_below = sequence
-        self._prepare()
+        self._start_work_if_needed()
 
     # Private helpers.
 
     def _make_live(self, sequence: int, first_lsn: int) -> None:
-        self._live.append(_LiveFile(sequence, first_lsn))
-        self._written[sequence] = None
+        self._live_files.append(_LiveFile(sequence, first_lsn))
+        self._written_files[sequence] = None
 
-    def _emptied(self, sequence: int) -> None:
-        self._written.pop(sequence, None)
-        self._stale.pop(sequence, None)
+    def _mark_empty(self, sequence: int) -> None:
+        self._written_files.pop(sequence, None)
+        self._stale_files.pop(sequence, None)
 
     @property
     def _next_to_zero(self) -> int | None:
-        return next((s for s in self._free if s < self._zero_below and s in self._stale), None)
+        return next(
+            (s for s in self._free_files if s < self._zero_below and s in self._stale_files), None
+        )
 
     @property
-    def _surplus(self) -> int:
+    def _surplus_count(self) -> int:
         """The number of released files that must be removed instead of recycled."""
-        others = len(self._live) + (self._spare is not None)
-        return min(len(self._free), others + len(self._free) - self._files_max)
+        others = len(self._live_files) + (self._spare is not None)
+        return min(len(self._free_files), others + len(self._free_files) - self._files_max)
 
     @property
-    def _lacks_spare(self) -> bool:
+    def _needs_spare(self) -> bool:
         if self._spare is not None:
             return False
-        return bool(self._free) or self._awaited or (self.unused_count > 0 and self._may_grow())
+        return (
+            bool(self._free_files)
+            or self._is_flush_waiting
+            or (self.unused_count > 0 and self._may_grow())
+        )
 
-    def _prepare(self) -> None:
+    def _start_work_if_needed(self) -> None:
         """Start removing surplus files, preparing the spare and zeroing, if any is needed."""
         if not self._running or self._failure is not None:
             return
-        if self._preparing is not None and not self._preparing.done():
+        if self._prepare_task is not None and not self._prepare_task.done():
             return
-        if self._surplus > 0 or self._lacks_spare or self._next_to_zero is not None:
-            self._preparing = start_background(self._work(), "journal next file")
+        if self._surplus_count > 0 or self._needs_spare or self._next_to_zero is not None:
+            self._prepare_task = start_background(self._work_until_idle(), "journal next file")
 
-    async def _work(self) -> None:
+    async def _work_until_idle(self) -> None:
         try:
-            while await self._step() and self._running:
+            while await self._do_next_step() and self._running:
                 pass
         except Exception as error:
-            if isinstance(error, OSError) and error.errno in NO_SPACE:
+            if isinstance(error, OSError) and error.errno in NO_SPACE_ERRNOS:
                 return  # A flush that needs the file waits until `release_below` frees one.
             self._failure = error
             self._on_failed(error)
-            self._changed.set()
+            self._spare_ready_or_failed.set()
 
-    async def _step(self) -> bool:
+    async def _do_next_step(self) -> bool:
         """Do the most urgent piece of work. Return False if there was none."""
-        if self._surplus > 0:
-            await self._remove(self._free[0])
-        elif self._lacks_spare and self._free and self._free[0] in self._stale:
-            await self._zero(self._free[0])
-        elif self._lacks_spare:
-            self._spare = await self._make()
-            self._changed.set()
+        if self._surplus_count > 0:
+            await self._remove_file(self._free_files[0])
+        elif self._needs_spare and self._free_files and self._free_files[0] in self._stale_files:
+            await self._zero_file(self._free_files[0])
+        elif self._needs_spare:
+            self._spare = await self._create_or_recycle_file()
+            self._spare_ready_or_failed.set()
         elif (sequence := self._next_to_zero) is not None:
-            await self._zero(sequence)
+            await self._zero_file(sequence)
         else:
             return False
         return True
 
-    async def _pace(self, file: File) -> None:
+    async def _throttle_purge(self, file: DiskFile) -> None:
         """Spread the writes of a purge over time, unless the journal may soon need a file.
 
         At full speed they keep the disk busy for seconds, and every flush waits behind them.
         """
-        if self._stale and self._running and not self._awaited and not self._is_filling():
+        if (
+            self._stale_files
+            and self._running
+            and not self._is_flush_waiting
+            and not self._is_filling()
+        ):
             await file.sync()
             await asyncio.sleep(PURGE_PAUSE_S)
 
-    async def _remove(self, sequence: int) -> None:
+    async def _remove_file(self, sequence: int) -> None:
         await self._disk.remove(journal_file.path_of(sequence))
-        self._free.remove(sequence)
-        self._emptied(sequence)
+        self._free_files.remove(sequence)
+        self._mark_empty(sequence)
 
-    async def _zero(self, sequence: int) -> None:
+    async def _zero_file(self, sequence: int) -> None:
         try:
-            await journal_file.zero(self._disk, sequence, self._pace)
+            await journal_file.fill_with_zeros(self._disk, sequence, self._throttle_purge)
         except OSError as error:
-            if error.errno not in NO_SPACE:
+            if error.errno not in NO_SPACE_ERRNOS:
                 raise
             # On a copy-on-write file system, overwriting needs space. Removing needs none.
-            await self._remove(sequence)
-        self._emptied(sequence)
+            await self._remove_file(sequence)
+        self._mark_empty(sequence)
 
-    async def _make(self) -> OpenJournalFile:
-        disk, journal_id, sequence = self._disk, self._journal_id, self._next_sequence
-        if self._free:
-            old = self._free[0]
+    async def _create_or_recycle_file(self) -> OpenJournalFile:
+        disk = self._disk
+        journal_id = self._journal_id
+        sequence = self._next_sequence
+        if self._free_files:
+            old = self._free_files[0]
             made = await journal_file.recycle(disk, journal_id, old, sequence, self._file_bytes)
-            self._free.remove(old)
-            for marked in (self._written, self._stale):
+            self._free_files.remove(old)
+            for marked in (self._written_files, self._stale_files):
                 if old in marked:
                     marked[sequence] = marked.pop(old)
         else:
             made = await journal_file.create(
-                disk, journal_id, sequence, self._file_bytes, self._pace
+                disk, journal_id, sequence, self._file_bytes, self._throttle_purge
             )
         self._next_sequence = sequence + 1
         return made

@@ -33,13 +33,13 @@ FRAME_HEADER_BYTES: Final = 32
 APPEND_PREFIX_BYTES: Final = 40
 
 _HEADER: Final = struct.Struct("<IIBBHIQQ")
-_AFTER_CRC: Final = struct.Struct("<IBBHIQQ")
+_HEADER_AFTER_CRC: Final = struct.Struct("<IBBHIQQ")
 _FILE_HEADER: Final = struct.Struct("<8sII16sQQ")
 _SALT: Final = struct.Struct("<16sQ")
 _MARK: Final = struct.Struct("<QII")
 _APPEND: Final = struct.Struct("<QQQQQ")
 _HOLDS_CONTROL: Final = 1
-_KIND_AT: Final = 8
+_KIND_BYTE_INDEX: Final = 8
 _U64: Final = struct.Struct("<Q")
 _HARD_STATE: Final = struct.Struct("<QQ")
 
@@ -78,7 +78,7 @@ class FrameHeader:
 
 
 @value_object
-class Mark:
+class FlushMark:
     """The content of a MARK frame, with which every flush begins."""
 
     durable_lsn: int
@@ -88,7 +88,7 @@ class Mark:
 
 
 @value_object
-class AppendHead:
+class AppendFramePrefix:
     """The prefix of an APPEND frame's content, which describes its entries."""
 
     base: int
@@ -98,12 +98,12 @@ class AppendHead:
     holds_control: bool
 
 
-def padded(size_bytes: int) -> int:
+def round_up_to_blocks(size_bytes: int) -> int:
     """Round a size up to whole blocks."""
     return -(-size_bytes // BLOCK_BYTES) * BLOCK_BYTES
 
 
-def salt(journal_id: int, file_sequence: int) -> int:
+def checksum_salt(journal_id: int, file_sequence: int) -> int:
     """Return the initial checksum for the frames of a file. It changes when the file is recycled."""
     return int(google_crc32c.value(_SALT.pack(journal_id.to_bytes(16, "big"), file_sequence)))
 
@@ -119,7 +119,7 @@ def encode_frame(
 ) -> tuple[bytes, int]:
     """Return the header and the checksum of a frame with this content."""
     length = sum(map(len, content))
-    rest = _AFTER_CRC.pack(length, kind, FORMAT_VERSION, 0, previous_crc32c, lsn, group_id)
+    rest = _HEADER_AFTER_CRC.pack(length, kind, FORMAT_VERSION, 0, previous_crc32c, lsn, group_id)
     crc = google_crc32c.extend(file_salt, rest)
     for part in content:
         crc = google_crc32c.extend(crc, part)
@@ -150,31 +150,31 @@ def decode_frame(
 
 def may_be_mark(data: bytes) -> bool:
     """Return whether `data` claims to begin with a MARK. This is cheap and verifies nothing."""
-    return len(data) > _KIND_AT and data[_KIND_AT] == FrameKind.MARK
+    return len(data) > _KIND_BYTE_INDEX and data[_KIND_BYTE_INDEX] == FrameKind.MARK
 
 
-def encode_mark(mark: Mark) -> bytes:
+def encode_mark(mark: FlushMark) -> bytes:
     """Encode the content of a MARK frame."""
     return _MARK.pack(mark.durable_lsn, mark.flush_bytes, mark.frame_count)
 
 
-def decode_mark(content: bytes) -> Mark | None:
+def decode_mark(content: bytes) -> FlushMark | None:
     """Decode the content of a MARK frame. Return None if it has the wrong size."""
     if len(content) != _MARK.size:
         return None
-    return Mark(*_MARK.unpack(content))
+    return FlushMark(*_MARK.unpack(content))
 
 
-def encode_append_head(head: AppendHead) -> bytes:
+def encode_append_prefix(head: AppendFramePrefix) -> bytes:
     """Encode the prefix of an APPEND frame's content."""
     flags = _HOLDS_CONTROL if head.holds_control else 0
     return _APPEND.pack(head.base, head.end, head.term_before, head.term, flags)
 
 
-def decode_append_head(content: bytes) -> AppendHead:
+def decode_append_prefix(content: bytes) -> AppendFramePrefix:
     """Decode the prefix of an APPEND frame's content."""
     base, end, term_before, term, flags = _APPEND.unpack_from(content)
-    return AppendHead(base, end, term_before, term, bool(flags & _HOLDS_CONTROL))
+    return AppendFramePrefix(base, end, term_before, term, bool(flags & _HOLDS_CONTROL))
 
 
 def encode_truncate(end: int) -> bytes:

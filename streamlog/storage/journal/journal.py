@@ -31,17 +31,17 @@ from replication.errors import StorageFailed, invariant
 from replication.ports import Disk
 from replication.wakeup import Wakeup
 from streamlog.storage.journal import journal_file
-from streamlog.storage.journal.file_supply import FileSupply
+from streamlog.storage.journal.file_supply import JournalFileSupply
 from streamlog.storage.journal.frame import (
     BLOCK_BYTES,
     FRAME_HEADER_BYTES,
     MARK_FRAME_BYTES,
+    FlushMark,
     FrameKind,
-    Mark,
+    checksum_salt,
     encode_frame,
     encode_mark,
-    padded,
-    salt,
+    round_up_to_blocks,
 )
 from streamlog.storage.journal.journal_file import OpenJournalFile
 
@@ -94,17 +94,17 @@ class JournalCounters:
     frames: int = 0
     bytes_written: int = 0
     """Bytes written, including padding and marks."""
-    marks_alone: int = 0
+    mark_only_flushes: int = 0
     file_switches: int = 0
     stalls: int = 0
     """File switches that had to wait for a file."""
 
 
 @dataclass(slots=True)
-class _Current:
+class _CurrentFile:
     open_file: OpenJournalFile
     salt: int
-    at: int = field(default_factory=journal_file.first_frame_offset)
+    write_position: int = field(default_factory=journal_file.first_frame_offset)
 
 
 class Journal:
@@ -126,23 +126,26 @@ class Journal:
         self._on_flushed = on_flushed
         self._on_failed = on_failed
         self.counters = JournalCounters()
-        self._pending: deque[PendingFrame] = deque()
+        self._pending_frames: deque[PendingFrame] = deque()
         self._pending_bytes = 0
         self._last_lsn = 0
         self._durable_lsn = 0
         self._marked_lsn = 0
         self._previous_crc = 0
-        self._supply = FileSupply(
+        self._file_supply = JournalFileSupply(
             disk,
             journal_id,
             file_bytes=settings.file_bytes,
             files_max=settings.files_max,
             on_failed=self._fail,
             may_grow=may_grow,
-            is_filling=lambda: self._current is None or 4 * self._current.at > settings.file_bytes,
+            is_filling=lambda: (
+                self._current_file is None
+                or 4 * self._current_file.write_position > settings.file_bytes
+            ),
         )
-        self._current: _Current | None = None
-        self._wake = Wakeup()
+        self._current_file: _CurrentFile | None = None
+        self._flusher_wakeup = Wakeup()
         self._mark_due = False
         self._switch_due = False
         self._idle_timer: asyncio.TimerHandle | None = None
@@ -165,29 +168,29 @@ class Journal:
         The checksum chain continues from the last frame that was read (`previous_crc32c`), so that
         an older checkpoint can still be replayed across this restart. Old files below
         `released_below` may be recycled for the new file. The others stay unchanged until
-        `release_below` releases them. Nothing is flushed before `begin`. Raises OSError.
+        `release_below` releases them. Nothing is flushed before `start`. Raises OSError.
         """
         self._last_lsn = self._durable_lsn = self._marked_lsn = next_lsn - 1
         self._previous_crc = previous_crc32c
-        first = await self._supply.open(old_sequences, released_below, next_lsn)
-        self._use(first)
+        first = await self._file_supply.open(old_sequences, released_below, next_lsn)
+        self._use_file(first)
         return first.sequence
 
-    def begin(self) -> None:
+    def start(self) -> None:
         """Start to flush, and to prepare the next file."""
-        self._flusher = start_background(self._run(), "journal flusher")
-        self._supply.begin()
+        self._flusher = start_background(self._run_flusher(), "journal flusher")
+        self._file_supply.start()
 
     async def stop(self) -> None:
         """Flush all pending frames and a final MARK, then close. After a failure, only close."""
         if self._flusher is not None:
             self._stopping = True
-            self._wake.notify()
+            self._flusher_wakeup.notify()
             await self._flusher
-        await self._supply.close()
-        if self._current is not None:
-            await self._current.open_file.file.close()
-            self._current = None
+        await self._file_supply.close()
+        if self._current_file is not None:
+            await self._current_file.open_file.file.close()
+            self._current_file = None
 
     # Interface for the store.
 
@@ -209,16 +212,16 @@ class Journal:
     @property
     def free_bytes(self) -> int:
         """Bytes that can be journalled before a file must be released."""
-        current = self._current
-        left = self._settings.file_bytes - current.at if current is not None else 0
-        return left + self._supply.unused_count * (self._settings.file_bytes - BLOCK_BYTES)
+        current = self._current_file
+        left = self._settings.file_bytes - current.write_position if current is not None else 0
+        return left + self._file_supply.unused_count * (self._settings.file_bytes - BLOCK_BYTES)
 
     @property
     def live_bytes(self) -> int:
         """Bytes of the files that no checkpoint has released."""
-        current = self._current
-        last = current.at if current is not None else 0
-        return max(0, self._supply.live_count - 1) * self._settings.file_bytes + last
+        current = self._current_file
+        last = current.write_position if current is not None else 0
+        return max(0, self._file_supply.live_count - 1) * self._settings.file_bytes + last
 
     def enqueue(self, frame: PendingFrame) -> None:
         """Queue a frame for the next flush. Raises StorageFailed after a failure."""
@@ -226,33 +229,33 @@ class Journal:
             raise self._failure
         size = frame.total_bytes
         invariant(size <= self._settings.frame_bytes_max, "frame fits into a file", size=size)
-        self._pending.append(frame)
+        self._pending_frames.append(frame)
         self._pending_bytes += size
-        self._wake.notify()
+        self._flusher_wakeup.notify()
 
     def file_holding(self, lsn: int) -> int:
         """Return the sequence number of the file that holds, or will hold, the frame."""
-        return self._supply.file_holding(lsn)
+        return self._file_supply.file_holding(lsn)
 
     def first_lsn_of(self, sequence: int) -> int:
         """Return the LSN of the first frame, written or not, of a live file of this process."""
-        return self._supply.first_lsn_of(sequence)
+        return self._file_supply.first_lsn_of(sequence)
 
     def release_below(self, sequence: int) -> None:
         """Release the files below `sequence` for recycling. A durable checkpoint must cover them."""
-        self._supply.release_below(sequence)
+        self._file_supply.release_below(sequence)
 
     # Interface for `purge`.
 
     @property
-    def files(self) -> FileSupply:
+    def files(self) -> JournalFileSupply:
         """The journal's files."""
-        return self._supply
+        return self._file_supply
 
     @property
     def last_pending(self) -> PendingFrame | None:
         """The newest frame that no flush has taken yet."""
-        return self._pending[-1] if self._pending else None
+        return self._pending_frames[-1] if self._pending_frames else None
 
     def switch_file(self) -> None:
         """Make the next flush go to the spare file, even if the current file has room.
@@ -260,17 +263,17 @@ class Journal:
         If no frames are pending, that flush holds only a MARK.
         """
         self._switch_due = self._mark_due = True
-        self._wake.notify()
+        self._flusher_wakeup.notify()
 
     # Flushing.
 
-    async def _run(self) -> None:
+    async def _run_flusher(self) -> None:
         try:
             while True:
-                if not self._pending and not self._mark_due:
+                if not self._pending_frames and not self._mark_due:
                     if self._stopping:
                         break
-                    await self._wake.wait()
+                    await self._flusher_wakeup.wait()
                     continue
                 await self._flush()
             if self._marked_lsn < self._durable_lsn:
@@ -285,9 +288,9 @@ class Journal:
             self._idle_timer.cancel()
             self._idle_timer = None
         current = await self._file_for_next_frame()
-        frames, buffers, size = self._encode(current)
-        at = current.at
-        current.at += size
+        frames, buffers, size = self._encode_flush(current)
+        at = current.write_position
+        current.write_position += size
         await current.open_file.file.write_durable(at, buffers)
         self._durable_lsn = self._last_lsn
         counters = self.counters
@@ -301,35 +304,35 @@ class Journal:
         if frames:
             self._schedule_idle_mark()
         else:
-            counters.marks_alone += 1
+            counters.mark_only_flushes += 1
 
-    def _encode(self, current: _Current) -> tuple[list[PendingFrame], list[bytes], int]:
+    def _encode_flush(self, current: _CurrentFile) -> tuple[list[PendingFrame], list[bytes], int]:
         """Dequeue and encode one flush. Return its frames, its buffers and its padded size."""
-        left = self._settings.file_bytes - current.at
+        left = self._settings.file_bytes - current.write_position
         size = MARK_FRAME_BYTES
         frames: list[PendingFrame] = []
-        while self._pending:
-            frame_bytes = self._pending[0].total_bytes
+        while self._pending_frames:
+            frame_bytes = self._pending_frames[0].total_bytes
             if size + frame_bytes > (min(FLUSH_BYTES_MAX, left) if frames else left):
                 break
-            frames.append(self._pending.popleft())
+            frames.append(self._pending_frames.popleft())
             self._pending_bytes -= frame_bytes
             size += frame_bytes
-        mark = encode_mark(Mark(self._durable_lsn, size, len(frames)))
+        mark = encode_mark(FlushMark(self._durable_lsn, size, len(frames)))
         buffers: list[bytes] = []
-        self._encode_one(current, FrameKind.MARK, 0, (mark,), buffers)
+        self._encode_frame(current, FrameKind.MARK, 0, (mark,), buffers)
         self._marked_lsn = self._durable_lsn
         for frame in frames:
-            frame.lsn = self._encode_one(
+            frame.lsn = self._encode_frame(
                 current, frame.kind, frame.group_id, frame.content, buffers
             )
-        if padding := padded(size) - size:
+        if padding := round_up_to_blocks(size) - size:
             buffers.append(bytes(padding))
         return frames, buffers, size + padding
 
-    def _encode_one(
+    def _encode_frame(
         self,
-        current: _Current,
+        current: _CurrentFile,
         kind: FrameKind,
         group_id: int,
         content: Sequence[bytes],
@@ -349,15 +352,17 @@ class Journal:
         return self._last_lsn
 
     def _schedule_idle_mark(self) -> None:
-        if not self._pending:
+        if not self._pending_frames:
             assert self._flusher is not None
             loop = self._flusher.get_loop()
-            self._idle_timer = loop.call_later(self._settings.idle_mark_ms / 1000, self._idle)
+            self._idle_timer = loop.call_later(
+                self._settings.idle_mark_ms / 1000, self._on_idle_timer
+            )
 
-    def _idle(self) -> None:
+    def _on_idle_timer(self) -> None:
         self._idle_timer = None
         self._mark_due = True
-        self._wake.notify()
+        self._flusher_wakeup.notify()
 
     def _fail(self, error: Exception) -> None:
         if self._failure is not None:
@@ -367,20 +372,24 @@ class Journal:
 
     # Files.
 
-    async def _file_for_next_frame(self) -> _Current:
+    async def _file_for_next_frame(self) -> _CurrentFile:
         """Return the current file, or switch to the next if the first pending frame does not fit."""
-        current = self._current
+        current = self._current_file
         assert current is not None
-        needed = MARK_FRAME_BYTES + (self._pending[0].total_bytes if self._pending else 0)
-        if current.at + needed <= self._settings.file_bytes and not self._switch_due:
+        needed = MARK_FRAME_BYTES + (
+            self._pending_frames[0].total_bytes if self._pending_frames else 0
+        )
+        if current.write_position + needed <= self._settings.file_bytes and not self._switch_due:
             return current
-        following = await self._supply.next_file(self._last_lsn + 1)
+        following = await self._file_supply.next_file(self._last_lsn + 1)
         self._switch_due = False
-        self.counters.stalls = self._supply.stalls
+        self.counters.stalls = self._file_supply.stalls
         self.counters.file_switches += 1
         await current.open_file.file.close()
-        return self._use(following)
+        return self._use_file(following)
 
-    def _use(self, open_file: OpenJournalFile) -> _Current:
-        self._current = _Current(open_file, salt(self._journal_id, open_file.sequence))
-        return self._current
+    def _use_file(self, open_file: OpenJournalFile) -> _CurrentFile:
+        self._current_file = _CurrentFile(
+            open_file, checksum_salt(self._journal_id, open_file.sequence)
+        )
+        return self._current_file

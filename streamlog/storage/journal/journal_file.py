@@ -7,7 +7,7 @@ To recycle a file, its header block is durably rewritten with the new sequence n
 file is renamed. A crash between these steps leaves a file whose name and header differ. Such a file
 holds nothing that is needed, and is recycled again.
 
-Invariant: only a file that no retained checkpoint needs is passed to `recycle` or `zero`.
+Invariant: only a file that no retained checkpoint needs is passed to `recycle` or `fill_with_zeros`.
 """
 
 from __future__ import annotations
@@ -16,10 +16,10 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from replication.ports import Disk, File
-from streamlog.storage.disk_space import NO_SPACE
+from replication.ports import Disk, DiskFile
+from streamlog.storage.disk_space import NO_SPACE_ERRNOS
 from streamlog.storage.journal.frame import BLOCK_BYTES, encode_file_header
-from streamlog.storage.sealed_file import create_anew
+from streamlog.storage.sealed_file import create_or_replace
 
 DIRECTORY: Final = "journal"
 _SUFFIX: Final = ".journal"
@@ -28,7 +28,7 @@ _ZEROS: Final = bytes(1 << 20)
 _SYNC_BYTES: Final = 4 << 20
 """Zeros are fsynced in portions of this size, so that a flush never queues behind a whole file."""
 
-Pace = Callable[[File], Awaitable[None]]
+ZeroingPacer = Callable[[DiskFile], Awaitable[None]]
 """A callback that is awaited between two writes of zeros to a file, and may slow them down."""
 
 
@@ -37,7 +37,7 @@ class OpenJournalFile:
     """A file that is ready for frames from its second block on."""
 
     sequence: int
-    file: File
+    file: DiskFile
 
 
 def path_of(sequence: int) -> str:
@@ -70,12 +70,12 @@ async def remove_unfinished(disk: Disk) -> None:
 
 
 async def create(
-    disk: Disk, journal_id: int, sequence: int, file_bytes: int, pace: Pace
+    disk: Disk, journal_id: int, sequence: int, file_bytes: int, pace: ZeroingPacer
 ) -> OpenJournalFile:
     """Create a zero-filled file, which is durable on return. Raises OSError."""
     path = path_of(sequence)
     unfinished = path + _UNFINISHED_SUFFIX
-    file = await create_anew(disk, unfinished, journal=True)
+    file = await create_or_replace(disk, unfinished, journal=True)
     try:
         await file.truncate(file_bytes)
         for at in range(0, file_bytes, len(_ZEROS)):
@@ -85,7 +85,7 @@ async def create(
         await file.write(0, [encode_file_header(journal_id, sequence, file_bytes)])
         await file.sync()
     except OSError as error:
-        if error.errno in NO_SPACE:
+        if error.errno in NO_SPACE_ERRNOS:
             await disk.remove(unfinished)  # It may occupy the last free space.
         raise
     finally:
@@ -100,7 +100,8 @@ async def recycle(
     disk: Disk, journal_id: int, old_sequence: int, sequence: int, file_bytes: int
 ) -> OpenJournalFile:
     """Reuse an old file under a new sequence number, which is durable on return. Raises OSError."""
-    old_path, path = path_of(old_sequence), path_of(sequence)
+    old_path = path_of(old_sequence)
+    path = path_of(sequence)
     file = await disk.open(old_path, journal=True)
     try:
         size = await file.size()
@@ -116,7 +117,7 @@ async def recycle(
     return OpenJournalFile(sequence, await disk.open(path, journal=True))
 
 
-async def zero(disk: Disk, sequence: int, pace: Pace) -> None:
+async def fill_with_zeros(disk: Disk, sequence: int, pace: ZeroingPacer) -> None:
     """Durably overwrite everything after a file's header with zeros. Raises OSError.
 
     Parts that hold only zeros are not written again, so a file that was hardly used costs little.
@@ -145,7 +146,7 @@ def first_frame_offset() -> int:
     return BLOCK_BYTES
 
 
-async def write_again(disk: Disk, sequence: int, position: int, data: bytes) -> None:
+async def rewrite_durably(disk: Disk, sequence: int, position: int, data: bytes) -> None:
     """Durably rewrite the same bytes at the same position. Raises OSError.
 
     A flush that was reported durable is already on the disk, and stays intact however much of this

@@ -33,7 +33,7 @@ from replication.ports import Disk
 from streamlog.storage.journal import journal_file
 from streamlog.storage.journal.journal import Journal
 
-SLOW_S: Final = 120.0
+SLOW_PURGE_S: Final = 120.0
 """A purge that takes longer than this logs what it is waiting for."""
 _PAUSE_MIN_S: Final = 0.002
 _PAUSE_MAX_S: Final = 0.25
@@ -50,31 +50,34 @@ class JournalPurger:
         interval_ms: float,
         *,
         checkpoint: Callable[[], Awaitable[None]],
-        needed_from: Callable[[], int],
+        first_needed_file: Callable[[], int],
         disk_is_full: Callable[[], bool],
         on_failed: Callable[[StorageFailed], None],
     ) -> None:
-        """`checkpoint` takes a checkpoint, and must tolerate cancellation. `needed_from` returns the
+        """`checkpoint` takes a checkpoint, and must tolerate cancellation. `first_needed_file` returns the
         sequence number of the first file that a retained checkpoint needs.
         """
-        self._disk, self._journal = disk, journal
+        self._disk = disk
+        self._journal = journal
         self._interval_s = interval_ms / 1000
-        self._checkpoint, self._needed_from = checkpoint, needed_from
-        self._disk_is_full, self._on_failed = disk_is_full, on_failed
+        self._checkpoint = checkpoint
+        self._first_needed_file = first_needed_file
+        self._disk_is_full = disk_is_full
+        self._on_failed = on_failed
         self._requested = asyncio.Event()
         self._urgent = asyncio.Event()
-        self._next_done = asyncio.Event()
+        self._next_purge_done = asyncio.Event()
         """Set when the next purge to begin has ended, or has failed."""
-        self._running_done = asyncio.Event()
+        self._running_purge_done = asyncio.Event()
         self._next_topics: dict[int | None, None] = {}
         self._running_topics: dict[int | None, None] = {}
         self._step: str | None = None
         self._task: asyncio.Task[None] | None = None
         self._failure: StorageFailed | None = None
-        self.count = 0
+        self.purge_count = 0
         """The number of purges that this process has completed."""
 
-    def begin(self) -> None:
+    def start(self) -> None:
         """Start the task. Requests wait for one interval, as if a purge had just ended."""
         if self._failure is None:
             self._task = start_background(self._run(), "journal purges")
@@ -89,20 +92,20 @@ class JournalPurger:
         """Stop purging, and make every present and future call of `purge` raise `error`."""
         if self._failure is None:
             self._failure = error
-            self._next_done.set()
-            self._running_done.set()
+            self._next_purge_done.set()
+            self._running_purge_done.set()
             if self._task is not None:
                 self._task.cancel()
 
-    def request(self, topic_id: int | None) -> None:
+    def request_purge(self, topic_id: int | None) -> None:
         """Request a purge, which begins once one interval has passed since the last purge.
 
-        `topic_id` names the topic whose records must be removed, for `is_owed`. None means any topic.
+        `topic_id` names the topic whose records must be removed, for `is_purge_pending`. None means any topic.
         """
         self._next_topics[topic_id] = None
         self._requested.set()
 
-    def is_owed(self, topic_id: int) -> bool:
+    def is_purge_pending(self, topic_id: int) -> bool:
         """Return whether a purge that was requested for this topic has yet to end."""
         owed = (self._next_topics, self._running_topics)
         return any(topic_id in topics or None in topics for topics in owed)
@@ -111,7 +114,7 @@ class JournalPurger:
         """Purge without waiting for the interval, and return when done. Raises StorageFailed."""
         self._requested.set()
         self._urgent.set()
-        await self._next_done.wait()
+        await self._next_purge_done.wait()
         if self._failure is not None:
             raise self._failure
 
@@ -132,11 +135,14 @@ class JournalPurger:
                     await self._urgent.wait()
             self._requested.clear()
             self._urgent.clear()
-            self._running_done, self._next_done = self._next_done, asyncio.Event()
-            self._running_topics, self._next_topics = self._next_topics, {}
-            began_s, slow = loop.time(), loop.call_later(SLOW_S, self._log_slow)
+            self._running_purge_done = self._next_purge_done
+            self._next_purge_done = asyncio.Event()
+            self._running_topics = self._next_topics
+            self._next_topics = {}
+            began_s = loop.time()
+            slow = loop.call_later(SLOW_PURGE_S, self._log_slow)
             try:
-                await self._purge()
+                await self._purge_stale_files()
             except StorageFailed:
                 return  # The checkpoint has already reported it.
             except OSError as error:
@@ -145,47 +151,52 @@ class JournalPurger:
             finally:
                 slow.cancel()
                 self._step = None
-            self.count += 1
+            self.purge_count += 1
             self._running_topics = {}
-            self._running_done.set()
+            self._running_purge_done.set()
             _LOG.info("journal_purged", extra={"ms": round((loop.time() - began_s) * 1000)})
 
-    async def _purge(self) -> None:
-        journal, files = self._journal, self._journal.files
+    async def _purge_stale_files(self) -> None:
+        journal = self._journal
+        files = self._journal.files
         last = journal.last_pending
-        await self._until("a flush of the journal", lambda: last is None or last.lsn != 0)
+        await self._wait_until("a flush of the journal", lambda: last is None or last.lsn != 0)
         files.mark_stale()
         while (newest := files.newest_stale) is not None:
-            await self._advance(newest)
+            await self._do_next_step(newest)
         # The removal of a surplus file is not fsynced, so a power cut could bring it back.
         await self._disk.sync_directory(journal_file.DIRECTORY)
 
-    async def _advance(self, newest_stale: int) -> None:
+    async def _do_next_step(self, newest_stale: int) -> None:
         """Take the next step towards zeroing the newest stale file."""
         files = self._journal.files
-        current, needed_from = files.current_sequence, self._needed_from()
+        current = files.current_sequence
+        first_needed_file = self._first_needed_file()
         # A short journal releases files that the older checkpoint needs. A switch would recycle one.
-        released_early = needed_from < files.first_live_sequence
+        released_early = first_needed_file < files.first_live_sequence
         if newest_stale >= current and files.can_switch_early and not released_early:
             self._journal.switch_file()
-            await self._until("a flush of the journal", lambda: files.current_sequence > current)
-        elif needed_from < current and needed_from <= newest_stale:
+            await self._wait_until(
+                "a flush of the journal", lambda: files.current_sequence > current
+            )
+        elif first_needed_file < current and first_needed_file <= newest_stale:
             self._step = "a checkpoint"
             await self._checkpoint()
         elif newest_stale >= current:
-            await self._until(
+            await self._wait_until(
                 "a new journal file",
                 lambda: files.can_switch_early or files.current_sequence > current,
             )
         else:
-            await self._until("old files to be zeroed", lambda: files.newest_stale is None)
+            await self._wait_until("old files to be zeroed", lambda: files.newest_stale is None)
 
-    async def _until(self, step: str, condition: Callable[[], bool]) -> None:
+    async def _wait_until(self, step: str, condition: Callable[[], bool]) -> None:
         """Poll the condition. Purges are rare, and polling keeps them out of the flush's code."""
-        self._step, pause_s = step, _PAUSE_MIN_S
+        self._step = step
+        pause_s = _PAUSE_MIN_S
         while not condition():
             # This also retries work on the files that found the disk full.
-            self._journal.files.zero_below(self._needed_from())
+            self._journal.files.zero_below(self._first_needed_file())
             await asyncio.sleep(pause_s)
             pause_s = min(2 * pause_s, _PAUSE_MAX_S)
 

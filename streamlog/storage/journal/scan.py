@@ -7,10 +7,10 @@ is short, because a MARK is written after 10 ms of idleness and at a clean shutd
 
 Invariants:
 - A flush is accepted completely or not at all. Nothing in an unfinished flush was reported durable.
-- Frames are returned with consecutive LSNs, except across a `Gap`.
+- Frames are returned with consecutive LSNs, except across a `JournalGap`.
 
 If the previous process was killed during a flush, the data read here may exist only in the page
-cache. `unproven` lists the flushes that recovery must rewrite before it acts on them.
+cache. `unproven_flushes` lists the flushes that recovery must rewrite before it acts on them.
 
 `frame` defines the format.
 """
@@ -21,22 +21,22 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from replication.ports import Disk, File
+from replication.ports import Disk, DiskFile
 from streamlog.storage.journal import journal_file
 from streamlog.storage.journal.frame import (
     BLOCK_BYTES,
     FRAME_HEADER_BYTES,
     MARK_FRAME_BYTES,
     FileHeader,
+    FlushMark,
     FrameHeader,
     FrameKind,
-    Mark,
+    checksum_salt,
     decode_file_header,
     decode_frame,
     decode_mark,
     may_be_mark,
-    padded,
-    salt,
+    round_up_to_blocks,
 )
 
 _WINDOW_BYTES: Final = 256 << 10
@@ -49,11 +49,11 @@ class ScannedFrame:
     header: FrameHeader
     content: bytes
     file_sequence: int
-    content_at: int
+    content_position: int
 
 
 @dataclass(frozen=True, slots=True)
-class Gap:
+class JournalGap:
     """A range of frames, [first_lsn, resumed_lsn), that were durable and cannot be read."""
 
     first_lsn: int
@@ -64,7 +64,7 @@ class Gap:
 
 @dataclass(frozen=True, slots=True)
 class _Flush:
-    mark: Mark
+    mark: FlushMark
     mark_header: FrameHeader
     frames: tuple[ScannedFrame, ...]
 
@@ -74,7 +74,7 @@ class _Flush:
 
 
 @dataclass(frozen=True, slots=True)
-class FlushPlace:
+class FlushLocation:
     """The location of a flush in the journal's files."""
 
     file_sequence: int
@@ -83,19 +83,19 @@ class FlushPlace:
     last_lsn: int
 
 
-class JournalFiles:
+class JournalFileReader:
     """Reads journal files for the scan and the replay, with one read-ahead window."""
 
     def __init__(self, disk: Disk) -> None:
         self._disk = disk
-        self._files: dict[int, File] = {}
+        self._files: dict[int, DiskFile] = {}
         self._sizes: dict[int, int] = {}
         self._window: tuple[int, int, bytes] = (0, 0, b"")
 
     async def read(self, sequence: int, offset: int, length: int) -> bytes:
         """Read `length` bytes of a file, or fewer at its end."""
-        held, start, data = self._window
-        if held != sequence or offset < start or offset + length > start + len(data):
+        window_sequence, start, data = self._window
+        if window_sequence != sequence or offset < start or offset + length > start + len(data):
             file = await self._open(sequence)
             data = await file.read(offset, max(length, _WINDOW_BYTES))
             start = offset
@@ -121,7 +121,7 @@ class JournalFiles:
             await file.close()
         self._files.clear()
 
-    async def _open(self, sequence: int) -> File:
+    async def _open(self, sequence: int) -> DiskFile:
         file = self._files.get(sequence)
         if file is None:
             file = await self._disk.open(journal_file.path_of(sequence), writable=False)
@@ -134,19 +134,19 @@ class JournalScan:
     """Iterates over the flushes, beginning at the first frame of the first file."""
 
     def __init__(
-        self, files: JournalFiles, journal_id: int, sequences: Sequence[int], first_lsn: int
+        self, files: JournalFileReader, journal_id: int, sequences: Sequence[int], first_lsn: int
     ) -> None:
         """`sequences` must ascend. `first_lsn` is the LSN of the first frame of the first file."""
         self._files = files
         self._journal_id = journal_id
         self._sequences = list(sequences)
-        self._index = 0
-        self._at = journal_file.first_frame_offset()
+        self._file_index = 0
+        self._byte_position = journal_file.first_frame_offset()
         self._expected_lsn = first_lsn
         self._previous_crc: int | None = None
-        self._ended = not self._sequences
-        self.gaps: list[Gap] = []
-        self.unproven: list[FlushPlace] = []
+        self._has_ended = not self._sequences
+        self.gaps: list[JournalGap] = []
+        self.unproven_flushes: list[FlushLocation] = []
         """Flushes that no later MARK covers. They may exist only in the page cache."""
 
     @property
@@ -159,7 +159,7 @@ class JournalScan:
         """Checksum of the last frame that was read; 0 when there was none."""
         return self._previous_crc or 0
 
-    async def unread_damage(self) -> str | None:
+    async def find_damage_beyond_end(self) -> str | None:
         """Return why the finished scan may have missed flushes, or None if nothing suggests that.
 
         A file has its header and full size before it gets its name, and it gets its name before the
@@ -167,12 +167,12 @@ class JournalScan:
         scan, is therefore damage. It may have destroyed flushes of which there is no other trace.
         """
         following = None
-        for sequence in self._sequences[self._index :]:
+        for sequence in self._sequences[self._file_index :]:
             if following is not None and sequence != following:
                 return f"{journal_file.path_of(following)} is missing"
             following = sequence + 1
             path = journal_file.path_of(sequence)
-            header = await self.header(sequence)
+            header = await self.read_file_header(sequence)
             if header is None:
                 return f"the header of {path} is damaged"
             size = await self._files.size(sequence)
@@ -180,7 +180,7 @@ class JournalScan:
                 return f"{path} has {size} bytes, its header says {header.file_bytes}"
         return None
 
-    async def header(self, sequence: int) -> FileHeader | None:
+    async def read_file_header(self, sequence: int) -> FileHeader | None:
         """Return a file's header, or None if it is damaged or names another sequence or journal."""
         found = decode_file_header(await self._files.first_block(sequence))
         if found is None or found.sequence != sequence or found.journal_id != self._journal_id:
@@ -189,38 +189,40 @@ class JournalScan:
 
     async def next_flush(self) -> Sequence[ScannedFrame] | None:
         """Return the frames of the next complete flush (possibly none), or None at the end."""
-        while not self._ended:
-            flush = await self._read_flush(self._sequences[self._index], self._at)
-            if flush is not None and self._connects(flush):
-                self._note_unproven(flush)
-                self._at += padded(flush.mark.flush_bytes)
-                return self._take(flush)
+        while not self._has_ended:
+            flush = await self._read_flush(self._sequences[self._file_index], self._byte_position)
+            if flush is not None and self._is_next_flush(flush):
+                self._track_unproven_flush(flush)
+                self._byte_position += round_up_to_blocks(flush.mark.flush_bytes)
+                return self._accept_flush(flush)
             if await self._continue_in_next_file():
                 continue
             await self._resume_after_gap()
         return None
 
-    def _connects(self, flush: _Flush) -> bool:
+    def _is_next_flush(self, flush: _Flush) -> bool:
         head = flush.mark_header
         return head.lsn == self._expected_lsn and self._previous_crc in {
             None,
             head.previous_crc32c,
         }
 
-    def _take(self, flush: _Flush) -> Sequence[ScannedFrame]:
+    def _accept_flush(self, flush: _Flush) -> Sequence[ScannedFrame]:
         self._expected_lsn = flush.last.lsn + 1
         self._previous_crc = flush.last.crc32c
         return flush.frames
 
-    def _note_unproven(self, flush: _Flush) -> None:
+    def _track_unproven_flush(self, flush: _Flush) -> None:
         """Remember this flush as possibly not durable, and forget the flushes that its MARK covers."""
         durable_lsn = flush.mark.durable_lsn
-        self.unproven = [place for place in self.unproven if place.last_lsn > durable_lsn]
-        self.unproven.append(
-            FlushPlace(
-                self._sequences[self._index],
-                self._at,
-                padded(flush.mark.flush_bytes),
+        self.unproven_flushes = [
+            place for place in self.unproven_flushes if place.last_lsn > durable_lsn
+        ]
+        self.unproven_flushes.append(
+            FlushLocation(
+                self._sequences[self._file_index],
+                self._byte_position,
+                round_up_to_blocks(flush.mark.flush_bytes),
                 flush.last.lsn,
             )
         )
@@ -232,18 +234,20 @@ class JournalScan:
         file.
         """
         first = journal_file.first_frame_offset()
-        for index in range(self._index + 1, len(self._sequences)):
+        for index in range(self._file_index + 1, len(self._sequences)):
             flush = await self._read_flush(self._sequences[index], first)
-            if flush is not None and self._connects(flush):
-                self._index, self._at = index, first
+            if flush is not None and self._is_next_flush(flush):
+                self._file_index = index
+                self._byte_position = first
                 return True
         return False
 
     async def _resume_after_gap(self) -> None:
         """Resume the scan at a MARK that proves corruption. End the scan if there is none."""
-        lost_in, lost_at = self._sequences[self._index], self._at
-        at = self._at + BLOCK_BYTES
-        for index in range(self._index, len(self._sequences)):
+        lost_in = self._sequences[self._file_index]
+        lost_at = self._byte_position
+        at = self._byte_position + BLOCK_BYTES
+        for index in range(self._file_index, len(self._sequences)):
             sequence = self._sequences[index]
             size = await self._files.size(sequence)
             while at + MARK_FRAME_BYTES <= size:
@@ -254,25 +258,27 @@ class JournalScan:
                     and found[1].durable_lsn >= self._expected_lsn
                 ):
                     self.gaps.append(
-                        Gap(
+                        JournalGap(
                             self._expected_lsn,
                             found[0].lsn,
                             journal_file.path_of(lost_in),
                             lost_at,
                         )
                     )
-                    self._index, self._at = index, at
-                    self._expected_lsn, self._previous_crc = found[0].lsn, None
+                    self._file_index = index
+                    self._byte_position = at
+                    self._expected_lsn = found[0].lsn
+                    self._previous_crc = None
                     return
                 at += BLOCK_BYTES
             at = journal_file.first_frame_offset()
-        self._ended = True
+        self._has_ended = True
 
-    async def _read_mark(self, sequence: int, at: int) -> tuple[FrameHeader, Mark] | None:
+    async def _read_mark(self, sequence: int, at: int) -> tuple[FrameHeader, FlushMark] | None:
         data = await self._files.read(sequence, at, MARK_FRAME_BYTES)
         if not may_be_mark(data):  # most blocks of a journal were never written
             return None
-        found = decode_frame(salt(self._journal_id, sequence), data, 0, len(data))
+        found = decode_frame(checksum_salt(self._journal_id, sequence), data, 0, len(data))
         if found is None or found[0].kind is not FrameKind.MARK:
             return None
         mark = decode_mark(found[1])
@@ -287,9 +293,10 @@ class JournalScan:
         data = await self._files.read(sequence, at, mark.flush_bytes)
         if len(data) < mark.flush_bytes:
             return None
-        file_salt = salt(self._journal_id, sequence)
+        file_salt = checksum_salt(self._journal_id, sequence)
         frames: list[ScannedFrame] = []
-        previous, position = header, MARK_FRAME_BYTES
+        previous = header
+        position = MARK_FRAME_BYTES
         for _ in range(mark.frame_count):
             frame = decode_frame(file_salt, data, position, mark.flush_bytes)
             if (

@@ -36,27 +36,27 @@ from replication.types import (
     GroupCreation,
     GroupId,
     HardState,
-    HeardJournal,
     LogPosition,
     NodeId,
+    PeerJournalPosition,
     Position,
     Term,
 )
 from streamlog.storage import checkpoint, snapshot_file
-from streamlog.storage.group.write_queue import GroupState
+from streamlog.storage.group.write_queue import RaftGroupState
 from streamlog.storage.journal import journal_file
 from streamlog.storage.journal.frame import FORMAT_VERSION, FrameKind
-from streamlog.storage.journal.scan import Gap, JournalFiles, JournalScan, ScannedFrame
-from streamlog.storage.recovery.replay import GroupReplay, Piece, created_of
+from streamlog.storage.journal.scan import JournalFileReader, JournalGap, JournalScan, ScannedFrame
+from streamlog.storage.recovery.replay import GroupReplay, JournalledEntries, decode_creation
 from streamlog.storage.sealed_file import UnknownVersion
 from streamlog.storage.segments.segment_file import SegmentCheckpoint
 from streamlog.storage.segments.segment_log import SegmentLog
 from streamlog.storage.segments.segment_logs import (
     GROUPS_DIRECTORY,
-    SegmentLogs,
+    SegmentLogFactory,
     group_directory,
-    group_of,
     log_directory,
+    parse_group_directory,
     snapshot_path,
 )
 from streamlog.storage.storage_codec import pending_log_starts, rebase_memberships
@@ -80,20 +80,20 @@ class RecoveredGroup:
     """
 
     replay: GroupReplay
-    state: GroupState
+    state: RaftGroupState
     segments: SegmentLog | None
     damage: str | None
 
 
 @dataclass(frozen=True, slots=True)
-class Recovered:
+class RecoveryResult:
     """The result of a recovery: all of the node's logs, and what was found wrong."""
 
     groups: Sequence[RecoveredGroup]
     """The Raft groups, ordered by id."""
-    deleted: Sequence[GroupId]
+    deleted_groups: Sequence[GroupId]
     """Groups whose deletion is journalled but whose directories may still exist."""
-    unknown: Sequence[str]
+    unknown_directories: Sequence[str]
     """Directories that neither the checkpoint nor the journal names. They are left untouched."""
     next_lsn: int
     last_crc32c: int
@@ -103,12 +103,12 @@ class Recovered:
     released_below_sequence: int
     """Journal files below this sequence number were released before the shutdown."""
     checkpoint_generation: int
-    gaps: Sequence[Gap]
-    outdated: str | None
+    gaps: Sequence[JournalGap]
+    outdated_reason: str | None
     """Why the directory is an old copy, or None if nothing suggests that."""
     journal_has_gaps: bool
     """The initial value of `DamageReports.journal_has_gaps`."""
-    heard: Mapping[NodeId, HeardJournal]
+    peer_journals: Mapping[NodeId, PeerJournalPosition]
     """How far each other node last reported its journal to be durable."""
     damaged_checkpoints: Sequence[str]
     replayed_frames: int
@@ -126,22 +126,23 @@ class Recovered:
                 "frames": self.replayed_frames,
             },
         )
-        if self.outdated is not None:
-            _LOG.error("directory_outdated", extra={"reason": self.outdated})
+        if self.outdated_reason is not None:
+            _LOG.error("directory_outdated", extra={"reason": self.outdated_reason})
         for reason in self.damaged_checkpoints:
             _LOG.warning("checkpoint_damaged", extra={"reason": reason})
-        for path in self.unknown:
+        for path in self.unknown_directories:
             _LOG.warning("directory_unknown", extra={"path": path})
         for group in self.groups:
             replay = group.replay
-            group_id, partition = replay.group_id, replay.creation.partition
-            if replay.lost is not None:
+            group_id = replay.group_id
+            partition = replay.creation.partition
+            if replay.lost_reason is not None:
                 _LOG.error(
                     "replica_distrusted",
                     extra={
                         "group": group_id,
                         "partition": partition,
-                        "reason": replay.lost,
+                        "reason": replay.lost_reason,
                         "kept": replay.creation.offset_at(group.state.end.end),
                     },
                 )
@@ -152,27 +153,27 @@ class Recovered:
                 )
 
 
-class Recovery:
+class StoreRecovery:
     """Runs the recovery of one data directory, once."""
 
     def __init__(
-        self, disk: Disk, journal_id: int, logs: SegmentLogs, *, heard_lsn: int = 0
+        self, disk: Disk, journal_id: int, logs: SegmentLogFactory, *, heard_lsn: int = 0
     ) -> None:
         """`heard_lsn` is the LSN up to which other nodes know that this journal was durable."""
-        self._heard_lsn = heard_lsn
+        self._lsn_known_to_peers = heard_lsn
         self._disk = disk
         self._journal_id = journal_id
         self._logs = logs
-        self._files = JournalFiles(disk)
+        self._files = JournalFileReader(disk)
         self._groups: dict[GroupId, GroupReplay] = {}
-        self._deleted: dict[GroupId, None] = {}
-        self._frames = 0
+        self._deleted_groups: dict[GroupId, None] = {}
+        self._replayed_frames = 0
         self._begin_lsn = 0
 
-    async def run(self) -> Recovered:
+    async def run(self) -> RecoveryResult:
         """Recover all logs. Raises StorageFailed if the node must not start, or OSError."""
         try:
-            return await self._run()
+            return await self._recover_all_logs()
         except UnknownVersion as error:
             raise StorageFailed("recovery", str(error)) from error
         except StorageFailed as error:
@@ -180,7 +181,7 @@ class Recovery:
         finally:
             await self._files.close()
 
-    async def _run(self) -> Recovered:
+    async def _recover_all_logs(self) -> RecoveryResult:
         loaded = await checkpoint.load_newest(self._disk, self._journal_id)
         await journal_file.remove_unfinished(self._disk)
         sequences = await journal_file.list_sequences(self._disk)
@@ -189,7 +190,7 @@ class Recovery:
         for group in message.groups:
             replay = GroupReplay.from_checkpoint(group, begin_lsn, self._logs.codec)
             self._groups[replay.group_id] = replay
-        self._deleted = dict.fromkeys(GroupId(g) for g in message.deleted_groups)
+        self._deleted_groups = dict.fromkeys(GroupId(g) for g in message.deleted_groups)
         first_sequence = message.first_file_sequence
         await self._check_journal(sequences, first_sequence, known=loaded.message is not None)
         needed = [sequence for sequence in sequences if sequence >= first_sequence]
@@ -197,11 +198,11 @@ class Recovery:
         gaps = 0
         while (flush := await scan.next_flush()) is not None:
             for gap in scan.gaps[gaps:]:
-                self._lose(gap)
+                self._mark_lost_by_gap(gap)
             gaps = len(scan.gaps)
             for frame in flush:
-                self._take(frame)
-        damage = await scan.unread_damage()
+                self._replay_frame(frame)
+        damage = await scan.find_damage_beyond_end()
         if damage is not None:
             raise StorageFailed("recovery", f"{damage}: votes and records may be lost")
         if loaded.message is None and scan.gaps:
@@ -212,19 +213,19 @@ class Recovery:
                 " longer holds all of its frames",
             )
         generation = await self._rewrite_unproven(loaded, scan)
-        missing = self._missing_end(scan, begin_lsn)
+        missing = self._gap_after_journal_end(scan, begin_lsn)
         for gap in (*scan.gaps[gaps:], *missing):
-            self._lose(gap)
+            self._mark_lost_by_gap(gap)
         next_lsn = max(
             [scan.next_lsn, begin_lsn + 1, *(g.covered_lsn + 1 for g in self._groups.values())]
         )
-        outdated = self._lose_if_outdated(next_lsn, message.outdated_lsn)
+        outdated = self._mark_lost_if_outdated(next_lsn, message.outdated_lsn)
         if outdated is not None:
-            next_lsn = max(next_lsn, self._heard_lsn + 1)
+            next_lsn = max(next_lsn, self._lsn_known_to_peers + 1)
         groups = [
             await self._recover_group(self._groups[group_id])
             for group_id in sorted(self._groups)
-            if group_id not in self._deleted
+            if group_id not in self._deleted_groups
         ]
         if groups:
             try:
@@ -234,10 +235,10 @@ class Recovery:
                     "recovery", f"{GROUPS_DIRECTORY}/ is missing, with {len(groups)} logs"
                 ) from None
             await self._disk.sync_directory("")
-        return Recovered(
+        return RecoveryResult(
             groups=groups,
-            deleted=tuple(sorted(self._deleted)),
-            unknown=await self._unknown_directories(),
+            deleted_groups=tuple(sorted(self._deleted_groups)),
+            unknown_directories=await self._find_unknown_directories(),
             next_lsn=next_lsn,
             last_crc32c=scan.last_crc32c,
             first_file_sequence=first_sequence,
@@ -245,13 +246,14 @@ class Recovery:
             released_below_sequence=message.released_below_sequence,
             checkpoint_generation=generation,
             gaps=(*scan.gaps, *missing),
-            outdated=outdated,
+            outdated_reason=outdated,
             journal_has_gaps=bool(scan.gaps or missing or outdated or message.journal_has_gaps),
-            heard={
-                NodeId(each.node_id): HeardJournal(each.boot_id, each.lsn) for each in message.heard
+            peer_journals={
+                NodeId(each.node_id): PeerJournalPosition(each.boot_id, each.lsn)
+                for each in message.heard
             },
-            damaged_checkpoints=loaded.damaged,
-            replayed_frames=self._frames,
+            damaged_checkpoints=loaded.damage_reasons,
+            replayed_frames=self._replayed_frames,
         )
 
     async def _rewrite_unproven(
@@ -261,13 +263,15 @@ class Recovery:
 
         This must happen before recovery acts on them. Return the newest checkpoint generation.
         """
-        for place in scan.unproven:
+        for place in scan.unproven_flushes:
             data = await self._files.read(place.file_sequence, place.position, place.length)
-            await journal_file.write_again(self._disk, place.file_sequence, place.position, data)
+            await journal_file.rewrite_durably(
+                self._disk, place.file_sequence, place.position, data
+            )
         if loaded.message is None:
             return 0
         generation = loaded.newest_generation + 1
-        await checkpoint.write_content(self._disk, generation, loaded.content)
+        await checkpoint.write_serialized(self._disk, generation, loaded.content)
         return generation
 
     async def _check_journal(
@@ -275,11 +279,11 @@ class Recovery:
     ) -> None:
         """Raise StorageFailed if files that recovery needs are missing."""
         if not known:
-            held = await self._disk.list_directory(GROUPS_DIRECTORY)
-            if not sequences and held:
+            names = await self._disk.list_directory(GROUPS_DIRECTORY)
+            if not sequences and names:
                 raise StorageFailed(
                     "recovery",
-                    f"{GROUPS_DIRECTORY}/ holds {len(held)} directories, but there is neither a "
+                    f"{GROUPS_DIRECTORY}/ holds {len(names)} directories, but there is neither a "
                     f"checkpoint in {checkpoint.DIRECTORY}/ nor a journal in "
                     f"{journal_file.DIRECTORY}/",
                 )
@@ -297,62 +301,62 @@ class Recovery:
         for sequence in sequences:
             if sequence >= first_sequence:
                 scan = JournalScan(self._files, self._journal_id, (), 0)
-                header = await scan.header(sequence)
+                header = await scan.read_file_header(sequence)
                 if header is not None and header.version > FORMAT_VERSION:
                     raise UnknownVersion(
                         journal_file.path_of(sequence), header.version, FORMAT_VERSION
                     )
 
-    def _take(self, frame: ScannedFrame) -> None:
+    def _replay_frame(self, frame: ScannedFrame) -> None:
         group_id = GroupId(frame.header.group_id)
-        self._frames += 1
+        self._replayed_frames += 1
         group = self._groups.get(group_id)
         created = None
         if frame.header.kind is FrameKind.CREATED and frame.header.lsn > self._begin_lsn:
-            created = created_of(frame)
-        if group is None or group.deleted or _is_later(created, group):
+            created = decode_creation(frame)
+        if group is None or group.is_deleted or _is_newer_replica(created, group):
             if created is not None:
                 # This is the group's first replica on this node, or a later one. In that case the
                 # previous replica's deletion, including its directory's removal, was durable first.
                 replay = GroupReplay(created, frame.header.lsn, self._logs.codec)
                 self._groups[group_id] = replay
-                self._deleted.pop(group_id, None)
+                self._deleted_groups.pop(group_id, None)
             # Otherwise the frame belongs to a group that has since been deleted, or to one whose
             # creation is in a corrupt part. That group's directory is reported as unknown.
             return
-        group.take(frame)
-        if group.deleted:
-            self._deleted[group_id] = None
+        group.apply_frame(frame)
+        if group.is_deleted:
+            self._deleted_groups[group_id] = None
 
-    def _missing_end(self, scan: JournalScan, begin_lsn: int) -> tuple[Gap, ...]:
+    def _gap_after_journal_end(self, scan: JournalScan, begin_lsn: int) -> tuple[JournalGap, ...]:
         """Return the gap after the journal's end, if the checkpoint proves that more was durable."""
         proven = max([begin_lsn, *(g.covered_lsn for g in self._groups.values())])
         if proven < scan.next_lsn:
             return ()
-        return (Gap(scan.next_lsn, proven + 1, journal_file.DIRECTORY, 0),)
+        return (JournalGap(scan.next_lsn, proven + 1, journal_file.DIRECTORY, 0),)
 
-    def _lose_if_outdated(self, next_lsn: int, outdated_lsn: int) -> str | None:
+    def _mark_lost_if_outdated(self, next_lsn: int, outdated_lsn: int) -> str | None:
         """Mark all groups as lost if the directory is an old copy, and return the reason or None.
 
         It is an old copy if other nodes know of a later LSN than the journal has, or if an earlier
         process recorded that they did (`outdated_lsn`).
         """
-        self._heard_lsn = max(self._heard_lsn, outdated_lsn)
-        if not outdated_lsn and self._heard_lsn < next_lsn:
+        self._lsn_known_to_peers = max(self._lsn_known_to_peers, outdated_lsn)
+        if not outdated_lsn and self._lsn_known_to_peers < next_lsn:
             return None
         reason = (
-            f"other nodes heard of frame {self._heard_lsn} of this node's journal, which is not in it:"
+            f"other nodes heard of frame {self._lsn_known_to_peers} of this node's journal, which is not in it:"
             " the data directory is an old copy, or the journal's end is lost"
         )
         for group in self._groups.values():
-            group.lose(reason)
+            group.mark_lost(reason)
         return reason
 
-    def _lose(self, gap: Gap) -> None:
+    def _mark_lost_by_gap(self, gap: JournalGap) -> None:
         """Mark as lost every group whose frames may have been in the gap."""
         for group in self._groups.values():
             if group.covered_lsn < gap.resumed_lsn - 1:
-                group.lose(
+                group.mark_lost(
                     f"frames {gap.first_lsn} to {gap.resumed_lsn - 1} of the journal cannot "
                     f"be read ({gap.path}, byte {gap.position})"
                 )
@@ -364,14 +368,14 @@ class Recovery:
             path = snapshot_path(replay.group_id, replay.generation)
             try:
                 # A state machine cannot start without its snapshot, and peers can supply one.
-                await snapshot_file.load_below(
+                await snapshot_file.load_for_start(
                     self._disk,
                     path,
                     self._logs.identity(replay.creation),
                     replay.start.end,
                     freed_by_snapshots=replay.creation.freed_by_snapshots,
                 )
-                segments = await self._open(replay)
+                segments = await self._open_segment_log(replay)
             except (LogCorrupt, FileNotFoundError) as error:
                 damage = str(error)
         memberships = replay.memberships
@@ -380,35 +384,37 @@ class Recovery:
             memberships = rebase_memberships(memberships, segments.start.end)
             end = segments.end
         hard_state = replay.hard_state
-        if replay.lost is not None and hard_state.term < end.term:  # its frame was in the gap
+        if (
+            replay.lost_reason is not None and hard_state.term < end.term
+        ):  # its frame was in the gap
             hard_state = HardState(end.term, None)
-        state = GroupState(
+        state = RaftGroupState(
             replay.generation,
             replay.start,
             end,
             hard_state,
             memberships,
             log_starts=pending_log_starts(replay.log_starts, replay.start.end),
-            lost=replay.lost is not None,
+            lost=replay.lost_reason is not None,
         )
         return RecoveredGroup(replay, state, segments, damage)
 
-    async def _open(self, replay: GroupReplay) -> SegmentLog:
+    async def _open_segment_log(self, replay: GroupReplay) -> SegmentLog:
         """Open the trusted part of the group's files, and append the entries from the journal.
 
         Raises LogCorrupt.
         """
         directory = log_directory(replay.group_id, replay.generation)
         trusted = await self._logs.checkpoint_below(
-            replay.creation, directory, replay.durable, replay.trusted, replay.starts
+            replay.creation, directory, replay.durable_end, replay.trusted_end, replay.starts
         )
-        if replay.trusted == 0:
+        if replay.trusted_end == 0:
             segments = await self._logs.create(replay.creation, directory)
         else:
             segments = await self._logs.open(
                 replay.creation,
                 directory,
-                start=_start_below(replay, trusted),
+                start=_start_within_trusted_end(replay, trusted),
                 checkpoint=trusted,
             )
         try:
@@ -419,24 +425,27 @@ class Recovery:
             await self._disk.sync_directory(directory)
             for reference in replay.references:
                 if reference.begin.end_offset >= segments.start.end:
-                    await self._verify(segments, replay, reference)
+                    await self._verify_reference(segments, replay, reference)
             for piece in replay.pieces:
-                await self._append(segments, replay, piece)
+                await self._append_from_journal(segments, replay, piece)
             await segments.cut_files()
             await segments.checkpoint()
-            if replay.trusted == 0:
+            if replay.trusted_end == 0:
                 await self._disk.sync_directory(group_directory(replay.group_id))
         except LogCorrupt:
             await segments.close()
             raise
         return segments
 
-    async def _verify(
+    async def _verify_reference(
         self, segments: SegmentLog, replay: GroupReplay, expected: storage_pb2.SegmentReference
     ) -> None:
         """Raise LogCorrupt unless the bytes of a large append match its reference."""
-        begin, end = Position(expected.begin.end_offset), Position(expected.end.end_offset)
-        crc, length, at = 0, 0, begin
+        begin = Position(expected.begin.end_offset)
+        end = Position(expected.end.end_offset)
+        crc = 0
+        length = 0
+        at = begin
         while at < end:
             frames = await segments.read(at, end, _VERIFY_BYTES)
             crc = google_crc32c.extend(crc, frames)
@@ -451,7 +460,9 @@ class Recovery:
                 f"{expected.crc32c:08x} of {expected.length}",
             )
 
-    async def _append(self, segments: SegmentLog, replay: GroupReplay, piece: Piece) -> None:
+    async def _append_from_journal(
+        self, segments: SegmentLog, replay: GroupReplay, piece: JournalledEntries
+    ) -> None:
         data = await self._files.read_unbuffered(piece.file_sequence, piece.position, piece.length)
         entries, frames = self._logs.codec.split(replay.creation, data)
         kept = sum(1 for entry in entries if entry.end <= piece.kept_end)
@@ -467,15 +478,17 @@ class Recovery:
         if segments.pending_bytes >= _WRITE_BYTES:
             await segments.write_pending()
 
-    async def _unknown_directories(self) -> tuple[str, ...]:
+    async def _find_unknown_directories(self) -> tuple[str, ...]:
         """Return the non-empty directories that belong to no known group.
 
         Empty ones are ignored, because a crash while a group is being created leaves one.
         """
         unknown: list[str] = []
         for name in await self._disk.list_directory(GROUPS_DIRECTORY):
-            group_id = group_of(name)
-            if group_id is not None and (group_id in self._groups or group_id in self._deleted):
+            group_id = parse_group_directory(name)
+            if group_id is not None and (
+                group_id in self._groups or group_id in self._deleted_groups
+            ):
                 continue
             directory = f"{GROUPS_DIRECTORY}/{name}"
             try:
@@ -485,20 +498,20 @@ class Recovery:
                 continue
             for below in inside:
                 try:
-                    held = await self._disk.list_directory(f"{directory}/{below}")
+                    names = await self._disk.list_directory(f"{directory}/{below}")
                 except NotADirectoryError:
-                    held = [below]
-                if held:
+                    names = [below]
+                if names:
                     unknown.append(directory)
                     break
         return tuple(unknown)
 
 
-def _is_later(created: GroupCreation | None, group: GroupReplay) -> bool:
+def _is_newer_replica(created: GroupCreation | None, group: GroupReplay) -> bool:
     """Return whether `created` is a newer replica than `group`, whose deletion fell into a gap."""
     return (
         created is not None
-        and group.lost is not None
+        and group.lost_reason is not None
         and created.local_replica_id > group.creation.local_replica_id
     )
 
@@ -523,7 +536,7 @@ def _check_terms(segments: SegmentLog, replay: GroupReplay, end: Position) -> No
         )
 
 
-def _start_below(replay: GroupReplay, trusted: SegmentCheckpoint) -> LogPosition:
+def _start_within_trusted_end(replay: GroupReplay, trusted: SegmentCheckpoint) -> LogPosition:
     """Return the log's start, or the trusted end of its files if that is lower.
 
     In the second case the files below the start still exist, because they are removed only when a

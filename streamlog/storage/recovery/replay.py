@@ -12,8 +12,8 @@ Replay of the log resumes only when a frame shows that no entries were lost, or 
 copy replaced the log.
 
 Invariants:
-- `trusted <= end`, and the pieces are contiguous from `trusted` to `end`.
-- A bad checksum in a segment counts as corruption only below `trusted`.
+- `trusted <= end`, and the pieces are contiguous from `trusted_end` to `end`.
+- A bad checksum in a segment counts as corruption only below `trusted_end`.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ from streamlog.storage import storage_codec
 from streamlog.storage.journal.frame import (
     APPEND_PREFIX_BYTES,
     FrameKind,
-    decode_append_head,
+    decode_append_prefix,
     decode_hard_state,
     decode_truncate,
 )
@@ -57,8 +57,8 @@ from streamlog.storage.v1.storage_mapping import (
     segment_checkpoint_from_proto,
 )
 
-NOTHING = LogPosition(Term(0), Position(0))
-NO_SEGMENTS = SegmentCheckpoint(NOTHING, Position(0), 0)
+EMPTY_LOG = LogPosition(Term(0), Position(0))
+NO_SEGMENTS = SegmentCheckpoint(EMPTY_LOG, Position(0), 0)
 _LOG_FRAME_KINDS: Final = frozenset(
     {FrameKind.APPEND, FrameKind.TRUNCATE, FrameKind.REFERENCE, FrameKind.LOG_START}
 )
@@ -66,7 +66,7 @@ _LOG_FRAME_KINDS: Final = frozenset(
 
 
 @dataclass(frozen=True, slots=True)
-class Piece:
+class JournalledEntries:
     """A run of entries whose bytes are in one journal frame."""
 
     begin: LogPosition
@@ -96,27 +96,27 @@ class GroupReplay:
         self.covered_lsn = covered_lsn
         self.generation = 1
         self.hard_state = HardState(Term(0), None)
-        self.start = NOTHING
-        self.starts = [NOTHING]
+        self.start = EMPTY_LOG
+        self.starts = [EMPTY_LOG]
         """Every position at which the log has started since the checkpoint."""
         self.memberships: MembershipsAt = ((Position(0), creation.membership),)
         self.log_starts: LogStartsAt = ()
         """Entries that move the log's start and may not have taken effect yet."""
-        self.durable = NO_SEGMENTS
+        self.durable_end = NO_SEGMENTS
         """The end that is known to be in the files, from the checkpoint or a later reference."""
-        self.trusted = Position(0)
-        """The end of the valid data in the segment files: `durable`, lowered by later truncations."""
+        self.trusted_end = Position(0)
+        """The end of the valid data in the segment files: `durable_end`, lowered by later truncations."""
         self.terms: Sequence[tuple[Term, Position]] = ()
         """First offset of each term, from the checkpoint's start to `terms_end`."""
         self.terms_end = Position(0)
-        self.pieces: list[Piece] = []
+        self.pieces: list[JournalledEntries] = []
         self.references: list[storage_pb2.SegmentReference] = []
         """Large appends whose bytes lie in segment files."""
-        self.deleted = False
+        self.is_deleted = False
         self.damage: str | None = None
-        self.lost: str | None = None
+        self.lost_reason: str | None = None
         """Why the replica may have forgotten a vote or an acknowledged entry, or None."""
-        self._after_gap = False
+        self._is_after_gap = False
         """Whether frames were lost since the log was last known. The log is frozen meanwhile."""
 
     @staticmethod
@@ -132,13 +132,13 @@ class GroupReplay:
         group.starts = [group.start]
         group.memberships = decode_memberships(message.memberships)
         group.log_starts = storage_codec.decode_log_starts(message.log_starts)
-        group.durable = segment_checkpoint_from_proto(message.durable)
-        group.trusted = group.terms_end = group.durable.end.end
+        group.durable_end = segment_checkpoint_from_proto(message.durable)
+        group.trusted_end = group.terms_end = group.durable_end.end.end
         group.terms = storage_codec.decode_terms(message.terms)
         if message.needs_install:
             group.damage = "it was damaged before"
         if message.lost:
-            group.lost = "part of the journal could not be read at an earlier start"
+            group.lost_reason = "part of the journal could not be read at an earlier start"
         return group
 
     @property
@@ -148,50 +148,54 @@ class GroupReplay:
     @property
     def end(self) -> Position:
         """Exclusive end of the log as replayed so far."""
-        return self.pieces[-1].kept_end if self.pieces else self.trusted
+        return self.pieces[-1].kept_end if self.pieces else self.trusted_end
 
-    def damaged(self, reason: str) -> None:
+    def mark_damaged(self, reason: str) -> None:
         """Note why the group cannot be recovered from this node alone."""
         if self.damage is None:
             self.damage = reason
 
-    def lose(self, reason: str) -> None:
+    def mark_lost(self, reason: str) -> None:
         """Mark the group as lost, because unreadable frames may have belonged to it."""
-        self._after_gap = True
-        if self.lost is None:
-            self.lost = reason
+        self._is_after_gap = True
+        if self.lost_reason is None:
+            self.lost_reason = reason
 
-    def take(self, frame: ScannedFrame) -> None:
+    def apply_frame(self, frame: ScannedFrame) -> None:
         """Apply the group's next frame. Frames that the checkpoint covers are skipped."""
-        if frame.header.lsn <= self.covered_lsn or self.deleted:
+        if frame.header.lsn <= self.covered_lsn or self.is_deleted:
             return
         content = frame.content
-        if self._after_gap and frame.header.kind in _LOG_FRAME_KINDS and not self._connects(frame):
+        if (
+            self._is_after_gap
+            and frame.header.kind in _LOG_FRAME_KINDS
+            and not self._resume_if_contiguous(frame)
+        ):
             return
         match frame.header.kind:
             case FrameKind.APPEND:
-                self._append(frame)
+                self._replay_append(frame)
             case FrameKind.TRUNCATE:
-                self._truncate(Position(decode_truncate(content)))
+                self._replay_truncation(Position(decode_truncate(content)))
             case FrameKind.HARD_STATE:
                 term, vote = decode_hard_state(content)
                 self.hard_state = HardState(Term(term), None if vote is None else ReplicaId(vote))
             case FrameKind.REFERENCE:
-                self._reference(storage_pb2.SegmentReference.FromString(content))
+                self._replay_reference(storage_pb2.SegmentReference.FromString(content))
             case FrameKind.INSTALLED:
-                self._installed(storage_pb2.InstalledLog.FromString(content))
+                self._replay_install(storage_pb2.InstalledLog.FromString(content))
             case FrameKind.LOG_START:
                 message = storage_pb2.LogStartMoved.FromString(content)
                 self.start = log_position_from_proto(message.start)
                 self.starts.append(self.start)
             case FrameKind.DELETED:
-                self.deleted = True
+                self.is_deleted = True
             case FrameKind.CREATED:
                 pass  # The creation is idempotent.
             case FrameKind.MARK:
                 raise AssertionError("marks belong to no group")
 
-    def _connects(self, frame: ScannedFrame) -> bool:
+    def _resume_if_contiguous(self, frame: ScannedFrame) -> bool:
         """Return whether a frame after a gap continues the known log, and unfreeze the log if so.
 
         This relies on Raft's log matching property: two logs with an entry of the same term and the
@@ -199,29 +203,29 @@ class GroupReplay:
         """
         match frame.header.kind:
             case FrameKind.APPEND:
-                head = decode_append_head(frame.content)
+                head = decode_append_prefix(frame.content)
                 before = LogPosition(Term(head.term_before), Position(head.base))
             case FrameKind.REFERENCE:
                 message = storage_pb2.SegmentReference.FromString(frame.content)
                 before = log_position_from_proto(message.begin)
             case _:
                 return False
-        self._after_gap = before != self._end_position()
-        return not self._after_gap
+        self._is_after_gap = before != self._end_position()
+        return not self._is_after_gap
 
     def _end_position(self) -> LogPosition | None:
         """Return the log's end with its term, or None if a truncation made the term unknown."""
         if self.pieces:
             last = self.pieces[-1]
             return last.end if last.keep_below is None else None
-        return self.durable.end if self.trusted == self.durable.end.end else None
+        return self.durable_end.end if self.trusted_end == self.durable_end.end.end else None
 
-    def _append(self, frame: ScannedFrame) -> None:
+    def _replay_append(self, frame: ScannedFrame) -> None:
         if self.damage is not None:
             return
-        head = decode_append_head(frame.content)
+        head = decode_append_prefix(frame.content)
         if head.base != self.end:
-            self.damaged(
+            self.mark_damaged(
                 f"journal frame {frame.header.lsn} appends at {head.base}, the log ends at "
                 f"{self.end}"
             )
@@ -230,7 +234,7 @@ class GroupReplay:
             try:
                 entries, _ = self._codec.split(self.creation, frame.content[APPEND_PREFIX_BYTES:])
             except LogCorrupt as error:
-                self.damaged(str(error))
+                self.mark_damaged(str(error))
                 return
             self.memberships = (
                 *self.memberships,
@@ -238,23 +242,23 @@ class GroupReplay:
             )
             self.log_starts = (*self.log_starts, *storage_codec.log_starts_of(entries))
         self.pieces.append(
-            Piece(
+            JournalledEntries(
                 begin=LogPosition(Term(head.term_before), Position(head.base)),
                 end=LogPosition(Term(head.term), Position(head.end)),
                 file_sequence=frame.file_sequence,
-                position=frame.content_at + APPEND_PREFIX_BYTES,
+                position=frame.content_position + APPEND_PREFIX_BYTES,
                 length=frame.header.length - APPEND_PREFIX_BYTES,
                 lsn=frame.header.lsn,
             )
         )
 
-    def _truncate(self, end: Position) -> None:
+    def _replay_truncation(self, end: Position) -> None:
         while self.pieces and self.pieces[-1].begin.end >= end:
             self.pieces.pop()
         if self.pieces and self.pieces[-1].kept_end > end:
             self.pieces[-1] = replace(self.pieces[-1], keep_below=end)
         self.references = [r for r in self.references if r.end.end_offset <= end]
-        self.trusted = min(self.trusted, end)
+        self.trusted_end = min(self.trusted_end, end)
         self.terms_end = min(self.terms_end, end)
         self.memberships = (
             self.memberships[0],
@@ -262,42 +266,43 @@ class GroupReplay:
         )
         self.log_starts = tuple(entry for entry in self.log_starts if entry[0] < end)
 
-    def _reference(self, message: storage_pb2.SegmentReference) -> None:
+    def _replay_reference(self, message: storage_pb2.SegmentReference) -> None:
         if self.damage is not None:
             return
         if message.begin.end_offset != self.end:
-            self.damaged(
+            self.mark_damaged(
                 f"a reference appends at {message.begin.end_offset}, the log ends at {self.end}"
             )
             return
         self.pieces.clear()
         self.references.append(message)
-        self.durable = SegmentCheckpoint(
+        self.durable_end = SegmentCheckpoint(
             log_position_from_proto(message.end),
             Position(message.segment_base),
             message.position + message.length,
         )
-        self.trusted = self.durable.end.end
+        self.trusted_end = self.durable_end.end.end
         self.memberships = (*self.memberships, *decode_memberships(message.memberships))
         self.log_starts = (
             *self.log_starts,
             *storage_codec.decode_log_starts(message.log_starts),
         )
 
-    def _installed(self, message: storage_pb2.InstalledLog) -> None:
-        self.damage, self._after_gap = None, False
+    def _replay_install(self, message: storage_pb2.InstalledLog) -> None:
+        self.damage = None
+        self._is_after_gap = False
         self.pieces.clear()
         self.references.clear()
         self.generation = message.generation
         self.start = log_position_from_proto(message.start)
         self.starts = [self.start]
-        self.durable = segment_checkpoint_from_proto(message.durable)
-        self.trusted = self.durable.end.end
+        self.durable_end = segment_checkpoint_from_proto(message.durable)
+        self.trusted_end = self.durable_end.end.end
         self.terms, self.terms_end = (), Position(0)
         self.memberships = decode_memberships(message.memberships)
         self.log_starts = storage_codec.decode_log_starts(message.log_starts)
 
 
-def created_of(frame: ScannedFrame) -> GroupCreation:
+def decode_creation(frame: ScannedFrame) -> GroupCreation:
     """Decode the content of a CREATED frame."""
     return group_creation_from_proto(membership_pb2.GroupCreation.FromString(frame.content))

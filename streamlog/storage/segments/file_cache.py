@@ -15,16 +15,16 @@ from contextlib import asynccontextmanager
 from typing import Final
 
 from replication.errors import invariant
-from replication.ports import Disk, File
+from replication.ports import Disk, DiskFile
 
 OPEN_FILES_MAX: Final = 512
 """Default number of segment files that a node keeps open."""
 
 
-class _Entry:
+class _OpenFile:
     __slots__ = ("dirty", "file", "forgotten", "users")
 
-    def __init__(self, file: File) -> None:
+    def __init__(self, file: DiskFile) -> None:
         self.file = file
         self.users = 0
         self.dirty = False
@@ -38,7 +38,7 @@ class FileCache:
         invariant(limit >= 1, "at least one file can be open", limit=limit)
         self._disk = disk
         self._limit = limit
-        self._entries: OrderedDict[str, _Entry] = OrderedDict()
+        self._entries: OrderedDict[str, _OpenFile] = OrderedDict()
         self._opening: dict[str, asyncio.Future[None]] = {}
         self._open_count = 0
         """The number of descriptors in use, including files that are being opened or closed."""
@@ -55,7 +55,7 @@ class FileCache:
         """Files that are open, or being opened or closed."""
         return self._open_count
 
-    def peek(self, path: str) -> File | None:
+    def get_if_open(self, path: str) -> DiskFile | None:
         """Return the file if it is open. It may be used only until the caller's next `await`."""
         entry = self._entries.get(path)
         if entry is None:
@@ -64,21 +64,21 @@ class FileCache:
         return entry.file
 
     @asynccontextmanager
-    async def use(
+    async def use_file(
         self, path: str, *, create: bool = False, write: bool = False
-    ) -> AsyncIterator[File]:
+    ) -> AsyncIterator[DiskFile]:
         """Keep the file open during a `with` block. With `write`, it is fsynced before eviction."""
-        entry = await self._take(path, create=create)
+        entry = await self._acquire_file(path, create=create)
         if write:
             entry.dirty = True
         try:
             yield entry.file
         finally:
-            await self._done(path, entry)
+            await self._release_file(path, entry)
 
     async def sync(self, path: str) -> None:
         """Make what was written to the file durable (fdatasync)."""
-        entry = await self._take(path, create=False)
+        entry = await self._acquire_file(path, create=False)
         entry.dirty = False
         try:
             await entry.file.sync()
@@ -86,7 +86,7 @@ class FileCache:
             entry.dirty = True
             raise
         finally:
-            await self._done(path, entry)
+            await self._release_file(path, entry)
 
     async def forget(self, path: str) -> None:
         """Close a file that is going to be removed or moved, as soon as nobody uses it."""
@@ -115,7 +115,7 @@ class FileCache:
                 await entry.file.sync()
             await self._close(entry)
 
-    async def _take(self, path: str, *, create: bool) -> _Entry:
+    async def _acquire_file(self, path: str, *, create: bool) -> _OpenFile:
         while True:
             entry = self._entries.get(path)
             if entry is not None:
@@ -130,11 +130,11 @@ class FileCache:
         opened: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._opening[path] = opened
         try:
-            await self._reserve()
+            await self._reserve_descriptor()
             try:
-                entry = _Entry(await self._disk.open(path, create=create))
+                entry = _OpenFile(await self._disk.open(path, create=create))
             except BaseException:
-                self._free()
+                self._free_descriptor()
                 raise
             entry.users = 1
             self._entries[path] = entry
@@ -143,7 +143,7 @@ class FileCache:
             del self._opening[path]
             opened.set_result(None)
 
-    async def _done(self, path: str, entry: _Entry) -> None:
+    async def _release_file(self, path: str, entry: _OpenFile) -> None:
         entry.users -= 1
         if entry.users > 0:
             return
@@ -152,14 +152,14 @@ class FileCache:
         else:
             invariant(self._entries.get(path) is entry, "an open file is known", path=path)
             # A waiter can now close this file and take its descriptor.
-            self._wake()
+            self._wake_one_waiter()
 
-    async def _reserve(self) -> None:
+    async def _reserve_descriptor(self) -> None:
         """Reserve one descriptor, and close the least recently used file if necessary."""
         while self._open_count >= self._limit:
             victim = next((p for p, e in self._entries.items() if e.users == 0), None)
             if victim is None:
-                await self._wait()
+                await self._wait_for_descriptor()
                 continue
             entry = self._entries[victim]
             if entry.dirty:
@@ -169,17 +169,17 @@ class FileCache:
             await self._close(entry)
         self._open_count += 1
 
-    async def _close(self, entry: _Entry) -> None:
+    async def _close(self, entry: _OpenFile) -> None:
         try:
             await entry.file.close()
         finally:
-            self._free()
+            self._free_descriptor()
 
-    def _free(self) -> None:
+    def _free_descriptor(self) -> None:
         self._open_count -= 1
-        self._wake()
+        self._wake_one_waiter()
 
-    async def _wait(self) -> None:
+    async def _wait_for_descriptor(self) -> None:
         key = self._waiter_count
         self._waiter_count += 1
         waiter: asyncio.Future[None] = asyncio.get_running_loop().create_future()
@@ -188,10 +188,10 @@ class FileCache:
             await waiter
         except asyncio.CancelledError:
             self._waiters.pop(key, None)
-            self._wake()  # If this waiter was already woken, pass the wakeup on.
+            self._wake_one_waiter()  # If this waiter was already woken, pass the wakeup on.
             raise
 
-    def _wake(self) -> None:
+    def _wake_one_waiter(self) -> None:
         while self._waiters:
             _, waiter = self._waiters.popitem(last=False)
             if not waiter.done():

@@ -22,11 +22,11 @@ from streamlog.storage.segments.log_state import LogState
 from streamlog.storage.segments.segment import Segment
 from streamlog.storage.segments.segment_directory import SegmentDirectory
 from streamlog.storage.segments.segment_file import (
-    INDEX,
-    SEGMENT,
-    STATE,
-    TEMPORARY,
-    TIME_INDEX,
+    INDEX_SUFFIX,
+    SEGMENT_SUFFIX,
+    STATE_SUFFIX,
+    TEMPORARY_SUFFIX,
+    TIME_INDEX_SUFFIX,
     SegmentCheckpoint,
     file_name,
     parse_file_name,
@@ -44,19 +44,19 @@ async def open_log(
     """
     log = SegmentLog(directory, start)
     bases = await _classify_files(log, checkpoint)
-    known_to = await _restore_state(log, bases, checkpoint)
+    state_end = await _restore_state(log, bases, checkpoint)
     try:
-        await _open_segments(log, bases, checkpoint, known_to)
+        await _open_segments(log, bases, checkpoint, state_end)
     except UnknownVersion:
         raise
     except (DamagedFile, FileNotFoundError) as error:
         missing = "a file is missing: " if isinstance(error, FileNotFoundError) else ""
-        raise _corrupt(directory, f"{missing}{error}") from error
+        raise _corruption_error(directory, f"{missing}{error}") from error
     if not log.segments or log.active.sealed:
         log.begin_segment(checkpoint.end.end)
     if log.active.end != checkpoint.end.end or log.end != checkpoint.end:
-        raise _corrupt(directory, f"the log ends at {log.end}, not at {checkpoint.end}")
-    await _find_start(log)
+        raise _corruption_error(directory, f"the log ends at {log.end}, not at {checkpoint.end}")
+    await _restore_start(log)
     log.state.forget_below(log.start.end)
     return log
 
@@ -64,77 +64,86 @@ async def open_log(
 async def _classify_files(log: SegmentLog, checkpoint: SegmentCheckpoint) -> list[int]:
     """Return the base offsets of the segments to keep, and mark unneeded files as obsolete."""
     directory = log.directory
-    found: dict[str, list[int]] = {SEGMENT: [], INDEX: [], TIME_INDEX: [], STATE: []}
+    found: dict[str, list[int]] = {
+        SEGMENT_SUFFIX: [],
+        INDEX_SUFFIX: [],
+        TIME_INDEX_SUFFIX: [],
+        STATE_SUFFIX: [],
+    }
     for name in await directory.resources.disk.list_directory(directory.path):
         parsed = parse_file_name(name)
         if parsed is not None:
             found[parsed[1]].append(parsed[0])
-        elif name.endswith(f".{TEMPORARY}"):
-            directory.obsolete[name] = None
+        elif name.endswith(f".{TEMPORARY_SUFFIX}"):
+            directory.obsolete_files[name] = None
         # Anything else is not ours: it is left alone.
-    start, last = log.start.end, checkpoint.segment_base
-    segments = [b for b in found[SEGMENT] if b < last or (b == last and checkpoint.position)]
+    start = log.start.end
+    last = checkpoint.segment_base
+    segments = [b for b in found[SEGMENT_SUFFIX] if b < last or (b == last and checkpoint.position)]
     # Keep the segments below the start that are needed to compute the state at the start.
-    known = max((end for end in found[STATE] if end <= start), default=0)
+    known = max((end for end in found[STATE_SUFFIX] if end <= start), default=0)
     below = [b for b in segments if b <= start]
     floor = max([b for b in below if b <= known] or below[:1], default=None)
-    if last <= start and not checkpoint.position and last in found[STATE]:
+    if last <= start and not checkpoint.position and last in found[STATE_SUFFIX]:
         floor = None  # All segments were deleted. A power cut may have brought back only some.
     if floor is None and checkpoint.end.end > start:
-        raise _corrupt(directory, f"no segment holds the start, {start}")
+        raise _corruption_error(directory, f"no segment holds the start, {start}")
     if checkpoint.position and last not in segments:
-        raise _corrupt(directory, f"segment {file_name(last, SEGMENT)} is missing")
+        raise _corruption_error(directory, f"segment {file_name(last, SEGMENT_SUFFIX)} is missing")
     kept = [b for b in segments if floor is not None and b >= floor]
     first = kept[0] if kept else checkpoint.end.end
-    for kind in (SEGMENT, INDEX, TIME_INDEX):
+    for kind in (SEGMENT_SUFFIX, INDEX_SUFFIX, TIME_INDEX_SUFFIX):
         for base in found[kind]:
-            if base not in kept or (kind != SEGMENT and base == last):
-                directory.obsolete[file_name(base, kind)] = None
-    for end in found[STATE]:
+            if base not in kept or (kind != SEGMENT_SUFFIX and base == last):
+                directory.obsolete_files[file_name(base, kind)] = None
+    for end in found[STATE_SUFFIX]:
         if first <= end <= checkpoint.end.end:
-            log.states.found(end)
+            log.saved_states.add_existing_file(end)
         else:
-            directory.obsolete[file_name(end, STATE)] = None
+            directory.obsolete_files[file_name(end, STATE_SUFFIX)] = None
     return kept
 
 
 async def _restore_state(log: SegmentLog, bases: list[int], checkpoint: SegmentCheckpoint) -> int:
     """Restore the newest valid saved state, and return its end offset."""
-    state, end = await log.states.newest(0, checkpoint.end.end) or (LogState(), 0)
-    log.states.truncate(end)  # Any newer state is damaged.
+    state, end = await log.saved_states.load_newest(0, checkpoint.end.end) or (LogState(), 0)
+    log.saved_states.truncate(end)  # Any newer state is damaged.
     if end == 0 and bases and bases[0] != 0:
-        raise _corrupt(log.directory, "no sound log state at or below the start")
+        raise _corruption_error(log.directory, "no sound log state at or below the start")
     log.directory.state = state
     return end
 
 
 async def _open_segments(
-    log: SegmentLog, bases: list[int], checkpoint: SegmentCheckpoint, known_to: int
+    log: SegmentLog, bases: list[int], checkpoint: SegmentCheckpoint, state_end: int
 ) -> None:
     """Add the segments to the log. Scan the last one, and any that the saved state does not cover."""
     directory = log.directory
     for base, end in zip(bases, [*bases[1:], checkpoint.end.end], strict=False):
-        if end <= known_to and base != bases[-1]:
+        if end <= state_end and base != bases[-1]:
             segment = await Segment.open(directory, base, end)
         else:
             position = checkpoint.position if base == checkpoint.segment_base else None
-            visit = partial(_visit, directory, known_to)
+            visit = partial(_apply_or_check_frame, directory, state_end)
             segment = await Segment.scan(directory, base, end, position, visit)
         log.add_segment(segment)
 
 
-def _visit(directory: SegmentDirectory, known_to: int, header: BatchHeader, frame: bytes) -> None:
-    if header.positions()[0] >= known_to:
+def _apply_or_check_frame(
+    directory: SegmentDirectory, state_end: int, header: BatchHeader, frame: bytes
+) -> None:
+    if header.raft_positions()[0] >= state_end:
         directory.state.apply(header, frame)
     else:
         directory.check_term(header)
 
 
-async def _find_start(log: SegmentLog) -> None:
+async def _restore_start(log: SegmentLog) -> None:
     """Compute the state of the prefix below the start, and align the start to a batch boundary."""
     start = log.start
     if start.end == 0:
-        state, boundary = LogState(), 0
+        state = LogState()
+        boundary = 0
     else:
         log.start = LogPosition(start.term, Position(min(start.end, log.segments[0].base)))
         state, boundary = await log.state_at(start.end)
@@ -146,5 +155,5 @@ async def _find_start(log: SegmentLog) -> None:
     log.start_state = frozen.serialize() if frozen is not None else None
 
 
-def _corrupt(directory: SegmentDirectory, detail: str) -> LogCorrupt:
+def _corruption_error(directory: SegmentDirectory, detail: str) -> LogCorrupt:
     return LogCorrupt(directory.identity.group_id, directory.path, detail)

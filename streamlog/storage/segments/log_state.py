@@ -37,8 +37,8 @@ from replication.errors import invariant
 from streamlog.model.batch import CONTROL, HAS_PRODUCER, BatchHeader
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.storage.sealed_file import DamagedFile, UnknownVersion
-from streamlog.storage.segments.orders import Order, unerased_in_tier
-from streamlog.storage.segments.transactions import NO_TRANSACTIONS, Transactions
+from streamlog.storage.segments.orders import CleaningOrder, pending_tier_erasures
+from streamlog.storage.segments.transactions import NO_TRANSACTIONS, LogTransactions
 from streamlog.v1 import batch_pb2
 
 STATE_VERSION: Final = 4
@@ -47,7 +47,7 @@ Version 2 added orders, version 3 transactions, and version 4 tiers."""
 PRODUCER_BATCHES_MAX: Final = 5
 PRODUCERS_MAX: Final = 2_000
 """The number of idempotent producers that a log remembers."""
-TRIMS_MAX: Final = 64
+TRIM_ORDERS_MAX: Final = 64
 """The number of cleaning orders that a log remembers if they only move its start.
 
 Each supersedes the previous one, and a leader issues one at a time, so a truncation does not need the
@@ -58,7 +58,7 @@ SEQUENCE_COUNT: Final = 1 << 31
 
 STATE_MAGIC: Final = b"SLLOGSTA"
 
-_new: Final = tuple.__new__
+_new_tuple: Final = tuple.__new__
 """Creates a named tuple from all its fields. Calling the class would run a Python function first."""
 
 
@@ -72,7 +72,7 @@ class ProducerBatch(NamedTuple):
     max_timestamp_ms: int
 
 
-class ProducerState(NamedTuple):
+class ProducerTableEntry(NamedTuple):
     """One producer's entry in the producer table. It has 1 to 5 batches, oldest first."""
 
     epoch: int
@@ -83,8 +83,8 @@ class ProducerUndo(NamedTuple):
     """The change that a batch made to the producer table, kept so that it can be undone."""
 
     producer_id: int
-    before: ProducerState | None
-    evicted: tuple[int, ProducerState] | None
+    before: ProducerTableEntry | None
+    evicted: tuple[int, ProducerTableEntry] | None
 
 
 class StateUndo(NamedTuple):
@@ -92,16 +92,16 @@ class StateUndo(NamedTuple):
 
     data_end: int
     producer: ProducerUndo | None
-    transactions: Transactions | None = None
+    transactions: LogTransactions | None = None
 
 
 @dataclass(frozen=True, slots=True)
-class Fresh:
+class FreshBatch:
     """The result of a sequence check for a producer's next batch, which should be appended."""
 
 
 @dataclass(frozen=True, slots=True)
-class Duplicate:
+class DuplicateBatch:
     """The result of a sequence check for a batch that is already in the log, possibly uncommitted.
 
     Both offsets are inclusive.
@@ -118,10 +118,10 @@ class FrozenLogState:
 
     end_offset: int
     terms: tuple[tuple[int, int], ...]
-    producers: dict[int, ProducerState]
+    producers: dict[int, ProducerTableEntry]
     data_end: int
-    orders: tuple[Order, ...] = ()
-    transactions: Transactions | None = None
+    orders: tuple[CleaningOrder, ...] = ()
+    transactions: LogTransactions | None = None
 
     def serialize(self) -> bytes:
         """Return a deterministically serialized LogStateSnapshot."""
@@ -154,8 +154,8 @@ class LogState:
     """The terms and producers of a log, updated with every append and truncation."""
 
     __slots__ = (
+        "_are_producers_unsorted",
         "_data_end",
-        "_order_lost",
         "_producers",
         "_term_starts",
         "_terms",
@@ -167,10 +167,10 @@ class LogState:
     def __init__(
         self,
         terms: Sequence[tuple[int, int]] = (),
-        producers: Mapping[int, ProducerState] | None = None,
+        producers: Mapping[int, ProducerTableEntry] | None = None,
         data_end: int = 0,
-        orders: Sequence[Order] = (),
-        transactions: Transactions | None = None,
+        orders: Sequence[CleaningOrder] = (),
+        transactions: LogTransactions | None = None,
     ) -> None:
         self.transactions = transactions
         """The transactions, or None if the log never had one. They are valid only if `exact`."""
@@ -179,8 +179,8 @@ class LogState:
         self._terms = [term for term, _ in terms]
         self._term_starts = [start for _, start in terms]
         self._producers = dict(producers or {})
-        """Producers ordered by their last batch, oldest first, unless `_order_lost` is set."""
-        self._order_lost = bool(producers)
+        """Producers ordered by their last batch, oldest first, unless `_are_producers_unsorted` is set."""
+        self._are_producers_unsorted = bool(producers)
         self._data_end = data_end
         self.exact = True
         """Whether the whole state is known. The terms and the orders always are.
@@ -208,17 +208,17 @@ class LogState:
             raise _rebuilding_error()
         return self._data_end
 
-    def known_transactions(self) -> Transactions | None:
+    def known_transactions(self) -> LogTransactions | None:
         """Return `transactions`. Raises StreamlogError(OVERLOADED) while they are being rebuilt."""
         if self.transactions is not None and not self.exact:
             raise _rebuilding_error()
         return self.transactions
 
-    def producers(self) -> Mapping[int, ProducerState]:
+    def producers(self) -> Mapping[int, ProducerTableEntry]:
         """Return the producer table, which the caller must not keep."""
         return self._producers
 
-    def producer(self, producer_id: int) -> ProducerState | None:
+    def producer(self, producer_id: int) -> ProducerTableEntry | None:
         return self._producers.get(producer_id)
 
     def term_of(self, offset: int) -> int:
@@ -234,30 +234,37 @@ class LogState:
         if not self._terms or header.term != self._terms[-1]:
             invariant(header.term > self.last_term, "terms ascend", term=header.term)
             self._terms.append(header.term)
-            self._term_starts.append(header.positions()[0])
-        flags, transactions = header.format_and_flags, self.transactions
+            self._term_starts.append(header.raft_positions()[0])
+        flags = header.format_and_flags
+        transactions = self.transactions
         if flags & CONTROL:
             self._apply_control(header, buffer, at)
         if not self.exact:
             return None
-        data_end, producer = self._data_end, None
+        data_end = self._data_end
+        producer = None
         if not flags & CONTROL:
             self._data_end = header.base_offset + header.last_offset_delta + 1
             if flags & HAS_PRODUCER:
                 producer = self._apply_producer(header)
-        return _new(StateUndo, (data_end, producer, transactions))
+        return _new_tuple(StateUndo, (data_end, producer, transactions))
 
     def _apply_control(self, header: BatchHeader, buffer: bytes, at: int) -> None:
         record = batch_pb2.ControlRecord.FromString(header.payload(buffer, at))
         match record.type:
             case batch_pb2.CONTROL_TYPE_CLEANING_ORDER:
-                self.orders.append(Order.decode(record.body))
-                if len(self.orders) > TRIMS_MAX and not self.orders[-TRIMS_MAX].owns_start:
-                    del self.orders[-TRIMS_MAX]
+                self.orders.append(CleaningOrder.decode(record.body))
+                if (
+                    len(self.orders) > TRIM_ORDERS_MAX
+                    and not self.orders[-TRIM_ORDERS_MAX].defines_start
+                ):
+                    del self.orders[-TRIM_ORDERS_MAX]
             case (
                 batch_pb2.CONTROL_TYPE_TRANSACTION_BEGIN | batch_pb2.CONTROL_TYPE_TRANSACTION_MARKER
             ):
-                self.transactions = (self.transactions or NO_TRANSACTIONS).after(record, header)
+                self.transactions = (self.transactions or NO_TRANSACTIONS).with_control_record(
+                    record, header
+                )
 
     def _apply_producer(self, header: BatchHeader) -> ProducerUndo:
         producer_id = header.producer_id
@@ -268,19 +275,21 @@ class LogState:
             header.base_offset + header.last_offset_delta,
             header.max_timestamp_ms,
         )
-        batch = _new(ProducerBatch, fields)
+        batch = _new_tuple(ProducerBatch, fields)
         before = self._producers.pop(producer_id, None)
         evicted = None
         if before is None:
             batches: tuple[ProducerBatch, ...] = (batch,)
             if len(self._producers) >= PRODUCERS_MAX:
-                evicted = self._evict()
+                evicted = self._evict_oldest_producer()
         elif before.epoch != header.producer_epoch:
             batches = (batch,)
         else:
             batches = (*before.batches[1 - PRODUCER_BATCHES_MAX :], batch)
-        self._producers[producer_id] = _new(ProducerState, (header.producer_epoch, batches))
-        return _new(ProducerUndo, (producer_id, before, evicted))
+        self._producers[producer_id] = _new_tuple(
+            ProducerTableEntry, (header.producer_epoch, batches)
+        )
+        return _new_tuple(ProducerUndo, (producer_id, before, evicted))
 
     def undo(self, undo: StateUndo | None) -> None:
         """Revert the newest `apply`, or call `forget` if there is no undo record.
@@ -303,20 +312,20 @@ class LogState:
         if change.evicted is not None:
             producer_id, state = change.evicted
             self._producers[producer_id] = state
-        self._order_lost = True
+        self._are_producers_unsorted = True
 
     def truncate(self, end: int) -> None:
         """Forget the terms and the orders that begin at or above `end`."""
-        del self.orders[self._orders_below(end) :]
+        del self.orders[self._count_orders_below(end) :]
         keep = bisect_left(self._term_starts, end)
         del self._terms[keep:], self._term_starts[keep:]
 
     def forget_below(self, start: int) -> None:
         """Forget the terms, orders and aborted transactions that ended before the new start."""
         self.forget_aborted_below(start)
-        if below := self.orders[: self._orders_below(start)]:
+        if below := self.orders[: self._count_orders_below(start)]:
             # The object store may have yet to carry out an erasure that has left the log.
-            kept = [each for each in unerased_in_tier(below) if each is not below[-1]]
+            kept = [each for each in pending_tier_erasures(below) if each is not below[-1]]
             self.orders[: len(below) - 1] = kept
         first = max(0, bisect_right(self._term_starts, start - 1) - 1)
         del self._terms[:first], self._term_starts[:first]
@@ -326,7 +335,7 @@ class LogState:
         if self.transactions is not None:
             self.transactions = self.transactions.without_aborted_below(start)
 
-    def _orders_below(self, position: int) -> int:
+    def _count_orders_below(self, position: int) -> int:
         return bisect_left(self.orders, position, key=lambda order: order.position)
 
     def forget(self) -> None:
@@ -337,13 +346,13 @@ class LogState:
     def adopt(self, rebuilt: LogState) -> None:
         """Take everything but the terms and orders from a state that was rebuilt up to the same end."""
         self._producers = rebuilt._producers
-        self._order_lost = rebuilt._order_lost
+        self._are_producers_unsorted = rebuilt._are_producers_unsorted
         self._data_end, self.transactions = rebuilt._data_end, rebuilt.transactions
         self.exact = True
 
     def check_sequence(
         self, producer_id: int, epoch: int, base_sequence: int, count: int
-    ) -> Fresh | Duplicate:
+    ) -> FreshBatch | DuplicateBatch:
         """Check the epoch and sequence number of a batch of `count` records before it is appended.
 
         Raises StreamlogError with PRODUCER_FENCED, OUT_OF_ORDER_SEQUENCE (with expected_sequence),
@@ -352,7 +361,11 @@ class LogState:
         if not self.exact:
             raise _rebuilding_error()
         known = self._producers.get(producer_id)
-        if known is not None and epoch < known.epoch and not self._is_admitted(producer_id, epoch):
+        if (
+            known is not None
+            and epoch < known.epoch
+            and not self._is_epoch_confirmed(producer_id, epoch)
+        ):
             raise StreamlogError(
                 Reason.PRODUCER_FENCED,
                 f"producer {producer_id} has epoch {known.epoch}, the batch has {epoch}",
@@ -360,15 +373,15 @@ class LogState:
             )
         if known is None or epoch != known.epoch:
             if base_sequence != 0:
-                raise _out_of_order(producer_id, epoch, base_sequence, 0)
-            return Fresh()
+                raise _out_of_order_error(producer_id, epoch, base_sequence, 0)
+            return FreshBatch()
         last_sequence = (base_sequence + count - 1) % SEQUENCE_COUNT
         for batch in known.batches:
             if (batch.base_sequence, batch.last_sequence) == (base_sequence, last_sequence):
-                return Duplicate(batch.base_offset, batch.last_offset, batch.max_timestamp_ms)
+                return DuplicateBatch(batch.base_offset, batch.last_offset, batch.max_timestamp_ms)
         expected = (known.batches[-1].last_sequence + 1) % SEQUENCE_COUNT
         if base_sequence == expected:
-            return Fresh()
+            return FreshBatch()
         behind = (expected - base_sequence) % SEQUENCE_COUNT
         if behind < SEQUENCE_COUNT // 2:
             raise StreamlogError(
@@ -377,9 +390,9 @@ class LogState:
                 f"{PRODUCER_BATCHES_MAX} batches; {expected} comes next",
                 {"expected_sequence": str(expected)},
             )
-        raise _out_of_order(producer_id, epoch, base_sequence, expected)
+        raise _out_of_order_error(producer_id, epoch, base_sequence, expected)
 
-    def _is_admitted(self, producer_id: int, epoch: int) -> bool:
+    def _is_epoch_confirmed(self, producer_id: int, epoch: int) -> bool:
         """Return whether a coordinator has confirmed this epoch for an open transaction.
 
         That overrides a higher epoch in the table, because any writer can put one in a plain batch.
@@ -391,25 +404,26 @@ class LogState:
         """Return a copy of the current state, or None while it is being rebuilt."""
         if not self.exact:
             return None
-        producers, orders = dict(self._producers), tuple(self.orders)
+        producers = dict(self._producers)
+        orders = tuple(self.orders)
         return FrozenLogState(
             end_offset, tuple(self.terms), producers, self._data_end, orders, self.transactions
         )
 
-    def _evict(self) -> tuple[int, ProducerState]:
-        if self._order_lost:
+    def _evict_oldest_producer(self) -> tuple[int, ProducerTableEntry]:
+        if self._are_producers_unsorted:
             by_age = sorted(
                 self._producers.items(), key=lambda item: item[1].batches[-1].last_offset
             )
             self._producers = dict(by_age)
-            self._order_lost = False
+            self._are_producers_unsorted = False
         in_transaction = (self.transactions or NO_TRANSACTIONS).open
         first = next(iter(self._producers))
         oldest = next((each for each in self._producers if each not in in_transaction), first)
         return oldest, self._producers.pop(oldest)
 
 
-def thaw(frozen: FrozenLogState) -> LogState:
+def thaw_log_state(frozen: FrozenLogState) -> LogState:
     """Return a mutable state that continues from a frozen one."""
     return LogState(
         frozen.terms, frozen.producers, frozen.data_end, frozen.orders, frozen.transactions
@@ -422,7 +436,7 @@ def _rebuilding_error() -> StreamlogError:
     )
 
 
-def _out_of_order(producer_id: int, epoch: int, found: int, expected: int) -> StreamlogError:
+def _out_of_order_error(producer_id: int, epoch: int, found: int, expected: int) -> StreamlogError:
     return StreamlogError(
         Reason.OUT_OF_ORDER_SEQUENCE,
         f"sequence {found} of producer {producer_id}, epoch {epoch}; expected {expected}",
@@ -437,12 +451,12 @@ def restore_log_state(data: bytes, where: str) -> tuple[LogState, int]:
     """
     try:
         message = batch_pb2.LogStateSnapshot.FromString(data)
-        orders = [Order.decode(body) for body in message.cleaning_orders]
+        orders = [CleaningOrder.decode(body) for body in message.cleaning_orders]
     except DecodeError as error:
         raise DamagedFile(where, f"not a LogStateSnapshot: {error}") from error
     if message.format_version > STATE_VERSION:
         raise UnknownVersion(where, message.format_version, STATE_VERSION)
-    producers: dict[int, ProducerState] = {}
+    producers: dict[int, ProducerTableEntry] = {}
     for entry in message.producers:
         batches = tuple(
             ProducerBatch(
@@ -456,9 +470,9 @@ def restore_log_state(data: bytes, where: str) -> tuple[LogState, int]:
         )
         if not 1 <= len(batches) <= PRODUCER_BATCHES_MAX:
             raise DamagedFile(where, f"{len(batches)} batches of producer {entry.producer_id}")
-        producers[entry.producer_id] = ProducerState(entry.producer_epoch, batches)
+        producers[entry.producer_id] = ProducerTableEntry(entry.producer_epoch, batches)
     terms = [(term.term, term.start_offset) for term in message.terms]
     state = LogState(terms, producers, message.data_end_offset, orders)
     if message.HasField("transactions"):
-        state.transactions = Transactions.restore(message.transactions)
+        state.transactions = LogTransactions.restore(message.transactions)
     return state, message.end_offset

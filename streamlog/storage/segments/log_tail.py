@@ -18,7 +18,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from replication.errors import invariant, violate
+from replication.errors import invariant, raise_violation
 from streamlog.storage.segments.log_state import StateUndo
 
 TAIL_BYTES_MAX: Final = 32 * 1024 * 1024
@@ -41,7 +41,7 @@ class TailFrame:
     open_crc_before: int
     max_timestamp_before: int
     undo: StateUndo | None
-    alive: bool = True
+    is_in_tail: bool = True
     """Whether the frame is still in its tail."""
 
 
@@ -51,22 +51,22 @@ class TailMemory:
     def __init__(self, limit_bytes: int = TAIL_BYTES_MAX) -> None:
         self.limit_bytes = limit_bytes
         self.used_bytes = 0
-        self._written: deque[tuple[LogTail, TailFrame]] = deque()
+        self._written_frames: deque[tuple[LogTail, TailFrame]] = deque()
 
     def add(self, tail: LogTail, frames: Sequence[TailFrame]) -> None:
         """Count a tail's newly written frames, and evict the oldest while over the budget."""
         for frame in frames:
-            self._written.append((tail, frame))
+            self._written_frames.append((tail, frame))
             self.used_bytes += len(frame.frame) + FRAME_OVERHEAD_BYTES
-        while self.used_bytes > self.limit_bytes or len(self._written) > TAIL_FRAMES_MAX:
-            owner, oldest = self._written.popleft()
-            if oldest.alive:
+        while self.used_bytes > self.limit_bytes or len(self._written_frames) > TAIL_FRAMES_MAX:
+            owner, oldest = self._written_frames.popleft()
+            if oldest.is_in_tail:
                 owner.drop_oldest(oldest)
                 self.forget(oldest)
 
     def forget(self, frame: TailFrame) -> None:
         """Stop counting a written frame that has left its tail."""
-        frame.alive = False
+        frame.is_in_tail = False
         self.used_bytes -= len(frame.frame) + FRAME_OVERHEAD_BYTES
         frame.frame = b""  # This queue or the tail's list may refer to the frame for a long time.
 
@@ -78,20 +78,24 @@ class LogTail:
         self._memory = memory
         self._frames: list[TailFrame] = []
         self._bases: list[int] = []
-        self._head = 0
-        self._written = 0
+        self._first_index = 0
+        self._first_unwritten_index = 0
         """Frames below this index are written. Invariant: _head <= _written <= len(_frames)."""
         self.pending_bytes = self._written_bytes = 0
 
     @property
     def first(self) -> TailFrame | None:
         """The oldest frame in memory."""
-        return self._frames[self._head] if self._head < len(self._frames) else None
+        return self._frames[self._first_index] if self._first_index < len(self._frames) else None
 
     @property
     def first_unwritten(self) -> TailFrame | None:
         """The oldest frame that is not written."""
-        return self._frames[self._written] if self._written < len(self._frames) else None
+        return (
+            self._frames[self._first_unwritten_index]
+            if self._first_unwritten_index < len(self._frames)
+            else None
+        )
 
     def push(self, frame: TailFrame) -> None:
         """Add a frame at the end."""
@@ -99,11 +103,13 @@ class LogTail:
         self._bases.append(frame.base)
         self.pending_bytes += len(frame.frame)
 
-    def next_run(self, end: int, bytes_max: int, frames_max: int) -> list[TailFrame]:
+    def next_frames_to_write(self, end: int, bytes_max: int, frames_max: int) -> list[TailFrame]:
         """Return the oldest unwritten frames that share a segment and begin below `end`, if any."""
         run: list[TailFrame] = []
         size = 0
-        for frame in self._frames[self._written : self._written + frames_max]:
+        for frame in self._frames[
+            self._first_unwritten_index : self._first_unwritten_index + frames_max
+        ]:
             if frame.base >= end or (
                 run
                 and (
@@ -116,48 +122,49 @@ class LogTail:
         return run
 
     def mark_written(self, run: Sequence[TailFrame], kept_bytes: int | None = None) -> None:
-        """Record that the frames from `next_run` are now in their file.
+        """Record that the frames from `next_frames_to_write` are now in their file.
 
         If `kept_bytes` is given, drop the oldest written frames until at most that many bytes remain.
         """
         invariant(
-            self._frames[self._written : self._written + len(run)] == list(run),
+            self._frames[self._first_unwritten_index : self._first_unwritten_index + len(run)]
+            == list(run),
             "runs are written in order",
         )
-        self._written += len(run)
+        self._first_unwritten_index += len(run)
         size_bytes = sum([len(frame.frame) for frame in run])
         self.pending_bytes -= size_bytes
         self._written_bytes += size_bytes
         self._memory.add(self, run)
         while kept_bytes is not None and self._written_bytes > kept_bytes:
-            self.drop_oldest(oldest := self._frames[self._head])
+            self.drop_oldest(oldest := self._frames[self._first_index])
             self._memory.forget(oldest)
 
     def pop_from(self, end: int) -> list[TailFrame]:
         """Remove the frames whose base is at or above `end`, and return them newest first."""
-        keep = max(self._head, bisect_left(self._bases, end, self._head))
+        keep = max(self._first_index, bisect_left(self._bases, end, self._first_index))
         removed = self._frames[keep:]
         for index, frame in enumerate(removed, keep):
-            if index < self._written:
+            if index < self._first_unwritten_index:
                 self._written_bytes -= len(frame.frame)
                 self._memory.forget(frame)
             else:
                 self.pending_bytes -= len(frame.frame)
-                frame.alive = False
+                frame.is_in_tail = False
         del self._frames[keep:], self._bases[keep:]
-        self._written = min(self._written, keep)
+        self._first_unwritten_index = min(self._first_unwritten_index, keep)
         removed.reverse()
         return removed
 
-    def collect(self, start: int, end: int, max_bytes: int) -> list[bytes]:
+    def read_frames(self, start: int, end: int, max_bytes: int) -> list[bytes]:
         """Return frames from the one that holds `start`, which must be in the tail.
 
         No frame begins at or above `end`. The first frame is returned even if it exceeds
         `max_bytes`.
         """
-        index = bisect_right(self._bases, start, self._head) - 1
-        if index < self._head:
-            violate("the tail holds the offset", start=start)
+        index = bisect_right(self._bases, start, self._first_index) - 1
+        if index < self._first_index:
+            raise_violation("the tail holds the offset", start=start)
         stop = bisect_left(self._bases, end, index)
         found: list[bytes] = []
         size = 0
@@ -175,7 +182,7 @@ class LogTail:
 
         Return None if the tail does not have that information.
         """
-        index = bisect_left(self._bases, offset, self._head)
+        index = bisect_left(self._bases, offset, self._first_index)
         if index == len(self._bases) or self._bases[index] != offset:
             return None
         undo = self._frames[index].undo
@@ -183,20 +190,23 @@ class LogTail:
 
     def frames_from(self, offset: int) -> list[bytes]:
         """Return every frame whose base is at or above `offset`."""
-        return [f.frame for f in self._frames[bisect_left(self._bases, offset, self._head) :]]
+        return [
+            f.frame for f in self._frames[bisect_left(self._bases, offset, self._first_index) :]
+        ]
 
     def drop_oldest(self, frame: TailFrame) -> None:
         """Drop the oldest frame, because a budget is exceeded. TailMemory must then forget it."""
         invariant(
-            self._head < self._written and self._frames[self._head] is frame,
+            self._first_index < self._first_unwritten_index
+            and self._frames[self._first_index] is frame,
             "frames leave a tail oldest first",
         )
-        self._head += 1
+        self._first_index += 1
         self._written_bytes -= len(frame.frame)
-        if self._head * 2 >= len(self._frames):
-            del self._frames[: self._head], self._bases[: self._head]
-            self._written -= self._head
-            self._head = 0
+        if self._first_index * 2 >= len(self._frames):
+            del self._frames[: self._first_index], self._bases[: self._first_index]
+            self._first_unwritten_index -= self._first_index
+            self._first_index = 0
 
     def clear(self) -> None:
         """Release all frames, because the log is being closed."""

@@ -23,7 +23,7 @@ from streamlog.storage.v1 import storage_pb2
 from streamlog.v1 import batch_pb2
 
 
-class Mark(NamedTuple):
+class CompactionMark(NamedTuple):
     """An offset up to which compaction was ordered, with the time of that order in Unix milliseconds.
 
     Once all replicas are required to compact up to the offset, `since_ms` is when that requirement began.
@@ -41,7 +41,7 @@ class Erasure:
     digests: frozenset[bytes]
 
     @classmethod
-    def of(cls, keys: Sequence[bytes], salt: bytes) -> Erasure:
+    def from_keys(cls, keys: Sequence[bytes], salt: bytes) -> Erasure:
         """Return the erasure of these keys."""
         return cls(salt, frozenset(hashlib.sha256(salt + key).digest() for key in keys))
 
@@ -50,7 +50,7 @@ class Erasure:
         return hashlib.sha256(self.salt + key).digest() in self.digests
 
 
-class Stamp(NamedTuple):
+class TierStamp(NamedTuple):
     """Identifies one attempt to change a tier. It is in the name of each object that is written."""
 
     term: int
@@ -62,7 +62,7 @@ class Stamp(NamedTuple):
 class Tier:
     """A partition's records in the object store. `Tier` in storage.proto describes the fields."""
 
-    stamp: Stamp
+    stamp: TierStamp
     end: Offset = Offset(0)
     size_bytes: int = 0
     object_count: int = 0
@@ -92,7 +92,7 @@ class Tier:
     def from_proto(cls, message: storage_pb2.Tier) -> Tier:
         """Build a tier from its protobuf message."""
         return cls(
-            Stamp(message.term, message.serial, message.attempt),
+            TierStamp(message.term, message.serial, message.attempt),
             Offset(message.end_offset),
             message.size_bytes,
             message.object_count,
@@ -106,7 +106,7 @@ class Tier:
 
 
 @dataclass(frozen=True, slots=True)
-class Order:
+class CleaningOrder:
     """A cleaning order: a control entry that tells the replicas which records to remove or rewrite.
 
     The message `CleaningOrder` in storage.proto describes the fields.
@@ -119,13 +119,13 @@ class Order:
     compact_below: Offset = Offset(0)
     required_below: Offset = Offset(0)
     tombstones_below: Offset = Offset(0)
-    marks: tuple[Mark, ...] = ()
+    marks: tuple[CompactionMark, ...] = ()
     erasure: Erasure | None = None
     tier: Tier | None = None
     last_erasure: Position = Position(0)
 
     @property
-    def owns_start(self) -> bool:
+    def defines_start(self) -> bool:
         """Whether cleaning orders define the partition's start, as records may lie below the Raft log."""
         return self.rewrite_below > 0 or self.tier is not None
 
@@ -135,7 +135,7 @@ class Order:
         return self.tier.end if self.tier else Offset(0)
 
     @property
-    def needed_from(self) -> Offset:
+    def needed_on_disk_from(self) -> Offset:
         """The offset from which every replica must have the records on its disk."""
         return max(self.start, self.tier_end)
 
@@ -157,7 +157,7 @@ class Order:
         ).SerializeToString()
 
     @classmethod
-    def decode(cls, body: bytes) -> Order:
+    def decode(cls, body: bytes) -> CleaningOrder:
         """Parse a serialized CleaningOrder. Raises DecodeError."""
         message = storage_pb2.CleaningOrder.FromString(body)
         digests = frozenset(message.erased_digests)
@@ -169,27 +169,27 @@ class Order:
             Offset(message.compact_below),
             Offset(message.required_below),
             Offset(message.tombstones_below),
-            tuple(Mark(Offset(mark.offset), mark.since_ms) for mark in message.marks),
+            tuple(CompactionMark(Offset(mark.offset), mark.since_ms) for mark in message.marks),
             Erasure(message.erasure_salt, digests) if digests else None,
             Tier.from_proto(message.tier) if message.HasField("tier") else None,
             Position(message.last_erasure),
         )
 
 
-NO_ORDER: Final = Order()
+NO_ORDER: Final = CleaningOrder()
 """The order that is in force before the first one. It asks for nothing."""
 
 
-def order_in(header: BatchHeader, buffer: bytes, at: int) -> Order | None:
+def order_in_frame(header: BatchHeader, buffer: bytes, at: int) -> CleaningOrder | None:
     """Return the order in the checked frame at byte `at`, or None if the frame is something else."""
     if not header.control:
         return None
     record = batch_pb2.ControlRecord.FromString(header.payload(buffer, at))
     is_order = record.type == batch_pb2.CONTROL_TYPE_CLEANING_ORDER
-    return Order.decode(record.body) if is_order else None
+    return CleaningOrder.decode(record.body) if is_order else None
 
 
-def runs_between_segments(frames: Sequence[bytes], entries: Sequence[EntryMeta]) -> list[slice]:
+def split_at_segment_starts(frames: Sequence[bytes], entries: Sequence[EntryMeta]) -> list[slice]:
     """Return slices of the frames, split before each frame that must begin a new segment."""
     cuts = [
         at for at in range(1, len(frames)) if entries[at].control and begins_segment(frames[at])
@@ -203,11 +203,11 @@ def begins_segment(frame: bytes) -> bool:
     Every replica begins a new segment with such an entry. It can then delete all segments that hold
     the rewritten records, which an erasure depends on.
     """
-    order = order_in(read_header(frame), frame, 0)
+    order = order_in_frame(read_header(frame), frame, 0)
     return order is not None and order.rewrite_below == order.position
 
 
-def committed_order(orders: Sequence[Order], commit_end: Position) -> Order:
+def committed_order(orders: Sequence[CleaningOrder], commit_end: Position) -> CleaningOrder:
     """Return the newest of a log's cleaning orders that lies below `commit_end`."""
     for order in reversed(orders):
         if order.position < commit_end:
@@ -215,19 +215,19 @@ def committed_order(orders: Sequence[Order], commit_end: Position) -> Order:
     return NO_ORDER
 
 
-def unerased_in_tier(orders: Sequence[Order]) -> list[Order]:
+def pending_tier_erasures(orders: Sequence[CleaningOrder]) -> list[CleaningOrder]:
     """Return the erasure orders that, according to the last order, the tier has yet to apply."""
     if not orders or (tier := orders[-1].tier) is None:
         return []
     return [o for o in orders if o.erasure and o.tier and o.position > tier.erased_through]
 
 
-class OrderedLogs:
+class LogsToClean:
     """The logs that a node's cleaner must visit, because they received or were opened with an order."""
 
     def __init__(self) -> None:
         self.since_ms: dict[GroupId, float] = {}
-        """The monotonic time at which each log was first added since the last `take`."""
+        """The monotonic time at which each log was first added since the last `take_all`."""
         self._added = asyncio.Event()
 
     def add(self, group_id: GroupId, now_ms: float) -> None:
@@ -236,11 +236,12 @@ class OrderedLogs:
         self._added.set()
 
     async def wait(self) -> None:
-        """Wait until a log has been added since the last `take`."""
+        """Wait until a log has been added since the last `take_all`."""
         await self._added.wait()
 
-    def take(self) -> dict[GroupId, float]:
+    def take_all(self) -> dict[GroupId, float]:
         """Remove and return the logs that were added since the last call, each with its `since_ms`."""
-        taken, self.since_ms = self.since_ms, {}
+        taken = self.since_ms
+        self.since_ms = {}
         self._added.clear()
         return taken

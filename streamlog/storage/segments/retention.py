@@ -5,7 +5,7 @@ future or missing, the time at which the segment was closed is used instead, so 
 kept forever. The closing time is used only then, because a wrong clock may have recorded it.
 
 The active segment is never deleted. If it becomes too old without being full, it is closed first
-(`is_stale`).
+(`is_active_segment_stale`).
 
 Invariant: only a prefix of the log is deleted, in whole segments.
 """
@@ -43,7 +43,7 @@ class SegmentExtent:
     """The wall-clock time at which the segment was created."""
 
 
-def retained_from(
+def first_retained_offset(
     segments: Sequence[SegmentExtent], start: int, policy: RetentionPolicy, now_ms: int
 ) -> int:
     """Return the first offset to keep, which is `start` if nothing may be deleted.
@@ -68,7 +68,7 @@ def retained_from(
     return start
 
 
-def is_stale(
+def is_active_segment_stale(
     segment: SegmentExtent, policy: RetentionPolicy, segment_age_ms: int, now_ms: int
 ) -> bool:
     """Return whether the active segment should be closed although it is not full.

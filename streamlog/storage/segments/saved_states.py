@@ -13,13 +13,13 @@ from streamlog.storage.segments.log_state import (
     FrozenLogState,
     LogState,
     restore_log_state,
-    thaw,
+    thaw_log_state,
 )
 from streamlog.storage.segments.segment_directory import SegmentDirectory
-from streamlog.storage.segments.segment_file import STATE, file_name
+from streamlog.storage.segments.segment_file import STATE_SUFFIX, file_name
 
 
-class SavedStates:
+class SavedLogStates:
     """A log's states by end offset, both saved ones and those waiting for `save_pending`."""
 
     def __init__(self, directory: SegmentDirectory) -> None:
@@ -31,7 +31,7 @@ class SavedStates:
         """Queue a state to be saved with the next checkpoint."""
         self._pending[frozen.end_offset] = frozen
 
-    def found(self, end: int) -> None:
+    def add_existing_file(self, end: int) -> None:
         """Register a `.state` file that recovery found on the disk."""
         self._saved[end] = None
 
@@ -44,8 +44,9 @@ class SavedStates:
     async def save(self, end: int, content: bytes) -> None:
         """Write a serialized state, which is durable on return. Raises OSError."""
         directory = self._directory
-        path = directory.path_of(end, STATE)
-        disk, identity = directory.resources.disk, directory.identity
+        path = directory.path_of(end, STATE_SUFFIX)
+        disk = directory.resources.disk
+        identity = directory.identity
         await write_log_file(disk, path, STATE_MAGIC, identity, content)
         self._saved[end] = None
 
@@ -59,7 +60,7 @@ class SavedStates:
                 self._discard(end)
         self._pending = self._pending or {}  # A dict that was emptied keeps its former size.
 
-    async def newest(self, first: int, last: int) -> tuple[LogState, int] | None:
+    async def load_newest(self, first: int, last: int) -> tuple[LogState, int] | None:
         """Return the newest valid state that ends in [first, last] and its end, or None.
 
         Raises UnknownVersion or OSError.
@@ -78,19 +79,19 @@ class SavedStates:
         """
         for end in [e for e in self._saved if e < first or first < e < former_start]:
             self._saved.pop(end, None)
-            await self._directory.remove(file_name(end, STATE))
+            await self._directory.remove(file_name(end, STATE_SUFFIX))
 
     def _discard(self, end: int) -> None:
         self._saved.pop(end, None)
-        self._directory.obsolete[file_name(end, STATE)] = None
+        self._directory.obsolete_files[file_name(end, STATE_SUFFIX)] = None
 
     async def _load(self, end: int) -> LogState | None:
         """Return the state that ends at `end`, or None if its file is missing or damaged."""
         frozen = self._pending.get(end)
         if frozen is not None:
-            return thaw(frozen)
+            return thaw_log_state(frozen)
         directory = self._directory
-        path = directory.path_of(end, STATE)
+        path = directory.path_of(end, STATE_SUFFIX)
         try:
             content = await read_log_file(
                 directory.resources.disk, path, STATE_MAGIC, directory.identity

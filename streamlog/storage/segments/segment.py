@@ -36,12 +36,12 @@ from streamlog.storage.sealed_file import DamagedFile, UnknownVersion
 from streamlog.storage.segments.log_tail import TailFrame
 from streamlog.storage.segments.segment_directory import SegmentDirectory
 from streamlog.storage.segments.segment_file import (
-    INDEX,
-    SEGMENT,
+    INDEX_SUFFIX,
     SEGMENT_FILE_BYTES_MAX,
     SEGMENT_INFO_BYTES,
-    TEMPORARY,
-    TIME_INDEX,
+    SEGMENT_SUFFIX,
+    TEMPORARY_SUFFIX,
+    TIME_INDEX_SUFFIX,
     SegmentInfo,
     check_identity,
     decode_segment_info,
@@ -55,17 +55,17 @@ from streamlog.storage.segments.segment_index import (
 )
 from streamlog.storage.segments.segment_read import (
     ReadPlan,
-    extract,
     extract_before_damage,
+    extract_frames,
     plan_read,
 )
 from streamlog.storage.segments.segment_scan import scan_segment
 
-_LOST_ERRNOS: Final = frozenset((errno.EIO, errno.ENOENT))
+_DATA_LOSS_ERRNOS: Final = frozenset((errno.EIO, errno.ENOENT))
 
-Copy = tuple[tuple[EntryMeta, ...], bytes]
+FetchedEntries = tuple[tuple[EntryMeta, ...], bytes]
 """Entries whose checksums were checked, and their frames."""
-FetchCopy = Callable[[Position, Position], Awaitable[Copy]]
+FetchCopy = Callable[[Position, Position], Awaitable[FetchedEntries]]
 """Fetches frames from another replica: at least one, from the first offset up to at most the second."""
 
 
@@ -75,7 +75,7 @@ class Segment:
 
     Invariants:
     - The active segment has its index in memory.
-    - `exact` is False after a truncation into this segment below the in-memory tail. `size` and
+    - `is_size_known` is False after a truncation into this segment below the in-memory tail. `size` and
       `index` are then invalid until `load_index` has run.
     """
 
@@ -88,12 +88,12 @@ class Segment:
     created_at_ms: int
     index: SegmentIndex | None = None
     sealed: bool = False
-    exact: bool = True
+    is_size_known: bool = True
     index_saved: bool = False
     """Whether the index files are up to date, so that the index may be evicted from memory."""
-    file_extent: int = 0
+    file_bytes: int = 0
     """The number of bytes handed to the file, or 0 if there is no file yet."""
-    cut_to: int | None = None
+    pending_cut_bytes: int | None = None
     """The file must be cut to this size before anything is written to it."""
     last_timestamp_ms: int | None = None
     """The largest timestamp of a sealed segment whose index is not in memory, or None if unknown."""
@@ -102,7 +102,7 @@ class Segment:
     def create(cls, directory: SegmentDirectory, base: int) -> Segment:
         """Create an empty active segment in memory."""
         segment = cls(directory, base, base, 0, directory.resources.clock.wall_ms())
-        segment._empty()
+        segment._reset_to_empty()
         return segment
 
     @classmethod
@@ -112,7 +112,7 @@ class Segment:
         Its frames are checked when they are read.
         """
         path = directory.path_of(base)
-        async with directory.resources.files.use(path) as file:
+        async with directory.resources.files.use_file(path) as file:
             info = decode_segment_info(path, await file.read(0, SEGMENT_INFO_BYTES))
             check_identity(path, info, directory.identity, base)
             size = await file.size()
@@ -124,7 +124,7 @@ class Segment:
             info.created_at_ms,
             sealed=True,
             index_saved=True,
-            file_extent=size,
+            file_bytes=size,
         )
 
     @classmethod
@@ -141,7 +141,7 @@ class Segment:
         For the active segment, `position` is the byte position of `end`. For a sealed one it is
         None. Raises the same errors as `scan_segment`.
         """
-        async with directory.resources.files.use(directory.path_of(base)) as file:
+        async with directory.resources.files.use_file(directory.path_of(base)) as file:
             scanned = await scan_segment(
                 file,
                 directory.identity,
@@ -159,11 +159,11 @@ class Segment:
             scanned.position,
             scanned.info.created_at_ms,
             scanned.index,
-            file_extent=size,
+            file_bytes=size,
         )
         if position is None:
             segment.seal()
-        segment._cut_surplus()
+        segment._schedule_cut_of_surplus()
         return segment
 
     @property
@@ -194,31 +194,33 @@ class Segment:
 
     async def write(self, position: int, frames: Sequence[bytes]) -> None:
         """Write frames to the file, durable after the directory's `sync`. Raises OSError."""
-        directory, buffers = self.directory, list(frames)
-        create = self.file_extent == 0
+        directory = self.directory
+        buffers = list(frames)
+        create = self.file_bytes == 0
         if create:
             invariant(position == SEGMENT_INFO_BYTES, "a file is written from its beginning")
             position = 0
-            buffers.insert(0, self._head())
+            buffers.insert(0, self._encode_header())
             directory.names_changed = True
-        self.file_extent = max(self.file_extent, position + sum(map(len, buffers)))
-        directory.written[file_name(self.base, SEGMENT)] = None
+        self.file_bytes = max(self.file_bytes, position + sum(map(len, buffers)))
+        directory.unsynced_files[file_name(self.base, SEGMENT_SUFFIX)] = None
         path = directory.path_of(self.base)
-        async with directory.resources.files.use(path, create=create, write=True) as file:
+        async with directory.resources.files.use_file(path, create=create, write=True) as file:
             await file.write(position, buffers)
 
     async def save_index(self) -> None:
         """Write the index files of a sealed segment, which are durable on return. Raises OSError."""
-        directory, index = self.directory, self.index
+        directory = self.directory
+        index = self.index
         assert index is not None
-        moment = directory.truncations
+        truncations_before = directory.truncations
         await save_index(
             directory.resources.disk,
-            directory.path_of(self.base, INDEX),
-            directory.path_of(self.base, TIME_INDEX),
+            directory.path_of(self.base, INDEX_SUFFIX),
+            directory.path_of(self.base, TIME_INDEX_SUFFIX),
             index,
         )
-        if directory.truncations == moment:
+        if directory.truncations == truncations_before:
             self.last_timestamp_ms = index.max_timestamp_ms
             self.index_saved = True
             directory.resources.indexes.touch(self)
@@ -227,7 +229,7 @@ class Segment:
 
     def read_nowait(self, start: int, end: int, max_bytes: int, readable_to: int) -> bytes | None:
         """Read like `read`, but also return None if the read would have to wait."""
-        file = self.directory.resources.files.peek(self.directory.path_of(self.base))
+        file = self.directory.resources.files.get_if_open(self.directory.path_of(self.base))
         if self.index is None or file is None:
             return None
         plan = plan_read(self.index, start, end, max_bytes, readable_to)
@@ -235,7 +237,7 @@ class Segment:
         if data is None:
             return None
         self.directory.resources.indexes.touch(self)
-        return self._extract(plan, data, start, end, max_bytes)
+        return self._extract_frames(plan, data, start, end, max_bytes)
 
     async def read(self, start: int, end: int, max_bytes: int, readable_to: int) -> bytes | None:
         """Return checked frames, from the one that holds `start` to the last that begins below
@@ -248,22 +250,22 @@ class Segment:
         if self.index is None:
             await self.load_index()
             return None
-        moment = directory.truncations
+        truncations_before = directory.truncations
         plan = plan_read(self.index, start, end, max_bytes, readable_to)
         directory.resources.indexes.touch(self)
         path = directory.path_of(self.base)
         try:
-            async with directory.resources.files.use(path) as file:
+            async with directory.resources.files.use_file(path) as file:
                 data = await file.read(plan.position, plan.length)
         except OSError as error:
-            if directory.truncations != moment:
+            if directory.truncations != truncations_before:
                 return None
-            if error.errno in _LOST_ERRNOS:
-                raise self._damaged(path, str(error)) from error
+            if error.errno in _DATA_LOSS_ERRNOS:
+                raise self._report_damage(path, str(error)) from error
             raise
-        if directory.truncations != moment:
+        if directory.truncations != truncations_before:
             return None
-        return self._extract(plan, data, start, end, max_bytes)
+        return self._extract_frames(plan, data, start, end, max_bytes)
 
     async def load_index(self) -> None:
         """Load the index from its files, or rebuild it from the segment. Raises LogCorrupt.
@@ -271,19 +273,19 @@ class Segment:
         The call has no effect if the log is truncated meanwhile.
         """
         directory = self.directory
-        moment = directory.truncations
+        truncations_before = directory.truncations
         index = await self._load_saved_index() if self.index_saved else None
         saved = index is not None
         if index is None:
             index = await self._rebuild_index()
-        if directory.truncations != moment or self.index is not None or index is None:
+        if directory.truncations != truncations_before or self.index is not None or index is None:
             return
         self.index = index
         self.index_saved = saved
-        if not self.exact:
+        if not self.is_size_known:
             self.size = index.positions[-1]
-            self.exact = True
-            self._cut_surplus()
+            self.is_size_known = True
+            self._schedule_cut_of_surplus()
         directory.resources.indexes.touch(self)
 
     # Truncation.
@@ -294,28 +296,36 @@ class Segment:
         `first` is the first dropped frame. If it is None, the byte position is unknown and
         `load_index` finds it in the file.
         """
-        self._retire_index()
+        self._mark_index_obsolete()
         if self.base == end:
-            self._empty()
+            self._reset_to_empty()
         elif first is not None and self.index is not None:
             self.index.undo(first.position, first.open_crc_before, first.max_timestamp_before)
             self.end, self.size, self.sealed = end, first.position, False
         else:
-            self.end, self.sealed, self.exact = end, True, False
+            self.end = end
+            self.sealed = True
+            self.is_size_known = False
             self.index = self.last_timestamp_ms = None
             return
-        if self.file_extent > self.size:
-            self.cut_to = self.size if self.cut_to is None else min(self.cut_to, self.size)
+        if self.file_bytes > self.size:
+            self.pending_cut_bytes = (
+                self.size
+                if self.pending_cut_bytes is None
+                else min(self.pending_cut_bytes, self.size)
+            )
 
-    async def cut(self, size: int) -> None:
+    async def cut_file(self, size: int) -> None:
         """Truncate the segment's file to `size` bytes. Raises OSError."""
         directory = self.directory
-        async with directory.resources.files.use(directory.path_of(self.base), write=True) as file:
+        async with directory.resources.files.use_file(
+            directory.path_of(self.base), write=True
+        ) as file:
             await file.truncate(size)
-        directory.written[file_name(self.base, SEGMENT)] = None
-        self.file_extent = size
-        if self.cut_to == size:
-            self.cut_to = None
+        directory.unsynced_files[file_name(self.base, SEGMENT_SUFFIX)] = None
+        self.file_bytes = size
+        if self.pending_cut_bytes == size:
+            self.pending_cut_bytes = None
 
     # Repair.
 
@@ -329,8 +339,9 @@ class Segment:
         await self.remove_staged_copy()
         file = await disk.open(self._staged_path, create=True)
         try:
-            await file.write(0, [self._head()])
-            position, at = SEGMENT_INFO_BYTES, self.base
+            await file.write(0, [self._encode_header()])
+            position = SEGMENT_INFO_BYTES
+            at = self.base
             while at < self.end:
                 entries, frames = await fetch(Position(at), Position(self.end))
                 self._check_copy(entries, at)
@@ -338,9 +349,9 @@ class Segment:
                 position += len(frames)
                 at = entries[-1].end
                 if position > SEGMENT_FILE_BYTES_MAX:
-                    raise self._copy_mismatch(f"has more than {SEGMENT_FILE_BYTES_MAX} bytes")
+                    raise self._copy_mismatch_error(f"has more than {SEGMENT_FILE_BYTES_MAX} bytes")
             if at != self.end:
-                raise self._copy_mismatch(f"ends at {at}")
+                raise self._copy_mismatch_error(f"ends at {at}")
             await file.sync()
         finally:
             await file.close()
@@ -351,13 +362,15 @@ class Segment:
 
         The caller must have exclusive use of the log's files.
         """
-        directory, resources = self.directory, self.directory.resources
+        directory = self.directory
+        resources = self.directory.resources
         path = directory.path_of(self.base)
         await resources.files.forget(path)
         await resources.disk.rename(self._staged_path, path)
         await resources.disk.sync_directory(directory.path)
-        self.size = self.file_extent = size
-        self.exact, self.cut_to = True, None
+        self.size = self.file_bytes = size
+        self.is_size_known = True
+        self.pending_cut_bytes = None
         resources.indexes.forget(self)
         self.index, self.index_saved = None, False  # rebuilt from the file when needed
 
@@ -368,39 +381,41 @@ class Segment:
 
     # Removal.
 
-    def retire(self) -> None:
+    def mark_obsolete(self) -> None:
         """Mark the files for removal once the truncation that dropped this segment is durable."""
-        self._retire_index()
-        if self.file_extent:
-            self.directory.obsolete[file_name(self.base, SEGMENT)] = None
+        self._mark_index_obsolete()
+        if self.file_bytes:
+            self.directory.obsolete_files[file_name(self.base, SEGMENT_SUFFIX)] = None
 
     async def delete(self) -> None:
         """Remove the files. Raises OSError."""
-        for kind in (SEGMENT, INDEX, TIME_INDEX):
+        for kind in (SEGMENT_SUFFIX, INDEX_SUFFIX, TIME_INDEX_SUFFIX):
             await self.directory.remove(file_name(self.base, kind))
 
     # Private helpers.
 
-    def _head(self) -> bytes:
+    def _encode_header(self) -> bytes:
         return SegmentInfo(self.directory.identity, self.base, self.created_at_ms).encode()
 
-    def _empty(self) -> None:
+    def _reset_to_empty(self) -> None:
         """Reset the segment to empty. An existing file keeps its header."""
-        self.end, self.size = self.base, SEGMENT_INFO_BYTES
-        self.sealed, self.exact = False, True
+        self.end = self.base
+        self.size = SEGMENT_INFO_BYTES
+        self.sealed = False
+        self.is_size_known = True
         interval = self.directory.settings().index_interval_bytes
-        head_crc = google_crc32c.value(self._head())
+        head_crc = google_crc32c.value(self._encode_header())
         self.index = SegmentIndex(self.base, SEGMENT_INFO_BYTES, head_crc, interval)
 
-    def _cut_surplus(self) -> None:
-        if self.file_extent > self.size:
-            self.cut_to = self.size
+    def _schedule_cut_of_surplus(self) -> None:
+        if self.file_bytes > self.size:
+            self.pending_cut_bytes = self.size
 
-    def _retire_index(self) -> None:
+    def _mark_index_obsolete(self) -> None:
         self.directory.resources.indexes.forget(self)
         if self.sealed:
-            for kind in (INDEX, TIME_INDEX):
-                self.directory.obsolete[file_name(self.base, kind)] = None
+            for kind in (INDEX_SUFFIX, TIME_INDEX_SUFFIX):
+                self.directory.obsolete_files[file_name(self.base, kind)] = None
         self.index_saved = False
 
     async def _load_saved_index(self) -> SegmentIndex | None:
@@ -409,12 +424,12 @@ class Segment:
         try:
             index = await load_index(
                 directory.resources.disk,
-                directory.path_of(self.base, INDEX),
-                directory.path_of(self.base, TIME_INDEX),
+                directory.path_of(self.base, INDEX_SUFFIX),
+                directory.path_of(self.base, TIME_INDEX_SUFFIX),
                 directory.settings().index_interval_bytes,
             )
         except OSError as error:
-            if error.errno not in _LOST_ERRNOS:
+            if error.errno not in _DATA_LOSS_ERRNOS:
                 raise
             return None
         if index is None or (index.offsets[0], index.offsets[-1], index.positions[-1]) != (
@@ -431,10 +446,10 @@ class Segment:
         Return None if the scan failed and the log was truncated meanwhile.
         """
         directory = self.directory
-        moment = directory.truncations
+        truncations_before = directory.truncations
         path = directory.path_of(self.base)
         try:
-            async with directory.resources.files.use(path) as file:
+            async with directory.resources.files.use_file(path) as file:
                 scanned = await scan_segment(
                     file,
                     directory.identity,
@@ -446,41 +461,45 @@ class Segment:
         except UnknownVersion:
             raise
         except (DamagedFile, OSError) as error:
-            if directory.truncations != moment:
+            if directory.truncations != truncations_before:
                 return None
-            if isinstance(error, OSError) and error.errno not in _LOST_ERRNOS:
+            if isinstance(error, OSError) and error.errno not in _DATA_LOSS_ERRNOS:
                 raise
-            raise self._damaged(path, str(error)) from error
+            raise self._report_damage(path, str(error)) from error
         scanned.index.seal(scanned.end, scanned.position)
         return scanned.index
 
-    def _extract(self, plan: ReadPlan, data: bytes, start: int, end: int, max_bytes: int) -> bytes:
-        check_place = self.directory.check_frame_place
+    def _extract_frames(
+        self, plan: ReadPlan, data: bytes, start: int, end: int, max_bytes: int
+    ) -> bytes:
+        check_place = self.directory.check_frame_identity
         try:
-            return extract(plan, data, start, end, max_bytes, check_place)
+            return extract_frames(plan, data, start, end, max_bytes, check_place)
         except CorruptFrame as error:
             where = f"{self.directory.path_of(self.base)} byte {plan.position + error.position}"
-            damage = self._damaged(where, error.detail)
+            damage = self._report_damage(where, error.detail)
             if frames := extract_before_damage(plan, data, start, end, max_bytes, check_place):
                 return frames
             raise damage from error
 
-    def _damaged(self, where: str, detail: str) -> LogCorrupt:
-        return self.directory.damaged(self.base, self.end, where, detail)
+    def _report_damage(self, where: str, detail: str) -> LogCorrupt:
+        return self.directory.report_damage(self.base, self.end, where, detail)
 
     @property
     def _staged_path(self) -> str:
         """The path of a staged copy. After a crash, recovery removes all files with this suffix."""
-        return f"{self.directory.path_of(self.base)}.{TEMPORARY}"
+        return f"{self.directory.path_of(self.base)}.{TEMPORARY_SUFFIX}"
 
     def _check_copy(self, entries: tuple[EntryMeta, ...], at: int) -> None:
         if not entries or entries[0].base != at or entries[-1].end > self.end:
-            raise self._copy_mismatch(f"brought {len(entries)} entries for log position {at}")
+            raise self._copy_mismatch_error(f"brought {len(entries)} entries for log position {at}")
         for entry in entries:
             if not self.directory.has_entry(entry.base, entry.term):
-                raise self._copy_mismatch(f"has term {entry.term} at log position {entry.base}")
+                raise self._copy_mismatch_error(
+                    f"has term {entry.term} at log position {entry.base}"
+                )
 
-    def _copy_mismatch(self, detail: str) -> LogCorrupt:
+    def _copy_mismatch_error(self, detail: str) -> LogCorrupt:
         return LogCorrupt(
             self.directory.identity.group_id,
             self._staged_path,

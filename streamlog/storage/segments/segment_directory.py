@@ -1,6 +1,6 @@
 """Represents the directory of one log's segments, with the identity and terms that they share.
 
-Files that a truncation made obsolete wait in `obsolete` until the truncation is durable. Written,
+Files that a truncation made obsolete wait in `obsolete_files` until the truncation is durable. Written,
 created and removed files are remembered until `sync`.
 """
 
@@ -9,12 +9,12 @@ from __future__ import annotations
 from replication.errors import LogCorrupt
 from replication.types import Position
 from streamlog.model.batch import BatchHeader, CorruptFrame
-from streamlog.storage.damage import DamagedRange
+from streamlog.storage.damage import DamagedLogRange
 from streamlog.storage.segments.log_state import LogState
 from streamlog.storage.segments.segment_file import (
-    SEGMENT,
+    SEGMENT_SUFFIX,
     SegmentIdentity,
-    check_place,
+    check_frame_belongs,
     file_name,
 )
 from streamlog.storage.segments.segment_resources import SegmentResources, SettingsSource
@@ -46,14 +46,14 @@ class SegmentDirectory:
         """
         self.closed = False
         """Whether the log is closed. Missing files then do not count as damage."""
-        self.obsolete: dict[str, None] = {}
+        self.obsolete_files: dict[str, None] = {}
         """Names of files to remove before anything is written."""
         self.names_changed = False
         """Whether files were created or removed since the last `sync`."""
-        self.written: dict[str, None] = {}
+        self.unsynced_files: dict[str, None] = {}
         """Names of files that were written since the last `sync`."""
 
-    def path_of(self, offset: int, suffix: str = SEGMENT) -> str:
+    def path_of(self, offset: int, suffix: str = SEGMENT_SUFFIX) -> str:
         return f"{self.path}/{file_name(offset, suffix)}"
 
     async def remove(self, name: str) -> None:
@@ -65,15 +65,17 @@ class SegmentDirectory:
             self.names_changed = True
         except FileNotFoundError:
             pass
-        self.written.pop(name, None)
-        self.obsolete.pop(name, None)
+        self.unsynced_files.pop(name, None)
+        self.obsolete_files.pop(name, None)
 
     async def sync(self) -> None:
         """Fsync the files that were written, then the directory if names changed."""
-        for name in list(self.written):
+        for name in list(self.unsynced_files):
             await self.resources.files.sync(f"{self.path}/{name}")
-            self.written.pop(name, None)
-        self.written = self.written or {}  # A dict that was emptied keeps its former size.
+            self.unsynced_files.pop(name, None)
+        self.unsynced_files = (
+            self.unsynced_files or {}
+        )  # A dict that was emptied keeps its former size.
         if self.names_changed:
             await self.resources.disk.sync_directory(self.path)
             self.names_changed = False
@@ -87,18 +89,18 @@ class SegmentDirectory:
 
     def check_term(self, header: BatchHeader, position: int = 0) -> None:
         """Raise CorruptFrame, at `position`, if the frame's term differs from the log's there."""
-        base, _ = header.positions()
+        base, _ = header.raft_positions()
         if not self.has_entry(base, header.term):
             known = self.state.term_of(base)
             raise CorruptFrame(position, f"is of term {header.term}, not {known}")
 
-    def check_frame_place(self, header: BatchHeader, base: int, position: int) -> None:
+    def check_frame_identity(self, header: BatchHeader, base: int, position: int) -> None:
         """Raise CorruptFrame, at `position`, unless the frame is the one that the log has at the
         offset `base`."""
-        check_place(header, self.identity, base, position)
+        check_frame_belongs(header, self.identity, base, position)
         self.check_term(header, position)
 
-    def damaged(self, base: int, end: int, where: str, detail: str) -> LogCorrupt:
+    def report_damage(self, base: int, end: int, where: str, detail: str) -> LogCorrupt:
         """Report the segment [base, end) for repair, and return the error for the failed read.
 
         Nothing is reported if the log has meanwhile been closed, because it was deleted or
@@ -107,7 +109,7 @@ class SegmentDirectory:
         group_id = self.identity.group_id
         if not self.closed:
             self.resources.damage.report(
-                DamagedRange(
+                DamagedLogRange(
                     group_id, Position(base), Position(end), where, detail, slot_bits=self.slot_bits
                 )
             )

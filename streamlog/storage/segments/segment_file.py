@@ -17,7 +17,14 @@ from typing import Final
 
 import google_crc32c
 
-from replication.types import GroupId, LogPosition, Position, halves, value_object, whole
+from replication.types import (
+    GroupId,
+    LogPosition,
+    Position,
+    join_128_bits,
+    split_128_bits,
+    value_object,
+)
 from streamlog.model.batch import BatchHeader, CorruptFrame
 from streamlog.storage.sealed_file import DamagedFile, UnknownVersion
 
@@ -26,13 +33,13 @@ SEGMENT_INFO_BYTES: Final = 71
 SEGMENT_FILE_BYTES_MAX: Final = (1 << 31) - 1
 FOOTER_TAG: Final = 0x1A
 
-SEGMENT: Final = "segment"
-INDEX: Final = "index"
-TIME_INDEX: Final = "timeindex"
-STATE: Final = "state"
-TEMPORARY: Final = "tmp"
+SEGMENT_SUFFIX: Final = "segment"
+INDEX_SUFFIX: Final = "index"
+TIME_INDEX_SUFFIX: Final = "timeindex"
+STATE_SUFFIX: Final = "state"
+TEMPORARY_SUFFIX: Final = "tmp"
 
-_SUFFIXES: Final = (SEGMENT, INDEX, TIME_INDEX, STATE)
+_SUFFIXES: Final = (SEGMENT_SUFFIX, INDEX_SUFFIX, TIME_INDEX_SUFFIX, STATE_SUFFIX)
 _CHECKED_FROM: Final = 7
 _HEAD = struct.Struct("<HBI")
 _REST = struct.Struct("<BIBQBQBQBIBQBQBq")
@@ -66,7 +73,7 @@ class SegmentInfo:
         identity = self.identity
         values = (
             SEGMENT_FORMAT_VERSION,
-            *halves(identity.cluster_id),
+            *split_128_bits(identity.cluster_id),
             identity.topic_id,
             identity.partition,
             identity.group_id,
@@ -79,7 +86,7 @@ class SegmentInfo:
 
 
 @value_object
-class SegmentPlace:
+class SegmentLocation:
     """The location of a run of frames in a segment file."""
 
     segment_base: Position
@@ -115,7 +122,7 @@ def decode_segment_info(path: str, data: bytes) -> SegmentInfo:
     version, high, low, topic_id, partition, group_id, base_offset, created = fields[1::2]
     if version > SEGMENT_FORMAT_VERSION:
         raise UnknownVersion(path, version, SEGMENT_FORMAT_VERSION)
-    identity = SegmentIdentity(whole(high, low), topic_id, partition, GroupId(group_id))
+    identity = SegmentIdentity(join_128_bits(high, low), topic_id, partition, GroupId(group_id))
     return SegmentInfo(identity, base_offset, created)
 
 
@@ -127,14 +134,16 @@ def check_identity(path: str, info: SegmentInfo, identity: SegmentIdentity, base
         raise DamagedFile(path, f"begins at log position {info.base_offset}, its name says {base}")
 
 
-def check_place(header: BatchHeader, identity: SegmentIdentity, base: int, position: int) -> None:
+def check_frame_belongs(
+    header: BatchHeader, identity: SegmentIdentity, base: int, position: int
+) -> None:
     """Raise CorruptFrame, at `position`, unless the frame belongs to this log and begins at `base`.
 
     A frame with a valid checksum may still have been meant for another location.
     """
     if (header.topic_id, header.partition) != (identity.topic_id, identity.partition):
         raise CorruptFrame(position, f"is of topic {header.topic_id}, partition {header.partition}")
-    if (found := header.positions()[0]) != base:
+    if (found := header.raft_positions()[0]) != base:
         raise CorruptFrame(position, f"the batch begins at log position {found}, not {base}")
 
 

@@ -51,7 +51,7 @@ _HEAD_CRC = struct.Struct("<I")
 
 
 @dataclass(frozen=True, slots=True)
-class IndexHead:
+class IndexHeader:
     """The header of an index file, which summarizes its segment."""
 
     entry_count: int
@@ -141,7 +141,7 @@ class SegmentIndex:
             self._close_range(end, position)
         self.sealed = True
 
-    def find(self, offset: int) -> int:
+    def find_range(self, offset: int) -> int:
         """Return the number of the range with the frame that holds `offset`."""
         return max(0, bisect_right(self.offsets, offset) - 1)
 
@@ -155,15 +155,20 @@ class SegmentIndex:
 
     def encode_offsets(self) -> bytes:
         """Return the content of a sealed segment's `.index` file."""
-        head = self._encode_head(len(self.offsets))
-        return head + _column(self.offsets) + _column(self.positions) + _column(self.crcs)
+        head = self._encode_header(len(self.offsets))
+        return (
+            head
+            + _encode_column(self.offsets)
+            + _encode_column(self.positions)
+            + _encode_column(self.crcs)
+        )
 
     def encode_times(self) -> bytes:
         """Return the content of a sealed segment's `.timeindex` file."""
-        head = self._encode_head(len(self.timestamps))
-        return head + _column(self.timestamps) + _column(self.time_offsets)
+        head = self._encode_header(len(self.timestamps))
+        return head + _encode_column(self.timestamps) + _encode_column(self.time_offsets)
 
-    def _encode_head(self, count: int) -> bytes:
+    def _encode_header(self, count: int) -> bytes:
         invariant(self.sealed, "only a sealed index is saved")
         head = _HEAD.pack(
             count, self.offsets[0], self.offsets[-1], self.positions[-1], self.max_timestamp_ms
@@ -177,31 +182,33 @@ class SegmentIndex:
         self.open_crc = 0
 
 
-def decode_index_head(path: str, content: bytes) -> IndexHead:
+def decode_index_header(path: str, content: bytes) -> IndexHeader:
     """Decode the header from the first 40 bytes of the content. Raises DamagedFile."""
     if len(content) < INDEX_HEAD_BYTES:
         raise DamagedFile(path, f"{len(content)} bytes, too few for an index")
     head = content[: _HEAD.size]
     if _HEAD_CRC.unpack_from(content, _HEAD.size) != (google_crc32c.value(head),):
         raise DamagedFile(path, "the CRC32C of the index's head is wrong")
-    return IndexHead(*_HEAD.unpack(head))
+    return IndexHeader(*_HEAD.unpack(head))
 
 
 def decode_index(path: str, offsets: bytes, times: bytes, interval: int) -> SegmentIndex:
     """Decode a sealed index from the contents of both files. Raises DamagedFile, naming `path`."""
-    head = decode_index_head(path, offsets)
-    time_head = decode_index_head(path, times)
-    n, m, at = head.entry_count, time_head.entry_count, INDEX_HEAD_BYTES
+    head = decode_index_header(path, offsets)
+    time_head = decode_index_header(path, times)
+    n = head.entry_count
+    m = time_head.entry_count
+    at = INDEX_HEAD_BYTES
     if len(offsets) != at + 16 * n or len(times) != at + 16 * m or n == 0:
         raise DamagedFile(path, f"{len(offsets)} and {len(times)} bytes for {n} and {m} entries")
     if replace(head, entry_count=0) != replace(time_head, entry_count=0):
         raise DamagedFile(path, f"the two indexes are of different moments: {head}, {time_head}")
     index = SegmentIndex(head.base, 0, 0, interval)
-    index.offsets = _load("Q", offsets[at : at + 8 * n])
-    index.positions = _load("I", offsets[at + 8 * n : at + 12 * n])
-    index.crcs = _load("I", offsets[at + 12 * n :])
-    index.timestamps = _load("q", times[at : at + 8 * m])
-    index.time_offsets = _load("Q", times[at + 8 * m :])
+    index.offsets = _decode_column("Q", offsets[at : at + 8 * n])
+    index.positions = _decode_column("I", offsets[at + 8 * n : at + 12 * n])
+    index.crcs = _decode_column("I", offsets[at + 12 * n :])
+    index.timestamps = _decode_column("q", times[at : at + 8 * m])
+    index.time_offsets = _decode_column("Q", times[at + 8 * m :])
     index.max_timestamp_ms = head.max_timestamp_ms
     index.sealed = True
     return index
@@ -209,7 +216,8 @@ def decode_index(path: str, offsets: bytes, times: bytes, interval: int) -> Segm
 
 async def save_index(disk: Disk, path: str, time_path: str, index: SegmentIndex) -> None:
     """Write both files of a sealed index, which are durable on return. Raises OSError."""
-    offsets, times = index.encode_offsets(), index.encode_times()
+    offsets = index.encode_offsets()
+    times = index.encode_times()
     await write_sealed(disk, path, OFFSET_INDEX_MAGIC, INDEX_VERSION, offsets)
     await write_sealed(disk, time_path, TIME_INDEX_MAGIC, INDEX_VERSION, times)
 
@@ -231,14 +239,14 @@ async def load_index(disk: Disk, path: str, time_path: str, interval: int) -> Se
         return None
 
 
-def _column(values: array[int]) -> bytes:
+def _encode_column(values: array[int]) -> bytes:
     if sys.byteorder == "big":
         values = values[:]
         values.byteswap()
     return values.tobytes()
 
 
-def _load(kind: str, data: bytes) -> array[int]:
+def _decode_column(kind: str, data: bytes) -> array[int]:
     values: array[int] = array(kind, data)
     if sys.byteorder == "big":
         values.byteswap()

@@ -28,20 +28,24 @@ from bisect import bisect_right
 from collections.abc import Sequence
 from typing import Final
 
-from replication.errors import LogCorrupt, OffsetOutOfRange, invariant, violate
+from replication.errors import LogCorrupt, OffsetOutOfRange, invariant, raise_violation
 from replication.types import EntryMeta, LogPosition, Position, Term
 from streamlog.model.batch import BatchHeader, iterate_frames, read_header
 from streamlog.storage.segments.log_state import LogState, restore_log_state
 from streamlog.storage.segments.log_tail import LogTail, TailFrame
 from streamlog.storage.segments.orders import begins_segment
-from streamlog.storage.segments.retention import RetentionPolicy, SegmentExtent, is_stale
-from streamlog.storage.segments.saved_states import SavedStates
+from streamlog.storage.segments.retention import (
+    RetentionPolicy,
+    SegmentExtent,
+    is_active_segment_stale,
+)
+from streamlog.storage.segments.saved_states import SavedLogStates
 from streamlog.storage.segments.segment import Segment
 from streamlog.storage.segments.segment_directory import SegmentDirectory
 from streamlog.storage.segments.segment_file import (
     SEGMENT_FILE_BYTES_MAX,
     SegmentCheckpoint,
-    SegmentPlace,
+    SegmentLocation,
 )
 
 EMPTY_LOG: Final = LogPosition(Term(0), Position(0))
@@ -54,7 +58,7 @@ TRIM_SEGMENTS_MAX: Final = 8
 
 Half of them are reserved for the trims that delete records of the active segment.
 """
-FOLD_BYTES: Final = 1024 * 1024
+STATE_REBUILD_READ_BYTES: Final = 1024 * 1024
 
 
 class SegmentLog:
@@ -67,14 +71,14 @@ class SegmentLog:
         self.start_state: bytes | None = None
         """The serialized LogStateSnapshot of the prefix below `start`, or None if unknown."""
         self.segments: list[Segment] = []
-        self.states = SavedStates(directory)
+        self.saved_states = SavedLogStates(directory)
         self.tail = LogTail(directory.resources.tail_memory)
         self._bases: list[int] = []
         self._trim_ends: list[int] = []
         """The ends of the segments that trims have closed."""
         self._appended_end: LogPosition | None = None
         """The log's end after the last append, or None if nothing was appended since a truncation."""
-        self._lowest_cut: SegmentCheckpoint | None = None
+        self._lowest_truncation: SegmentCheckpoint | None = None
         """The lowest truncation since the latest `checkpoint` call began."""
         self._write_limit = 0
         """The write in progress skips frames at or above this offset. Truncations lower it."""
@@ -114,13 +118,13 @@ class SegmentLog:
         )
         disk = directory.resources.disk
         await disk.make_directory(directory.path)
-        directory.obsolete = dict.fromkeys(await disk.list_directory(directory.path))
+        directory.obsolete_files = dict.fromkeys(await disk.list_directory(directory.path))
         log = cls(directory, start)
         log.begin_segment(start.end)
         frozen = directory.state.freeze(start.end)
         assert frozen is not None
         if start.end > 0:
-            log.states.add(frozen)
+            log.saved_states.add(frozen)
         log.start_state = frozen.serialize()
         return log
 
@@ -188,7 +192,7 @@ class SegmentLog:
 
     # Appending.
 
-    def append(self, frames: Sequence[bytes], entries: Sequence[EntryMeta]) -> SegmentPlace:
+    def append(self, frames: Sequence[bytes], entries: Sequence[EntryMeta]) -> SegmentLocation:
         """Append frames in memory, where they are readable at once. They all go to one segment.
 
         An entry that moves the log's start begins a new segment, up to TRIM_SEGMENTS_MAX, so that every
@@ -198,28 +202,30 @@ class SegmentLog:
         total = sum(map(len, frames))
         moves_start = bool(entries) and entries[0].control and begins_segment(frames[0])
         for entry in entries:
-            if entry.log_start is not None and self._rolls_for_trim(entry.log_start):
+            if entry.log_start is not None and self._claim_roll_for_trim(entry.log_start):
                 moves_start = True
         if self._must_roll(total, moves_start):
             self.roll()
-        active, state, tail = self.segments[-1], self.directory.state, self.tail
+        active = self.segments[-1]
+        state = self.directory.state
+        tail = self.tail
         index = active.index
         assert index is not None
         begin = active.size
         if begin + total > SEGMENT_FILE_BYTES_MAX:
-            violate("a segment stays below 2 GiB")
+            raise_violation("a segment stays below 2 GiB")
         for frame, entry in zip(frames, entries, strict=True):
             header = entry.parsed
             if type(header) is not BatchHeader:
                 header = read_header(frame)
-            base, end = header.positions()
+            base, end = header.raft_positions()
             if not (
                 base == active.end == entry.base
                 and end == entry.end
                 and header.term == entry.term
                 and header.frame_bytes == len(frame)
             ):
-                violate(
+                raise_violation(
                     "appended frames connect to the end and are what their metas say",
                     base=base,
                     end=active.end,
@@ -240,7 +246,7 @@ class SegmentLog:
             active.append(header, frame, end)
         if entries:
             self._appended_end = LogPosition(entries[-1].term, entries[-1].end)
-        return SegmentPlace(Position(active.base), begin, total)
+        return SegmentLocation(Position(active.base), begin, total)
 
     def roll(self) -> None:
         """Seal the active segment, which is not empty, and begin another."""
@@ -248,7 +254,7 @@ class SegmentLog:
         active.seal()
         frozen = self.state.freeze(active.end)
         if frozen is not None:
-            self.states.add(frozen)
+            self.saved_states.add(frozen)
         self.begin_segment(active.end)
 
     def begin_segment(self, base: int) -> None:
@@ -263,7 +269,7 @@ class SegmentLog:
         self._bases.append(segment.base)
         self._may_have_cuts = True
 
-    def _rolls_for_trim(self, start: Position) -> bool:
+    def _claim_roll_for_trim(self, start: Position) -> bool:
         """Return whether a trim may close the active segment, and count it if so."""
         ends = self._trim_ends = [end for end in self._trim_ends if end > self._bases[0]]
         if len(ends) >= TRIM_SEGMENTS_MAX // (1 if start > self.active.base else 2):
@@ -297,7 +303,8 @@ class SegmentLog:
         if end == self.active.end:
             return
         self.directory.truncations += 1
-        self._appended_end, self._may_have_cuts = None, True
+        self._appended_end = None
+        self._may_have_cuts = True
         self._write_limit = min(self._write_limit, end)
         removed = self.tail.pop_from(end)
         for frame in removed:
@@ -307,26 +314,28 @@ class SegmentLog:
             self.state.forget()
         self.state.truncate(end)
         self.state.forget_aborted_below(self.start.end)
-        self.states.truncate(end)
+        self.saved_states.truncate(end)
         while self.active.base > end:
-            self.segments.pop().retire()
+            self.segments.pop().mark_obsolete()
             self._bases.pop()
         cut = self.active
         cut.truncate(end, first)
-        if cut.exact:
-            place = self._place_of_end()
+        if cut.is_size_known:
+            place = self._checkpoint_at_end()
         else:
             self.begin_segment(end)
             place = SegmentCheckpoint(self.position_at(end), end, 0)
-        if self._lowest_cut is None or end < self._lowest_cut.end.end:
-            self._lowest_cut = place
+        if self._lowest_truncation is None or end < self._lowest_truncation.end.end:
+            self._lowest_truncation = place
 
     @property
     def needs_cut(self) -> bool:
         """Whether `cut_files` must be called before anything is written."""
         if self._may_have_cuts:
-            self._may_have_cuts = any(s.cut_to is not None or not s.exact for s in self.segments)
-        return self._may_have_cuts or bool(self.directory.obsolete) or not self.state.exact
+            self._may_have_cuts = any(
+                s.pending_cut_bytes is not None or not s.is_size_known for s in self.segments
+            )
+        return self._may_have_cuts or bool(self.directory.obsolete_files) or not self.state.exact
 
     async def cut_files(self) -> None:
         """Apply truncations to the files, and rebuild the indexes and state that they invalidated.
@@ -336,34 +345,37 @@ class SegmentLog:
         the position of a cut. The call can be repeated after the repair.
         """
         self._before_first_cut = False
-        moment = self.directory.truncations
-        cuts = [(s, s.cut_to) for s in self.segments if s.cut_to is not None]
-        inexact = [s for s in self.segments if not s.exact]
-        for name in list(self.directory.obsolete):
+        truncations_before = self.directory.truncations
+        cuts = [(s, s.pending_cut_bytes) for s in self.segments if s.pending_cut_bytes is not None]
+        inexact = [s for s in self.segments if not s.is_size_known]
+        for name in list(self.directory.obsolete_files):
             await self.directory.remove(name)
         for segment, size in cuts:
-            await segment.cut(size)
+            await segment.cut_file(size)
         for segment in inexact:
-            while self.directory.truncations == moment and not segment.exact:
+            while self.directory.truncations == truncations_before and not segment.is_size_known:
                 await segment.load_index()
-            if self.directory.truncations == moment and segment.cut_to is not None:
-                await segment.cut(segment.cut_to)
+            if (
+                self.directory.truncations == truncations_before
+                and segment.pending_cut_bytes is not None
+            ):
+                await segment.cut_file(segment.pending_cut_bytes)
         if not self.state.exact:
-            await self._rebuild_state(moment)
+            await self._rebuild_state(truncations_before)
 
-    async def _rebuild_state(self, moment: int) -> None:
+    async def _rebuild_state(self, truncations_before: int) -> None:
         """Rebuild the producer table, unless another truncation has happened meanwhile."""
         directory = self.directory
-        if directory.truncations != moment:
+        if directory.truncations != truncations_before:
             return
         first = self.tail.first_unwritten
         try:
             state, end = await self.state_at(first.base if first is not None else self.active.end)
         except (OffsetOutOfRange, LogCorrupt):
-            if directory.truncations != moment:
+            if directory.truncations != truncations_before:
                 return
             raise
-        if directory.truncations != moment:
+        if directory.truncations != truncations_before:
             return
         for frame in self.tail.frames_from(end):
             for at, header in iterate_frames(frame):
@@ -380,15 +392,17 @@ class SegmentLog:
             invariant(self._before_first_cut, "files are cut before they are written again")
             await self.cut_files()
         tail = self.tail
-        while run := tail.next_run(self._write_limit, WRITE_BYTES_MAX, WRITE_BUFFERS_MAX):
+        while run := tail.next_frames_to_write(
+            self._write_limit, WRITE_BYTES_MAX, WRITE_BUFFERS_MAX
+        ):
             segment = self.segment_of(run[0].base)
             invariant(segment.base == run[0].segment_base, "a frame's segment is the one it names")
             await segment.write(run[0].position, [frame.frame for frame in run])
             tail.mark_written(
-                [frame for frame in run if frame.alive], self.directory.settings().tail_bytes
+                [frame for frame in run if frame.is_in_tail], self.directory.settings().tail_bytes
             )
 
-    async def write_through(self) -> None:
+    async def write_and_sync(self) -> None:
         """Write the pending frames and fsync them, including new directory entries."""
         await self.write_pending()
         await self.directory.sync()
@@ -399,18 +413,18 @@ class SegmentLog:
         Return the log's end at that moment, or the lowest truncation during the call if that is
         lower.
         """
-        self._lowest_cut = None
-        target = self._place_of_end()
+        self._lowest_truncation = None
+        target = self._checkpoint_at_end()
         await self.write_pending()
         await self.directory.sync()
-        await self.states.save_pending()
+        await self.saved_states.save_pending()
         await self._save_indexes()
-        cut = self._lowest_cut
+        cut = self._lowest_truncation
         return cut if cut is not None and cut.end.end < target.end.end else target
 
     async def _save_indexes(self) -> None:
         for segment in self.segments[:-1]:
-            if segment.index_saved or segment.index is None or not segment.exact:
+            if segment.index_saved or segment.index is None or not segment.is_size_known:
                 continue
             first = self.tail.first_unwritten
             if first is not None and segment.end > first.base:
@@ -419,10 +433,10 @@ class SegmentLog:
             if not segment.index_saved:
                 return  # The log was truncated.
 
-    def _place_of_end(self) -> SegmentCheckpoint:
+    def _checkpoint_at_end(self) -> SegmentCheckpoint:
         """Return the checkpoint that holds once everything now in memory is durable."""
         active = self.active
-        has_file = active.end > active.base or active.file_extent > 0
+        has_file = active.end > active.base or active.file_bytes > 0
         return SegmentCheckpoint(self.end, Position(active.base), active.size if has_file else 0)
 
     # Reading.
@@ -432,11 +446,13 @@ class SegmentLog:
         end = self._check_range(start, end, self.start.end)
         if start >= end:
             return b""
-        held = self.tail.first
-        if held is not None and start >= held.base:
-            return self._from_tail(start, end, max_bytes)
+        first_in_memory = self.tail.first
+        if first_in_memory is not None and start >= first_in_memory.base:
+            return self._read_from_tail(start, end, max_bytes)
         segment = self.segment_of(start)
-        return segment.read_nowait(start, end, max_bytes, _readable_to(segment, held))
+        return segment.read_nowait(
+            start, end, max_bytes, _readable_file_end(segment, first_in_memory)
+        )
 
     async def read(self, start: Position, end: Position, max_bytes: int) -> bytes:
         """Read as replication.log.ReplicaLog.read specifies."""
@@ -463,11 +479,13 @@ class SegmentLog:
             limit = self._check_range(start, end, first)
             if start >= limit:
                 return b""
-            held = self.tail.first if from_memory else self.tail.first_unwritten
-            if held is not None and start >= held.base:
-                return self._from_tail(start, limit, max_bytes) if from_memory else b""
+            first_in_memory = self.tail.first if from_memory else self.tail.first_unwritten
+            if first_in_memory is not None and start >= first_in_memory.base:
+                return self._read_from_tail(start, limit, max_bytes) if from_memory else b""
             segment = self.segment_of(start)
-            found = await segment.read(start, limit, max_bytes, _readable_to(segment, held))
+            found = await segment.read(
+                start, limit, max_bytes, _readable_file_end(segment, first_in_memory)
+            )
             if found is not None:
                 return found
 
@@ -477,8 +495,8 @@ class SegmentLog:
             raise OffsetOutOfRange(start, self.start.end, log_end)
         return min(end, log_end)
 
-    def _from_tail(self, start: int, end: int, max_bytes: int) -> bytes:
-        frames = self.tail.collect(start, end, max_bytes)
+    def _read_from_tail(self, start: int, end: int, max_bytes: int) -> bytes:
+        frames = self.tail.read_frames(start, end, max_bytes)
         return frames[0] if len(frames) == 1 else b"".join(frames)
 
     # The start.
@@ -501,7 +519,9 @@ class SegmentLog:
         if not extents or extents[-1].end != active.end:
             return []
         age_ms = self.directory.settings().segment_age_ms
-        if active.end > active.base and is_stale(extents[-1], policy, age_ms, now_ms):
+        if active.end > active.base and is_active_segment_stale(
+            extents[-1], policy, age_ms, now_ms
+        ):
             self.roll()
         return extents
 
@@ -518,9 +538,10 @@ class SegmentLog:
         frozen = state.freeze(boundary)
         assert frozen is not None
         start_state = frozen.serialize()
-        await self.states.save(boundary, start_state)
+        await self.saved_states.save(boundary, start_state)
         self.start_state = start_state
-        former_start, self.start = self.start.end, self.position_at(boundary)
+        former_start = self.start.end
+        self.start = self.position_at(boundary)
         self.directory.truncations += 1
         self.state.forget_below(boundary)
         dropped = [s for s in self.segments[:-1] if s.end <= boundary]
@@ -529,7 +550,7 @@ class SegmentLog:
             self.directory.resources.indexes.forget(segment)
         for segment in dropped:
             await segment.delete()
-        await self.states.delete_below(self.segments[0].base, former_start)
+        await self.saved_states.delete_below(self.segments[0].base, former_start)
 
     def log_state(self, end: Position) -> bytes:
         """Return the serialized LogStateSnapshot of the prefix [0, end). `end` must be the start."""
@@ -547,7 +568,7 @@ class SegmentLog:
         OffsetOutOfRange.
         """
         first = self.segments[0].base
-        state, end = await self.states.newest(first, offset) or (LogState(), 0)
+        state, end = await self.saved_states.load_newest(first, offset) or (LogState(), 0)
         if end < first and self.start_state and self.start.end <= offset:
             state, end = restore_log_state(self.start_state, "the log state of the start")
         if end < first:
@@ -557,11 +578,13 @@ class SegmentLog:
                 f"no sound log state at or below log position {offset}",
             )
         while end < offset:
-            frames = await self._read(Position(end), Position(offset), FOLD_BYTES, below_start=True)
+            frames = await self._read(
+                Position(end), Position(offset), STATE_REBUILD_READ_BYTES, below_start=True
+            )
             if not frames:
                 break
             for at, header in iterate_frames(frames):
-                if (frame_end := header.positions()[1]) > offset:
+                if (frame_end := header.raft_positions()[1]) > offset:
                     return state, end
                 state.apply(header, frames, at)
                 end = frame_end
@@ -602,11 +625,11 @@ class SegmentLog:
         return segment.sealed and segment in self.segments
 
 
-def _readable_to(segment: Segment, held: TailFrame | None) -> int:
+def _readable_file_end(segment: Segment, first_in_memory: TailFrame | None) -> int:
     """Return the byte position up to which a segment is read from its file.
 
-    `held` is the first frame that is not read from a file.
+    `first_in_memory` is the first frame that is not read from a file.
     """
-    if held is not None and held.segment_base == segment.base:
-        return held.position
+    if first_in_memory is not None and first_in_memory.segment_base == segment.base:
+        return first_in_memory.position
     return segment.size

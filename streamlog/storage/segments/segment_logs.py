@@ -25,7 +25,7 @@ from streamlog.storage.sealed_file import DamagedFile
 from streamlog.storage.segments.log_recovery import open_log
 from streamlog.storage.segments.segment_directory import SegmentDirectory
 from streamlog.storage.segments.segment_file import (
-    SEGMENT,
+    SEGMENT_SUFFIX,
     SegmentCheckpoint,
     SegmentIdentity,
     file_name,
@@ -36,13 +36,13 @@ from streamlog.storage.segments.segment_resources import SegmentResources, Segme
 from streamlog.storage.segments.segment_scan import scan_segment
 
 GROUPS_DIRECTORY: Final = "groups"
-_INSTALLING: Final = ".installing"
+_INSTALLING_SUFFIX: Final = ".installing"
 HISTORY_SUFFIX: Final = ".history"
 """The name of a history's directory is that of its log's directory with this suffix."""
 
 
 @dataclass(frozen=True, slots=True)
-class SegmentLogs:
+class SegmentLogFactory:
     """Creates and opens the segment logs of a node, with the resources that they share."""
 
     resources: SegmentResources
@@ -112,14 +112,16 @@ class SegmentLogs:
             return durable
         names = await self.disk.list_directory(directory)
         parsed = [found for found in map(parse_file_name, names) if found is not None]
-        bases = [base for base, kind in parsed if kind == SEGMENT and base < end]
+        bases = [base for base, kind in parsed if kind == SEGMENT_SUFFIX and base < end]
         if not bases:
             raise LogCorrupt(
                 creation.group_id, directory, f"no segment holds log position {end - 1}"
             )
         base = max(bases)
         terms = [0]
-        file = await self.disk.open(f"{directory}/{file_name(base, SEGMENT)}", writable=False)
+        file = await self.disk.open(
+            f"{directory}/{file_name(base, SEGMENT_SUFFIX)}", writable=False
+        )
         try:
             scanned = await scan_segment(
                 file,
@@ -150,7 +152,7 @@ def log_directory(group_id: GroupId, generation: int) -> str:
 
 def staging_directory(group_id: GroupId, generation: int) -> str:
     """Return the directory of a generation that is being installed."""
-    return log_directory(group_id, generation) + _INSTALLING
+    return log_directory(group_id, generation) + _INSTALLING_SUFFIX
 
 
 def snapshot_path(group_id: GroupId, generation: int) -> str:
@@ -163,7 +165,7 @@ def history_directory(group_id: GroupId, generation: int) -> str:
     return log_directory(group_id, generation) + HISTORY_SUFFIX
 
 
-def group_of(name: str) -> GroupId | None:
+def parse_group_directory(name: str) -> GroupId | None:
     """Return the group id for a name in the `groups` directory, or None for any other name."""
     try:
         return GroupId(int(name, 16)) if len(name) == 16 else None
@@ -171,18 +173,22 @@ def group_of(name: str) -> GroupId | None:
         return None
 
 
-def copies_beside(names: Sequence[str], generation: int) -> list[str]:
+def names_of_other_copies(names: Sequence[str], generation: int) -> list[str]:
     """Return the names that belong to other generations or to unfinished installs.
 
     `names` is the listing of a group's directory.
     """
     found: list[str] = []
     for name in names:
-        stem = name.removesuffix(".snapshot").removesuffix(_INSTALLING).removesuffix(HISTORY_SUFFIX)
+        stem = (
+            name.removesuffix(".snapshot")
+            .removesuffix(_INSTALLING_SUFFIX)
+            .removesuffix(HISTORY_SUFFIX)
+        )
         try:
             other = len(stem) == 8 and int(stem, 16) != generation
         except ValueError:
             continue
-        if other or name.endswith(_INSTALLING):
+        if other or name.endswith(_INSTALLING_SUFFIX):
             found.append(name)
     return found

@@ -26,11 +26,11 @@ from streamlog.model.batch import (
     check_frame,
     checksum_of,
     read_header,
-    read_positions,
+    read_size_and_positions,
 )
 from streamlog.storage.segments.segment_index import SegmentIndex
 
-CheckPlace: TypeAlias = Callable[[BatchHeader, int, int], None]
+FrameIdentityCheck: TypeAlias = Callable[[BatchHeader, int, int], None]
 """A check that a frame is the log's entry at the expected offset.
 
 It takes the header, that offset and the frame's byte position, and raises CorruptFrame at that position.
@@ -59,7 +59,7 @@ def plan_read(
     `readable_to` is the byte position up to which frames are in the file.
     """
     positions = index.positions
-    first = index.find(start)
+    first = index.find_range(start)
     begin = positions[first]
     last = bisect_right(positions, min(begin + max_bytes, readable_to)) - 1
     last = min(last, bisect_left(index.offsets, end))
@@ -73,8 +73,13 @@ def plan_read(
     )
 
 
-def extract(
-    plan: ReadPlan, data: bytes, start: int, end: int, max_bytes: int, check_place: CheckPlace
+def extract_frames(
+    plan: ReadPlan,
+    data: bytes,
+    start: int,
+    end: int,
+    max_bytes: int,
+    check_identity: FrameIdentityCheck,
 ) -> bytes:
     """Check and return the requested frames.
 
@@ -91,53 +96,62 @@ def extract(
             )
         at = range_end
     if 0 <= plan.end_offset <= end and len(data) <= max_bytes:
-        return data if plan.first_offset == start else _from_frame_of(data, start)
+        return data if plan.first_offset == start else _drop_frames_before(data, start)
     if not plan.ranges:
-        data = _checked(data, plan.first_offset, end, check_place)
-    return _cut(data, start, end, max_bytes)
+        data = _check_each_frame(data, plan.first_offset, end, check_identity)
+    return _select_frames(data, start, end, max_bytes)
 
 
 def extract_before_damage(
-    plan: ReadPlan, data: bytes, start: int, end: int, max_bytes: int, check_place: CheckPlace
+    plan: ReadPlan,
+    data: bytes,
+    start: int,
+    end: int,
+    max_bytes: int,
+    check_identity: FrameIdentityCheck,
 ) -> bytes:
     """Return the requested frames that precede the first damaged one. There may be none."""
     try:
-        data = _checked(data, plan.first_offset, end, check_place)
+        data = _check_each_frame(data, plan.first_offset, end, check_identity)
     except CorruptFrame as damage:
         data = data[: damage.position]
     with suppress(CorruptFrame):  # none of them holds `start`
-        return _cut(data, start, end, max_bytes)
+        return _select_frames(data, start, end, max_bytes)
     return b""
 
 
-def _checked(data: bytes, offset: int, end: int, check_place: CheckPlace) -> bytes:
+def _check_each_frame(
+    data: bytes, offset: int, end: int, check_identity: FrameIdentityCheck
+) -> bytes:
     """Check frames one by one and return those below `end`. The first must begin at `offset`."""
     at = 0
     while at < len(data) and offset < end:
         header = read_header(data, at)
         check_frame(data, at, header)
-        check_place(header, offset, at)
-        _, offset = header.positions()
+        check_identity(header, offset, at)
+        _, offset = header.raft_positions()
         at += header.frame_bytes
     return data[:at]
 
 
-def _from_frame_of(data: bytes, start: int) -> bytes:
+def _drop_frames_before(data: bytes, start: int) -> bytes:
     """Drop the frames before the one that holds `start`, without walking the others."""
     at = 0
     while at < len(data):
-        length, _, frame_end = read_positions(data, at)
+        length, _, frame_end = read_size_and_positions(data, at)
         if frame_end > start:
             return data[at:]
         at += length
     raise CorruptFrame(at, f"no frame holds offset {start}")
 
 
-def _cut(data: bytes, start: int, end: int, max_bytes: int) -> bytes:
+def _select_frames(data: bytes, start: int, end: int, max_bytes: int) -> bytes:
     """Return the frames from the one that holds `start` up to `end`, limited to about `max_bytes`."""
-    begin, at, size = -1, 0, len(data)
+    begin = -1
+    at = 0
+    size = len(data)
     while at < size:
-        length, base, frame_end = read_positions(data, at)
+        length, base, frame_end = read_size_and_positions(data, at)
         if base >= end or (begin >= 0 and at + length - begin > max_bytes):
             break
         if frame_end > start and begin < 0:

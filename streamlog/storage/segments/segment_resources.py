@@ -7,11 +7,11 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final, Protocol
 
-from replication.ports import Clock, Disk, Worker
+from replication.ports import Clock, ComputeWorker, Disk
 from streamlog.storage.damage import DamageReports
 from streamlog.storage.segments.file_cache import OPEN_FILES_MAX, FileCache
 from streamlog.storage.segments.log_tail import TAIL_BYTES_MAX, TailMemory
-from streamlog.storage.segments.orders import OrderedLogs
+from streamlog.storage.segments.orders import LogsToClean
 from streamlog.storage.segments.segment_index import SegmentIndex
 from streamlog.storage.tier.cache import RemoteCache
 from streamlog.storage.tier.folder import TierStore
@@ -89,9 +89,9 @@ class SegmentResources:
     tail_memory: TailMemory
     indexes: IndexCache
     damage: DamageReports
-    ordered: OrderedLogs
-    worker: Worker
-    remote: RemoteCache
+    logs_to_clean: LogsToClean
+    worker: ComputeWorker
+    remote_cache: RemoteCache
 
     @staticmethod
     def create(
@@ -101,7 +101,7 @@ class SegmentResources:
         open_files_max: int = OPEN_FILES_MAX,
         tail_bytes_max: int = TAIL_BYTES_MAX,
         index_bytes_max: int = INDEX_BYTES_MAX,
-        worker: Worker | None = None,
+        worker: ComputeWorker | None = None,
         remote: RemoteCache | None = None,
     ) -> SegmentResources:
         """Create the shared resources with the node's limits."""
@@ -112,7 +112,7 @@ class SegmentResources:
             TailMemory(tail_bytes_max),
             IndexCache(index_bytes_max),
             DamageReports(),
-            OrderedLogs(),
-            worker or Worker(),
-            remote or RemoteCache(TierStore(None, 0, clock, Worker()), 0),
+            LogsToClean(),
+            worker or ComputeWorker(),
+            remote or RemoteCache(TierStore(None, 0, clock, ComputeWorker()), 0),
         )

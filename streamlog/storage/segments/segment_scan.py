@@ -13,7 +13,7 @@ from typing import Final
 
 import google_crc32c
 
-from replication.ports import File
+from replication.ports import DiskFile
 from streamlog.model.batch import (
     CONTROL,
     NEWEST_FORMAT_VERSION,
@@ -30,8 +30,8 @@ from streamlog.storage.segments.segment_file import (
     SEGMENT_INFO_BYTES,
     SegmentIdentity,
     SegmentInfo,
+    check_frame_belongs,
     check_identity,
-    check_place,
     decode_segment_info,
 )
 from streamlog.storage.segments.segment_index import SegmentIndex
@@ -53,7 +53,7 @@ class ScannedSegment:
 
 
 async def scan_segment(
-    file: File,
+    file: DiskFile,
     identity: SegmentIdentity,
     base: int,
     *,
@@ -73,7 +73,9 @@ async def scan_segment(
     check_identity(path, info, identity, base)
     info_crc = google_crc32c.value(chunk[:SEGMENT_INFO_BYTES])
     index = SegmentIndex(base, SEGMENT_INFO_BYTES, info_crc, interval)
-    end, begin, at = base, 0, SEGMENT_INFO_BYTES
+    end = base
+    begin = 0
+    at = SEGMENT_INFO_BYTES
     try:
         while end < stop_offset and (stop_position is None or begin + at < stop_position):
             length = frame_length(chunk, at) if at < len(chunk) else None
@@ -91,12 +93,12 @@ async def scan_segment(
                 raise UnknownVersion(
                     path, header.format_and_flags & VERSION_MASK, NEWEST_FORMAT_VERSION
                 )
-            check_place(header, identity, end, at)
+            check_frame_belongs(header, identity, end, at)
             has_records = header.record_count and not header.format_and_flags & CONTROL
             index.append(end, begin + at, frame, header.max_timestamp_ms if has_records else None)
             if visit is not None:
                 visit(header, frame)
-            _, end = header.positions()
+            _, end = header.raft_positions()
             at += header.frame_bytes
     except CorruptFrame as error:
         where = begin + error.position if error.position else begin + at

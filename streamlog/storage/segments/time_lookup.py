@@ -70,7 +70,7 @@ async def find_record(
             return None
         for position, header in iterate_frames(frames):
             first = Offset(max(at >> header.slot_bits, header.base_offset))
-            at = Position(header.positions()[1])
+            at = Position(header.raft_positions()[1])
             if header.control or not header.record_count:
                 continue
             if timestamp_ms is not None and header.max_timestamp_ms < timestamp_ms:
@@ -90,7 +90,8 @@ async def find_in_frames(
         is_early = timestamp_ms is not None and header.max_timestamp_ms < timestamp_ms
         if header.control or not header.record_count or is_early or header.end_offset <= offset:
             continue
-        first, payload = Offset(max(offset, header.base_offset)), header.payload(frames, at)
+        first = Offset(max(offset, header.base_offset))
+        payload = header.payload(frames, at)
         if found := await _find_in_batch(log, header, payload, first, timestamp_ms):
             return found
     return None
@@ -100,11 +101,11 @@ async def _find_in_batch(
     log: SegmentLog, header: BatchHeader, payload: bytes, first: Offset, timestamp_ms: int | None
 ) -> tuple[Offset, int] | None:
     base = header.base_offset
-    if header.encrypted or (header.append_time and not is_sparse(header)):
+    if header.is_encrypted or (header.has_append_time and not is_sparse(header)):
         return first, header.max_timestamp_ms
     if timestamp_ms is None and first == base and not is_sparse(header):
         return first, header.first_timestamp_ms
-    search = partial(_search, header, payload, first, timestamp_ms)
+    search = partial(_search_records, header, payload, first, timestamp_ms)
     try:
         if header.version == KAFKA_FORMAT_VERSION or is_sparse(header):
             return await log.directory.resources.worker.run(search)
@@ -113,13 +114,13 @@ async def _find_in_batch(
         raise LogCorrupt(log.directory.identity.group_id, f"offset {base}", str(error)) from error
 
 
-def _search(
+def _search_records(
     header: BatchHeader, payload: bytes, first: Offset, timestamp_ms: int | None
 ) -> tuple[Offset, int] | None:
     base = header.base_offset
     for offset_delta, delta_ms in deltas_of(header, payload):
         found_ms = header.first_timestamp_ms + delta_ms
-        if header.append_time:
+        if header.has_append_time:
             found_ms = header.max_timestamp_ms
         late_enough = timestamp_ms is None or found_ms >= timestamp_ms
         if late_enough and base + offset_delta >= first:

@@ -1,12 +1,12 @@
 """Tracks the transactions in a partition's log, and hides the batches of aborted ones (ADR 58).
 
 Two control entries enclose a producer's transactional batches: a *begin* and a *marker*, which has
-the outcome. `Transactions` is the fold of those entries, and is a part of the log's state.
+the outcome. `LogTransactions` is the fold of those entries, and is a part of the log's state.
 
 A marker is written only after its coordinator has committed the outcome. So readers may rely on a
 marker that is not committed itself.
 
-Invariant: a `Transactions` never changes. A reader keeps the one that it began with, whatever is
+Invariant: a `LogTransactions` never changes. A reader keeps the one that it began with, whatever is
 truncated or cleaned while it waits for the disk.
 """
 
@@ -36,7 +36,7 @@ class OpenTransaction(NamedTuple):
     began_at_ms: int
 
 
-class Aborted(NamedTuple):
+class AbortedRange(NamedTuple):
     """The positions of an aborted transaction's marker and of its begin entry."""
 
     end: Position
@@ -44,12 +44,12 @@ class Aborted(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Transactions:
+class LogTransactions:
     """The open and the aborted transactions of a log's prefix."""
 
     open: Mapping[int, OpenTransaction] = field(default_factory=dict)
     """The open transactions by producer id, oldest first."""
-    aborted: Mapping[int, tuple[Aborted, ...]] = field(default_factory=dict)
+    aborted: Mapping[int, tuple[AbortedRange, ...]] = field(default_factory=dict)
     """The aborted transactions of each producer, oldest first."""
     aborted_count: int = 0
     aborted_end: Position = Position(0)
@@ -60,12 +60,14 @@ class Transactions:
         """The open transaction that began first."""
         return next(iter(self.open.values()), None)
 
-    def after(self, record: batch_pb2.ControlRecord, header: BatchHeader) -> Transactions:
+    def with_control_record(
+        self, record: batch_pb2.ControlRecord, header: BatchHeader
+    ) -> LogTransactions:
         """Return the transactions as they are after this begin entry or marker is applied."""
-        position = Position(header.positions()[0])
+        position = Position(header.raft_positions()[0])
         if record.type == batch_pb2.CONTROL_TYPE_TRANSACTION_BEGIN:
             begin = batch_pb2.TransactionBegin.FromString(record.body)
-            opened = _opened(begin, position, header.max_timestamp_ms)
+            opened = _open_transaction_of(begin, position, header.max_timestamp_ms)
             if opened.producer_id in self.open:
                 return self
             return replace(self, open={**self.open, opened.producer_id: opened})
@@ -75,11 +77,11 @@ class Transactions:
             return self
         if marker.committed:
             return replace(self, open=still_open)
-        ranges = *self.aborted.get(ended.producer_id, ()), Aborted(position, ended.position)
+        ranges = *self.aborted.get(ended.producer_id, ()), AbortedRange(position, ended.position)
         aborted = {**self.aborted, ended.producer_id: ranges}
-        return Transactions(still_open, aborted, self.aborted_count + 1, position)
+        return LogTransactions(still_open, aborted, self.aborted_count + 1, position)
 
-    def without_aborted_below(self, start: int) -> Transactions:
+    def without_aborted_below(self, start: int) -> LogTransactions:
         """Forget the aborted transactions whose markers are below a log's new start.
 
         One whose marker is at the start stays, because replaying that marker would bring it back.
@@ -89,7 +91,7 @@ class Transactions:
             for producer_id, ranges in self.aborted.items()
             if (kept := tuple(each for each in ranges if each.end >= start))
         }
-        return _of(self.open, aborted)
+        return _build_transactions(self.open, aborted)
 
     def aborted_ends(self) -> Iterator[Position]:
         """Yield the positions of all abort markers, in no particular order."""
@@ -100,13 +102,13 @@ class Transactions:
         pieces: list[bytes] = []
         copied = 0
         for at, header in iterate_frames(frames):
-            if (position := header.positions()[0]) >= self.aborted_end:
+            if (position := header.raft_positions()[0]) >= self.aborted_end:
                 break
             if header.format_and_flags & format_.TRANSACTIONAL:
                 ranges = self.aborted.get(header.producer_id, ())
                 found = bisect_right(ranges, position, key=lambda each: each.end)
                 if found < len(ranges) and ranges[found].begin < position:
-                    pieces += frames[copied:at], _without_records(header)
+                    pieces += frames[copied:at], _empty_batch_like(header)
                     copied = at + header.frame_bytes
         return b"".join((*pieces, frames[copied:])) if pieces else frames
 
@@ -126,30 +128,36 @@ class Transactions:
                 message.aborted.add(producer_id=producer_id, first_offset=position, last_offset=end)
 
     @classmethod
-    def restore(cls, message: batch_pb2.TransactionTable) -> Transactions:
+    def restore(cls, message: batch_pb2.TransactionTable) -> LogTransactions:
         """Build the transactions from their protobuf message."""
         still_open = {
-            each.begin.producer_id: _opened(each.begin, Position(each.position), each.began_at_ms)
+            each.begin.producer_id: _open_transaction_of(
+                each.begin, Position(each.position), each.began_at_ms
+            )
             for each in message.open
         }
-        aborted: dict[int, list[Aborted]] = {}
+        aborted: dict[int, list[AbortedRange]] = {}
         for each in message.aborted:
-            found = Aborted(Position(each.last_offset), Position(each.first_offset))
+            found = AbortedRange(Position(each.last_offset), Position(each.first_offset))
             aborted.setdefault(each.producer_id, []).append(found)
-        return _of(still_open, {key: tuple(ranges) for key, ranges in aborted.items()})
+        return _build_transactions(
+            still_open, {key: tuple(ranges) for key, ranges in aborted.items()}
+        )
 
 
-NO_TRANSACTIONS: Final = Transactions()
+NO_TRANSACTIONS: Final = LogTransactions()
 
 
-def _of(
-    still_open: Mapping[int, OpenTransaction], aborted: Mapping[int, tuple[Aborted, ...]]
-) -> Transactions:
+def _build_transactions(
+    still_open: Mapping[int, OpenTransaction], aborted: Mapping[int, tuple[AbortedRange, ...]]
+) -> LogTransactions:
     end = max((ranges[-1].end for ranges in aborted.values()), default=Position(0))
-    return Transactions(still_open, aborted, sum(map(len, aborted.values())), end)
+    return LogTransactions(still_open, aborted, sum(map(len, aborted.values())), end)
 
 
-def _opened(begin: batch_pb2.TransactionBegin, position: Position, at_ms: int) -> OpenTransaction:
+def _open_transaction_of(
+    begin: batch_pb2.TransactionBegin, position: Position, at_ms: int
+) -> OpenTransaction:
     return OpenTransaction(
         begin.producer_id,
         begin.producer_epoch,
@@ -160,7 +168,7 @@ def _opened(begin: batch_pb2.TransactionBegin, position: Position, at_ms: int) -
     )
 
 
-def _without_records(header: BatchHeader) -> bytes:
+def _empty_batch_like(header: BatchHeader) -> bytes:
     """Return an empty batch that covers the same offsets, as compaction leaves one."""
     draft = BatchDraft(
         topic_id=header.topic_id,
@@ -175,4 +183,4 @@ def _without_records(header: BatchHeader) -> bytes:
         payload_checksum=0,
     )
     draft.payload_checksum = payload_crc32c(draft, b"")
-    return draft.frame(header.positions()[0], header.term, slot_bits=header.slot_bits)
+    return draft.frame(header.raft_positions()[0], header.term, slot_bits=header.slot_bits)

@@ -21,11 +21,11 @@ from streamlog.model.object_store import StoreFailed
 from streamlog.storage.tier.folder import TierStore
 
 LOADS_MAX: Final = 24
-AHEAD_LOADS_MAX: Final = 16
+READ_AHEAD_LOADS_MAX: Final = 16
 """Read-ahead stops at this many concurrent loads, which leaves room for loads that readers wait for."""
-FAILURE_S: Final = 1.0
+FAILURE_CACHED_S: Final = 1.0
 """For this long, readers get the error of a failed load instead of starting another."""
-ROUND_S: Final = 10.0
+IDLE_CHECK_INTERVAL_S: Final = 10.0
 """The cache is emptied when nobody has used it for a whole interval of this length."""
 PIECE_BYTES_MIN: Final = 1 << 10
 
@@ -35,15 +35,16 @@ _PieceT = TypeVar("_PieceT")
 class NotLoaded(Exception):
     """A catalog, index or block is not in the cache yet.
 
-    The exception's argument is the cache key. See `RemoteCache.on_loaded`.
+    The exception's argument is the cache key. See `RemoteCache.call_when_loaded`.
     """
 
 
-class _Shelf:
+class _LruCache:
     """Cached values with their sizes. The least recently used value is evicted first."""
 
     def __init__(self, limit_bytes: int) -> None:
-        self.limit_bytes, self.used_bytes = limit_bytes, 0
+        self.limit_bytes = limit_bytes
+        self.used_bytes = 0
         self.pieces: OrderedDict[Hashable, tuple[object, int]] = OrderedDict()
 
     def put(self, key: Hashable, piece: object, size_bytes: int) -> None:
@@ -62,14 +63,14 @@ class RemoteCache:
 
     def __init__(self, store: TierStore, limit_bytes: int) -> None:
         self.store = store
-        self._lists = _Shelf(limit_bytes // 3)
+        self._catalogs_and_indexes = _LruCache(limit_bytes // 3)
         """Catalogs and indexes are kept apart, so that a stream of blocks cannot push them out."""
-        self._blocks = _Shelf(limit_bytes - limit_bytes // 3)
+        self._blocks = _LruCache(limit_bytes - limit_bytes // 3)
         self._loads: dict[Hashable, int] = {}
         """The pieces that are being loaded, each with the number of blocks that it counts as."""
         self._failures: dict[Hashable, StoreFailed] = {}
         self._waiters: dict[Hashable, dict[Callable[[], None], None]] = {}
-        self._without_room: dict[Callable[[], None], None] = {}
+        self._waiting_for_room: dict[Callable[[], None], None] = {}
         self._readers: dict[Hashable, None] = {}
         """The partitions that were read since the last check for idleness."""
         self._is_used = False
@@ -80,7 +81,7 @@ class RemoteCache:
     @property
     def used_bytes(self) -> int:
         """The size of all cached pieces."""
-        return self._lists.used_bytes + self._blocks.used_bytes
+        return self._catalogs_and_indexes.used_bytes + self._blocks.used_bytes
 
     def get(
         self, key: Hashable, load: Callable[[], Awaitable[tuple[_PieceT, int]]], blocks: int = 1
@@ -90,10 +91,10 @@ class RemoteCache:
         `load` returns the value and its size in memory.
         """
         self._is_used = True
-        for shelf in (self._lists, self._blocks):
-            if key in shelf.pieces:
-                shelf.pieces.move_to_end(key)
-                return cast("_PieceT", shelf.pieces[key][0])
+        for lru in (self._catalogs_and_indexes, self._blocks):
+            if key in lru.pieces:
+                lru.pieces.move_to_end(key)
+                return cast("_PieceT", lru.pieces[key][0])
         if (failure := self._failures.get(key)) is not None:
             raise type(failure)(*failure.args)
         if key not in self._loads and sum(self._loads.values()) < LOADS_MAX:
@@ -101,13 +102,15 @@ class RemoteCache:
             self._tasks.start(self._load(key, load), "read from the object store")
         raise NotLoaded(key)
 
-    def on_loaded(self, lack: NotLoaded, wake: Callable[[], None]) -> None:
+    def call_when_loaded(self, miss: NotLoaded, wake: Callable[[], None]) -> None:
         """Call `wake` once, when the missing value's load has ended or there is room to begin it."""
-        (key,) = lack.args
-        waiters = self._waiters.setdefault(key, {}) if key in self._loads else self._without_room
+        (key,) = miss.args
+        waiters = (
+            self._waiters.setdefault(key, {}) if key in self._loads else self._waiting_for_room
+        )
         waiters[wake] = None
 
-    def bytes_ahead(self, reader: Hashable) -> int:
+    def read_ahead_bytes(self, reader: Hashable) -> int:
         """Return how far a partition may be read ahead without pushing out the blocks of others."""
         self._readers[reader] = None
         return self._blocks.limit_bytes // (3 * len(self._readers))
@@ -124,10 +127,10 @@ class RemoteCache:
         async def work() -> None:
             with suppress(StoreFailed):  # A reader that gets there asks for its own block.
                 for key, frames in zip(keys, await load(), strict=True):
-                    self._keep(key, frames, len(frames))
-            self._ended(keys)
+                    self._cache_piece(key, frames, len(frames))
+            self._on_loads_ended(keys)
 
-        if sum(self._loads.values()) + len(keys) <= AHEAD_LOADS_MAX:
+        if sum(self._loads.values()) + len(keys) <= READ_AHEAD_LOADS_MAX:
             self._loads |= dict.fromkeys(keys, 1)
             self._tasks.start(work(), "read ahead in the object store")
 
@@ -143,34 +146,39 @@ class RemoteCache:
 
     async def _load(self, key: Hashable, load: Callable[[], Awaitable[tuple[object, int]]]) -> None:
         try:
-            self._keep(key, *await load())
+            self._cache_piece(key, *await load())
         except StoreFailed as failure:
             self._failures[key] = type(failure)(*failure.args)  # The traceback holds the bytes.
-            asyncio.get_running_loop().call_later(FAILURE_S, self._failures.pop, key)
-        self._ended([key])
+            asyncio.get_running_loop().call_later(FAILURE_CACHED_S, self._failures.pop, key)
+        self._on_loads_ended([key])
 
-    def _keep(self, key: Hashable, piece: object, size_bytes: int) -> None:
-        shelf = self._blocks if isinstance(piece, bytes) else self._lists
-        shelf.put(key, piece, max(size_bytes, PIECE_BYTES_MIN))
+    def _cache_piece(self, key: Hashable, piece: object, size_bytes: int) -> None:
+        lru = self._blocks if isinstance(piece, bytes) else self._catalogs_and_indexes
+        lru.put(key, piece, max(size_bytes, PIECE_BYTES_MIN))
         self._is_used = True
-        self._timer = self._timer or asyncio.get_running_loop().call_later(ROUND_S, self._end_round)
+        self._timer = self._timer or asyncio.get_running_loop().call_later(
+            IDLE_CHECK_INTERVAL_S, self._clear_if_idle
+        )
 
-    def _ended(self, keys: Sequence[Hashable]) -> None:
+    def _on_loads_ended(self, keys: Sequence[Hashable]) -> None:
         for key in keys:
             del self._loads[key]
             for wake in self._waiters.pop(key, ()):
                 wake()
         # Some of these readers may have left, so the last load wakes them all.
         room = max(0, LOADS_MAX - sum(self._loads.values())) if self._loads else None
-        for wake in list(islice(self._without_room, room)):
-            del self._without_room[wake]
+        for wake in list(islice(self._waiting_for_room, room)):
+            del self._waiting_for_room[wake]
             wake()
 
-    def _end_round(self) -> None:
-        self._timer, self._readers = None, {}
+    def _clear_if_idle(self) -> None:
+        self._timer = None
+        self._readers = {}
         if self._is_used or self._loads:
             self._is_used = False
-            self._timer = asyncio.get_running_loop().call_later(ROUND_S, self._end_round)
+            self._timer = asyncio.get_running_loop().call_later(
+                IDLE_CHECK_INTERVAL_S, self._clear_if_idle
+            )
         else:
-            self._lists.clear()
+            self._catalogs_and_indexes.clear()
             self._blocks.clear()

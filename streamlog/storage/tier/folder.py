@@ -14,17 +14,17 @@ from contextlib import asynccontextmanager, suppress
 from functools import partial
 from typing import Final, TypeVar
 
-from replication.ports import Clock, Worker
+from replication.ports import Clock, ComputeWorker
 from streamlog.model.object_store import ObjectStore, StoreFailed
 from streamlog.storage.sealed_file import DamagedFile, UnknownVersion
-from streamlog.storage.segments.orders import Stamp
-from streamlog.storage.tier.formats import Catalog, catalog_name
+from streamlog.storage.segments.orders import TierStamp
+from streamlog.storage.tier.formats import TierCatalog, catalog_name
 
 REQUEST_TIMEOUT_S: Final = 60.0
-SLOW_S: Final = 10.0
-SLOW_KEPT_S: Final = 60.0
-"""A request that took at least SLOW_S is reported for this long afterwards."""
-NO_STORE: Final = "the node has no object store; set remote.storage.location and restart it"
+SLOW_REQUEST_S: Final = 10.0
+SLOW_REPORTED_FOR_S: Final = 60.0
+"""A request that took at least SLOW_REQUEST_S is reported for this long afterwards."""
+NO_STORE_MESSAGE: Final = "the node has no object store; set remote.storage.location and restart it"
 
 _ResultT = TypeVar("_ResultT")
 
@@ -37,30 +37,32 @@ class TierStore:
     """A node's access to its cluster's part of the object store. Methods raise StoreFailed."""
 
     def __init__(
-        self, store: ObjectStore | None, cluster_id: int, clock: Clock, worker: Worker
+        self, store: ObjectStore | None, cluster_id: int, clock: Clock, worker: ComputeWorker
     ) -> None:
         self._clock = clock
-        self._store, self.root, self.worker = store, f"{cluster_id:032x}", worker
+        self._store = store
+        self.root = f"{cluster_id:032x}"
+        self.worker = worker
         self.location = store.location if store is not None else ""
         """The store's URL or path, or "" if the node has none."""
         self.read_bytes = self.written_bytes = self.failures = 0
-        self._began_s: list[float] = []
+        self._request_starts_s: list[float] = []
         """When each running request began, oldest first."""
         self._slow_s = self._slow_until_s = 0.0
 
     def slow_request_ms(self) -> int:
         """Return how long a running or recent slow request has taken, or 0."""
         now_s = self._now_s()
-        running_s = now_s - self._began_s[0] if self._began_s else 0.0
+        running_s = now_s - self._request_starts_s[0] if self._request_starts_s else 0.0
         longest_s = max(running_s, self._slow_s if now_s < self._slow_until_s else 0.0)
-        return round(1_000 * longest_s) if longest_s >= SLOW_S else 0
+        return round(1_000 * longest_s) if longest_s >= SLOW_REQUEST_S else 0
 
     @asynccontextmanager
     async def request(self) -> AsyncIterator[ObjectStore]:
         """Provide the object store to a `with` block that makes one request, which gets a time limit."""
         if self._store is None:
-            raise StoreFailed(NO_STORE)
-        self._began_s.append(began_s := self._now_s())
+            raise StoreFailed(NO_STORE_MESSAGE)
+        self._request_starts_s.append(began_s := self._now_s())
         try:
             async with asyncio.timeout(REQUEST_TIMEOUT_S):
                 yield self._store
@@ -72,17 +74,17 @@ class TierStore:
             self.failures += 1
             raise
         finally:
-            self._began_s.remove(began_s)
-            if (taken_s := self._now_s() - began_s) >= SLOW_S:
-                self._slow_s, self._slow_until_s = taken_s, self._now_s() + SLOW_KEPT_S
+            self._request_starts_s.remove(began_s)
+            if (taken_s := self._now_s() - began_s) >= SLOW_REQUEST_S:
+                self._slow_s, self._slow_until_s = taken_s, self._now_s() + SLOW_REPORTED_FOR_S
 
     def _now_s(self) -> float:
         return self._clock.monotonic_ms() / 1_000
 
-    async def partitions(self) -> list[tuple[int, int]]:
+    async def list_partitions(self) -> list[tuple[int, int]]:
         """Return the topic id and the number of each partition that has a marker."""
         async with self.request() as store:
-            markers = await store.objects(f"{self.root}/partitions")
+            markers = await store.list_objects(f"{self.root}/partitions")
         names = (each.name.rpartition("/")[2].partition("-") for each in markers)
         return [(int(a), int(b)) for a, _, b in names if a.isdecimal() and b.isdecimal()]
 
@@ -91,16 +93,17 @@ class TierFolder:
     """One partition's objects in the object store. Methods raise StoreFailed."""
 
     def __init__(self, store: TierStore, topic_id: int, partition: int) -> None:
-        self._store, self._path = store, f"{store.root}/{topic_id}/{partition}"
+        self._store = store
+        self._path = f"{store.root}/{topic_id}/{partition}"
         self._marker = f"{store.root}/partitions/{topic_id}-{partition}"
         self.location = f"{store.location}/{self._path}"
 
-    async def mark(self) -> None:
+    async def write_marker(self) -> None:
         """Write the marker object by which the folder is found. It must exist before any other object."""
         async with self._store.request() as store:
             await store.put(self._marker, b"")
 
-    async def unmark(self) -> None:
+    async def delete_marker(self) -> None:
         """Delete the marker object by which the folder is found."""
         async with self._store.request() as store:
             await store.delete(self._marker)
@@ -125,10 +128,10 @@ class TierFolder:
         If `decode` raises DamagedFile, the bytes are read once more before ObjectDamaged is raised.
         """
         with suppress(ObjectDamaged):
-            return await self._get(name, decode, at, length)
-        return await self._get(name, decode, at, length)
+            return await self._get_once(name, decode, at, length)
+        return await self._get_once(name, decode, at, length)
 
-    async def _get(
+    async def _get_once(
         self, name: str, decode: Callable[[bytes], _ResultT], at: int, length: int | None
     ) -> _ResultT:
         async with self._store.request() as store:
@@ -141,18 +144,18 @@ class TierFolder:
             except DamagedFile as error:
                 raise ObjectDamaged(f"{self.location}/{name} is damaged: {error.detail}") from None
 
-    async def catalog(self, stamp: Stamp) -> Catalog:
+    async def read_catalog(self, stamp: TierStamp) -> TierCatalog:
         """Read a catalog."""
-        return await self.get(catalog_name(stamp), partial(Catalog.decode, stamp))
+        return await self.get(catalog_name(stamp), partial(TierCatalog.decode, stamp))
 
     async def delete(self, name: str) -> None:
         """Delete an object if it exists."""
         async with self._store.request() as store:
             await store.delete(f"{self._path}/{name}")
 
-    async def sizes(self) -> dict[str, int]:
+    async def list_object_sizes(self) -> dict[str, int]:
         """Return the size of each object in the folder, by name."""
         async with self._store.request() as store:
-            found = await store.objects(self._path)
+            found = await store.list_objects(self._path)
         skipped = len(self._path) + 1
         return await self._store.worker.run(lambda: {o.name[skipped:]: o.size_bytes for o in found})

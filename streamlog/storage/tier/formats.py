@@ -20,7 +20,7 @@ from replication.errors import invariant
 from replication.types import Offset
 from streamlog.model.batch import iterate_frames
 from streamlog.storage.sealed_file import HEAD_BYTES, DamagedFile, seal, unseal
-from streamlog.storage.segments.orders import Stamp
+from streamlog.storage.segments.orders import TierStamp
 from streamlog.storage.segments.segment_index import NO_TIMESTAMP
 
 VERSION: Final = 1
@@ -34,7 +34,7 @@ _BLOCK: Final = struct.Struct("<QqIII")
 _NAME: Final = re.compile(r"(?:catalog|\d{20}-(\d{20}))-(\d+)-(\d+)-([0-9a-f]{16})(\.\w+)?")
 
 
-class Entry(NamedTuple):
+class TierCatalogEntry(NamedTuple):
     """The catalog's description of one object, which holds the offsets [base, end)."""
 
     term: int
@@ -53,32 +53,32 @@ class Entry(NamedTuple):
     @property
     def name(self) -> str:
         """The object's name within its partition's folder."""
-        stamp = Stamp(self.term, self.serial, self.attempt)
-        return _stamped(f"{self.base:020d}-{self.end:020d}", stamp)
+        stamp = TierStamp(self.term, self.serial, self.attempt)
+        return _name_with_stamp(f"{self.base:020d}-{self.end:020d}", stamp)
 
-    def restamped(self, stamp: Stamp) -> Entry:
+    def with_stamp(self, stamp: TierStamp) -> TierCatalogEntry:
         """Return the entry for an object that replaces this one."""
         return self._replace(term=stamp.term, serial=stamp.serial, attempt=stamp.attempt)
 
 
-class Block(NamedTuple):
+class TierBlock(NamedTuple):
     """The index's description of consecutive frames, which are read and checked together."""
 
     end: Offset
     max_timestamp_ms: int
-    at: int
+    position: int
     size_bytes: int
     crc32c: int
 
     def frames_in(self, data: bytes, at: int, name: str) -> bytes:
         """Return this block's checked frames from `data`, which begins at byte `at` of the object."""
-        frames = data[self.at - at : self.at - at + self.size_bytes]
+        frames = data[self.position - at : self.position - at + self.size_bytes]
         if len(frames) != self.size_bytes or google_crc32c.value(frames) != self.crc32c:
-            raise DamagedFile(name, f"the block at byte {self.at} fails its checksum")
+            raise DamagedFile(name, f"the block at byte {self.position} fails its checksum")
         return frames
 
 
-class Catalog:
+class TierCatalog:
     """The list of a tier's objects, contiguous and in ascending order. Entries are decoded on use."""
 
     def __init__(self, rows: bytes = b"") -> None:
@@ -87,31 +87,34 @@ class Catalog:
     def __len__(self) -> int:
         return len(self.rows) // _ENTRY.size
 
-    def __getitem__(self, number: int) -> Entry:
-        return Entry(*_ENTRY.unpack_from(self.rows, number * _ENTRY.size))
+    def __getitem__(self, number: int) -> TierCatalogEntry:
+        return TierCatalogEntry(*_ENTRY.unpack_from(self.rows, number * _ENTRY.size))
 
-    def __iter__(self) -> Iterator[Entry]:
-        return map(Entry._make, _ENTRY.iter_unpack(self.rows))
+    def __iter__(self) -> Iterator[TierCatalogEntry]:
+        return map(TierCatalogEntry._make, _ENTRY.iter_unpack(self.rows))
 
-    def number_at(self, offset: int) -> int:
+    def index_of_offset(self, offset: int) -> int:
         """Return the index of the first entry that ends above the offset, or else the length."""
         return bisect_right(range(len(self)), offset, key=lambda number: self[number].end)
 
-    def part(self, first: int, end: int) -> Catalog:
+    def entries_between(self, first: int, end: int) -> TierCatalog:
         """Return a catalog of the entries with the indexes [first, end)."""
-        return Catalog(self.rows[first * _ENTRY.size : end * _ENTRY.size])
+        return TierCatalog(self.rows[first * _ENTRY.size : end * _ENTRY.size])
 
-    def spliced(self, first: int, end: int, entries: Iterable[Entry]) -> Catalog:
+    def with_replaced_entries(
+        self, first: int, end: int, entries: Iterable[TierCatalogEntry]
+    ) -> TierCatalog:
         """Return a catalog in which `entries` replace the entries with the indexes [first, end)."""
-        rows, new = self.rows, (_ENTRY.pack(*each) for each in entries)
-        return Catalog(b"".join((rows[: first * _ENTRY.size], *new, rows[end * _ENTRY.size :])))
+        rows = self.rows
+        new = (_ENTRY.pack(*each) for each in entries)
+        return TierCatalog(b"".join((rows[: first * _ENTRY.size], *new, rows[end * _ENTRY.size :])))
 
-    def encode(self, stamp: Stamp) -> bytes:
+    def encode(self, stamp: TierStamp) -> bytes:
         """Return the content of the object with the name `catalog_name(stamp)`."""
         return seal(CATALOG_MAGIC, VERSION, _STAMP.pack(*stamp) + self.rows)
 
     @classmethod
-    def decode(cls, stamp: Stamp, data: bytes) -> Catalog:
+    def decode(cls, stamp: TierStamp, data: bytes) -> TierCatalog:
         """Parse the result of `encode`."""
         content = unseal(data, catalog_name(stamp), CATALOG_MAGIC, VERSION).content
         if not content.startswith(_STAMP.pack(*stamp)):
@@ -119,19 +122,19 @@ class Catalog:
         return cls(content[_STAMP.size :])
 
 
-def catalog_name(stamp: Stamp) -> str:
+def catalog_name(stamp: TierStamp) -> str:
     """Return a catalog's name within its partition's folder."""
-    return _stamped("catalog", stamp)
+    return _name_with_stamp("catalog", stamp)
 
 
-def _stamped(text: str, stamp: Stamp) -> str:
+def _name_with_stamp(text: str, stamp: TierStamp) -> str:
     return f"{text}-{stamp.term}-{stamp.serial}-{stamp.attempt:016x}"
 
 
 class ParsedObjectName(NamedTuple):
     """The values in the name of an object or a catalog of a tier."""
 
-    stamp: Stamp
+    stamp: TierStamp
     end: int | None
     """The object's end offset, or None for a catalog and for the leftover of a failed write."""
 
@@ -140,14 +143,17 @@ def parse_name(name: str) -> ParsedObjectName | None:
     """Return the stamp and the end offset in an object's name, or None if no tier uses such a name."""
     if (found := _NAME.fullmatch(name)) is None:
         return None
-    stamp = Stamp(int(found[2]), int(found[3]), int(found[4], 16))
+    stamp = TierStamp(int(found[2]), int(found[3]), int(found[4], 16))
     return ParsedObjectName(stamp, int(found[1]) if found[1] and not found[5] else None)
 
 
-def encode_object(entry: Entry, blocks: Sequence[bytes]) -> tuple[Entry, bytes]:
+def encode_object(
+    entry: TierCatalogEntry, blocks: Sequence[bytes]
+) -> tuple[TierCatalogEntry, bytes]:
     """Return the completed entry and the content of an object with these blocks of frames."""
     at = index_bytes = HEAD_BYTES + _ENTRY.size + len(blocks) * _BLOCK.size
-    index, end = [], entry.base
+    index = []
+    end = entry.base
     for frames in blocks:
         latest_ms = NO_TIMESTAMP
         for _, header in iterate_frames(frames):
@@ -155,7 +161,7 @@ def encode_object(entry: Entry, blocks: Sequence[bytes]) -> tuple[Entry, bytes]:
             end = Offset(header.end_offset)
             if header.record_count and not header.control:
                 latest_ms = max(latest_ms, header.max_timestamp_ms)
-        index.append(Block(end, latest_ms, at, len(frames), google_crc32c.value(frames)))
+        index.append(TierBlock(end, latest_ms, at, len(frames), google_crc32c.value(frames)))
         at += len(frames)
     latest_ms = max(block.max_timestamp_ms for block in index)
     entry = entry._replace(
@@ -165,13 +171,13 @@ def encode_object(entry: Entry, blocks: Sequence[bytes]) -> tuple[Entry, bytes]:
     return entry, b"".join((seal(OBJECT_MAGIC, VERSION, content), *blocks))
 
 
-def decode_index(name: str, data: bytes) -> tuple[Entry, list[Block]]:
+def decode_index(name: str, data: bytes) -> tuple[TierCatalogEntry, list[TierBlock]]:
     """Parse the index with which `data`, the beginning of the named object, starts."""
     length = int.from_bytes(data[HEAD_BYTES - 8 : HEAD_BYTES], "little")
     content = unseal(data[: HEAD_BYTES + length], name, OBJECT_MAGIC, VERSION).content
-    if (entry := Catalog(content)[0]).name != name:
+    if (entry := TierCatalog(content)[0]).name != name:
         raise DamagedFile(name, "it has the content of another object")
-    return entry, list(map(Block._make, _BLOCK.iter_unpack(content[_ENTRY.size :])))
+    return entry, list(map(TierBlock._make, _BLOCK.iter_unpack(content[_ENTRY.size :])))
 
 
 def decode_blocks(name: str, data: bytes) -> list[bytes]:

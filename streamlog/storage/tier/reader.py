@@ -23,27 +23,33 @@ from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.object_store import ObjectMissing, StoreFailed
 from streamlog.model.record_set import MalformedPayload
 from streamlog.storage.sealed_file import DamagedFile
-from streamlog.storage.segments.orders import Order, Stamp, Tier, unerased_in_tier
+from streamlog.storage.segments.orders import CleaningOrder, Tier, TierStamp, pending_tier_erasures
 from streamlog.storage.segments.segment_index import NO_TIMESTAMP
 from streamlog.storage.segments.segment_log import SegmentLog
 from streamlog.storage.segments.time_lookup import find_in_frames
-from streamlog.storage.tier.blocks import BLOCK_BYTES, frames_from, rules_of, sieved
+from streamlog.storage.tier.blocks import BLOCK_BYTES, erasure_rules, filter_block, frames_from
 from streamlog.storage.tier.cache import NotLoaded, RemoteCache
 from streamlog.storage.tier.folder import ObjectDamaged, TierFolder
-from streamlog.storage.tier.formats import ENTRY_BYTES, Block, Catalog, Entry, decode_index
+from streamlog.storage.tier.formats import (
+    ENTRY_BYTES,
+    TierBlock,
+    TierCatalog,
+    TierCatalogEntry,
+    decode_index,
+)
 
-AHEAD_BLOCKS: Final = 12
+READ_AHEAD_BLOCKS: Final = 12
 """The most blocks that are loaded ahead of a reader."""
-PLACES_MAX: Final = 3
+RECENT_PARTS_MAX: Final = 3
 """A replica keeps this many recently used indexes, and equally many parts of its catalog."""
-NEAR_ENTRIES: Final = 32
+CATALOG_PART_ENTRIES: Final = 32
 LOOKUP_TIMEOUT_S: Final = 5.0
 LOST_AFTER_MS: Final = 10_000
 """An object counts as lost when it has been missing or damaged for this long. Before that, the
 replica may only have to learn that the object was replaced."""
 FORGET_AFTER_MS: Final = 120_000
 """A failure is forgotten when no reader has met it for this long."""
-INDEX_GROWTH: Final = 10
+INDEX_MEMORY_FACTOR: Final = 10
 """A decoded index takes about this many times its stored size."""
 
 _ResultT = TypeVar("_ResultT")
@@ -53,7 +59,7 @@ class ReadFailure(NamedTuple):
     """Why reads at an offset fail, and when they first and last failed (monotonic milliseconds)."""
 
     offset: int
-    why: str
+    reason: str
     since_ms: float
     last_ms: float
 
@@ -72,14 +78,19 @@ class TierReader:
         log: SegmentLog,
         cleaned_end: Callable[[], Position],
     ) -> None:
-        self._cache, self._creation, self._log = cache, creation, log
-        self._orders: Sequence[Order] = log.state.orders
-        self._cleaned_end, self._clock = cleaned_end, log.directory.resources.clock
+        self._cache = cache
+        self._creation = creation
+        self._log = log
+        self._orders: Sequence[CleaningOrder] = log.state.orders
+        self._cleaned_end = cleaned_end
+        self._clock = log.directory.resources.clock
         self._folder = TierFolder(cache.store, creation.topic_id, creation.partition)
         self._failure: ReadFailure | None = None
         # With these, a reader advances even if the catalogs of all partitions exceed the cache.
-        self._near: deque[tuple[Stamp, Catalog]] = deque(maxlen=PLACES_MAX)
-        self._indexes: deque[tuple[Entry, list[Block]]] = deque(maxlen=PLACES_MAX)
+        self._catalog_parts: deque[tuple[TierStamp, TierCatalog]] = deque(maxlen=RECENT_PARTS_MAX)
+        self._indexes: deque[tuple[TierCatalogEntry, list[TierBlock]]] = deque(
+            maxlen=RECENT_PARTS_MAX
+        )
 
     @property
     def failure(self) -> ReadFailure | None:
@@ -92,16 +103,16 @@ class TierReader:
     def is_loaded(self, offset: Offset, wake: Callable[[], None]) -> bool:
         """Return whether `read_nowait` would succeed. If not, call `wake` when it is time to retry."""
         try:
-            self._attempt(offset, self._frames_at)
-        except NotLoaded as lack:
-            self._cache.on_loaded(lack, wake)
+            self._get_if_cached(offset, self._frames_at)
+        except NotLoaded as miss:
+            self._cache.call_when_loaded(miss, wake)
             return False
         return True
 
     def read_nowait(self, offset: Offset, max_bytes: int) -> bytes | None:
         """Read like `read`, or return None if that would have to wait for the store."""
         try:
-            frames = self._attempt(offset, self._frames_at)
+            frames = self._get_if_cached(offset, self._frames_at)
         except NotLoaded:
             return None
         self._read_ahead(offset)
@@ -109,66 +120,69 @@ class TierReader:
 
     async def read(self, offset: Offset, max_bytes: int) -> bytes:
         """Return at least one frame, beginning with the one that holds the offset."""
-        frames = await self._loaded(offset, self._frames_at)
+        frames = await self._get_when_loaded(offset, self._frames_at)
         self._read_ahead(offset)
         return frames_from(frames, offset, max_bytes)
 
-    async def find(
+    async def find_first_record(
         self, offset: Offset, end: Offset, timestamp_ms: int | None
     ) -> tuple[Offset, int] | None:
-        """Search like `StoredRecords.find`, in the blocks that hold the offsets [offset, end)."""
+        """Search like `StoredRecords.find_first_record`, in the blocks that hold the offsets [offset, end)."""
         least_ms = NO_TIMESTAMP + 1 if timestamp_ms is None else timestamp_ms
         if least_ms > self._tier.max_timestamp_ms:
             return None
         try:
             async with asyncio.timeout(LOOKUP_TIMEOUT_S):
                 while (offset := await self._skip_objects(offset, end, least_ms)) < end:
-                    _, block = await self._loaded(offset, lambda at: next(self._blocks_from(at)))
+                    _, block = await self._get_when_loaded(
+                        offset, lambda at: next(self._blocks_from(at))
+                    )
                     if block.max_timestamp_ms >= least_ms:
-                        frames = await self._loaded(offset, self._frames_at)
+                        frames = await self._get_when_loaded(offset, self._frames_at)
                         if found := await find_in_frames(self._log, frames, offset, timestamp_ms):
                             return found
                     offset = block.end
         except TimeoutError:
             slow = StoreFailed(f"a search took more than {LOOKUP_TIMEOUT_S:g} s")
-            raise self._refusal(offset, slow) from None
+            raise self._record_failure(offset, slow) from None
         return None
 
     async def _skip_objects(self, offset: Offset, end: Offset, least_ms: int) -> Offset:
         """Return the first offset from `offset` on whose object has a late enough record, or `end`."""
         if offset >= end:
             return end
-        near = await self._loaded(offset, self._entries_near)
-        if len(near) and near[near.number_at(offset)].max_timestamp_ms >= least_ms:
+        near = await self._get_when_loaded(offset, self._catalog_part_at)
+        if len(near) and near[near.index_of_offset(offset)].max_timestamp_ms >= least_ms:
             return offset
-        catalog = await self._loaded(offset, self._catalog)
+        catalog = await self._get_when_loaded(offset, self._cached_catalog)
 
         def search() -> Offset:
-            entries = (catalog[n] for n in range(catalog.number_at(offset), len(catalog)))
+            entries = (catalog[n] for n in range(catalog.index_of_offset(offset), len(catalog)))
             late = (each.base for each in entries if each.max_timestamp_ms >= least_ms)
             return max(offset, next(late, end))
 
         return await self._cache.store.worker.run(search)
 
-    async def _loaded(self, offset: Offset, get: Callable[[Offset], _ResultT]) -> _ResultT:
+    async def _get_when_loaded(self, offset: Offset, get: Callable[[Offset], _ResultT]) -> _ResultT:
         while True:
             try:
-                return self._attempt(offset, get)
-            except NotLoaded as lack:
-                self._cache.on_loaded(lack, (loaded := asyncio.Event()).set)
+                return self._get_if_cached(offset, get)
+            except NotLoaded as miss:
+                self._cache.call_when_loaded(miss, (loaded := asyncio.Event()).set)
             await loaded.wait()
 
-    def _attempt(self, offset: Offset, get: Callable[[Offset], _ResultT]) -> _ResultT:
+    def _get_if_cached(self, offset: Offset, get: Callable[[Offset], _ResultT]) -> _ResultT:
         try:
             return get(offset)
         except StoreFailed as error:
-            raise self._refusal(offset, error) from None
+            raise self._record_failure(offset, error) from None
 
-    def _refusal(self, offset: Offset, error: StoreFailed) -> StreamlogError:
+    def _record_failure(self, offset: Offset, error: StoreFailed) -> StreamlogError:
         """Remember a failed read of the object store, and return the error for the client."""
-        now_ms, before = self._clock.monotonic_ms(), self.failure
+        now_ms = self._clock.monotonic_ms()
+        before = self.failure
         is_lost = isinstance(error, ObjectMissing | ObjectDamaged)
-        is_same = before is not None and (before.why == str(error) or not is_lost)
+        is_same = before is not None and (before.reason == str(error) or not is_lost)
         since_ms = before.since_ms if before and is_same else now_ms
         self._failure = ReadFailure(offset, str(error), since_ms, now_ms)
         why = (
@@ -181,39 +195,53 @@ class TierReader:
 
     def _read_ahead(self, offset: Offset) -> None:
         """Load the next blocks once half of them are not cached, because large requests are cheaper."""
-        cache, erasures = self._cache, self._erasures()
-        room_bytes, count = cache.bytes_ahead(self._creation.group_id), 0
+        cache = self._cache
+        erasures = self._erasures_to_apply()
+        room_bytes = cache.read_ahead_bytes(self._creation.group_id)
+        count = 0
         # Adjacent blocks have the same object, and the same number of present blocks before them.
-        lacking: list[tuple[Entry, int, Block]] = []
+        lacking: list[tuple[TierCatalogEntry, int, TierBlock]] = []
         with suppress(NotLoaded, StoreFailed):
-            for entry, block in islice(self._blocks_from(offset), 1, 1 + AHEAD_BLOCKS):
+            for entry, block in islice(self._blocks_from(offset), 1, 1 + READ_AHEAD_BLOCKS):
                 if (room_bytes := room_bytes - block.size_bytes) < 0:
                     break
-                if cache.lacks_block(self._key(entry, block, erasures)):
+                if cache.lacks_block(self._block_cache_key(entry, block, erasures)):
                     lacking.append((entry, count - len(lacking), block))
                 count += 1
         if 2 * len(lacking) >= count:
             for (entry, _), adjacent in groupby(lacking, key=lambda each: each[:2]):
                 run = [block for _, _, block in adjacent]
-                keys = [self._key(entry, block, erasures) for block in run]
-                cache.load_ahead(keys, partial(self._load, entry, run, erasures))
+                keys = [self._block_cache_key(entry, block, erasures) for block in run]
+                cache.load_ahead(keys, partial(self._load_blocks, entry, run, erasures))
 
-    def _erasures(self) -> list[Order]:
-        unerased = unerased_in_tier(self._orders)
+    def _erasures_to_apply(self) -> list[CleaningOrder]:
+        unerased = pending_tier_erasures(self._orders)
         return [each for each in unerased if each.position <= self._cleaned_end()]
 
-    def _key(self, entry: Entry, block: Block, erasures: Sequence[Order]) -> Hashable:
-        return self._creation.group_id, entry, block.at, erasures[-1].position if erasures else 0
+    def _block_cache_key(
+        self, entry: TierCatalogEntry, block: TierBlock, erasures: Sequence[CleaningOrder]
+    ) -> Hashable:
+        return (
+            self._creation.group_id,
+            entry,
+            block.position,
+            erasures[-1].position if erasures else 0,
+        )
 
-    async def _load(self, entry: Entry, run: list[Block], erasures: Sequence[Order]) -> list[bytes]:
+    async def _load_blocks(
+        self, entry: TierCatalogEntry, run: list[TierBlock], erasures: Sequence[CleaningOrder]
+    ) -> list[bytes]:
         """Read adjacent blocks with one request. Raises StoreFailed."""
-        rules, identity = rules_of(erasures, self._creation), self._log.directory.identity
-        at, size_bytes = run[0].at, sum(block.size_bytes for block in run)
+        rules = erasure_rules(erasures, self._creation)
+        identity = self._log.directory.identity
+        at = run[0].position
+        size_bytes = sum(block.size_bytes for block in run)
 
         def decode(data: bytes) -> list[bytes]:
             try:
                 return [
-                    sieved(each.frames_in(data, at, entry.name), rules, identity) for each in run
+                    filter_block(each.frames_in(data, at, entry.name), rules, identity)
+                    for each in run
                 ]
             except MalformedPayload as error:
                 raise DamagedFile(entry.name, str(error)) from error
@@ -230,64 +258,70 @@ class TierReader:
 
     def _frames_at(self, offset: Offset) -> bytes:
         entry, block = next(self._blocks_from(offset))
-        frames = self._frames(entry, block)
+        frames = self._cached_frames(entry, block)
         if self._failure is not None and offset <= self._failure.offset < block.end:
             self._failure = None
         return frames
 
-    def _blocks_from(self, offset: Offset) -> Iterator[tuple[Entry, Block]]:
-        catalog = self._entries_near(offset)
-        if (first := catalog.number_at(offset)) == len(catalog) or offset < catalog[first].base:
+    def _blocks_from(self, offset: Offset) -> Iterator[tuple[TierCatalogEntry, TierBlock]]:
+        catalog = self._catalog_part_at(offset)
+        if (first := catalog.index_of_offset(offset)) == len(catalog) or offset < catalog[
+            first
+        ].base:
             raise StoreFailed("the records have just been deleted")
         for number in range(first, len(catalog)):
-            index = self._index(entry := catalog[number])
+            index = self._cached_index(entry := catalog[number])
             for block in index[bisect_right(index, offset, key=lambda each: each.end) :]:
                 yield entry, block
 
-    def _entries_near(self, offset: Offset) -> Catalog:
-        for stamp, near in self._near:
+    def _catalog_part_at(self, offset: Offset) -> TierCatalog:
+        for stamp, near in self._catalog_parts:
             if (
                 stamp == self._tier.stamp
-                and near.number_at(offset) < len(near)
+                and near.index_of_offset(offset) < len(near)
                 and near[0].base <= offset
             ):
                 return near
-        return self._keep_near(self._tier.stamp, self._catalog(offset), offset)
+        return self._keep_catalog_part(self._tier.stamp, self._cached_catalog(offset), offset)
 
-    def _keep_near(self, stamp: Stamp, catalog: Catalog, offset: Offset) -> Catalog:
-        first = catalog.number_at(offset)
-        self._near.append((stamp, near := catalog.part(first, first + NEAR_ENTRIES)))
+    def _keep_catalog_part(
+        self, stamp: TierStamp, catalog: TierCatalog, offset: Offset
+    ) -> TierCatalog:
+        first = catalog.index_of_offset(offset)
+        self._catalog_parts.append(
+            (stamp, near := catalog.entries_between(first, first + CATALOG_PART_ENTRIES))
+        )
         return near
 
-    def _catalog(self, offset: Offset) -> Catalog:
+    def _cached_catalog(self, offset: Offset) -> TierCatalog:
         stamp = self._tier.stamp
 
-        async def load() -> tuple[Catalog, int]:
+        async def load() -> tuple[TierCatalog, int]:
             try:
-                catalog = await self._folder.catalog(stamp)
+                catalog = await self._folder.read_catalog(stamp)
             except StoreFailed as error:  # No record is lost, because the leader can rebuild it.
                 raise StoreFailed(str(error)) from None
-            self._keep_near(stamp, catalog, offset)
+            self._keep_catalog_part(stamp, catalog, offset)
             return catalog, len(catalog.rows)
 
         blocks = 1 + self._tier.object_count * ENTRY_BYTES // BLOCK_BYTES
         return self._cache.get((self._creation.group_id, stamp), load, blocks)
 
-    def _index(self, entry: Entry) -> list[Block]:
-        async def load() -> tuple[list[Block], int]:
+    def _cached_index(self, entry: TierCatalogEntry) -> list[TierBlock]:
+        async def load() -> tuple[list[TierBlock], int]:
             decode = partial(decode_index, entry.name)
             _, index = await self._folder.get(entry.name, decode, 0, entry.index_bytes)
             self._indexes.append((entry, index))
-            return index, INDEX_GROWTH * entry.index_bytes
+            return index, INDEX_MEMORY_FACTOR * entry.index_bytes
 
         kept = next((index for each, index in self._indexes if each == entry), None)
         return kept or self._cache.get((self._creation.group_id, entry), load)
 
-    def _frames(self, entry: Entry, block: Block) -> bytes:
-        erasures = self._erasures()
+    def _cached_frames(self, entry: TierCatalogEntry, block: TierBlock) -> bytes:
+        erasures = self._erasures_to_apply()
 
         async def load() -> tuple[bytes, int]:
-            (frames,) = await self._load(entry, [block], erasures)
+            (frames,) = await self._load_blocks(entry, [block], erasures)
             return frames, len(frames)
 
-        return self._cache.get(self._key(entry, block, erasures), load)
+        return self._cache.get(self._block_cache_key(entry, block, erasures), load)

@@ -14,25 +14,25 @@ import pyarrow as pa
 import pyarrow.parquet
 
 from streamlog.client import Client, ClientError, SchemaUnknown, Split
-from streamlog.client.arrow.registered_values import ONLY_SCHEMAS, mark_of
-from streamlog.client.arrow.values import InvalidValue, Layout, Values
+from streamlog.client.arrow.registered_values import ONLY_SCHEMAS, registry_mark_of
+from streamlog.client.arrow.values import ArrowLayout, InvalidValue, Values
 from streamlog.client.schemas.cache import SchemaCache
 from streamlog.model.command_failure import CommandFailed
-from streamlog.model.places import TopicChoice
-from streamlog.model.text import counted
+from streamlog.model.position_specs import PartitionSelection
+from streamlog.model.text import format_count
 from streamlog.schemas import InvalidPayload, split_header
-from streamlog.tools.analytics.file_formats import encode, row_groups
-from streamlog.tools.analytics.partial_export import Checkpoint, PartialExport
-from streamlog.tools.analytics.source import Source
-from streamlog.tools.analytics.threads import in_thread
+from streamlog.tools.analytics.file_formats import encode, read_row_groups
+from streamlog.tools.analytics.partial_export import ExportCheckpoint, PartialExport
+from streamlog.tools.analytics.source import AnalyticsSource
+from streamlog.tools.analytics.threads import run_in_thread
 from streamlog.tools.reporting import Reporter
 
 CHECKPOINT_EVERY_S: Final = 1.0
 
 
 async def export_topics(
-    source: Source,
-    choices: Sequence[TopicChoice],
+    source: AnalyticsSource,
+    choices: Sequence[PartitionSelection],
     file_format: str,
     partial: PartialExport,
     *,
@@ -48,32 +48,37 @@ async def export_topics(
         partial.check_destination()
         async with source.connect() as client:
             if state is None:
-                splits = await source.splits(client, choices)
-                choose = _chosen_values if chooses_form else Source.values_of
+                splits = await source.plan_splits(client, choices)
+                choose = _detect_value_form if chooses_form else AnalyticsSource.resolve_value_form
                 values = await choose(source, client, splits)
-                state = Checkpoint(partial.request, splits, _fields(values))
+                state = ExportCheckpoint(partial.request, splits, _serialize_value_schema(values))
             else:
-                values = _resumed_values(source, state, chooses_form)
-                source.reporter.note(f"resuming after {counted(state.records, 'record')}")
+                values = _resumed_value_form(source, state, chooses_form)
+                source.reporter.note(f"resuming after {format_count(state.records, 'record')}")
             reading = client.read_splits(state.splits)
             async with aclosing(
                 reading.iter_arrow(values, keep_invalid=source.keep_invalid)
             ) as batches:
-                suggests = chooses_form and not mark_of(values)
-                checked = _suggesting_json(batches, source.reporter) if suggests else batches
-                await _append(checked, file_format, partial, state, source.reporter)
+                suggests = chooses_form and not registry_mark_of(values)
+                checked = _with_json_hint(batches, source.reporter) if suggests else batches
+                await _append_batches(checked, file_format, partial, state, source.reporter)
         state.result = partial.data.name
         if file_format == "parquet":
-            await _convert(
-                partial, Layout(values, source.keep_invalid).schema, state.records, source.reporter
+            await _convert_to_parquet(
+                partial,
+                ArrowLayout(values, source.keep_invalid).schema,
+                state.records,
+                source.reporter,
             )
-            state.result = partial.converted.name
-        partial.save(state)
-    partial.publish(state.result)
+            state.result = partial.converted_path.name
+        partial.save_checkpoint(state)
+    partial.move_to_destination(state.result)
     return state.records
 
 
-async def _chosen_values(source: Source, client: Client, splits: Sequence[Split]) -> Values:
+async def _detect_value_form(
+    source: AnalyticsSource, client: Client, splits: Sequence[Split]
+) -> Values:
     """Return the fields if all values have a registered schema, and otherwise "bytes".
 
     Binary values may begin like a header by chance, so the first value must also match its schema.
@@ -93,8 +98,8 @@ async def _chosen_values(source: Source, client: Client, splits: Sequence[Split]
         note(f"the values stay bytes, although they may have a registered schema: {error}")
         return "bytes"
     with suppress(InvalidValue, ValueError):
-        fields = await replace(source, values="schema").values_of(client, splits)
-        if mark_of(fields) == ONLY_SCHEMAS:
+        fields = await replace(source, values="schema").resolve_value_form(client, splits)
+        if registry_mark_of(fields) == ONLY_SCHEMAS:
             note(
                 "the values have a registered schema, so each of its fields gets a column;"
                 " --values bytes exports them as they are stored"
@@ -107,7 +112,7 @@ async def _chosen_values(source: Source, client: Client, splits: Sequence[Split]
     return "bytes"
 
 
-async def _suggesting_json(
+async def _with_json_hint(
     batches: AsyncIterator[pa.RecordBatch], reporter: Reporter
 ) -> AsyncIterator[pa.RecordBatch]:
     """Pass the batches on, and mention `--values json` if the first value is a JSON object."""
@@ -123,29 +128,31 @@ async def _suggesting_json(
         yield batch
 
 
-def _fields(values: Values) -> str:
+def _serialize_value_schema(values: Values) -> str:
     """Return the Arrow schema of the values in hexadecimal, as a checkpoint stores it."""
-    schema = values if isinstance(values, pa.Schema) else Layout(values, False).schema
+    schema = values if isinstance(values, pa.Schema) else ArrowLayout(values, False).schema
     return bytes(schema.serialize()).hex()
 
 
-def _resumed_values(source: Source, state: Checkpoint, chooses_form: bool) -> Values:
+def _resumed_value_form(
+    source: AnalyticsSource, state: ExportCheckpoint, chooses_form: bool
+) -> Values:
     """Return the form of the values, so that a resumed export has the columns that it began with."""
     fields = pa.ipc.read_schema(pa.py_buffer(bytes.fromhex(state.fields)))
-    if source.needs_first_pass or (chooses_form and mark_of(fields)):
+    if source.needs_first_pass or (chooses_form and registry_mark_of(fields)):
         return fields
-    if _fields(source.values) != state.fields:
+    if _serialize_value_schema(source.values) != state.fields:
         raise CommandFailed(
             "--values has other fields than when the export began; --start-over discards it"
         )
     return source.values
 
 
-async def _append(
+async def _append_batches(
     batches: AsyncIterator[pa.RecordBatch],
     file_format: str,
     partial: PartialExport,
-    state: Checkpoint,
+    state: ExportCheckpoint,
     reporter: Reporter,
 ) -> None:
     """Append the remaining records, and keep `state` up to date."""
@@ -162,7 +169,7 @@ async def _append(
 
     def save() -> None:
         state.splits = list(left.values())
-        partial.save(state)
+        partial.save_checkpoint(state)
 
     def offsets_left() -> int:
         return sum(split.end - split.start for split in left.values())
@@ -171,33 +178,34 @@ async def _append(
     with partial.open_data() as data:
         async with reporter.meter() as progress:
             async for batch in batches:
-                await in_thread(functools.partial(write, batch))
+                await run_in_thread(functools.partial(write, batch))
                 progress.records += len(batch)
                 progress.size_bytes += batch.nbytes
                 if time.monotonic() >= due_s:
                     progress.share = 1 - offsets_left() / offsets if offsets else None
-                    await in_thread(save)
+                    await run_in_thread(save)
                     due_s = time.monotonic() + CHECKPOINT_EVERY_S
     left.clear()
-    await in_thread(save)
+    await run_in_thread(save)
 
 
-async def _convert(
+async def _convert_to_parquet(
     partial: PartialExport, schema: pa.Schema, records: int, reporter: Reporter
 ) -> None:
     """Convert the exported Arrow streams into the Parquet file."""
-    groups, written = row_groups(partial.data), 0
+    groups = read_row_groups(partial.data)
+    written = 0
     try:
         with (
             reporter.status() as status,
             # Given a name, pyarrow would take "12:00.parquet" for a URI.
-            partial.converted.open("wb") as file,
+            partial.converted_path.open("wb") as file,
             pyarrow.parquet.ParquetWriter(file, schema, compression="zstd") as writer,
         ):
-            while (group := await in_thread(lambda: next(groups, None))) is not None:
-                await in_thread(functools.partial(writer.write_table, group))
+            while (group := await run_in_thread(lambda: next(groups, None))) is not None:
+                await run_in_thread(functools.partial(writer.write_table, group))
                 written += len(group)
                 status.show(f"writing Parquet: {written:,} of {records:,} records")
     except BaseException:
-        partial.converted.unlink(missing_ok=True)  # It may be what filled the disk.
+        partial.converted_path.unlink(missing_ok=True)  # It may be what filled the disk.
         raise

@@ -19,15 +19,20 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.csv
 
-from streamlog.client.arrow.batches import SCHEMA
+from streamlog.client.arrow.batches import RECORD_SCHEMA
 from streamlog.client.arrow.values import column_names
-from streamlog.client.arrow.widening import with_leaves
-from streamlog.model.csv_escaping import FORMULA, NUMBER, TEXT_MARK, csv_cell
-from streamlog.model.text import text_of
+from streamlog.client.arrow.widening import replace_leaf_types
+from streamlog.model.csv_escaping import (
+    FORMULA_PATTERN,
+    NUMBER_PATTERN,
+    TEXT_PREFIX,
+    escape_csv_cell,
+)
+from streamlog.model.text import bytes_as_json_field
 
 ROW_GROUP_BYTES: Final = 64 * 1024 * 1024
 """The size of a Parquet row group, measured in memory."""
-_TEXT_NAMES: Final = ("timestamp_ms", "key_encoding", "invalid_value_encoding")
+_TEXT_FORMAT_COLUMNS: Final = ("timestamp_ms", "key_encoding", "invalid_value_encoding")
 """The columns that only the text formats have. Fields of values must not take these names."""
 
 
@@ -39,10 +44,13 @@ def encode(batch: pa.RecordBatch, file_format: str, *, is_first: bool) -> bytes:
         with pa.ipc.new_stream(sink, batch.schema, options=options) as writer:
             writer.write_batch(batch)
     elif file_format in ("csv", "raw-csv"):
-        table = pa.table({name: _flat(name, column) for name, column in _text_columns(batch)})
+        table = pa.table(
+            {name: _flatten_for_csv(name, column) for name, column in _text_columns(batch)}
+        )
         if file_format == "csv":
             table = pa.table(
-                list(map(_cells, table.columns)), list(map(csv_cell, table.column_names))
+                list(map(_escape_csv_formulas, table.columns)),
+                list(map(escape_csv_cell, table.column_names)),
             )
         pyarrow.csv.write_csv(table, sink, pyarrow.csv.WriteOptions(include_header=is_first))
     else:
@@ -50,11 +58,12 @@ def encode(batch: pa.RecordBatch, file_format: str, *, is_first: bool) -> bytes:
     return bytes(sink.getvalue())
 
 
-def row_groups(streams: Path) -> Iterator[pa.Table]:
+def read_row_groups(streams: Path) -> Iterator[pa.Table]:
     """Read the Arrow streams that `encode` wrote, and yield them as tables of about ROW_GROUP_BYTES."""
     with pa.OSFile(str(streams)) as file:
         while file.tell() < file.size():
-            parts, size_bytes = [], 0
+            parts = []
+            size_bytes = 0
             while file.tell() < file.size() and size_bytes < ROW_GROUP_BYTES:
                 parts.append(pa.ipc.open_stream(file).read_all())
                 size_bytes += parts[-1].nbytes
@@ -66,9 +75,9 @@ def _text_columns(batch: pa.RecordBatch) -> Iterator[tuple[str, pa.Array]]:
 
     Bytes that are not UTF-8 become base64, and an additional column says so.
     """
-    stored = ("key", "value" if batch.schema == SCHEMA else "invalid_value")
+    stored = ("key", "value" if batch.schema == RECORD_SCHEMA else "invalid_value")
     for name, column in zip(
-        column_names(batch.schema.names, _TEXT_NAMES), batch.columns, strict=True
+        column_names(batch.schema.names, _TEXT_FORMAT_COLUMNS), batch.columns, strict=True
     ):
         if name not in stored:
             yield name, column
@@ -78,7 +87,7 @@ def _text_columns(batch: pa.RecordBatch) -> Iterator[tuple[str, pa.Array]]:
         except pa.ArrowInvalid:
             kind = pa.struct({name: pa.string(), f"{name}_encoding": pa.string()})
             texts, encodings = pa.array(
-                [text_of(name, v) for v in column.to_pylist()], kind
+                [bytes_as_json_field(name, v) for v in column.to_pylist()], kind
             ).flatten()
         yield name, texts
         yield f"{name}_encoding", encodings
@@ -88,39 +97,47 @@ def _json_lines(batch: pa.RecordBatch) -> Iterator[str]:
     columns = {}
     for name, column in _text_columns(batch):
         if name == "timestamp":
-            name, column = "timestamp_ms", column.cast(pa.int64())
-        columns[name] = _plain(name, column)
+            name = "timestamp_ms"
+            column = column.cast(pa.int64())
+        columns[name] = _to_json_values(name, column)
     for row in zip(*columns.values(), strict=True):
         yield _json(dict(zip(columns, row, strict=True))) + "\n"
 
 
-def _flat(name: str, column: pa.Array) -> pa.Array:
+def _flatten_for_csv(name: str, column: pa.Array) -> pa.Array:
     """Convert nested values and bytes to text, because CSV has neither."""
     if pa.types.is_nested(column.type):
         return pa.array(
-            [v if v is None else _json(v) if v else "[]" for v in _plain(name, column)], pa.string()
+            [v if v is None else _json(v) if v else "[]" for v in _to_json_values(name, column)],
+            pa.string(),
         )
-    return pa.array(_plain(name, column), pa.string()) if column.type == pa.binary() else column
+    return (
+        pa.array(_to_json_values(name, column), pa.string())
+        if column.type == pa.binary()
+        else column
+    )
 
 
-def _cells(column: pa.ChunkedArray) -> pa.ChunkedArray:
-    """Apply `csv_cell` to a whole column."""
+def _escape_csv_formulas(column: pa.ChunkedArray) -> pa.ChunkedArray:
+    """Apply `escape_csv_cell` to a whole column."""
     if column.type != pa.string():
         return column
-    is_formula = pc.match_substring_regex(column, FORMULA)
+    is_formula = pc.match_substring_regex(column, FORMULA_PATTERN)
     if not pc.any(is_formula).as_py():
         return column
-    is_formula = pc.and_not(is_formula, pc.match_substring_regex(column, NUMBER))
-    return pc.if_else(is_formula, pc.binary_join_element_wise(TEXT_MARK, column, ""), column)
+    is_formula = pc.and_not(is_formula, pc.match_substring_regex(column, NUMBER_PATTERN))
+    return pc.if_else(is_formula, pc.binary_join_element_wise(TEXT_PREFIX, column, ""), column)
 
 
-def _plain(name: str, column: pa.Array) -> list[object]:
+def _to_json_values(name: str, column: pa.Array) -> list[object]:
     """Return a column as values that JSON can represent."""
-    if (kind := with_leaves(column.type, _without_nanoseconds)) != column.type:
+    if (kind := replace_leaf_types(column.type, _without_nanoseconds)) != column.type:
         column = column.cast(kind)
     values: list[Any] = column.to_pylist()
     if name == "headers":
-        return [each and [h | text_of("value", h["value"]) for h in each] for each in values]
+        return [
+            each and [h | bytes_as_json_field("value", h["value"]) for h in each] for each in values
+        ]
     if column.type == pa.string() or pa.types.is_integer(column.type):
         return values
     return list(map(_json_value, values))

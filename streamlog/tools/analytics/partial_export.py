@@ -4,7 +4,7 @@
 |---|---|
 | `data` | The records so far. It is only appended to. |
 | `checkpoint.json` | The valid size of `data`, and the offsets that are left. It is replaced whole. |
-| `converted` | The result, unless that is `data` itself. |
+| `converted_path` | The result, unless that is `data` itself. |
 
 Invariant: `data` is fsynced before a checkpoint counts it, and is truncated to the checkpoint
 before it is appended to again. So it has each record once, wherever the command stopped.
@@ -23,14 +23,14 @@ from typing import BinaryIO, Final
 
 from streamlog.client import Split
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
-from streamlog.tools.reporting import Note
+from streamlog.tools.reporting import NoteCallback
 
 VERSION: Final = 1
-_START_OVER: Final = "--start-over discards it"
+_START_OVER_HINT: Final = "--start-over discards it"
 
 
 @dataclass(slots=True)
-class Checkpoint:
+class ExportCheckpoint:
     """The saved progress of an export, from which an interrupted export resumes."""
 
     request: str
@@ -50,29 +50,37 @@ class PartialExport:
     """The files of an unfinished export. Get an instance from `partial_export`."""
 
     def __init__(self, destination: Path, request: str, overwrite: bool) -> None:
-        self._destination, self.request, self._overwrite = destination, request, overwrite
+        self._destination = destination
+        self.request = request
+        self._overwrite = overwrite
         self.folder = Path(f"{destination}.streamlog-partial")
-        self.data, self.converted = self.folder / "data", self.folder / "converted"
-        self._saved, self._new = self.folder / "checkpoint.json", self.folder / "checkpoint.new"
-        self.checkpoint: Checkpoint | None = None
+        self.data = self.folder / "data"
+        self.converted_path = self.folder / "converted"
+        self._checkpoint_path = self.folder / "checkpoint.json"
+        self._new_checkpoint_path = self.folder / "checkpoint.new"
+        self.checkpoint: ExportCheckpoint | None = None
         """The saved checkpoint, or None while there is nothing to resume."""
 
-    def load(self) -> None:
+    def load_checkpoint(self) -> None:
         """Read the checkpoint, if there is one. Raises CommandFailed."""
-        if not self._saved.exists():
+        if not self._checkpoint_path.exists():
             return
         try:
-            content = json.loads(self._saved.read_bytes())
-            found = Checkpoint(**content | {"splits": [Split(**s) for s in content["splits"]]})
+            content = json.loads(self._checkpoint_path.read_bytes())
+            found = ExportCheckpoint(
+                **content | {"splits": [Split(**s) for s in content["splits"]]}
+            )
             is_whole = bool(found.result) or self.data.stat().st_size >= found.size_bytes
         except (ValueError, TypeError, KeyError, FileNotFoundError):
             is_whole = False
         if not is_whole or found.version != VERSION:
-            raise CommandFailed(f"{self.folder} is damaged, or of a newer version; {_START_OVER}")
+            raise CommandFailed(
+                f"{self.folder} is damaged, or of a newer version; {_START_OVER_HINT}"
+            )
         if found.request != self.request:
             raise CommandFailed(
                 f"{self.folder} is an unfinished export of '{found.request}'; these arguments resume"
-                f" it, {_START_OVER}",
+                f" it, {_START_OVER_HINT}",
                 EXIT_USAGE,
             )
         self.checkpoint = found
@@ -83,14 +91,14 @@ class PartialExport:
         os.truncate(self.data, self.checkpoint.size_bytes if self.checkpoint else 0)
         return self.data.open("ab")
 
-    def save(self, checkpoint: Checkpoint) -> None:
+    def save_checkpoint(self, checkpoint: ExportCheckpoint) -> None:
         """Fsync the data, which the caller must have flushed, and then store the checkpoint
         durably.
         """
         _fsync(self.folder / checkpoint.result if checkpoint.result else self.data)
-        self._new.write_text(json.dumps(asdict(checkpoint)))
-        _fsync(self._new)
-        self._new.replace(self._saved)
+        self._new_checkpoint_path.write_text(json.dumps(asdict(checkpoint)))
+        _fsync(self._new_checkpoint_path)
+        self._new_checkpoint_path.replace(self._checkpoint_path)
         self.checkpoint = checkpoint
         _fsync(self.folder)
 
@@ -104,7 +112,7 @@ class PartialExport:
         if path.exists() and not self._overwrite:
             raise CommandFailed(f"{path} exists; --overwrite replaces it", EXIT_USAGE)
 
-    def publish(self, result: str) -> None:
+    def move_to_destination(self, result: str) -> None:
         """Move the result to the destination, unless an earlier run did. Raises CommandFailed."""
         if (self.folder / result).exists():
             self.check_destination()
@@ -114,14 +122,19 @@ class PartialExport:
 
     def discard(self) -> None:
         """Delete the export's own files, beginning with the checkpoint."""
-        for path in (self._saved, self._new, self.data, self.converted):
+        for path in (
+            self._checkpoint_path,
+            self._new_checkpoint_path,
+            self.data,
+            self.converted_path,
+        ):
             path.unlink(missing_ok=True)
         self.checkpoint = None
 
 
 @contextmanager
 def partial_export(
-    destination: Path, request: str, note: Note, *, overwrite: bool, start_over: bool
+    destination: Path, request: str, note: NoteCallback, *, overwrite: bool, start_over: bool
 ) -> Iterator[PartialExport]:
     """Yield a new export or the unfinished one. Raises CommandFailed.
 
@@ -131,10 +144,10 @@ def partial_export(
     if start_over or not partial.folder.exists():
         partial.check_destination()
     try:
-        with _locked(partial.folder):
+        with _lock_folder(partial.folder):
             if start_over:
                 partial.discard()
-            partial.load()
+            partial.load_checkpoint()
             try:
                 yield partial
             finally:
@@ -149,12 +162,12 @@ def partial_export(
     finally:
         if partial.checkpoint is not None:
             note(
-                f"{partial.folder} keeps the unfinished export; the same command resumes it, {_START_OVER}"
+                f"{partial.folder} keeps the unfinished export; the same command resumes it, {_START_OVER_HINT}"
             )
 
 
 @contextmanager
-def _locked(folder: Path) -> Iterator[None]:
+def _lock_folder(folder: Path) -> Iterator[None]:
     folder.mkdir(exist_ok=True)
     descriptor = os.open(folder, os.O_RDONLY)
     try:

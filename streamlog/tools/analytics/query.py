@@ -22,19 +22,19 @@ import duckdb
 import pyarrow as pa
 
 from streamlog.client import Client, ClientError
-from streamlog.client.arrow.values import InvalidValue, Layout, Values
+from streamlog.client.arrow.values import ArrowLayout, InvalidValue, Values
 from streamlog.model.command_failure import EXIT_FAILED, EXIT_USAGE, CommandFailed
-from streamlog.model.places import TopicChoice
-from streamlog.tools.analytics.source import Source
-from streamlog.tools.analytics.threads import in_thread
+from streamlog.model.position_specs import PartitionSelection
+from streamlog.tools.analytics.source import AnalyticsSource
+from streamlog.tools.analytics.threads import run_in_thread
 
 _MISSING_TABLE: Final = re.compile(r'Table with name "?(.+?)"? does not exist')
-_CATALOG_NAMES: Final = re.compile(
+_LISTS_TABLE_NAMES: Final = re.compile(
     r"\b(show|describe|desc)\s+tables\b|\bshow_tables\b|\binformation_schema\W+tables\b",
     re.IGNORECASE,
 )
 """Matches the SQL statements that list only the names of tables."""
-_CATALOG_COLUMNS: Final = re.compile(
+_LISTS_TABLE_COLUMNS: Final = re.compile(
     r"(^|\(|\*/|\n)\s*(show|describe|desc)(\s+all(\s+tables)?)?\s*(;|\)|--|\Z)"
     r"|\b(show_tables_expanded|information_schema(?!\W+tables\b)|duckdb_(tables|views|columns)"
     r"|sqlite_(master|schema)|pg_(catalog|tables|class|attribute))\b",
@@ -45,15 +45,15 @@ ROWS_AT_ONCE: Final = 10_000
 """The number of rows that are printed at a time. A table's columns are aligned within them."""
 SAMPLE_RECORDS: Final = 1_000
 """How many of each partition's last records are sampled to list a topic's columns."""
-_SILENT: Final = (duckdb.StatementType.SET, duckdb.StatementType.CREATE)
+_SILENT_STATEMENT_TYPES: Final = (duckdb.StatementType.SET, duckdb.StatementType.CREATE)
 """The statement types that only prepare a query, so that their "Success" is not printed."""
-_SETTINGS: Final = {
+_DUCKDB_SETTINGS: Final = {
     "autoinstall_known_extensions": False,
     "autoload_known_extensions": False,
     "python_enable_replacements": False,  # Otherwise Python variables would pass for tables.
 }
 
-_PLAIN: Final = Layout("bytes", keep_invalid=False).schema
+_BYTES_SCHEMA: Final = ArrowLayout("bytes", keep_invalid=False).schema
 """The columns of a topic whose values are read as bytes."""
 
 Row = Sequence[str | None]
@@ -62,12 +62,12 @@ PrintRows = Callable[[Sequence[str], Sequence[Row], bool], None]
 Batches = AsyncGenerator[pa.RecordBatch, None]
 
 
-async def run_query(source: Source, sql: str, output: str, print_rows: PrintRows) -> None:
+async def run_query(source: AnalyticsSource, sql: str, output: str, print_rows: PrintRows) -> None:
     """Pass the result of each statement to `print_rows`. Raises CommandFailed and ClientError."""
     async with source.connect() as client:
         with (
             tempfile.TemporaryDirectory(prefix="streamlog-query-") as spill,
-            duckdb.connect(config={**_SETTINGS, "temp_directory": spill}) as database,
+            duckdb.connect(config={**_DUCKDB_SETTINGS, "temp_directory": spill}) as database,
         ):
             database.execute("set enable_progress_bar = false; set TimeZone = 'UTC'")
             await _Query(source, client, database, sql).run(output, print_rows)
@@ -79,7 +79,8 @@ class _Table:
     """
 
     def __init__(self, schema: pa.Schema, scan: Callable[[], Iterator[pa.RecordBatch]]) -> None:
-        self._schema, self._scan = schema, scan
+        self._schema = schema
+        self._scan = scan
 
     def __arrow_c_schema__(self) -> object:
         return self._schema.__arrow_c_schema__()
@@ -93,9 +94,12 @@ class _Query:
     """One run of SQL text, which registers topics as DuckDB tables when its statements need them."""
 
     def __init__(
-        self, source: Source, client: Client, database: duckdb.DuckDBPyConnection, sql: str
+        self, source: AnalyticsSource, client: Client, database: duckdb.DuckDBPyConnection, sql: str
     ) -> None:
-        self._source, self._client, self._database, self._sql = source, client, database, sql
+        self._source = source
+        self._client = client
+        self._database = database
+        self._sql = sql
         self._loop = asyncio.get_running_loop()
         self._tables: set[str] = set()
         self._has_all_topics = False
@@ -106,23 +110,26 @@ class _Query:
 
     async def run(self, output: str, print_rows: PrintRows) -> None:
         try:
-            for statement in self._statements():
-                if any(each.search(statement.query) for each in (_CATALOG_NAMES, _CATALOG_COLUMNS)):
+            for statement in self._parse_statements():
+                if any(
+                    each.search(statement.query)
+                    for each in (_LISTS_TABLE_NAMES, _LISTS_TABLE_COLUMNS)
+                ):
                     await self._add_all_topics()
-                result = await self._bind(statement)
-                if result is not None and statement.type not in _SILENT:
-                    await self._print(result, output, print_rows)
+                result = await self._bind_statement(statement)
+                if result is not None and statement.type not in _SILENT_STATEMENT_TYPES:
+                    await self._print_result(result, output, print_rows)
         except duckdb.Error as error:
-            raise self._failure or _failure_of(error) from None
+            raise self._failure or _to_command_failure(error) from None
         finally:
             # Closing waits for DuckDB's threads, which may wait for this loop.
             self._interrupt()
-            await in_thread(self._database.close)
+            await run_in_thread(self._database.close)
             await asyncio.gather(*self._scans.values(), return_exceptions=True)
             for batches in list(self._scans):
                 await batches.aclose()
 
-    def _statements(self) -> list[duckdb.Statement]:
+    def _parse_statements(self) -> list[duckdb.Statement]:
         statements = self._database.extract_statements(self._sql)
         if not statements:
             raise CommandFailed("the SQL is empty; try 'select * from TOPIC limit 5'", EXIT_USAGE)
@@ -134,45 +141,47 @@ class _Query:
             )
         return statements
 
-    async def _bind(self, statement: duckdb.Statement) -> duckdb.DuckDBPyRelation | None:
+    async def _bind_statement(self, statement: duckdb.Statement) -> duckdb.DuckDBPyRelation | None:
         """Register the topics that a statement needs, and return its relation.
 
         A statement that is not a query is executed immediately.
         """
         while True:
             try:
-                return await in_thread(partial(self._database.sql, statement), self._interrupt)
+                return await run_in_thread(partial(self._database.sql, statement), self._interrupt)
             except duckdb.CatalogException as error:
                 missing = _MISSING_TABLE.search(str(error))
                 if missing is None or missing[1] in self._tables:
                     raise
-            await self._register(missing[1])
+            await self._register_topic(missing[1])
 
-    async def _register(self, topic: str) -> None:
-        await self._refuse_ambiguous(topic)
+    async def _register_topic(self, topic: str) -> None:
+        await self._refuse_ambiguous_name(topic)
         keep_invalid = self._source.keep_invalid
-        splits = await self._source.splits(self._client, [TopicChoice(topic, None)])
-        values = await self._source.values_of(self._client, splits)
+        splits = await self._source.plan_splits(self._client, [PartitionSelection(topic, None)])
+        values = await self._source.resolve_value_form(self._client, splits)
 
         def scan() -> Iterator[pa.RecordBatch]:
             batches = self._client.read_splits(splits).iter_arrow(values, keep_invalid=keep_invalid)
             while True:
-                batch = asyncio.run_coroutine_threadsafe(self._next(batches), self._loop).result()
+                batch = asyncio.run_coroutine_threadsafe(
+                    self._next_batch(batches), self._loop
+                ).result()
                 if batch is None:
                     return
                 yield batch
 
-        layout = Layout(values, keep_invalid)
+        layout = ArrowLayout(values, keep_invalid)
         self._database.register(topic, _Table(layout.schema, scan))
         self._tables.add(topic)
-        for field, column in layout.renamed.items():
-            if self._mentions(field) and not self._mentions(column):
+        for field, column in layout.renamed_fields.items():
+            if self._sql_mentions(field) and not self._sql_mentions(column):
                 self._source.reporter.note(
                     f"{field} means the record's own {field.lower()}; the field {field} of the"
                     f" values of {topic} is the column {column}"
                 )
 
-    def _mentions(self, name: str) -> bool:
+    def _sql_mentions(self, name: str) -> bool:
         pattern = rf"(?<![\w-]){re.escape(name)}(?![\w-])"
         return re.search(pattern, self._sql, re.IGNORECASE) is not None
 
@@ -189,7 +198,7 @@ class _Query:
         if not topics:
             self._source.reporter.note("there is no topic that you may see, so there is no table")
         taken = {name.lower(): name for (name,) in self._database.sql("show tables").fetchall()}
-        with_fields = _CATALOG_COLUMNS.search(self._sql) is not None
+        with_fields = _LISTS_TABLE_COLUMNS.search(self._sql) is not None
         for topic in topics:
             if topic.lower() in taken:
                 if taken[topic.lower()] != topic:
@@ -199,16 +208,16 @@ class _Query:
                     )
                 continue
             taken[topic.lower()] = topic
-            if self._mentions(topic):
+            if self._sql_mentions(topic):
                 await self._register_or_defer_error(topic)
             else:
-                schema = await self._sampled_schema(topic) if with_fields else _PLAIN
+                schema = await self._sampled_schema(topic) if with_fields else _BYTES_SCHEMA
                 self._database.from_arrow(schema.empty_table()).create(f'"{topic}"')
 
     async def _register_or_defer_error(self, topic: str) -> None:
         """List a topic that cannot be read, and fail only if a statement does scan it."""
         try:
-            await self._register(topic)
+            await self._register_topic(topic)
         except (ClientError, CommandFailed, ModuleNotFoundError, ValueError) as error:
             failure = error
 
@@ -216,7 +225,7 @@ class _Query:
                 self._failure = failure
                 raise failure
 
-            self._database.register(topic, _Table(_PLAIN, scan))
+            self._database.register(topic, _Table(_BYTES_SCHEMA, scan))
             self._tables.add(topic)
 
     async def _sampled_schema(self, topic: str) -> pa.Schema:
@@ -224,17 +233,19 @@ class _Query:
         values: Values = self._source.values
         try:
             if self._source.needs_first_pass:
-                splits = await self._source.splits(self._client, [TopicChoice(topic, None)])
+                splits = await self._source.plan_splits(
+                    self._client, [PartitionSelection(topic, None)]
+                )
                 last = [replace(s, start=max(s.start, s.end - SAMPLE_RECORDS)) for s in splits]
-                values = await self._source.values_of(self._client, last)
+                values = await self._source.resolve_value_form(self._client, last)
         except InvalidValue:
-            return _PLAIN
+            return _BYTES_SCHEMA
         except (ClientError, CommandFailed, ModuleNotFoundError, ValueError) as error:
             self._source.reporter.note(f"the fields of {topic} are not listed: {error}")
-            return _PLAIN
-        return Layout(values, self._source.keep_invalid).schema
+            return _BYTES_SCHEMA
+        return ArrowLayout(values, self._source.keep_invalid).schema
 
-    async def _refuse_ambiguous(self, topic: str) -> None:
+    async def _refuse_ambiguous_name(self, topic: str) -> None:
         """Refuse SQL that names both "orders" and "Orders", because DuckDB would read one topic for
         both.
         """
@@ -247,7 +258,7 @@ class _Query:
                     EXIT_USAGE,
                 )
 
-    async def _next(self, batches: Batches) -> pa.RecordBatch | None:
+    async def _next_batch(self, batches: Batches) -> pa.RecordBatch | None:
         self._scans[batches] = asyncio.ensure_future(anext(batches, None))
         try:
             return await self._scans[batches]
@@ -260,20 +271,22 @@ class _Query:
         for request in self._scans.values():
             request.cancel()
 
-    async def _print(
+    async def _print_result(
         self, result: duckdb.DuckDBPyRelation, output: str, print_rows: PrintRows
     ) -> None:
         batches = text_rows(result, output)
         is_first = True
         try:
-            while (rows := await in_thread(lambda: next(batches, []), self._interrupt)) or is_first:
+            while (
+                rows := await run_in_thread(lambda: next(batches, []), self._interrupt)
+            ) or is_first:
                 print_rows(result.columns, rows, is_first)
                 is_first = False
         finally:
-            await in_thread(batches.close, self._interrupt)
+            await run_in_thread(batches.close, self._interrupt)
 
 
-def _failure_of(error: duckdb.Error) -> CommandFailed:
+def _to_command_failure(error: duckdb.Error) -> CommandFailed:
     """Return DuckDB's error on one line, without its copy of the statement."""
     message = " ".join(str(error).partition("\nLINE ")[0].split())
     if isinstance(error, duckdb.ParserException):

@@ -13,19 +13,25 @@ from streamlog.client.arrow.values import InvalidValue, Values
 from streamlog.client.log import LOG
 from streamlog.client.operate.places import offsets_at
 from streamlog.model.command_failure import CommandFailed
-from streamlog.model.places import Place, Range, TopicChoice, clipped, refuse_outside
-from streamlog.tools.client_events import EventNotes
+from streamlog.model.position_specs import (
+    PartitionSelection,
+    PositionRange,
+    PositionSpec,
+    check_offset_in_range,
+    clamp_offset,
+)
+from streamlog.tools.client_events import EventNoteHandler
 from streamlog.tools.reporting import Reporter
 
 STATUS_EVERY_S: Final = 1.0
 
 
 @dataclass(frozen=True, slots=True)
-class Source:
+class AnalyticsSource:
     """The input of an export or a query: a cluster, the range to read, and the form of the values."""
 
     new_client: Callable[[], Client]
-    range: Range
+    range: PositionRange
     values: Values
     keep_invalid: bool
     reporter: Reporter
@@ -47,7 +53,7 @@ class Source:
         def note(text: str) -> None:
             loop.call_soon_threadsafe(self.reporter.note, text)  # A decoding thread logs the event.
 
-        LOG.addHandler(left_out := EventNotes(note, "field_left_out"))
+        LOG.addHandler(left_out := EventNoteHandler(note, "field_left_out"))
         try:
             async with self.new_client() as client:
                 yield client
@@ -61,7 +67,9 @@ class Source:
         finally:
             LOG.removeHandler(left_out)
 
-    async def splits(self, client: Client, choices: Sequence[TopicChoice]) -> list[Split]:
+    async def plan_splits(
+        self, client: Client, choices: Sequence[PartitionSelection]
+    ) -> list[Split]:
         """Return one split per partition. Raises CommandFailed, ClientError and ValueError."""
         logs = {
             (log.topic, log.partition): log
@@ -69,19 +77,19 @@ class Source:
             for log in await client.read(choice.topic, partitions=choice.numbers).splits()
         }
         bounds = {pair: (log.start, log.end) for pair, log in logs.items()}
-        refuse_outside(self.range.start, bounds)
+        check_offset_in_range(self.range.start, bounds)
         async with client.admin() as admin:
             starts = await offsets_at(admin, client.consumer, self.range.start, bounds)
             ends = await offsets_at(
-                admin, client.consumer, self.range.until or Place("end"), bounds
+                admin, client.consumer, self.range.until or PositionSpec("end"), bounds
             )
         splits = []
         for pair, log in logs.items():
-            start = clipped(starts[pair], bounds[pair])
-            splits.append(replace(log, start=start, end=clipped(ends[pair], (start, log.end))))
+            start = clamp_offset(starts[pair], bounds[pair])
+            splits.append(replace(log, start=start, end=clamp_offset(ends[pair], (start, log.end))))
         return splits
 
-    async def values_of(self, client: Client, splits: Sequence[Split]) -> Values:
+    async def resolve_value_form(self, client: Client, splits: Sequence[Split]) -> Values:
         """Return `values`, or the fields that these splits have if a first pass must find them."""
         if not self.needs_first_pass:
             return self.values

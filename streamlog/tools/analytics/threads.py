@@ -11,7 +11,7 @@ INTERRUPT_EVERY_S: Final = 0.05
 ResultT = TypeVar("ResultT")
 
 
-async def in_thread(
+async def run_in_thread(
     work: Callable[[], ResultT], interrupt: Callable[[], None] = lambda: None
 ) -> ResultT:
     """Run `work` like `asyncio.to_thread`, but on cancellation interrupt it and wait for its end.

@@ -16,32 +16,33 @@ from typing import IO, Final
 
 from streamlog.backup.v1.manifest_pb2 import Manifest, SavedTopic
 from streamlog.backup.v1.state_pb2 import State
-from streamlog.messaging.hub.chunk_index import decode_index, message_in
+from streamlog.messaging.hub.chunk_index import decode_index, message_from_record
 from streamlog.messaging.v1.saved_pb2 import SavedPiece
 from streamlog.model.batch import BatchHeader, iterate_frames
 from streamlog.model.command_failure import CommandFailed
-from streamlog.model.internal_topics import MAILBOXES
+from streamlog.model.internal_topics import MAILBOXES_TOPIC
 from streamlog.model.record_set import decode_payload, new_decompressor
-from streamlog.tools.backup.repository import Repository
+from streamlog.tools.backup.repository import BackupRepository
 from streamlog.v1.record_pb2 import Record
 
 CACHED_BATCHES: Final = 128
 
 
-def needed_topics(manifest: Manifest, state: State) -> list[SavedTopic]:
+def needed_mailbox_topics(manifest: Manifest, state: State) -> list[SavedTopic]:
     """Return the saved `__mailboxes` if restoring this state needs it."""
     is_needed = any(each.HasField("chunk") for each in state.hub)
-    return [each for each in manifest.topics if is_needed and each.topic.name == MAILBOXES]
+    return [each for each in manifest.topics if is_needed and each.topic.name == MAILBOXES_TOPIC]
 
 
 class SavedBacklogs:
     """The saved records of `__mailboxes`."""
 
     def __init__(self, file: IO[bytes]) -> None:
-        self._file, self._decompressor = file, new_decompressor()
+        self._file = file
+        self._decompressor = new_decompressor()
         self._batches: list[tuple[tuple[int, int], int, int, BatchHeader]] = []
         """Each batch's partition and first offset, the place and size of its payload, and its header."""
-        self._records = lru_cache(CACHED_BATCHES)(self._decoded)
+        self._cached_batch_records = lru_cache(CACHED_BATCHES)(self._decode_batch)
 
     def add(self, partition: int, frames: bytes) -> None:
         """Write the next saved frames of a partition to the temporary file. Raises OSError."""
@@ -52,7 +53,7 @@ class SavedBacklogs:
                 self._batches.append(((partition, header.base_offset), place, size_bytes, header))
         self._file.flush()
 
-    def filled(self, piece: SavedPiece) -> SavedPiece:
+    def with_chunk_messages(self, piece: SavedPiece) -> SavedPiece:
         """Return a piece of hub state with its chunk's messages filled in, if the piece has a chunk."""
         if not piece.HasField("chunk"):
             return piece
@@ -61,14 +62,15 @@ class SavedBacklogs:
             index = (
                 bisect_right(self._batches, at := (piece.hub, entry.offset), key=lambda e: e[0]) - 1
             )
-            record = self._records(index).get(at) if index >= 0 else None
-            if (message := message_in(record, entry)) is not None:
+            record = self._cached_batch_records(index).get(at) if index >= 0 else None
+            if (message := message_from_record(record, entry)) is not None:
                 qos, retain, identifiers = entry.options
                 copy = filled.backlog.add(message=message).copies.add(qos=qos, retain=retain)
-                copy.mailbox[:], copy.identifiers[:] = piece.copies[0].mailbox, identifiers
+                copy.mailbox[:] = piece.copies[0].mailbox
+                copy.identifiers[:] = identifiers
         return filled
 
-    def _decoded(self, index: int) -> dict[tuple[int, int], Record]:
+    def _decode_batch(self, index: int) -> dict[tuple[int, int], Record]:
         (partition, base_offset), place, size_bytes, header = self._batches[index]
         self._file.seek(place)
         about = header.codec, header.uncompressed_bytes, self._decompressor
@@ -77,10 +79,10 @@ class SavedBacklogs:
 
 
 @asynccontextmanager
-async def saved_backlogs(
-    repository: Repository, topics: Sequence[SavedTopic]
+async def load_saved_backlogs(
+    repository: BackupRepository, topics: Sequence[SavedTopic]
 ) -> AsyncIterator[SavedBacklogs]:
-    """Download the topics that `needed_topics` returned. Raises CommandFailed or StoreFailed."""
+    """Download the topics that `needed_mailbox_topics` returned. Raises CommandFailed or StoreFailed."""
     with tempfile.SpooledTemporaryFile(1 << 20) as file:
         backlogs = SavedBacklogs(file)
         partitions = [each for topic in topics for each in enumerate(topic.partitions)]

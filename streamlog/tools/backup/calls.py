@@ -13,9 +13,9 @@ from streamlog.backup.v1.state_pb2 import State
 from streamlog.client import ClientError
 from streamlog.client.connections.backoff import RetryBudget
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
-from streamlog.client.connections.connection import Connection
-from streamlog.client.connections.leader_calls import LeaderCalls
-from streamlog.client.errors import from_wire, rejected
+from streamlog.client.connections.connection import NodeConnection
+from streamlog.client.connections.leader_calls import LeaderRouter
+from streamlog.client.errors import from_wire, local_error
 from streamlog.model.errors import Reason
 
 CUT_TIMEOUT_MS: Final = 300_000
@@ -44,50 +44,56 @@ class Cut:
         )
 
 
-class Calls:
+class BackupClient:
     """Sends the requests of a backup or a restore to one cluster. The methods raise ClientError."""
 
     def __init__(self, metadata: ClusterMetadata) -> None:
-        self._metadata, self._leaders = metadata, LeaderCalls(metadata)
+        self._metadata = metadata
+        self._leaders = LeaderRouter(metadata)
         self.environment = metadata.environment
-        self.trouble: ClientError | None = None
+        self.retry_cause: ClientError | None = None
         """The reason why a cut or a call to a leader is being retried."""
 
-    async def cut(self, excluded: Sequence[str], known: Mapping[str, str], hold_id: int = 0) -> Cut:
+    async def take_cut(
+        self, excluded: Sequence[str], known: Mapping[str, str], hold_id: int = 0
+    ) -> Cut:
         """Take a cut, and download the state of each source whose version is not the `known` one."""
         request = pb.TakeCutRequest(excluded=excluded, known=known, hold_id=hold_id)
         await self._metadata.refresh()
         retries = RetryBudget(self.environment, self._metadata.policy.total_timeout_ms)
         while True:
-            for connection in self._metadata.candidates():
+            for connection in self._metadata.connections_to_try():
                 began_ms = retries.remaining_ms
                 try:
-                    cut = await connection.watch.wait(self._cut_at(connection, request))
+                    cut = await connection.watch.wait(self._take_cut_at_node(connection, request))
                 except ClientError as error:
-                    self.trouble = error
+                    self.retry_cause = error
                     # An attempt may have paused commits, so wait as long before the next one.
                     pause_ms = max(CUT_RETRY_MS, min(began_ms - retries.remaining_ms, 5_000))
                     if not (error.retriable and await retries.pause(pause_ms)):
                         raise
                 else:
-                    self.trouble = None
+                    self.retry_cause = None
                     return cut
 
-    async def _cut_at(self, connection: Connection, request: pb.TakeCutRequest) -> Cut:
+    async def _take_cut_at_node(
+        self, connection: NodeConnection, request: pb.TakeCutRequest
+    ) -> Cut:
         taken = await connection.unary(request, pb.TakeCutResponse, CUT_TIMEOUT_MS)
-        versions, pages = dict(sorted(taken.versions.items())), dict[str, list[bytes]]()
+        versions = dict(sorted(taken.versions.items()))
+        pages = dict[str, list[bytes]]()
         for source, version in versions.items():
             is_complete = request.known.get(source) == version
             while not is_complete:
                 read = pages.setdefault(source, [])
-                asked = pb.ReadCutRequest(cut_id=taken.cut_id, source=source, page=len(read))
-                answer = await connection.unary(asked, pb.ReadCutResponse, CUT_TIMEOUT_MS)
+                page_request = pb.ReadCutRequest(cut_id=taken.cut_id, source=source, page=len(read))
+                answer = await connection.unary(page_request, pb.ReadCutResponse, CUT_TIMEOUT_MS)
                 read.append(answer.state)
                 is_complete = answer.is_last
         cluster_id = self._metadata.connections.cluster_id
         return Cut(cluster_id, taken.cut_id, taken.taken_at_ms, versions, pages)
 
-    async def at_leader(
+    async def call_leader(
         self,
         topic: str,
         request: pb.ReadFramesRequest | pb.RestoreFramesRequest,
@@ -95,24 +101,26 @@ class Calls:
     ) -> _FramesT:
         """Send a request to the leader of its partition."""
 
-        async def ask(connection: Connection, _: object, timeout_ms: float) -> list[_FramesT]:
+        async def ask(connection: NodeConnection, _: object, timeout_ms: float) -> list[_FramesT]:
             answer = await connection.unary(request, response, timeout_ms)
             if is_refused := answer.HasField("error"):
                 answer.error.message += f" (topic {topic})"
-            self.trouble = from_wire(answer.error) if is_refused else None
+            self.retry_cause = from_wire(answer.error) if is_refused else None
             return [answer]
 
         known = await self._metadata.topic(topic, partitions=request.partition + 1)
         if known.topic_id > request.topic_id:
-            raise rejected(Reason.UNKNOWN_TOPIC, f"topic {topic!r} was deleted and created again")
+            raise local_error(
+                Reason.UNKNOWN_TOPIC, f"topic {topic!r} was deleted and created again"
+            )
         partition = request.topic_id, request.partition
         return (await self._leaders.each({partition: request}, ask))[partition]
 
-    async def at_any(
+    async def call_any_node(
         self, request: Message, response: type[_ResponseT], *, idempotent: bool = True
     ) -> _ResponseT:
         """Send a request that any node answers."""
         wait_ms = self._metadata.policy.request_timeout_ms
-        return await self._metadata.call_any(
+        return await self._metadata.call_any_node(
             request, response, idempotent=idempotent, wait_ms=wait_ms
         )

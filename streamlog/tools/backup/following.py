@@ -9,20 +9,20 @@ from typing import Final, NoReturn
 
 from streamlog.client import ClientError
 from streamlog.model.object_store import StoreFailed
-from streamlog.tools.backup.housekeeping import Catalog
-from streamlog.tools.backup.saving import Saved, Saver
+from streamlog.tools.backup.housekeeping import BackupCatalog
+from streamlog.tools.backup.saving import BackupSaver, SavedBackup
 
-REGULAR_S: Final = 3_600.0
+REGULAR_BACKUP_INTERVAL_S: Final = 3_600.0
 """The interval between regular backups. The backups in between are interim, and are soon pruned."""
-PRUNE_S: Final = 300.0
+PRUNE_INTERVAL_S: Final = 300.0
 
 
-async def follow(
-    saver: Saver,
-    catalog: Catalog,
+async def back_up_continuously(
+    saver: BackupSaver,
+    catalog: BackupCatalog,
     interval_s: float,
     keep_ms: int | None,
-    report: Callable[[Saved | Exception], None],
+    report: Callable[[SavedBackup | Exception], None],
 ) -> NoReturn:
     """Make a backup at each interval until the task is cancelled, and report each attempt.
 
@@ -36,11 +36,11 @@ async def follow(
         await asyncio.sleep(max(began_s + interval_s - now_s(), interval_s / 5))
         began_s = now_s()
         try:
-            saved = await saver.save(interim=began_s - regular_s < REGULAR_S)
+            saved = await saver.save(interim=began_s - regular_s < REGULAR_BACKUP_INTERVAL_S)
             report(saved)
             if not saved.manifest.is_interim:
                 regular_s = began_s
-            if began_s - pruned_s >= PRUNE_S:
+            if began_s - pruned_s >= PRUNE_INTERVAL_S:
                 pruned_s = began_s
                 await catalog.prune(keep_ms)
         except (StoreFailed, ClientError) as error:

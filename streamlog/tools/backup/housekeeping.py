@@ -22,38 +22,41 @@ from streamlog.model.object_store import ObjectMissing, ObjectStore, StoreFailed
 from streamlog.model.settings.topic import DAY_MS
 from streamlog.tools.backup.repository import (
     DATA,
-    Damaged,
-    Repository,
+    BackupDamaged,
+    BackupRepository,
     create_object,
     manifest_name,
     object_name,
     parts_of,
 )
-from streamlog.tools.concurrency import for_each
+from streamlog.tools.concurrency import map_concurrently
 
-LOCKS, HOLDS = "locks", "holds"
-LOCK_MS: Final = 60_000
+LOCKS = "locks"
+HOLDS = "holds"
+LOCK_EXPIRY_MS: Final = 60_000
 """A lock expires if it is not renewed for this long, because its process has died."""
-RENEW_S: Final = 10.0
-WATCH_S: Final = 2.0
+LOCK_RENEW_INTERVAL_S: Final = 10.0
+LOCK_POLL_INTERVAL_S: Final = 2.0
 """How often a waiting process checks another process's lock."""
-HOLD_MS: Final = 7 * DAY_MS
+HOLD_EXPIRY_MS: Final = 7 * DAY_MS
 """An interrupted restore keeps its backup from being removed for this long."""
 
 
 @asynccontextmanager
-async def locked(
+async def lock_location(
     store: ObjectStore, token: str, holder: str, note: Callable[[str], None]
 ) -> AsyncIterator[None]:
     """Hold the write lock of a backup location during the block.
 
     `token` is random, and `holder` describes this process.
     """
-    name, content, writing = f"{LOCKS}/{token}", holder.encode(), asyncio.Lock()
+    name = f"{LOCKS}/{token}"
+    content = holder.encode()
+    writing = asyncio.Lock()
 
     async def renew() -> None:
         while True:
-            await asyncio.sleep(RENEW_S)
+            await asyncio.sleep(LOCK_RENEW_INTERVAL_S)
             with suppress(StoreFailed):
                 async with writing:
                     await store.put(name, content)
@@ -66,12 +69,12 @@ async def locked(
         )
     renewing = asyncio.create_task(renew())
     try:
-        await _outlast_other_locks(store, name, note)
+        await _wait_for_other_locks(store, name, note)
         yield
     finally:
         try:  # A cancelled renewal could reach the store after the deletion, and restore the lock.
             with suppress(TimeoutError):
-                async with asyncio.timeout(RENEW_S):
+                async with asyncio.timeout(LOCK_RENEW_INTERVAL_S):
                     await writing.acquire()
         finally:
             renewing.cancel()
@@ -80,7 +83,7 @@ async def locked(
             await store.delete(name)
 
 
-async def _outlast_other_locks(store: ObjectStore, own: str, note: Callable[[str], None]) -> None:
+async def _wait_for_other_locks(store: ObjectStore, own: str, note: Callable[[str], None]) -> None:
     """Wait until the other locks have expired. Raise CommandFailed as soon as one is renewed.
 
     A scheduler such as Kubernetes repeats a killed backup long before its lock has expired.
@@ -88,7 +91,8 @@ async def _outlast_other_locks(store: ObjectStore, own: str, note: Callable[[str
     clock = asyncio.get_running_loop().time
     first_seen: dict[str, tuple[int, float]] = {}
     while True:
-        locks, must_wait = await store.objects(LOCKS), False
+        locks = await store.list_objects(LOCKS)
+        must_wait = False
         now_ms = max((each.modified_at_ms for each in locks), default=0)  # The store's own time.
         for other in (each for each in locks if not each.name.startswith(own)):
             is_new = other.name not in first_seen
@@ -99,26 +103,27 @@ async def _outlast_other_locks(store: ObjectStore, own: str, note: Callable[[str
                     raise CommandFailed(
                         f"another backup is writing to {store.location} ({who}); wait until it ends"
                     )
-            elif max(now_ms - written_ms, (clock() - seen_s) * 1_000) > LOCK_MS:
+            elif max(now_ms - written_ms, (clock() - seen_s) * 1_000) > LOCK_EXPIRY_MS:
                 await store.delete(other.name)
             else:
                 must_wait = True
                 if is_new:
                     note(
                         f"another backup has locked {store.location}; waiting for up to"
-                        f" {LOCK_MS // 1_000} s to see whether it still runs"
+                        f" {LOCK_EXPIRY_MS // 1_000} s to see whether it still runs"
                     )
         if not must_wait:
             return
-        await asyncio.sleep(WATCH_S)
+        await asyncio.sleep(LOCK_POLL_INTERVAL_S)
 
 
 @asynccontextmanager
-async def held(
+async def hold_backup(
     store: ObjectStore, number: int, reader: str, *, until_success: bool = False
 ) -> AsyncIterator[None]:
     """Keep a backup from being removed while the block reads it, if the store can be written to."""
-    name, has_succeeded = f"{HOLDS}/{number:012}-{reader}", False
+    name = f"{HOLDS}/{number:012}-{reader}"
+    has_succeeded = False
     with suppress(StoreFailed):
         await store.put(name, b"")
     try:
@@ -131,7 +136,7 @@ async def held(
 
 
 @dataclass(frozen=True, slots=True)
-class Summary:
+class BackupSummary:
     """Describes one backup. If its manifest is damaged, only the number is known."""
 
     backup: int
@@ -145,7 +150,7 @@ class Summary:
     cluster_id: str = ""
 
     @classmethod
-    def of(cls, manifest: Manifest) -> Summary:
+    def of(cls, manifest: Manifest) -> BackupSummary:
         """Describe an intact backup."""
         topics = [each for each in manifest.topics if not is_internal(each.topic.name)]
         partitions = (each for topic in topics for each in topic.partitions)
@@ -160,24 +165,27 @@ class Summary:
         )
 
 
-class Catalog:
+class BackupCatalog:
     """Lists and prunes the backups at a location, and caches the summaries of their manifests."""
 
-    def __init__(self, repository: Repository) -> None:
-        self._repository, self._store = repository, repository.store
-        self._summaries: dict[int, Summary] = {}
-        self._swept: dict[int, int] = {}
+    def __init__(self, repository: BackupRepository) -> None:
+        self._repository = repository
+        self._store = repository.store
+        self._summaries: dict[int, BackupSummary] = {}
+        self._predecessors_at_sweep: dict[int, int] = {}
         """For each backup, its predecessor at the time when the data between them was last swept."""
 
-    async def summaries(self) -> list[Summary]:
+    async def summaries(self) -> list[BackupSummary]:
         """Describe all backups, oldest first."""
         found = {}
-        for number in await self._repository.numbers():
+        for number in await self._repository.backup_numbers():
             try:
                 known = self._summaries.get(number)
-                found[number] = known or Summary.of(await self._repository.manifest(number))
-            except Damaged:
-                found[number] = Summary(number, "damaged")
+                found[number] = known or BackupSummary.of(
+                    await self._repository.read_manifest(number)
+                )
+            except BackupDamaged:
+                found[number] = BackupSummary(number, "damaged")
             except ObjectMissing:
                 continue
         self._summaries = found
@@ -191,28 +199,28 @@ class Catalog:
         *older, newest = await self.summaries()
         limit_ms = 0 if keep_ms is None else newest.taken_at_ms - keep_ms
         expired = max((each.backup for each in older if 0 < each.taken_at_ms < limit_ms), default=0)
-        holds = await self._holds(newest.taken_at_ms)
+        holds = await self._held_backups(newest.taken_at_ms)
         removed = [
             each.backup
             for each in older
             if (each.kind == "interim" or each.backup <= expired) and each.backup not in holds
         ]
-        await for_each(map(manifest_name, removed), self._store.delete)
-        await self._sweep(sorted(self._summaries.keys() - removed))
+        await map_concurrently(map(manifest_name, removed), self._store.delete)
+        await self._delete_unused_data(sorted(self._summaries.keys() - removed))
         return removed
 
-    async def _holds(self, now_ms: int) -> list[int]:
+    async def _held_backups(self, now_ms: int) -> list[int]:
         """Return the numbers of the backups that readers hold, and delete the expired holds."""
         numbers = []
-        for each in await self._store.objects(HOLDS):
+        for each in await self._store.list_objects(HOLDS):
             if found := re.match(rf"{HOLDS}/([0-9]{{12}})-", each.name):
-                if now_ms - each.modified_at_ms > HOLD_MS:
+                if now_ms - each.modified_at_ms > HOLD_EXPIRY_MS:
                     await self._store.delete(each.name)
                 else:
                     numbers.append(int(found[1]))
         return numbers
 
-    async def _sweep(self, kept: list[int]) -> None:
+    async def _delete_unused_data(self, kept: list[int]) -> None:
         """Delete the data that no backup lists.
 
         The backups that list an object are consecutive, and begin with the one that wrote it. So only
@@ -220,14 +228,14 @@ class Catalog:
         """
         candidates: dict[int, set[str]] = {}
         predecessors = dict(zip(kept, [0, *kept], strict=False))
-        for each in await self._store.objects(DATA):
+        for each in await self._store.list_objects(DATA):
             found = re.match(rf"{DATA}/([0-9]{{12}})-[0-9a-f]{{16}}", each.name)
             if found and int(found[1]) <= kept[-1]:
                 candidates.setdefault(kept[bisect_left(kept, int(found[1]))], set()).add(each.name)
         for number, names in candidates.items():
-            if self._swept.get(number) != predecessors[number]:
-                with suppress(Damaged):
-                    manifest = await self._repository.manifest(number)
+            if self._predecessors_at_sweep.get(number) != predecessors[number]:
+                with suppress(BackupDamaged):
+                    manifest = await self._repository.read_manifest(number)
                     unused = names.difference(object_name(part) for part, _ in parts_of(manifest))
-                    await for_each(sorted(unused), self._store.delete)
-        self._swept = predecessors
+                    await map_concurrently(sorted(unused), self._store.delete)
+        self._predecessors_at_sweep = predecessors

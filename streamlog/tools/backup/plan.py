@@ -15,33 +15,33 @@ from streamlog.backup.v1.manifest_pb2 import Manifest, SavedTopic
 from streamlog.backup.v1.state_pb2 import State
 from streamlog.cluster.metadata.stored_access import entries_from_proto
 from streamlog.messaging.catalog.state import decode_entry
-from streamlog.messaging.hub.saved import RESTORED_KEY, merged
+from streamlog.messaging.hub.backup import RESTORED_GUEST_KEY, merge_hub_pieces
 from streamlog.messaging.v1.saved_pb2 import SavedPiece
 from streamlog.model import internal_topics
-from streamlog.model.access.entries import OIDC
+from streamlog.model.access.entries import OIDC_PREFIX
 from streamlog.model.command_failure import CommandFailed
 from streamlog.model.errors import StreamlogError
-from streamlog.model.messaging.entries import Queue
+from streamlog.model.messaging.entries import CatalogQueue
 from streamlog.model.messaging.names import FORWARDER_PREFIX
-from streamlog.model.purposes import without_purpose
-from streamlog.model.settings.kafka_topic import DECLARED
+from streamlog.model.purposes import without_inferable_purpose
+from streamlog.model.settings.kafka_topic import DECLARED_KEY_PREFIX
 from streamlog.model.settings.topic import RESTORE_ID, RESTORE_IN_PROGRESS, UNLIMITED, TopicConfig
-from streamlog.model.text import duration_text, first_of
-from streamlog.queues.core.definition import bound_topics, named_topics
+from streamlog.model.text import format_duration, join_first_few
+from streamlog.queues.core.definition import bound_topics, referenced_topics
 from streamlog.queues.v1.queues_pb2 import QueueChange
-from streamlog.registry.decisions import conflict_of
+from streamlog.registry.decisions import restore_conflict
 from streamlog.registry.state import RegistryMachine
 from streamlog.registry.v1.registry_pb2 import RegistrySnapshot
 from streamlog.tools.backup.calls import Cut
-from streamlog.tools.backup.messaging import CATALOG, SavedCatalog, is_of_queue
+from streamlog.tools.backup.messaging import CATALOG_SOURCE, SavedCatalog, is_stored_queue_topic
 
-SOURCES: Final = {
-    "groups": internal_topics.CONSUMER_OFFSETS,
-    "queues": internal_topics.QUEUES,
-    "scheduled": internal_topics.SCHEDULES,
-    "schemas": internal_topics.SCHEMAS,
+SOURCES_BY_KIND: Final = {
+    "groups": internal_topics.CONSUMER_OFFSETS_TOPIC,
+    "queues": internal_topics.QUEUES_TOPIC,
+    "scheduled": internal_topics.SCHEDULES_TOPIC,
+    "schemas": internal_topics.SCHEMAS_TOPIC,
     "access": "access",
-    "messaging": internal_topics.MESSAGING,
+    "messaging": internal_topics.MESSAGING_TOPIC,
 }
 """The kinds of state that a restore can include, each with the name of its sources in a cut."""
 RETENTION_SHARE: Final = 0.1
@@ -49,14 +49,14 @@ RETENTION_SHARE: Final = 0.1
 
 
 @dataclass(frozen=True, slots=True)
-class Choice:
+class RestoreOptions:
     """The options of a restore: which parts of a backup to restore, and with which changes."""
 
     topics: Sequence[str] = ()
     """Names or shell patterns. If there are none, all topics are restored."""
     excluded: Sequence[str] = ()
     new_name: str = ""
-    kinds: Collection[str] = tuple(SOURCES)
+    kinds: Collection[str] = tuple(SOURCES_BY_KIND)
     replication_factor: int | None = None
     keep_retention: bool = False
     settings: Mapping[str, str] = field(default_factory=dict)
@@ -64,7 +64,7 @@ class Choice:
     ignores_schemas: bool = False
     """Whether the user accepts that the records' schema ids may name other schemas in this cluster."""
 
-    def includes(self, topic: str) -> bool:
+    def includes_topic(self, topic: str) -> bool:
         """Return whether the patterns choose a topic."""
         is_named = any(fnmatchcase(topic, each) for each in self.topics or "*")
         return is_named and not any(fnmatchcase(topic, each) for each in self.excluded)
@@ -85,14 +85,14 @@ class PlannedTopic:
 
 
 @dataclass(slots=True)
-class Plan:
+class RestorePlan:
     """Everything that a restore adds to a cluster."""
 
     manifest: Manifest
     topics: list[PlannedTopic] = field(default_factory=list)
     state: State = field(default_factory=State)
     """The state to restore besides the records. It still has the backup's topic ids."""
-    present_ids: dict[int, int] = field(default_factory=dict)
+    existing_topic_ids: dict[int, int] = field(default_factory=dict)
     """The ids in the cluster of the backup's topics that need no restoring, by their saved ids."""
     notes: list[str] = field(default_factory=list)
 
@@ -102,14 +102,19 @@ class Plan:
         return any(each.topic_id for each in self.topics)
 
 
-def plan_restore(manifest: Manifest, saved: State, target: Cut, choice: Choice) -> Plan:
+def plan_restore(
+    manifest: Manifest, saved: State, target: Cut, choice: RestoreOptions
+) -> RestorePlan:
     """Plan a restore. `saved` has the chosen kinds of state, and the schemas. Raises CommandFailed."""
-    plan, present = Plan(manifest), target.state(*target.versions)
-    catalog, leftovers, queues = SavedCatalog(manifest, saved), set[str](), list(saved.queues)
-    if "messaging" in choice.kinds and CATALOG in manifest.states:
+    plan = RestorePlan(manifest)
+    present = target.state(*target.versions)
+    catalog = SavedCatalog(manifest, saved)
+    leftovers = set[str]()
+    queues = list(saved.queues)
+    if "messaging" in choice.kinds and CATALOG_SOURCE in manifest.states:
         leftovers = catalog.leftover_topics()
-        queues = [each for each in queues if not catalog.is_leftover(each)]
-    _plan_topics(plan, present, target, choice, leftovers, catalog.unused)
+        queues = [each for each in queues if not catalog.is_leftover_queue(each)]
+    _plan_topics(plan, present, target, choice, leftovers, catalog.uncreated_topics)
     _plan_groups(plan, saved, present)
     _plan_queues(plan, queues, present, leftovers)
     _plan_messaging(plan, catalog, present, choice)
@@ -125,18 +130,25 @@ def plan_restore(manifest: Manifest, saved: State, target: Cut, choice: Choice) 
 
 
 def _plan_topics(
-    plan: Plan, present: State, target: Cut, choice: Choice, leftovers: set[str], unused: set[str]
+    plan: RestorePlan,
+    present: State,
+    target: Cut,
+    choice: RestoreOptions,
+    leftovers: set[str],
+    unused: set[str],
 ) -> None:
-    manifest, existing = plan.manifest, {each.name: each for each in present.topics}
+    manifest = plan.manifest
+    existing = {each.name: each for each in present.topics}
     restore_id = str(manifest.cut_id % 2**53 + 1)
     for each in (saved.topic for saved in manifest.topics):
         if (found := existing.get(each.name)) is not None and (
             (target.cluster_id, found.topic_id) == (manifest.cluster_id, each.topic_id)
             or found.settings.get(RESTORE_ID) == restore_id
         ):
-            plan.present_ids[each.topic_id] = found.topic_id
-    in_the_way, finished = [], []
-    for saved in _chosen(manifest, choice, unused):
+            plan.existing_topic_ids[each.topic_id] = found.topic_id
+    in_the_way = []
+    finished = []
+    for saved in _choose_topics(manifest, choice, unused):
         if saved.topic.name in leftovers:
             plan.notes.append(
                 f"topic {saved.topic.name} is left out, because its queue had been deleted"
@@ -154,7 +166,10 @@ def _plan_topics(
         elif found is not None and RESTORE_IN_PROGRESS not in found.settings:
             finished.append(name)
         else:
-            settings = _settings(saved, choice) | {RESTORE_ID: own_id, RESTORE_IN_PROGRESS: "true"}
+            settings = _restored_settings(saved, choice) | {
+                RESTORE_ID: own_id,
+                RESTORE_IN_PROGRESS: "true",
+            }
             factor = choice.replication_factor or saved.topic.replication_factor
             plan.topics.append(
                 PlannedTopic(
@@ -163,16 +178,16 @@ def _plan_topics(
             )
     if taken := in_the_way + ([] if plan.is_resumed else finished):
         advice = "delete it, leave it out with --exclude, or restore one topic under another name with --as"
-        if all(is_of_queue(existing[name]) for name in taken):
+        if all(is_stored_queue_topic(existing[name]) for name in taken):
             advice = "stop the applications that declare its queue and delete that queue, or leave the topic out with --exclude"
         if any(RESTORE_IN_PROGRESS in existing[name].settings for name in taken):
             advice = "an interrupted restore of another backup has left it, so name that one with --backup, or delete it"
-        raise _refusal(f"the cluster already has the topic {first_of(taken)}", advice)
+        raise _restore_refused(f"the cluster already has the topic {join_first_few(taken)}", advice)
     if not choice.keep_retention and "retention.ms" not in choice.settings:
         _suspend_retention(plan, target.taken_at_ms - manifest.taken_at_ms)
 
 
-def _settings(saved: SavedTopic, choice: Choice) -> dict[str, str]:
+def _restored_settings(saved: SavedTopic, choice: RestoreOptions) -> dict[str, str]:
     """Return a topic's saved settings with the user's overrides applied.
 
     A value that a Kafka client declared for an overridden key is dropped, as it would undo the override.
@@ -180,63 +195,69 @@ def _settings(saved: SavedTopic, choice: Choice) -> dict[str, str]:
     kept = {
         key: text
         for key, text in saved.topic.settings.items()
-        if key.removeprefix(DECLARED) not in choice.settings
+        if key.removeprefix(DECLARED_KEY_PREFIX) not in choice.settings
     }
-    name, chosen = saved.topic.name, choice.settings
-    return without_purpose(name, {**kept, **chosen})
+    name = saved.topic.name
+    chosen = choice.settings
+    return without_inferable_purpose(name, {**kept, **chosen})
 
 
-def _chosen(manifest: Manifest, choice: Choice, unused: set[str]) -> list[SavedTopic]:
-    topics = [each for each in manifest.topics if each.topic.name != internal_topics.MAILBOXES]
+def _choose_topics(
+    manifest: Manifest, choice: RestoreOptions, unused: set[str]
+) -> list[SavedTopic]:
+    topics = [
+        each for each in manifest.topics if each.topic.name != internal_topics.MAILBOXES_TOPIC
+    ]
     names = [each.topic.name for each in topics]
     for pattern in (*choice.topics, *choice.excluded):
         if not any(fnmatchcase(name, pattern) for name in (*names, *unused)):
-            advice = (
-                f"it has {first_of(names) or 'no topics'}, and --backup chooses an earlier backup"
-            )
-            raise _refusal(f"backup {manifest.number} has no topic {pattern!r}", advice)
-    chosen = [each for each in topics if choice.includes(each.topic.name)]
+            advice = f"it has {join_first_few(names) or 'no topics'}, and --backup chooses an earlier backup"
+            raise _restore_refused(f"backup {manifest.number} has no topic {pattern!r}", advice)
+    chosen = [each for each in topics if choice.includes_topic(each.topic.name)]
     if choice.new_name and len(chosen) != 1:
-        raise _refusal(f"--as renames one topic, and {len(chosen)} were chosen", "give one --topic")
+        raise _restore_refused(
+            f"--as renames one topic, and {len(chosen)} were chosen", "give one --topic"
+        )
     return chosen
 
 
-def _suspend_retention(plan: Plan, age_ms: int) -> None:
+def _suspend_retention(plan: RestorePlan, age_ms: int) -> None:
     for topic in plan.topics:
         retention_ms = TopicConfig.from_stored(topic.settings).effective_retention_ms
         if retention_ms != UNLIMITED and age_ms > RETENTION_SHARE * retention_ms:
             topic.settings["retention.ms"] = str(UNLIMITED)
             plan.notes.append(
-                f"topic {topic.name} gets unlimited retention, because the backup is {duration_text(age_ms)}"
+                f"topic {topic.name} gets unlimited retention, because the backup is {format_duration(age_ms)}"
                 " old and restored records would expire at once; to undo that, run 'streamlog topic"
                 f" alter {topic.name} --set retention.ms={retention_ms}'"
             )
 
 
-def _plan_groups(plan: Plan, saved: State, present: State) -> None:
+def _plan_groups(plan: RestorePlan, saved: State, present: State) -> None:
     ids = {each.saved.topic.topic_id for each in plan.topics}
     for group in saved.groups:
         if offsets := [each for each in group.offsets if each.topic_id in ids]:
             plan.state.groups.add(name=group.name, creator=group.creator, offsets=offsets)
     active = {each.name for each in present.groups if each.has_members}
     if busy := sorted(active.intersection(each.name for each in plan.state.groups)):
-        why = f"the consumer group {first_of(busy)} has members, which would overwrite the restored offsets"
-        raise _refusal(why, "stop its consumers, or add --without groups")
+        why = f"the consumer group {join_first_few(busy)} has members, which would overwrite the restored offsets"
+        raise _restore_refused(why, "stop its consumers, or add --without groups")
 
 
 def _plan_queues(
-    plan: Plan, saved: Sequence[QueueChange], present: State, leftovers: set[str]
+    plan: RestorePlan, saved: Sequence[QueueChange], present: State, leftovers: set[str]
 ) -> None:
     restored = {each.name for each in plan.topics}
     absent = {
         each.topic.name
         for each in plan.manifest.topics
-        if each.topic.topic_id not in plan.present_ids
+        if each.topic.topic_id not in plan.existing_topic_ids
     } - restored
     in_backup = {each.topic.name for each in plan.manifest.topics} - leftovers
     existing = {each.head.name: each.head.queue_id for each in present.queues}
     for queue in saved:
-        name, reads = queue.head.name, bound_topics(queue.definition)
+        name = queue.head.name
+        reads = bound_topics(queue.definition)
         queue_id = queue.head.queue_id ^ plan.manifest.cut_id  # Old receipts must not be accepted.
         is_stored = plan.is_resumed and existing.get(name) == queue_id
         # A queue whose topics were excluded or deleted comes back only with the whole cluster.
@@ -249,35 +270,45 @@ def _plan_queues(
             advice = "delete it to get its saved state back, or add --without queues to let the present queue deliver all restored records"
             if f".{FORWARDER_PREFIX}" in name:
                 advice = "it feeds an exchange from the topic, so remove that binding first"
-            raise _refusal(f"the cluster already has the queue {name}", advice)
-        if lacking := sorted(absent.intersection(named_topics(queue.definition))):
-            why = f"the queue {name} also needs the topic {first_of(lacking)}"
-            raise _refusal(why, "restore that too, or add --without queues")
+            raise _restore_refused(f"the cluster already has the queue {name}", advice)
+        if lacking := sorted(absent.intersection(referenced_topics(queue.definition))):
+            why = f"the queue {name} also needs the topic {join_first_few(lacking)}"
+            raise _restore_refused(why, "restore that too, or add --without queues")
         plan.state.queues.append(queue)
         plan.state.queues[-1].head.queue_id = queue_id
 
 
-def _plan_messaging(plan: Plan, catalog: SavedCatalog, present: State, choice: Choice) -> None:
-    restored = {each.name for each in plan.topics} | set(filter(choice.includes, catalog.unused))
+def _plan_messaging(
+    plan: RestorePlan, catalog: SavedCatalog, present: State, choice: RestoreOptions
+) -> None:
+    restored = {each.name for each in plan.topics} | set(
+        filter(choice.includes_topic, catalog.uncreated_topics)
+    )
     try:
         plan.state.messaging.extend(
-            catalog.additions(restored, present, is_whole=not choice.topics)
+            catalog.entries_to_declare(restored, present, is_whole=not choice.topics)
         )
     except StreamlogError as error:
         why = f"the saved exchanges and queues do not fit those of the cluster ({error.message})"
-        raise _refusal(why, "delete what is in the way, or add --without messaging") from None
+        raise _restore_refused(
+            why, "delete what is in the way, or add --without messaging"
+        ) from None
 
 
-def _check_owners(plan: Plan, users: set[str]) -> None:
+def _check_owners(plan: RestorePlan, users: set[str]) -> None:
     """Refuse the queues that the cluster would delete, because their users do not exist."""
     entries = map(decode_entry, plan.state.messaging)
-    owners = {each.owner for each in entries if isinstance(each, Queue) and each.ends_with_owner}
-    if unknown := sorted(each for each in owners - users if not each.startswith(OIDC)):
-        why = f"the cluster lacks the user {first_of(unknown)}, who has subscriptions or delayed messages"
-        raise _refusal(why, "create or restore the user, or add --without messaging")
+    owners = {
+        each.owner
+        for each in entries
+        if isinstance(each, CatalogQueue) and each.is_deleted_with_owner
+    }
+    if unknown := sorted(each for each in owners - users if not each.startswith(OIDC_PREFIX)):
+        why = f"the cluster lacks the user {join_first_few(unknown)}, who has subscriptions or delayed messages"
+        raise _restore_refused(why, "create or restore the user, or add --without messaging")
 
 
-def _plan_hub(plan: Plan, saved: State, present: State, users: set[str]) -> None:
+def _plan_hub(plan: RestorePlan, saved: State, present: State, users: set[str]) -> None:
     """Add the MQTT sessions and retained messages that the cluster lacks."""
 
     def key_of(piece: SavedPiece) -> tuple[str, ...]:
@@ -286,10 +317,14 @@ def _plan_hub(plan: Plan, saved: State, present: State, users: set[str]) -> None
         return piece.retained.vhost, piece.retained.key
 
     # A restored session is sent again, as an interruption may have cost its shared subscriptions.
-    existing = {key_of(e) for e in merged(present.hub) if e.session.guest_key != RESTORED_KEY}
+    existing = {
+        key_of(e)
+        for e in merge_hub_pieces(present.hub)
+        if e.session.guest_key != RESTORED_GUEST_KEY
+    }
     unknown = set[str]()
-    for piece in merged(saved.hub):
-        if (user := piece.session.user) not in users and not user.startswith(OIDC):
+    for piece in merge_hub_pieces(saved.hub):
+        if (user := piece.session.user) not in users and not user.startswith(OIDC_PREFIX):
             unknown.add(user)
         elif piece.HasField("chunk") or key_of(piece) not in existing:
             plan.state.hub.append(piece)
@@ -311,12 +346,12 @@ def _plan_hub(plan: Plan, saved: State, present: State, users: set[str]) -> None
         )
     if unknown:
         plan.notes.append(
-            f"the MQTT sessions of {first_of(sorted(unknown))} are left out, because the cluster has"
+            f"the MQTT sessions of {join_first_few(sorted(unknown))} are left out, because the cluster has"
             " no such user"
         )
 
 
-def _plan_schemas(plan: Plan, saved: State, present: State, *, restores: bool) -> None:
+def _plan_schemas(plan: RestorePlan, saved: State, present: State, *, restores: bool) -> None:
     """Add the saved schemas to the plan, or else check that the cluster has the ones the topics use.
 
     The records name schemas by id, so the topics' subjects are taken as the schemas that they use.
@@ -332,26 +367,29 @@ def _plan_schemas(plan: Plan, saved: State, present: State, *, restores: bool) -
     schemas = (each for piece in saved.schemas for each in piece.schemas)
     needed = RegistrySnapshot(schemas=[each for each in schemas if each.schema_id in used])
     for piece in saved.schemas if restores else [needed]:
-        if conflict := conflict_of(piece, registry):
+        if conflict := restore_conflict(piece, registry):
             advice = (
                 "restore into a new cluster, or add --without schemas if you accept that readers may"
                 " decode the restored records with the wrong schema"
             )
-            raise _refusal(conflict, advice)
+            raise _restore_refused(conflict, advice)
     if restores:
         plan.state.schemas.extend(saved.schemas)
     elif lacking := sorted({name for id_, name in used.items() if not registry.schemas.get(id_)}):
-        why = f"the registry lacks the schemas of {first_of(lacking)}, which readers need"
-        raise _refusal(why, "add --with schemas, or --without schemas to restore only the records")
+        why = f"the registry lacks the schemas of {join_first_few(lacking)}, which readers need"
+        raise _restore_refused(
+            why, "add --with schemas, or --without schemas to restore only the records"
+        )
 
 
-def _plan_access(plan: Plan, saved: State, present: State) -> None:
+def _plan_access(plan: RestorePlan, saved: State, present: State) -> None:
     """Add the users, ACLs and quotas that the cluster lacks.
 
     Denials come before the ACLs that allow, in case the restore is interrupted.
     """
     existing = {each.key: each for each in entries_from_proto(present.access)}
-    missing, differing = [], []
+    missing = []
+    differing = []
     for message, entry in zip(saved.access, entries_from_proto(saved.access), strict=True):
         if entry.key not in existing:
             missing.append(message)
@@ -363,9 +401,9 @@ def _plan_access(plan: Plan, saved: State, present: State) -> None:
     plan.state.access.extend(missing)
     if differing:
         plan.notes.append(
-            f"the user {first_of(differing)} exists already, and keeps its present password"
+            f"the user {join_first_few(differing)} exists already, and keeps its present password"
         )
 
 
-def _refusal(why: str, advice: str) -> CommandFailed:
+def _restore_refused(why: str, advice: str) -> CommandFailed:
     return CommandFailed(f"nothing was restored, because {why}; {advice}")

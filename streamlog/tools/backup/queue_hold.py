@@ -10,10 +10,10 @@ from typing import Final
 
 from streamlog.backup.v1.backup_service_pb2 import HoldQueuesRequest, HoldQueuesResponse
 from streamlog.client import ClientError
-from streamlog.queues.trim_holds import HOLD_S
-from streamlog.tools.backup.calls import Calls
+from streamlog.queues.trim_holds import HOLD_TIMEOUT_S
+from streamlog.tools.backup.calls import BackupClient
 
-CALL_S: Final = 5.0
+CALL_TIMEOUT_S: Final = 5.0
 
 
 @dataclass(slots=True)
@@ -30,7 +30,7 @@ class QueueHold:
 
 
 @asynccontextmanager
-async def queue_hold(calls: Calls) -> AsyncIterator[QueueHold]:
+async def hold_queues(calls: BackupClient) -> AsyncIterator[QueueHold]:
     """Renew a hold during the block, and then release it. After a failure, it expires by itself."""
     hold = QueueHold(int.from_bytes(calls.environment.random_bytes(8)) or 1)
 
@@ -38,12 +38,12 @@ async def queue_hold(calls: Calls) -> AsyncIterator[QueueHold]:
         if hold.has_begun:
             request = HoldQueuesRequest(hold_id=hold.hold_id, release=release)
             with suppress(ClientError, TimeoutError):  # A lost hold only costs a later cut.
-                async with asyncio.timeout(CALL_S):
-                    await calls.at_any(request, HoldQueuesResponse)
+                async with asyncio.timeout(CALL_TIMEOUT_S):
+                    await calls.call_any_node(request, HoldQueuesResponse)
 
     async def renew() -> None:
         while True:
-            await asyncio.sleep(HOLD_S / 4)
+            await asyncio.sleep(HOLD_TIMEOUT_S / 4)
             await send(release=not hold.is_needed)
 
     renewing = asyncio.create_task(renew())

@@ -15,23 +15,23 @@ from streamlog.backup.v1.state_pb2 import State
 from streamlog.queues.v1.queues_pb2 import QueueChange
 
 
-def pieces_of(state: State, ids: Mapping[int, int]) -> Iterator[State]:
+def renumbered_pieces(state: State, ids: Mapping[int, int]) -> Iterator[State]:
     """Yield the pieces for RestoreState requests, in dependency order. The hub's state is left out."""
     yield from (State(erasures=[each]) for each in state.erasures)
-    yield from _schemas(state)
+    yield from _schemas_in_dependency_order(state)
     for group in map(deepcopy, state.groups):
-        _renumber(group.offsets, ids)
+        _renumber_topic_ids(group.offsets, ids)
         if group.offsets:
             yield State(groups=[group])
     for queue in state.queues:
-        yield State(queues=[_queue(queue, ids)])
+        yield State(queues=[_renumber_queue(queue, ids)])
     for change in state.scheduled:
         yield State(scheduled=[{"topic_id": ids[change.topic_id], "added": change.added}])
     # These come last, because a stored queue creates its native queue if that is missing.
     yield from (State(messaging=[each]) for each in state.messaging)
 
 
-def _schemas(state: State) -> Iterator[State]:
+def _schemas_in_dependency_order(state: State) -> Iterator[State]:
     """Yield each schema after those that it refers to. Imported ids need not be in that order."""
     places = {
         (each.version.subject, each.version.version): index
@@ -51,10 +51,10 @@ def _schemas(state: State) -> Iterator[State]:
     )
 
 
-def _queue(saved: QueueChange, ids: Mapping[int, int]) -> QueueChange:
+def _renumber_queue(saved: QueueChange, ids: Mapping[int, int]) -> QueueChange:
     queue = deepcopy(saved)
-    _renumber(queue.cursors, ids)
-    _renumber(queue.resolved, ids)
+    _renumber_topic_ids(queue.cursors, ids)
+    _renumber_topic_ids(queue.resolved, ids)
     if queue.head.HasField("group"):
         queue.head.group.topic_id = ids.get(queue.head.group.topic_id, 0)
     for name in ("passed_over", "unseen"):
@@ -70,7 +70,7 @@ def _queue(saved: QueueChange, ids: Mapping[int, int]) -> QueueChange:
     return queue
 
 
-def _renumber(entries: Any, ids: Mapping[int, int]) -> None:
+def _renumber_topic_ids(entries: Any, ids: Mapping[int, int]) -> None:
     for index in reversed(range(len(entries))):
         if (new := ids.get(entries[index].topic_id)) is None:
             del entries[index]

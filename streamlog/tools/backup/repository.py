@@ -31,14 +31,16 @@ from streamlog.model.object_store import (
 )
 
 FORMAT_VERSION: Final = 1
-MANIFESTS, DATA, UNFINISHED = "backups", "data", "unfinished"
-PACKED_BYTES_MAX: Final = 1 << 20
+MANIFESTS = "backups"
+DATA = "data"
+UNFINISHED = "unfinished"
+PACKED_PART_BYTES_MAX: Final = 1 << 20
 """Parts up to this size are packed into a shared object, because a store charges for each request."""
 PACK_BYTES: Final = 4 << 20
 _MAGIC: Final = b"streamlog backup\n"
 
 
-class Damaged(CommandFailed):
+class BackupDamaged(CommandFailed):
     """An object of a backup is missing, or does not have the content that was written."""
 
 
@@ -56,8 +58,8 @@ def parts_of(manifest: Manifest) -> Iterator[tuple[Part, str]]:
     """Yield every part of a backup, with a description of what it holds."""
     for saved in manifest.topics:
         for number, partition in enumerate(saved.partitions):
-            what = f"records of partition {number} of topic {saved.topic.name}"
-            yield from ((chunk.part, what) for chunk in partition.chunks)
+            description = f"records of partition {number} of topic {saved.topic.name}"
+            yield from ((chunk.part, description) for chunk in partition.chunks)
     for source in sorted(manifest.states):
         yield from ((part, f"the state of {source}") for part in manifest.states[source].pages)
     yield from ((part, "a list of erasures") for part in manifest.erasures)
@@ -77,56 +79,59 @@ async def create_object(store: ObjectStore, name: str, content: bytes) -> bool:
     return True
 
 
-class Repository:
+class BackupRepository:
     """The backups at one location. The methods raise StoreFailed or CommandFailed."""
 
     def __init__(self, store: ObjectStore) -> None:
-        self.store, self.location = store, store.location
+        self.store = store
+        self.location = store.location
 
-    async def numbers(self) -> list[int]:
+    async def backup_numbers(self) -> list[int]:
         """Return the numbers of all backups, in ascending order."""
         names = (
-            each.name.removeprefix(f"{MANIFESTS}/") for each in await self.store.objects(MANIFESTS)
+            each.name.removeprefix(f"{MANIFESTS}/")
+            for each in await self.store.list_objects(MANIFESTS)
         )
         return [int(name) for name in names if re.fullmatch("[0-9]{12}", name)]
 
-    async def choose(self, number: int | None) -> Manifest:
+    async def choose_manifest(self, number: int | None) -> Manifest:
         """Return the backup that a user has asked for, which is the newest by default."""
-        if not (numbers := await self.numbers()):
+        if not (numbers := await self.backup_numbers()):
             raise CommandFailed(f"there is no backup in {self.location}")
         if number is not None and number not in numbers:
             raise CommandFailed(
                 f"there is no backup {number} in {self.location}; the newest is {numbers[-1]}, and"
                 " 'streamlog backup list' shows them all"
             )
-        return await self.manifest(number or numbers[-1])
+        return await self.read_manifest(number or numbers[-1])
 
-    async def manifest(self, number: int) -> Manifest:
+    async def read_manifest(self, number: int) -> Manifest:
         """Return a backup's manifest. Raises Damaged, or ObjectMissing if it has been removed."""
-        return await self._load(manifest_name(number))
+        return await self._load_manifest(manifest_name(number))
 
-    async def newest_intact(self, numbers: list[int]) -> Manifest | None:
+    async def newest_intact_manifest(self, numbers: list[int]) -> Manifest | None:
         """Return the last of these backups whose manifest can be read."""
         for number in reversed(numbers):
-            with suppress(Damaged):
-                return await self.manifest(number)
+            with suppress(BackupDamaged):
+                return await self.read_manifest(number)
         return None
 
-    async def unfinished(self, number: int) -> Manifest | None:
+    async def read_partial_manifest(self, number: int) -> Manifest | None:
         """Return the partial manifest that an interrupted run saved for this backup number, if any."""
-        with suppress(ObjectMissing, Damaged):
-            if (found := await self._load(UNFINISHED)).number == number:
+        with suppress(ObjectMissing, BackupDamaged):
+            if (found := await self._load_manifest(UNFINISHED)).number == number:
                 return found
         return None
 
-    async def note_progress(self, manifest: Manifest) -> None:
+    async def save_partial_manifest(self, manifest: Manifest) -> None:
         """Store the partial manifest of a running backup, so that it can resume if interrupted."""
-        await self.store.put(UNFINISHED, _encoded(manifest))
+        await self.store.put(UNFINISHED, _encode_manifest(manifest))
 
-    async def commit(self, manifest: Manifest) -> None:
+    async def commit_manifest(self, manifest: Manifest) -> None:
         """Store a backup's manifest. Raises CommandFailed if another process made a backup meanwhile."""
-        name, content = manifest_name(manifest.number), _encoded(manifest)
-        if max(await self.numbers(), default=0) == manifest.number - 1:
+        name = manifest_name(manifest.number)
+        content = _encode_manifest(manifest)
+        if max(await self.backup_numbers(), default=0) == manifest.number - 1:
             await create_object(self.store, name, content)
             if await self.store.get(name) == content:
                 return
@@ -135,33 +140,33 @@ class Repository:
             " not stored; run only one backup at a time for each location"
         )
 
-    async def read(self, part: Part, what: str) -> bytes:
+    async def read(self, part: Part, description: str) -> bytes:
         """Return the checked bytes of a part. Raises Damaged."""
         try:
             content = await self.store.get(object_name(part), part.start, part.length)
         except ObjectMissing:
-            raise self.damage(part, what, "is missing") from None
+            raise self.damage_error(part, description, "is missing") from None
         if len(content) != part.length or google_crc32c.value(content) != part.crc32c:
-            raise self.damage(part, what, "fails its checksum")
+            raise self.damage_error(part, description, "fails its checksum")
         return content
 
-    async def state(self, parts: Iterable[Part], what: str) -> State:
+    async def state(self, parts: Iterable[Part], description: str) -> State:
         """Read the parts, and merge them into one State. Raises Damaged."""
         state = State()
         for part in parts:
-            state.MergeFromString(zstandard.decompress(await self.read(part, what)))
+            state.MergeFromString(zstandard.decompress(await self.read(part, description)))
         return state
 
-    def damage(self, part: Part, what: str, fault: str) -> Damaged:
+    def damage_error(self, part: Part, description: str, fault: str) -> BackupDamaged:
         """Return the error for a part that cannot be used."""
-        return Damaged(
-            f"the object {object_name(part)} in {self.location} {fault}; it holds {what}"
+        return BackupDamaged(
+            f"the object {object_name(part)} in {self.location} {fault}; it holds {description}"
         )
 
-    async def _load(self, name: str) -> Manifest:
+    async def _load_manifest(self, name: str) -> Manifest:
         content = await self.store.get(name)
-        if content != _sealed(body := content[len(_MAGIC) + 4 :]):
-            raise Damaged(f"the manifest {name} in {self.location} fails its checksum")
+        if content != _with_checksum_header(body := content[len(_MAGIC) + 4 :]):
+            raise BackupDamaged(f"the manifest {name} in {self.location} fails its checksum")
         manifest = Manifest.FromString(zstandard.decompress(body))
         if manifest.format_version != FORMAT_VERSION:
             raise CommandFailed(
@@ -171,11 +176,13 @@ class Repository:
         return manifest
 
 
-def _encoded(manifest: Manifest) -> bytes:
-    return _sealed(zstandard.compress(manifest.SerializeToString(deterministic=True), 1))
+def _encode_manifest(manifest: Manifest) -> bytes:
+    return _with_checksum_header(
+        zstandard.compress(manifest.SerializeToString(deterministic=True), 1)
+    )
 
 
-def _sealed(body: bytes) -> bytes:
+def _with_checksum_header(body: bytes) -> bytes:
     return _MAGIC + int(google_crc32c.value(body)).to_bytes(4, "little") + body
 
 
@@ -183,10 +190,13 @@ class PartWriter:
     """Writes the data of one backup. A part is durable after the next `flush`."""
 
     def __init__(self, store: ObjectStore, number: int, environment: Environment) -> None:
-        self._store, self._number, self._environment = store, number, environment
-        self._pack, self._pack_id = bytearray(), self._new_id()
+        self._store = store
+        self._number = number
+        self._environment = environment
+        self._pack = bytearray()
+        self._pack_id = self._new_id()
         self._lock = asyncio.Lock()
-        self._unlisted: list[str] = []
+        self._unreferenced_objects: list[str] = []
         """The stored objects that no manifest, complete or partial, refers to yet."""
         self.size_bytes = 0
         """The size of all parts so far."""
@@ -195,19 +205,20 @@ class PartWriter:
         """Store the bytes, or buffer them if they are small, and return the part that locates them."""
         part = Part(backup=self._number, length=len(content), crc32c=google_crc32c.value(content))
         self.size_bytes += len(content)
-        if len(content) > PACKED_BYTES_MAX:
+        if len(content) > PACKED_PART_BYTES_MAX:
             part.object_id = self._new_id()
             await self._put(object_name(part), content)
             return part
         async with self._lock:
-            part.object_id, part.start = self._pack_id, len(self._pack)
+            part.object_id = self._pack_id
+            part.start = len(self._pack)
             self._pack += content
         if len(self._pack) >= PACK_BYTES:
             await self.flush()
         return part
 
     async def add_state(self, serialized: bytes) -> Part:
-        """Store a page that `Repository.state` can read."""
+        """Store a page that `BackupRepository.state` can read."""
         return await self.add(zstandard.compress(serialized, 1))
 
     async def flush(self) -> None:
@@ -219,17 +230,17 @@ class PartWriter:
                 self._pack, self._pack_id = bytearray(), self._new_id()
 
     def keep(self) -> None:
-        """Protect the objects written so far from `discard`, as a partial manifest will list them."""
-        self._unlisted.clear()
+        """Protect the objects written so far from `discard_unreferenced`, as a partial manifest will list them."""
+        self._unreferenced_objects.clear()
 
-    async def discard(self) -> None:
+    async def discard_unreferenced(self) -> None:
         """Try to delete the objects that no manifest lists. Never call this once a commit has begun."""
         with suppress(StoreFailed):
-            for name in self._unlisted:
+            for name in self._unreferenced_objects:
                 await self._store.delete(name)
 
     async def _put(self, name: str, content: bytes) -> None:
-        self._unlisted.append(name)
+        self._unreferenced_objects.append(name)
         await self._store.put(name, content)
 
     def _new_id(self) -> int:

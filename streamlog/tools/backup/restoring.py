@@ -11,37 +11,43 @@ from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 from typing import Final
 
-from streamlog.backup.features import Feature, newest_feature
+from streamlog.backup.features import BackupFeature, newest_feature
 from streamlog.backup.frames import FRAMES_MAX, empty_draft
 from streamlog.backup.restoring import PIECES_MAX
 from streamlog.backup.v1 import backup_service_pb2 as pb
 from streamlog.backup.v1.manifest_pb2 import Manifest
 from streamlog.backup.v1.state_pb2 import Erasure, State
 from streamlog.client import ClientError
-from streamlog.model.batch import read_place
-from streamlog.model.cluster_version import version_needed
+from streamlog.model.batch import read_size_and_offsets
+from streamlog.model.cluster_version import version_needed_message
 from streamlog.model.command_failure import CommandFailed
 from streamlog.model.errors import Reason
-from streamlog.model.internal_topics import ERASURES, SESSIONS
+from streamlog.model.internal_topics import ERASURES_TOPIC, SESSIONS_TOPIC
 from streamlog.model.settings.topic import RESTORE_IN_PROGRESS
-from streamlog.storage.history.rewriter import SPAN_MAX
-from streamlog.tools.backup.backlogs import needed_topics, saved_backlogs
-from streamlog.tools.backup.calls import Calls, Cut
-from streamlog.tools.backup.messaging import is_of_queue
-from streamlog.tools.backup.plan import SOURCES, Choice, Plan, PlannedTopic, plan_restore
-from streamlog.tools.backup.renumbering import pieces_of
-from streamlog.tools.backup.repository import Damaged, Repository
-from streamlog.tools.backup.sieving import erasures_for, sieved
-from streamlog.tools.backup.tally import Tally
-from streamlog.tools.backup.verifying import damaged_objects, missing_objects
-from streamlog.tools.concurrency import for_each
+from streamlog.storage.history.rewriter import BATCH_OFFSETS_MAX
+from streamlog.tools.backup.backlogs import load_saved_backlogs, needed_mailbox_topics
+from streamlog.tools.backup.calls import BackupClient, Cut
+from streamlog.tools.backup.messaging import is_stored_queue_topic
+from streamlog.tools.backup.plan import (
+    SOURCES_BY_KIND,
+    PlannedTopic,
+    RestoreOptions,
+    RestorePlan,
+    plan_restore,
+)
+from streamlog.tools.backup.progress import BackupProgress
+from streamlog.tools.backup.record_removal import erasures_for, remove_records
+from streamlog.tools.backup.renumbering import renumbered_pieces
+from streamlog.tools.backup.repository import BackupDamaged, BackupRepository
+from streamlog.tools.backup.verifying import find_damaged_objects, find_missing_objects
+from streamlog.tools.concurrency import map_concurrently
 from streamlog.v1 import admin_service_pb2 as admin
 from streamlog.v1.access_service_pb2 import AccessEntry, AlterAccessRequest, AlterAccessResponse
 
 PARTITIONS_AT_ONCE: Final = 8
 REQUEST_BYTES: Final = 2 << 20
 ENTRIES_PER_CALL: Final = 1_000
-_ADVICE: Final = {
+_ADVICE_BY_REASON: Final = {
     Reason.INVALID_REPLICATION_FACTOR.name: "; --replication-factor overrides the saved one",
     Reason.INVALID_CONFIG.name: "; --set KEY=VALUE overrides a saved setting",
 }
@@ -50,67 +56,74 @@ _ADVICE: Final = {
 class Restorer:
     """Plans and runs one restore. The methods raise CommandFailed, StoreFailed or ClientError."""
 
-    def __init__(self, calls: Calls, repository: Repository, tally: Tally) -> None:
-        self._calls, self._repository, self._tally = calls, repository, tally
+    def __init__(
+        self, calls: BackupClient, repository: BackupRepository, progress: BackupProgress
+    ) -> None:
+        self._calls = calls
+        self._repository = repository
+        self._progress = progress
         self._erasures: dict[str, list[Erasure]] = {}
         self.erased_records = 0
         """The number of records that were left out so far, because their keys have been erased."""
 
     async def prepare(
-        self, manifest: Manifest, choice: Choice, *, verify: bool = True, erase: bool = True
-    ) -> Plan:
+        self, manifest: Manifest, choice: RestoreOptions, *, verify: bool = True, erase: bool = True
+    ) -> RestorePlan:
         """Return the plan, after checking that the cluster accepts it and that its data is intact.
 
         Without `verify`, the data only has to be present. Without `erase`, erased records come back.
         """
-        repository, saved = self._repository, State()
-        target = await self._calls.cut(["*"], {})
-        wanted = [SOURCES[kind] for kind in choice.kinds]
+        repository = self._repository
+        saved = State()
+        target = await self._calls.take_cut(["*"], {})
+        wanted = [SOURCES_BY_KIND[kind] for kind in choice.kinds]
         if "messaging" in choice.kinds:
-            wanted.append(SESSIONS)
+            wanted.append(SESSIONS_TOPIC)
         if not choice.ignores_schemas:
-            wanted.append(SOURCES["schemas"])
+            wanted.append(SOURCES_BY_KIND["schemas"])
         for source, state in sorted(manifest.states.items()):
             if source.partition("/")[0] in wanted:
                 saved.MergeFrom(await repository.state(state.pages, f"the state of {source}"))
         plan = plan_restore(manifest, saved, target, choice)
         if feature := newest_feature(plan.state):
-            await self._check_version(feature)
+            await self._check_cluster_version(feature)
         for topic in plan.topics:
-            await self._create(topic, validate_only=True)
-        await self._add_access(plan.state.access[:ENTRIES_PER_CALL], validate_only=True)
+            await self._create_topic(topic, validate_only=True)
+        await self._add_access_entries(plan.state.access[:ENTRIES_PER_CALL], validate_only=True)
         if erase:
-            await self._learn_erasures(plan, target, choice)
+            await self._load_erasures(plan, target, choice)
         needed = Manifest(topics=[each.saved for each in plan.topics])
-        needed.topics.extend(needed_topics(manifest, plan.state))
-        check = partial(damaged_objects, tally=self._tally) if verify else missing_objects
+        needed.topics.extend(needed_mailbox_topics(manifest, plan.state))
+        check = (
+            partial(find_damaged_objects, tally=self._progress) if verify else find_missing_objects
+        )
         for problem in await check(repository, needed):
             raise problem
         return plan
 
-    async def _check_version(self, feature: Feature) -> None:
-        cluster = await self._calls.at_any(
+    async def _check_cluster_version(self, feature: BackupFeature) -> None:
+        cluster = await self._calls.call_any_node(
             admin.DescribeClusterRequest(), admin.DescribeClusterResponse
         )
         if cluster.cluster_version < feature.version:
-            why = version_needed(feature.name, feature.version, cluster.cluster_version)
+            why = version_needed_message(feature.name, feature.version, cluster.cluster_version)
             raise CommandFailed(
                 f"nothing was restored, because {why}, or add --without {feature.kind}"
             )
 
-    async def _learn_erasures(self, plan: Plan, target: Cut, choice: Choice) -> None:
+    async def _load_erasures(self, plan: RestorePlan, target: Cut, choice: RestoreOptions) -> None:
         """Load the erasures that the newest backup and the cluster know, so that `run` applies them."""
-        numbers = await self._repository.numbers()
-        newest = await self._repository.newest_intact(numbers) or plan.manifest
+        numbers = await self._repository.backup_numbers()
+        newest = await self._repository.newest_intact_manifest(numbers) or plan.manifest
         if newest.number < numbers[-1] or plan.manifest.number < newest.erasures_known_since:
             plan.notes.append(
                 "some erasures since this backup may not be known, so repeat them all"
             )
         try:
             state = await self._repository.state(newest.erasures, "a list of erasures")
-        except Damaged as error:
-            raise Damaged(f"{error}, which --without erasures does not need") from None
-        present = target.state(f"{ERASURES}/0").erasures
+        except BackupDamaged as error:
+            raise BackupDamaged(f"{error}, which --without erasures does not need") from None
+        present = target.state(f"{ERASURES_TOPIC}/0").erasures
         for each in (*state.erasures, *present):
             each.ClearField("number")
             self._erasures.setdefault(each.topic, []).append(each)
@@ -125,13 +138,15 @@ class Restorer:
             and each.SerializeToString(deterministic=True) not in known
         )
 
-    async def run(self, plan: Plan) -> None:
+    async def run(self, plan: RestorePlan) -> None:
         """Carry out the plan."""
-        self._tally.begin("creating topics")
+        self._progress.begin_phase("creating topics")
         # ACLs must protect the records from the start, and quotas must not slow the restore down.
-        await self._add_access([each for each in plan.state.access if not each.HasField("quota")])
+        await self._add_access_entries(
+            [each for each in plan.state.access if not each.HasField("quota")]
+        )
         for topic in plan.topics:
-            await self._create(topic)
+            await self._create_topic(topic)
         partitions = [
             (topic, number)
             for topic in plan.topics
@@ -140,53 +155,60 @@ class Restorer:
         chunks = (
             each for topic, number in partitions for each in topic.saved.partitions[number].chunks
         )
-        self._tally.begin("restoring", sum(each.part.length for each in chunks))
-        await for_each(
+        self._progress.begin_phase("restoring", sum(each.part.length for each in chunks))
+        await map_concurrently(
             range(len(partitions)),
-            lambda index: self._fill(plan, *partitions[index]),
+            lambda index: self._fill_partition(plan, *partitions[index]),
             PARTITIONS_AT_ONCE,
         )
 
-        self._tally.begin("restoring offsets, queues and schemas")
-        ids = plan.present_ids | {each.saved.topic.topic_id: each.topic_id for each in plan.topics}
-        pieces = (each.SerializeToString(deterministic=True) for each in pieces_of(plan.state, ids))
-        await self._store(pieces)
-        async with saved_backlogs(
-            self._repository, needed_topics(plan.manifest, plan.state)
+        self._progress.begin_phase("restoring offsets, queues and schemas")
+        ids = plan.existing_topic_ids | {
+            each.saved.topic.topic_id: each.topic_id for each in plan.topics
+        }
+        pieces = (
+            each.SerializeToString(deterministic=True)
+            for each in renumbered_pieces(plan.state, ids)
+        )
+        await self._restore_state(pieces)
+        async with load_saved_backlogs(
+            self._repository, needed_mailbox_topics(plan.manifest, plan.state)
         ) as log:
-            hub = (State(hub=[log.filled(each)]) for each in plan.state.hub)
-            await self._store(each.SerializeToString(deterministic=True) for each in hub)
-        await self._add_access([each for each in plan.state.access if each.HasField("quota")])
+            hub = (State(hub=[log.with_chunk_messages(each)]) for each in plan.state.hub)
+            await self._restore_state(each.SerializeToString(deterministic=True) for each in hub)
+        await self._add_access_entries(
+            [each for each in plan.state.access if each.HasField("quota")]
+        )
         # Stored queues begin to work now, and may forward messages to the other topics.
-        for topic in sorted(plan.topics, key=lambda each: is_of_queue(each.saved.topic)):
+        for topic in sorted(plan.topics, key=lambda each: is_stored_queue_topic(each.saved.topic)):
             # The backup may have become too old for the retention during an interruption.
             retention = {key: text for key, text in topic.settings.items() if key == "retention.ms"}
             request = admin.AlterTopicRequest(
                 name=topic.name, set=retention, unset=[RESTORE_IN_PROGRESS]
             )
-            await self._calls.at_any(request, admin.AlterTopicResponse)
+            await self._calls.call_any_node(request, admin.AlterTopicResponse)
 
-    async def _store(self, pieces: Iterable[bytes]) -> None:
-        for some in _requests(pieces, PIECES_MAX):
-            await self._calls.at_any(
+    async def _restore_state(self, pieces: Iterable[bytes]) -> None:
+        for some in _split_into_requests(pieces, PIECES_MAX):
+            await self._calls.call_any_node(
                 pb.RestoreStateRequest(state=b"".join(some)), pb.RestoreStateResponse
             )
 
-    async def _add_access(
+    async def _add_access_entries(
         self, entries: Sequence[AccessEntry], *, validate_only: bool = False
     ) -> None:
         for first in range(0, len(entries), ENTRIES_PER_CALL):
             some = entries[first : first + ENTRIES_PER_CALL]
             request = AlterAccessRequest(put=some, validate_only=validate_only)
-            await self._calls.at_any(request, AlterAccessResponse, idempotent=validate_only)
+            await self._calls.call_any_node(request, AlterAccessResponse, idempotent=validate_only)
 
-    async def _create(self, topic: PlannedTopic, *, validate_only: bool = False) -> None:
+    async def _create_topic(self, topic: PlannedTopic, *, validate_only: bool = False) -> None:
         if topic.topic_id:  # An interrupted restore has created it, maybe with other settings.
             if topic.chosen:
                 change = admin.AlterTopicRequest(
                     name=topic.name, set=topic.chosen, validate_only=validate_only
                 )
-                await self._calls.at_any(change, admin.AlterTopicResponse)
+                await self._calls.call_any_node(change, admin.AlterTopicResponse)
             return
         request = admin.CreateTopicRequest(
             name=topic.name,
@@ -196,21 +218,22 @@ class Restorer:
             validate_only=validate_only,
         )
         try:
-            answer = await self._calls.at_any(
+            answer = await self._calls.call_any_node(
                 request, admin.CreateTopicResponse, idempotent=validate_only
             )
         except ClientError as error:
             if error.retriable:
                 raise
-            advice = _ADVICE.get(error.reason, "")
+            advice = _ADVICE_BY_REASON.get(error.reason, "")
             raise CommandFailed(f"topic {topic.name} cannot be created: {error}{advice}") from error
         if not validate_only:
             topic.topic_id = answer.topic.topic_id
 
-    async def _fill(self, plan: Plan, topic: PlannedTopic, number: int) -> None:
+    async def _fill_partition(self, plan: RestorePlan, topic: PlannedTopic, number: int) -> None:
         """Append the saved records that a partition lacks. Empty batches fill the offsets below them."""
         saved = topic.saved.topic
-        bounds, chunks = saved.partitions[number], topic.saved.partitions[number].chunks
+        bounds = saved.partitions[number]
+        chunks = topic.saved.partitions[number].chunks
         names = dict.fromkeys((saved.name, topic.name))
         recorded = [each for name in names for each in self._erasures.get(name, ())]
         erasures = erasures_for(recorded, plan.manifest, saved, number)
@@ -218,55 +241,58 @@ class Restorer:
         request = partial(pb.RestoreFramesRequest, topic_id=topic.topic_id, partition=number)
 
         async def send(message: pb.RestoreFramesRequest) -> int:
-            return (await self._calls.at_leader(topic.name, message, pb.RestoreFramesResponse)).end
+            return (
+                await self._calls.call_leader(topic.name, message, pb.RestoreFramesResponse)
+            ).end
 
         async def append(frames: Iterable[bytes]) -> None:
-            for some in _requests(frames, FRAMES_MAX):
+            for some in _split_into_requests(frames, FRAMES_MAX):
                 reached = await send(request(frames=b"".join(some)))
-                _, _, expected_end = read_place(some[-1], 0)
+                _, _, expected_end = read_size_and_offsets(some[-1], 0)
                 if reached != expected_end:
                     where = f"partition {number} of topic {topic.name}"
                     raise CommandFailed(
                         f"{where} unexpectedly ends at offset {reached}; is another restore running?"
                     )
 
-        end, first = await send(request()), chunks[0].base if chunks else bounds.start
+        end = await send(request())
+        first = chunks[0].base if chunks else bounds.start
         has_holes = (
             bool(end and erasures) or sum(each.records for each in chunks) < bounds.end - first
         )
         await append(
-            empty_draft(min(SPAN_MAX, first - base)).frame(base, 1)
-            for base in range(end, first, SPAN_MAX)
+            empty_draft(min(BATCH_OFFSETS_MAX, first - base)).frame(base, 1)
+            for base in range(end, first, BATCH_OFFSETS_MAX)
         )
         for chunk in chunks:
             if chunk.end > end:
                 frames = await self._repository.read(chunk.part, what)
-                sieve = partial(sieved, frames, max(end, chunk.base), chunk.end, erasures)
+                sieve = partial(remove_records, frames, max(end, chunk.base), chunk.end, erasures)
                 frames, erased = await self._calls.environment.offload(sieve)
-                self.erased_records, has_holes = (
-                    self.erased_records + erased,
-                    has_holes or erased > 0,
-                )
+                self.erased_records = self.erased_records + erased
+                has_holes = has_holes or erased > 0
                 await append(_each_frame(frames))
-            self._tally.add(chunk.part.length, chunk.records, chunk.part.length)
+            self._progress.add(chunk.part.length, chunk.records, chunk.part.length)
         await send(request(finish=True, start=bounds.start, has_holes=has_holes))
 
 
 def _each_frame(frames: bytes) -> Iterator[bytes]:
     at = 0
     while at < len(frames):
-        size_bytes, _, _ = read_place(frames, at)
+        size_bytes, _, _ = read_size_and_offsets(frames, at)
         yield frames[at : at + size_bytes]
         at += size_bytes
 
 
-def _requests(items: Iterable[bytes], count_max: int) -> Iterator[list[bytes]]:
+def _split_into_requests(items: Iterable[bytes], count_max: int) -> Iterator[list[bytes]]:
     """Divide items among requests. An item that is larger than REQUEST_BYTES is sent alone."""
-    some, size_bytes = list[bytes](), 0
+    some = list[bytes]()
+    size_bytes = 0
     for item in items:
         if some and (len(some) == count_max or size_bytes + len(item) > REQUEST_BYTES):
             yield some
-            some, size_bytes = [], 0
+            some = []
+            size_bytes = 0
         some.append(item)
         size_bytes += len(item)
     if some:

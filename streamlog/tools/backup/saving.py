@@ -16,41 +16,41 @@ from streamlog.backup.v1.manifest_pb2 import Manifest, SavedPartition, SavedStat
 from streamlog.backup.v1.state_pb2 import Erasure, State, Topic
 from streamlog.client import TopicUnknown
 from streamlog.model.command_failure import CommandFailed
-from streamlog.model.internal_topics import ERASURES, MAILBOXES
+from streamlog.model.internal_topics import ERASURES_TOPIC, MAILBOXES_TOPIC
 from streamlog.model.settings.topic import RESTORE_IN_PROGRESS, TopicConfig
-from streamlog.tools.backup.calls import Calls, Cut
-from streamlog.tools.backup.messaging import CATALOG, is_of_queue
-from streamlog.tools.backup.partition_copy import PartitionCopy, still_valid
-from streamlog.tools.backup.queue_hold import QueueHold, queue_hold
+from streamlog.tools.backup.calls import BackupClient, Cut
+from streamlog.tools.backup.messaging import CATALOG_SOURCE, is_stored_queue_topic
+from streamlog.tools.backup.partition_copy import PartitionBackup, reusable_chunks
+from streamlog.tools.backup.progress import BackupProgress
+from streamlog.tools.backup.queue_hold import QueueHold, hold_queues
 from streamlog.tools.backup.repository import (
     FORMAT_VERSION,
     UNFINISHED,
-    Damaged,
+    BackupDamaged,
+    BackupRepository,
     PartWriter,
-    Repository,
 )
-from streamlog.tools.backup.tally import Tally
-from streamlog.tools.backup.verifying import missing_objects
-from streamlog.tools.concurrency import for_each
+from streamlog.tools.backup.verifying import find_missing_objects
+from streamlog.tools.concurrency import map_concurrently
 
 ROUNDS_MAX: Final = 12
 EXACT_ROUNDS: Final = 3
 """After this many rounds, a stored queue that is deleted during the copy is saved as an empty one."""
 PARTITIONS_AT_ONCE: Final = 8
-PROGRESS_S: Final = 30.0
+PROGRESS_SAVE_INTERVAL_S: Final = 30.0
 """How often a long backup stores its progress, from which an interrupted one continues."""
 ERASURE_PARTS_MAX: Final = 16
-_ERASURES: Final = f"{ERASURES}/0"
+_ERASURES_SOURCE: Final = f"{ERASURES_TOPIC}/0"
 
 
-class Saved(NamedTuple):
+class SavedBackup(NamedTuple):
     """A new backup, and the number of bytes that it has added to the store."""
 
     manifest: Manifest
     written_bytes: int
 
 
-class Saver:
+class BackupSaver:
     """Makes the backups of one cluster at one location, whose lock the caller holds.
 
     The methods raise CommandFailed, StoreFailed or ClientError. They may be called again afterwards.
@@ -58,51 +58,65 @@ class Saver:
 
     def __init__(
         self,
-        calls: Calls,
-        repository: Repository,
+        calls: BackupClient,
+        repository: BackupRepository,
         excluded: Sequence[str],
-        tally: Tally,
+        progress: BackupProgress,
         note: Callable[[str], None],
     ) -> None:
-        self._calls, self._repository, self._excluded = calls, repository, excluded
-        self._tally, self._note = tally, note
-        self._last: Manifest | None = None
+        self._calls = calls
+        self._repository = repository
+        self._excluded = excluded
+        self._progress = progress
+        self._note = note
+        self._last_manifest: Manifest | None = None
         """The backup that this object has made last, unless an attempt has failed since."""
-        self._has_noted_progress = True
+        self._may_have_partial_manifest = True
 
-    async def save(self, *, full: bool = False, interim: bool = False) -> Saved:
+    async def save(self, *, full: bool = False, interim: bool = False) -> SavedBackup:
         """Make a backup. With `full`, it shares no data with the earlier ones."""
-        last, self._last = self._last, None
-        number, base = (last.number + 1, last) if last and not full else await self._base(full=full)
+        last = self._last_manifest
+        self._last_manifest = None
+        number, base = (
+            (last.number + 1, last)
+            if last and not full
+            else await self._find_base_manifest(full=full)
+        )
         writer = PartWriter(self._repository.store, number, self._calls.environment)
         try:
-            async with queue_hold(self._calls) as hold:
-                base = await self._written(number, base, writer, hold)
+            async with hold_queues(self._calls) as hold:
+                base = await self._copy_cluster(number, base, writer, hold)
             await writer.flush()
         except Exception:
-            await writer.discard()  # Otherwise each attempt would leave less room for the next.
+            await (
+                writer.discard_unreferenced()
+            )  # Otherwise each attempt would leave less room for the next.
             raise
         base.is_interim = interim
-        await self._repository.commit(base)
-        if self._has_noted_progress:
+        await self._repository.commit_manifest(base)
+        if self._may_have_partial_manifest:
             await self._repository.store.delete(UNFINISHED)
-        self._last, self._has_noted_progress = base, False
-        return Saved(base, writer.size_bytes)
+        self._last_manifest = base
+        self._may_have_partial_manifest = False
+        return SavedBackup(base, writer.size_bytes)
 
-    async def _written(
+    async def _copy_cluster(
         self, number: int, base: Manifest, writer: PartWriter, hold: QueueHold
     ) -> Manifest:
         """Copy the cluster up to some cut, and return the manifest."""
         for done in range(ROUNDS_MAX):
-            self._tally.begin("choosing a consistent moment")
+            self._progress.begin_phase("choosing a consistent moment")
             known = {source: state.version for source, state in base.states.items()}
-            cut = await self._calls.cut(self._excluded, known, hold.hold_id)
-            hold.has_begun = CATALOG in cut.versions
-            base = await self._manifest_of(cut, number, base, writer)
+            cut = await self._calls.take_cut(self._excluded, known, hold.hold_id)
+            hold.has_begun = CATALOG_SOURCE in cut.versions
+            base = await self._begin_manifest(cut, number, base, writer)
             hold.is_needed = any(
-                is_of_queue(e.topic) or e.topic.name == MAILBOXES for e in base.topics
+                is_stored_queue_topic(e.topic) or e.topic.name == MAILBOXES_TOPIC
+                for e in base.topics
             )
-            if not (overtaken := await self._copy(base, writer, is_exact=done < EXACT_ROUNDS)):
+            if not (
+                overtaken := await self._copy_partitions(base, writer, is_exact=done < EXACT_ROUNDS)
+            ):
                 return base
         raise CommandFailed(
             f"retention or compaction removed records of topic {overtaken[0]} faster than they could"
@@ -110,30 +124,31 @@ class Saver:
             " delete.retention.ms, or leave it out with --exclude"
         )
 
-    async def _base(self, *, full: bool) -> tuple[int, Manifest]:
+    async def _find_base_manifest(self, *, full: bool) -> tuple[int, Manifest]:
         """Return the next backup's number, and the earlier manifest whose data it can reuse."""
-        repository, numbers = self._repository, await self._repository.numbers()
+        repository = self._repository
+        numbers = await self._repository.backup_numbers()
         number = max(numbers, default=0) + 1
         if full:
-            base = await repository.newest_intact(numbers) or Manifest()
+            base = await repository.newest_intact_manifest(numbers) or Manifest()
             base.ClearField("topics")
             base.ClearField("states")
             return number, base
-        if (begun := await repository.unfinished(number)) and not await missing_objects(
-            repository, begun
-        ):
+        if (
+            begun := await repository.read_partial_manifest(number)
+        ) and not await find_missing_objects(repository, begun):
             self._note("continuing an interrupted backup")
             return number, begun
         try:
-            base = await repository.manifest(number - 1) if numbers else Manifest()
-            for problem in await missing_objects(repository, base):
+            base = await repository.read_manifest(number - 1) if numbers else Manifest()
+            for problem in await find_missing_objects(repository, base):
                 raise problem
-        except Damaged as error:
+        except BackupDamaged as error:
             advice = "a new backup would depend on it, so make one with --full"
-            raise Damaged(f"{error}; {advice}") from None
+            raise BackupDamaged(f"{error}; {advice}") from None
         return number, base
 
-    async def _manifest_of(
+    async def _begin_manifest(
         self, cut: Cut, number: int, base: Manifest, writer: PartWriter
     ) -> Manifest:
         """Store the cut's state, and return a new manifest with the reusable chunks of `base`."""
@@ -153,43 +168,48 @@ class Saver:
         )
         for source, version in cut.versions.items():
             state = SavedState(version=version) if source in cut.pages else base.states[source]
-            for page in () if source in ("topics", _ERASURES) else cut.pages.get(source, ()):
+            for page in () if source in ("topics", _ERASURES_SOURCE) else cut.pages.get(source, ()):
                 state.pages.extend([await writer.add_state(page)] if page else [])
             manifest.states[source].CopyFrom(state)
         before = {each.topic.topic_id: each for each in base.topics}
-        if _ERASURES in cut.pages and not await self._add_erasures(
-            cut, manifest, writer, anew=not base.states
+        if _ERASURES_SOURCE in cut.pages and not await self._add_erasures(
+            cut, manifest, writer, rewrites_all=not base.states
         ):
-            manifest.erasures_known_since, before = number, {}
+            manifest.erasures_known_since = number
+            before = {}
         topics = cut.state("topics").topics
         for pattern in self._excluded:
             if not any(fnmatchcase(each.name, pattern) for each in topics):
                 self._note(f"--exclude {pattern!r} matches no topic")
         for topic in topics:
             if topic.partitions:
-                manifest.topics.append(_continued(topic, before.get(topic.topic_id, SavedTopic())))
+                manifest.topics.append(
+                    _with_reusable_chunks(topic, before.get(topic.topic_id, SavedTopic()))
+                )
             elif RESTORE_IN_PROGRESS in topic.settings:
                 self._note(f"topic {topic.name} is left out, because it is being restored")
         return manifest
 
     async def _add_erasures(
-        self, cut: Cut, manifest: Manifest, writer: PartWriter, *, anew: bool
+        self, cut: Cut, manifest: Manifest, writer: PartWriter, *, rewrites_all: bool
     ) -> bool:
         """Store the erasures that the manifest lacks. Return False if some earlier ones are not known."""
         await writer.flush()
         saved: list[Erasure] = []
-        is_whole, current = True, cut.state(_ERASURES).erasures
+        is_whole = True
+        current = cut.state(_ERASURES_SOURCE).erasures
         for part in manifest.erasures:
             try:
                 saved += (await self._repository.state([part], "a list of erasures")).erasures
-            except Damaged as error:
+            except BackupDamaged as error:
                 self._note(str(error))
-                is_whole, anew = bool(current) and current[0].number == 1, True
+                is_whole = bool(current) and current[0].number == 1
+                rewrites_all = True
         # A forced recovery can make the cluster use a number twice.
         known = {(each.number, each.ordered_at_ms) for each in saved}
         new = [each for each in current if (each.number, each.ordered_at_ms) not in known]
         follows = not new or new[0].number <= 1 + max((each.number for each in saved), default=0)
-        if anew or len(manifest.erasures) >= ERASURE_PARTS_MAX:
+        if rewrites_all or len(manifest.erasures) >= ERASURE_PARTS_MAX:
             manifest.ClearField("erasures")
             new = saved + new
         if new:
@@ -198,32 +218,35 @@ class Saver:
             )
         return is_whole and follows
 
-    async def _copy(self, manifest: Manifest, writer: PartWriter, *, is_exact: bool) -> list[str]:
+    async def _copy_partitions(
+        self, manifest: Manifest, writer: PartWriter, *, is_exact: bool
+    ) -> list[str]:
         """Copy the partitions into the manifest, and return the topics that need a later cut."""
         copies = [
             copy
             for saved in manifest.topics
             for number, partition in enumerate(saved.partitions)
-            if (copy := PartitionCopy(saved.topic, number, partition)).offsets_left
+            if (copy := PartitionBackup(saved.topic, number, partition)).offsets_left
         ]
-        self._tally.begin("copying", sum(each.offsets_left for each in copies))
+        self._progress.begin_phase("copying", sum(each.offsets_left for each in copies))
         deleted: set[str] = set()
 
-        async def run(copy: PartitionCopy) -> bool:
+        async def run(copy: PartitionBackup) -> bool:
             try:
-                return await copy.run(self._calls, writer, self._tally.add)
+                return await copy.run(self._calls, writer, self._progress.add)
             except TopicUnknown:
-                if not is_exact and is_of_queue(copy.topic):
+                if not is_exact and is_stored_queue_topic(copy.topic):
                     deleted.add(copy.topic.name)
                 return copy.topic.name in deleted
 
-        copying = asyncio.create_task(for_each(copies, run, PARTITIONS_AT_ONCE))
+        copying = asyncio.create_task(map_concurrently(copies, run, PARTITIONS_AT_ONCE))
         try:
-            while not (await asyncio.wait([copying], timeout=PROGRESS_S))[0]:
-                so_far, self._has_noted_progress = deepcopy(manifest), True
+            while not (await asyncio.wait([copying], timeout=PROGRESS_SAVE_INTERVAL_S))[0]:
+                so_far = deepcopy(manifest)
+                self._may_have_partial_manifest = True
                 await writer.flush()
                 writer.keep()
-                await self._repository.note_progress(so_far)
+                await self._repository.save_partial_manifest(so_far)
         finally:
             copying.cancel()
             await asyncio.gather(copying, return_exceptions=True)
@@ -233,10 +256,10 @@ class Saver:
         return [copy.topic.name for copy, fits in copying.result().items() if not fits]
 
 
-def _continued(topic: Topic, before: SavedTopic) -> SavedTopic:
+def _with_reusable_chunks(topic: Topic, before: SavedTopic) -> SavedTopic:
     """Return a topic's entry for a new manifest, with the reusable chunks of its previous entry."""
-    compacts = TopicConfig.from_stored(topic.settings).compacts
+    compacts = TopicConfig.from_stored(topic.settings).is_compacted
     earlier = zip(before.partitions, before.topic.partitions, topic.partitions, strict=False)
-    partitions = [still_valid(*each, compacts=compacts) for each in earlier]
+    partitions = [reusable_chunks(*each, compacts=compacts) for each in earlier]
     added = [SavedPartition()] * (len(topic.partitions) - len(partitions))
     return SavedTopic(topic=topic, partitions=partitions + added)

@@ -5,39 +5,49 @@ from __future__ import annotations
 from typing import Final
 
 from streamlog.backup.v1.manifest_pb2 import Manifest
-from streamlog.tools.backup.repository import DATA, Damaged, Repository, object_name, parts_of
-from streamlog.tools.backup.tally import Tally
-from streamlog.tools.concurrency import for_each
+from streamlog.tools.backup.progress import BackupProgress
+from streamlog.tools.backup.repository import (
+    DATA,
+    BackupDamaged,
+    BackupRepository,
+    object_name,
+    parts_of,
+)
+from streamlog.tools.concurrency import map_concurrently
 
 READS_AT_ONCE: Final = 8
 
 
-async def missing_objects(repository: Repository, manifest: Manifest) -> list[Damaged]:
+async def find_missing_objects(
+    repository: BackupRepository, manifest: Manifest
+) -> list[BackupDamaged]:
     """Return an error for each part whose object is missing or too short. This reads no data."""
-    sizes = {each.name: each.size_bytes for each in await repository.store.objects(DATA)}
+    sizes = {each.name: each.size_bytes for each in await repository.store.list_objects(DATA)}
     return [
-        repository.damage(part, what, "is cut short" if name in sizes else "is missing")
+        repository.damage_error(part, what, "is cut short" if name in sizes else "is missing")
         for part, what in parts_of(manifest)
         if sizes.get(name := object_name(part), 0) < part.start + part.length
     ]
 
 
-async def damaged_objects(
-    repository: Repository, manifest: Manifest, tally: Tally
-) -> list[Damaged]:
+async def find_damaged_objects(
+    repository: BackupRepository, manifest: Manifest, tally: BackupProgress
+) -> list[BackupDamaged]:
     """Return an error for each missing part or, if none is missing, for each that fails its checksum."""
-    if problems := await missing_objects(repository, manifest):
+    if problems := await find_missing_objects(repository, manifest):
         return problems
-    tally.begin("verifying", sum(part.length for part, _ in parts_of(manifest)))
+    tally.begin_phase("verifying", sum(part.length for part, _ in parts_of(manifest)))
     remaining = parts_of(manifest)
 
     async def read(_: int) -> None:
         for part, what in remaining:
             try:
                 await repository.read(part, what)
-            except Damaged as problem:
-                problems.append(Damaged(problem.message))  # Its traceback would keep the bytes.
+            except BackupDamaged as problem:
+                problems.append(
+                    BackupDamaged(problem.message)
+                )  # Its traceback would keep the bytes.
             tally.add(part.length, 0, part.length)
 
-    await for_each(range(READS_AT_ONCE), read)
+    await map_concurrently(range(READS_AT_ONCE), read)
     return problems

@@ -10,10 +10,10 @@ import math
 from typing import Final
 
 _EXACT_BITS: Final = 10
-_HALF: Final = 1 << (_EXACT_BITS - 1)
+_BUCKETS_PER_DOUBLING: Final = 1 << (_EXACT_BITS - 1)
 
 
-class Latencies:
+class LatencyHistogram:
     """A histogram of latencies, which returns their percentiles.
 
     Invariant: `count` is the sum of all buckets, and `max_us` is the largest value that was added.
@@ -28,7 +28,7 @@ class Latencies:
         """Count one latency. A negative value counts as 0."""
         latency_us = max(latency_us, 0)
         shift = max(latency_us.bit_length() - _EXACT_BITS, 0)
-        bucket = shift * _HALF + (latency_us >> shift)
+        bucket = shift * _BUCKETS_PER_DOUBLING + (latency_us >> shift)
         self._buckets[bucket] = self._buckets.get(bucket, 0) + 1
         self.count += 1
         self.max_us = max(self.max_us, latency_us)
@@ -39,11 +39,11 @@ class Latencies:
         for bucket in sorted(self._buckets):
             rank -= self._buckets[bucket]
             if rank <= 0:
-                return min(_highest(bucket), self.max_us)
+                return min(_bucket_upper_bound_us(bucket), self.max_us)
         return 0
 
 
-def _highest(bucket: int) -> int:
+def _bucket_upper_bound_us(bucket: int) -> int:
     """Return the largest latency that falls into a bucket."""
-    shift = max(bucket // _HALF - 1, 0)
-    return ((bucket - shift * _HALF + 1) << shift) - 1
+    shift = max(bucket // _BUCKETS_PER_DOUBLING - 1, 0)
+    return ((bucket - shift * _BUCKETS_PER_DOUBLING + 1) << shift) - 1

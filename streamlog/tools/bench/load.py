@@ -13,13 +13,13 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from streamlog.model.command_failure import CommandFailed
-from streamlog.model.text import counted
-from streamlog.tools.bench.latency import Latencies
+from streamlog.model.text import format_count
+from streamlog.tools.bench.latency import LatencyHistogram
 from streamlog.tools.pacing import Pacer
 
 if TYPE_CHECKING:
     from streamlog.client import ClientError, Consumer, Producer
-    from streamlog.tools.reporting import Meter
+    from streamlog.tools.reporting import ProgressMeter
 
 VALUES_MAX: Final = 1_024
 VALUES_BYTES_MAX: Final = 16 * 1024 * 1024
@@ -30,14 +30,14 @@ POLL_MS: Final = 200
 
 
 @dataclass(frozen=True, slots=True)
-class Limits:
+class RunLimits:
     """The limits of a benchmark run, which stops at the first that it reaches. None means no limit."""
 
     records: int | None
     seconds: float | None
 
 
-def values_of(record_bytes: int) -> list[bytes]:
+def random_values(record_bytes: int) -> list[bytes]:
     """Return random values of this size.
 
     They are hexadecimal digits, which zstd compresses to half, like much of what applications
@@ -50,12 +50,12 @@ def values_of(record_bytes: int) -> list[bytes]:
 async def produce_load(
     producer: Producer,
     topic: str,
-    progress: Meter,
-    limits: Limits,
+    progress: ProgressMeter,
+    limits: RunLimits,
     *,
     record_bytes: int,
     rate: int | None,
-    latencies: Latencies | None,
+    latencies: LatencyHistogram | None,
 ) -> None:
     """Write records without keys until a limit is reached, and wait for the acknowledgements.
 
@@ -63,8 +63,10 @@ async def produce_load(
     """
     from streamlog.client import NotReady
 
-    loop, values = asyncio.get_running_loop(), values_of(record_bytes)
-    failed, first_error = 0, None
+    loop = asyncio.get_running_loop()
+    values = random_values(record_bytes)
+    failed = 0
+    first_error = None
 
     def acknowledged(sent_s: float, _metadata: Any, error: ClientError | None) -> None:
         nonlocal failed, first_error
@@ -80,7 +82,7 @@ async def produce_load(
     sent = 0
     while limits.records is None or sent < limits.records:
         if pacer is not None:
-            due_s = await pacer.turn()
+            due_s = await pacer.wait_for_turn()
         if sent % YIELD_EVERY_RECORDS == 0:
             await asyncio.sleep(0)  # Let the producer send its batches.
         if (
@@ -106,7 +108,7 @@ async def produce_load(
     await producer.flush()
     if failed:
         raise CommandFailed(
-            f"{counted(failed, 'record')} not acknowledged; the first error: {first_error}"
+            f"{format_count(failed, 'record')} not acknowledged; the first error: {first_error}"
         )
 
 
@@ -119,7 +121,7 @@ class ArrivalTimes(NamedTuple):
 
 
 async def consume_load(
-    consumer: Consumer, topic: str, progress: Meter, limits: Limits, *, follow: bool
+    consumer: Consumer, topic: str, progress: ProgressMeter, limits: RunLimits, *, follow: bool
 ) -> ArrivalTimes:
     """Read all partitions from their start until a limit or, without `follow`, until their current
     end.

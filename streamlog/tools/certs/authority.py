@@ -23,9 +23,9 @@ VALIDITY: Final = timedelta(days=365)
 BACKDATING: Final = timedelta(hours=1)
 """How early a certificate becomes valid, so that a machine whose clock is behind accepts it."""
 
-SERVER: Final = (ExtendedKeyUsageOID.SERVER_AUTH,)
-CLIENT: Final = (ExtendedKeyUsageOID.CLIENT_AUTH,)
-PEER: Final = SERVER + CLIENT
+SERVER_USAGES: Final = (ExtendedKeyUsageOID.SERVER_AUTH,)
+CLIENT_USAGES: Final = (ExtendedKeyUsageOID.CLIENT_AUTH,)
+PEER_USAGES: Final = SERVER_USAGES + CLIENT_USAGES
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,7 +37,7 @@ class CertifiedKey:
 
     @property
     def certificate_pem(self) -> bytes:
-        return bundle([self.certificate])
+        return pem_bundle([self.certificate])
 
     @property
     def key_pem(self) -> bytes:
@@ -48,7 +48,7 @@ class CertifiedKey:
         )
 
 
-def bundle(certificates: Iterable[x509.Certificate]) -> bytes:
+def pem_bundle(certificates: Iterable[x509.Certificate]) -> bytes:
     """Return the certificates as concatenated PEM."""
     return b"".join(each.public_bytes(serialization.Encoding.PEM) for each in certificates)
 
@@ -63,12 +63,13 @@ def make_ca(name: str = "streamlog CA", validity: timedelta = CA_VALIDITY) -> Ce
 
     Its name gets a random suffix, because TLS libraries search bundles by name.
     """
-    key, subject = new_key(), _subject(f"{name} {secrets.token_hex(4)}")
-    builder = _builder(subject, key.public_key(), validity, ca=True)
+    key = new_key()
+    subject = _subject(f"{name} {secrets.token_hex(4)}")
+    builder = _certificate_builder(subject, key.public_key(), validity, ca=True)
     return CertifiedKey(builder.issuer_name(subject).sign(key, hashes.SHA256()), key)
 
 
-def issue(
+def issue_certificate(
     ca: CertifiedKey,
     common_name: str,
     usages: Sequence[x509.ObjectIdentifier],
@@ -87,16 +88,16 @@ def issue(
         node_id: The node that a peer certificate identifies.
         validity: The time until it expires. A negative one gives an expired certificate.
     """
-    names = [_host(host) for host in hosts]
+    names = [_host_to_general_name(host) for host in hosts]
     if node_id is not None:
         names.append(x509.UniformResourceIdentifier(f"streamlog:node:{node_id}"))
     key = new_key()
     return CertifiedKey(
-        sign(ca, _subject(common_name), key.public_key(), usages, names, validity), key
+        sign_certificate(ca, _subject(common_name), key.public_key(), usages, names, validity), key
     )
 
 
-def sign(
+def sign_certificate(
     ca: CertifiedKey,
     subject: x509.Name,
     key: CertificatePublicKeyTypes,
@@ -106,9 +107,9 @@ def sign(
 ) -> x509.Certificate:
     """Return a leaf certificate for an existing key."""
     builder = (
-        _builder(subject, key, validity, ca=False)
+        _certificate_builder(subject, key, validity, ca=False)
         .issuer_name(ca.certificate.subject)
-        .add_extension(_identifier_of(ca), critical=False)
+        .add_extension(_authority_key_identifier(ca), critical=False)
         .add_extension(x509.ExtendedKeyUsage(usages), critical=False)
     )
     if names:
@@ -116,7 +117,7 @@ def sign(
     return builder.sign(ca.key, hashes.SHA256())
 
 
-def names_of(certificate: x509.Certificate) -> list[x509.GeneralName]:
+def alternative_names(certificate: x509.Certificate) -> list[x509.GeneralName]:
     """Return a certificate's subject alternative names."""
     try:
         found = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName)
@@ -125,7 +126,7 @@ def names_of(certificate: x509.Certificate) -> list[x509.GeneralName]:
     return list(found.value)
 
 
-def issued_by(certificate: x509.Certificate, ca: x509.Certificate) -> bool:
+def is_issued_by(certificate: x509.Certificate, ca: x509.Certificate) -> bool:
     """Return whether this CA signed the certificate."""
     try:
         certificate.verify_directly_issued_by(ca)
@@ -134,7 +135,7 @@ def issued_by(certificate: x509.Certificate, ca: x509.Certificate) -> bool:
     return True
 
 
-def _identifier_of(ca: CertifiedKey) -> x509.AuthorityKeyIdentifier:
+def _authority_key_identifier(ca: CertifiedKey) -> x509.AuthorityKeyIdentifier:
     """Return the key identifier from the CA's certificate, as other programs use other hashes."""
     try:
         stated = ca.certificate.extensions.get_extension_for_class(x509.SubjectKeyIdentifier)
@@ -143,7 +144,7 @@ def _identifier_of(ca: CertifiedKey) -> x509.AuthorityKeyIdentifier:
     return x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(stated.value)
 
 
-def _builder(
+def _certificate_builder(
     subject: x509.Name, key: CertificatePublicKeyTypes, validity: timedelta, *, ca: bool
 ) -> x509.CertificateBuilder:
     now = datetime.now(UTC)
@@ -175,7 +176,7 @@ def _subject(common_name: str) -> x509.Name:
     return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, common_name)])
 
 
-def _host(host: str) -> x509.GeneralName:
+def _host_to_general_name(host: str) -> x509.GeneralName:
     try:
         return x509.IPAddress(ipaddress.ip_address(host))
     except ValueError:

@@ -29,24 +29,30 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.tools.certs import authority
 from streamlog.tools.certs.authority import VALIDITY, CertifiedKey
-from streamlog.tools.certs.files import PRIVATE, PUBLIC, read_certificates, read_key, write
+from streamlog.tools.certs.files import (
+    PRIVATE_MODE,
+    PUBLIC_MODE,
+    read_certificates,
+    read_key,
+    write_atomically,
+)
 
 
 @dataclass(frozen=True, slots=True)
-class Kind:
+class CertificateKind:
     """A kind of leaf certificate: who holds it, which CA signs it, and what it may be used for."""
 
-    holders: str
+    folder_pattern: str
     """The glob pattern of the folders that have such a certificate."""
     ca: str
     usages: Sequence[x509.ObjectIdentifier]
 
 
-CAS: Final = {"peer-ca": "streamlog peer CA", "ca": "streamlog CA"}
-KINDS: Final = {
-    "peer": Kind("node-*", "peer-ca", authority.PEER),
-    "server": Kind("node-*", "ca", authority.SERVER),
-    "client": Kind("client-*", "ca", authority.CLIENT),
+CA_NAMES: Final = {"peer-ca": "streamlog peer CA", "ca": "streamlog CA"}
+CERTIFICATE_KINDS: Final = {
+    "peer": CertificateKind("node-*", "peer-ca", authority.PEER_USAGES),
+    "server": CertificateKind("node-*", "ca", authority.SERVER_USAGES),
+    "client": CertificateKind("client-*", "ca", authority.CLIENT_USAGES),
 }
 """The kinds of leaf certificate, by the stem of their files."""
 
@@ -60,22 +66,24 @@ def init(
     """Create the missing CAs, nodes and clients, and return the new folders. `nodes` maps ids to
     hosts.
     """
-    with _locked(root, create=True):
+    with _lock_directory(root, create=True):
         before = list(root.iterdir())
         for node, hosts in nodes.items():
-            _refuse_other_hosts(root / f"node-{node}", hosts)
+            _check_hosts_covered(root / f"node-{node}", hosts)
         if not (root / "ca").exists():
-            if any(root.glob("*.crt")) or _leaves(root):
-                raise _no_cas(root)
+            if any(root.glob("*.crt")) or _leaf_paths(root):
+                raise _no_cas_error(root)
             with _new_folder(root / "ca", 0o700) as folder:
-                for ca in CAS:
+                for ca in CA_NAMES:
                     _write_ca(folder / f"{ca}.pem", ca)
         if not (root / "ca.crt").exists():
-            write(root / "ca.crt", _trusted(root, "ca"), PUBLIC)
+            write_atomically(root / "ca.crt", _trust_bundle(root, "ca"), PUBLIC_MODE)
         for node, hosts in nodes.items():
-            _add(root / f"node-{node}", f"streamlog node {node}", validity, hosts, node)
+            _create_holder_folder(
+                root / f"node-{node}", f"streamlog node {node}", validity, hosts, node
+            )
         for user in clients:
-            _add(root / f"client-{user}", user, validity)
+            _create_holder_folder(root / f"client-{user}", user, validity)
         return sorted(path for path in root.glob("*/") if path not in before)
 
 
@@ -84,18 +92,18 @@ def renew(root: Path, validity: timedelta = VALIDITY) -> list[Path]:
 
     The keys stay, so each key matches its certificate at every moment.
     """
-    with _locked(root):
-        return _reissue(root, validity, new_keys=False)
+    with _lock_directory(root):
+        return _reissue_leaves(root, validity, new_keys=False)
 
 
 def trust_new_cas(root: Path) -> list[Path]:
     """Run step 1 of a rotation: create new CAs and add them to the bundles. Return the bundles'
     paths.
     """
-    with _locked(root):
+    with _lock_directory(root):
         if any(root.glob("ca/*.old.crt")):
-            raise _out_of_order("the last rotation is not finished", "drop")
-        for ca in CAS:
+            raise _rotation_order_error("the last rotation is not finished", "drop")
+        for ca in CA_NAMES:
             if not (path := root / "ca" / f"{ca}.next.pem").exists():
                 _write_ca(path, ca)
         return _write_bundles(root)
@@ -107,31 +115,31 @@ def reissue_by_new_cas(root: Path, validity: timedelta = VALIDITY) -> list[Path]
 
     They also get new keys, because a rotation is the way to revoke a leaked key.
     """
-    with _locked(root):
-        for path, ca in _bundles(root).items():
-            cas = set(_cas(root, ca))
+    with _lock_directory(root):
+        for path, ca in _bundle_paths(root).items():
+            cas = set(_trusted_ca_certificates(root, ca))
             if len(cas) < 2 or not cas <= set(read_certificates(path)):
-                raise _out_of_order(f"{path} does not have a new CA yet", "trust")
-        for ca in CAS:
+                raise _rotation_order_error(f"{path} does not have a new CA yet", "trust")
+        for ca in CA_NAMES:
             current = root / "ca" / f"{ca}.pem"
             if (following := current.with_suffix(".next.pem")).exists():
-                old = authority.bundle(read_certificates(current))
-                write(current.with_suffix(".old.crt"), old, PUBLIC)
+                old = authority.pem_bundle(read_certificates(current))
+                write_atomically(current.with_suffix(".old.crt"), old, PUBLIC_MODE)
                 following.replace(current)
-        return _reissue(root, validity, new_keys=True)
+        return _reissue_leaves(root, validity, new_keys=True)
 
 
 def drop_old_cas(root: Path) -> list[Path]:
     """Run step 3 of a rotation: remove the old CAs from the bundles. Return the bundles' paths."""
-    with _locked(root):
+    with _lock_directory(root):
         if any(root.glob("ca/*.next.pem")):
-            raise _out_of_order("the old CAs still sign", "reissue")
-        if all(len(read_certificates(path)) == 1 for path in _bundles(root)):
-            raise _out_of_order("no rotation is under way", "trust")
-        for path in _leaves(root):
-            ca = load_ca(root, KINDS[path.stem].ca)
-            if not authority.issued_by(read_certificates(path)[0], ca.certificate):
-                raise _out_of_order(f"{path} is not signed by the new CA", "reissue")
+            raise _rotation_order_error("the old CAs still sign", "reissue")
+        if all(len(read_certificates(path)) == 1 for path in _bundle_paths(root)):
+            raise _rotation_order_error("no rotation is under way", "trust")
+        for path in _leaf_paths(root):
+            ca = load_ca(root, CERTIFICATE_KINDS[path.stem].ca)
+            if not authority.is_issued_by(read_certificates(path)[0], ca.certificate):
+                raise _rotation_order_error(f"{path} is not signed by the new CA", "reissue")
         for path in root.glob("ca/*.old.crt"):
             path.unlink()
         return _write_bundles(root)
@@ -140,7 +148,8 @@ def drop_old_cas(root: Path) -> list[Path]:
 def load_ca(root: Path, ca: str) -> CertifiedKey:
     """Return the CA that currently signs. `ca` is "peer-ca" or "ca"."""
     path = root / "ca" / f"{ca}.pem"
-    certificate, key = read_certificates(path)[0], read_key(path)
+    certificate = read_certificates(path)[0]
+    key = read_key(path)
     if (
         not isinstance(key, ec.EllipticCurvePrivateKey)
         or key.public_key() != certificate.public_key()
@@ -149,16 +158,16 @@ def load_ca(root: Path, ca: str) -> CertifiedKey:
     return CertifiedKey(certificate, key)
 
 
-def write_pair(path: Path, pair: CertifiedKey) -> None:
+def write_key_and_certificate(path: Path, pair: CertifiedKey) -> None:
     """Write NAME.crt and NAME.key."""
-    write(path.with_suffix(".key"), pair.key_pem, PRIVATE)
-    write(path.with_suffix(".crt"), pair.certificate_pem, PUBLIC)
+    write_atomically(path.with_suffix(".key"), pair.key_pem, PRIVATE_MODE)
+    write_atomically(path.with_suffix(".crt"), pair.certificate_pem, PUBLIC_MODE)
 
 
-def _refuse_other_hosts(folder: Path, hosts: Sequence[str]) -> None:
+def _check_hosts_covered(folder: Path, hosts: Sequence[str]) -> None:
     if not folder.exists():
         return
-    names = authority.names_of(read_certificates(folder / "server.crt")[0])
+    names = authority.alternative_names(read_certificates(folder / "server.crt")[0])
     if lacking := sorted(set(hosts) - {str(name.value) for name in names}):
         raise CommandFailed(
             f"{folder} exists, but its certificate does not cover {', '.join(lacking)}; remove it to have a new one made",
@@ -166,40 +175,45 @@ def _refuse_other_hosts(folder: Path, hosts: Sequence[str]) -> None:
         )
 
 
-def _add(
+def _create_holder_folder(
     holder: Path, name: str, validity: timedelta, hosts: Sequence[str] = (), node: int | None = None
 ) -> None:
     """Create the folder of a node or a client with its certificates, unless the folder exists."""
     if holder.exists():
         return
     with _new_folder(holder, 0o755) as folder:
-        for stem, kind in KINDS.items():
-            if holder.match(kind.holders):
-                ca = _signer(holder.parent, kind, validity)
+        for stem, kind in CERTIFICATE_KINDS.items():
+            if holder.match(kind.folder_pattern):
+                ca = _signing_ca(holder.parent, kind, validity)
                 node_id = node if stem == "peer" else None
-                pair = authority.issue(
+                pair = authority.issue_certificate(
                     ca, name, kind.usages, hosts=hosts, node_id=node_id, validity=validity
                 )
-                write_pair(folder / stem, pair)
-                write(folder / f"{kind.ca}.crt", _trusted(holder.parent, kind.ca), PUBLIC)
+                write_key_and_certificate(folder / stem, pair)
+                write_atomically(
+                    folder / f"{kind.ca}.crt", _trust_bundle(holder.parent, kind.ca), PUBLIC_MODE
+                )
 
 
-def _reissue(root: Path, validity: timedelta, *, new_keys: bool) -> list[Path]:
-    leaves = {path: read_certificates(path)[0] for path in _leaves(root)}
-    signers = {stem: _signer(root, kind, validity) for stem, kind in KINDS.items()}
+def _reissue_leaves(root: Path, validity: timedelta, *, new_keys: bool) -> list[Path]:
+    leaves = {path: read_certificates(path)[0] for path in _leaf_paths(root)}
+    signers = {stem: _signing_ca(root, kind, validity) for stem, kind in CERTIFICATE_KINDS.items()}
     for path, old in leaves.items():
         key = authority.new_key() if new_keys else None
-        usages, names = KINDS[path.stem].usages, authority.names_of(old)
+        usages = CERTIFICATE_KINDS[path.stem].usages
+        names = authority.alternative_names(old)
         public = (key or old).public_key()
-        new = authority.sign(signers[path.stem], old.subject, public, usages, names, validity)
+        new = authority.sign_certificate(
+            signers[path.stem], old.subject, public, usages, names, validity
+        )
         if key is None:
-            write(path, authority.bundle([new]), PUBLIC)
+            write_atomically(path, authority.pem_bundle([new]), PUBLIC_MODE)
         else:
-            write_pair(path, CertifiedKey(new, key))
+            write_key_and_certificate(path, CertifiedKey(new, key))
     return list(leaves)
 
 
-def _signer(root: Path, kind: Kind, validity: timedelta) -> CertifiedKey:
+def _signing_ca(root: Path, kind: CertificateKind, validity: timedelta) -> CertifiedKey:
     """Return the CA for a kind of certificate. Raises CommandFailed if the CA would expire first."""
     ca = load_ca(root, kind.ca)
     end = ca.certificate.not_valid_after_utc
@@ -211,38 +225,40 @@ def _signer(root: Path, kind: Kind, validity: timedelta) -> CertifiedKey:
     return ca
 
 
-def _leaves(root: Path) -> list[Path]:
+def _leaf_paths(root: Path) -> list[Path]:
     return sorted(
-        p for stem, kind in KINDS.items() for p in root.glob(f"{kind.holders}/{stem}.crt")
+        p
+        for stem, kind in CERTIFICATE_KINDS.items()
+        for p in root.glob(f"{kind.folder_pattern}/{stem}.crt")
     )
 
 
-def _bundles(root: Path) -> dict[Path, str]:
+def _bundle_paths(root: Path) -> dict[Path, str]:
     """Return the path of each bundle of trusted CAs, with the name of its CA."""
-    beside = [(leaf, KINDS[leaf.stem].ca) for leaf in _leaves(root)]
+    beside = [(leaf, CERTIFICATE_KINDS[leaf.stem].ca) for leaf in _leaf_paths(root)]
     return {root / "ca.crt": "ca"} | {leaf.with_stem(ca): ca for leaf, ca in beside}
 
 
-def _cas(root: Path, ca: str) -> list[x509.Certificate]:
+def _trusted_ca_certificates(root: Path, ca: str) -> list[x509.Certificate]:
     current = root / "ca" / f"{ca}.pem"
     others = filter(Path.exists, map(current.with_suffix, (".next.pem", ".old.crt")))
     return [read_certificates(path)[0] for path in (current, *others)]
 
 
-def _trusted(root: Path, ca: str) -> bytes:
-    return authority.bundle(_cas(root, ca))
+def _trust_bundle(root: Path, ca: str) -> bytes:
+    return authority.pem_bundle(_trusted_ca_certificates(root, ca))
 
 
 def _write_bundles(root: Path) -> list[Path]:
-    contents = {path: _trusted(root, ca) for path, ca in _bundles(root).items()}
+    contents = {path: _trust_bundle(root, ca) for path, ca in _bundle_paths(root).items()}
     for path, content in contents.items():
-        write(path, content, PUBLIC)
+        write_atomically(path, content, PUBLIC_MODE)
     return list(contents)
 
 
 def _write_ca(path: Path, ca: str) -> None:
-    made = authority.make_ca(CAS[ca])
-    write(path, made.certificate_pem + made.key_pem, PRIVATE)
+    made = authority.make_ca(CA_NAMES[ca])
+    write_atomically(path, made.certificate_pem + made.key_pem, PRIVATE_MODE)
 
 
 @contextmanager
@@ -255,13 +271,13 @@ def _new_folder(path: Path, mode: int) -> Iterator[Path]:
 
 
 @contextmanager
-def _locked(root: Path, *, create: bool = False) -> Iterator[None]:
+def _lock_directory(root: Path, *, create: bool = False) -> Iterator[None]:
     """Lock the directory. Two commands at once could leave a key beside the wrong certificate."""
     try:
         if create:
             root.mkdir(parents=True, exist_ok=True)
         elif not (root / "ca").is_dir():
-            raise _no_cas(root)
+            raise _no_cas_error(root)
         with ExitStack() as stack:
             descriptor = os.open(root, os.O_RDONLY)
             stack.callback(os.close, descriptor)
@@ -271,7 +287,7 @@ def _locked(root: Path, *, create: bool = False) -> Iterator[None]:
         raise CommandFailed(f"cannot use the directory {root}: {error.strerror}") from error
 
 
-def _no_cas(root: Path) -> CommandFailed:
+def _no_cas_error(root: Path) -> CommandFailed:
     return CommandFailed(
         f"there is no {root / 'ca'}; name the directory that 'streamlog certs init' made, or give"
         " that command a new one",
@@ -279,5 +295,5 @@ def _no_cas(root: Path) -> CommandFailed:
     )
 
 
-def _out_of_order(why: str, step: str) -> CommandFailed:
+def _rotation_order_error(why: str, step: str) -> CommandFailed:
     return CommandFailed(f"{why}; '--rotate-ca {step}' comes first", EXIT_USAGE)

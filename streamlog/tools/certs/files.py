@@ -14,18 +14,18 @@ from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives.asymmetric.types import PrivateKeyTypes
 from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
-from streamlog.files.small_files import UnusableFile, pem_in, read_bytes
+from streamlog.files.small_files import UnusableFile, normalize_pem, read_bytes
 from streamlog.model.command_failure import CommandFailed
 
-PUBLIC: Final = 0o644
-PRIVATE: Final = 0o600
+PUBLIC_MODE: Final = 0o644
+PRIVATE_MODE: Final = 0o600
 FILE_BYTES_MAX: Final = 1 << 20
 
 
 def read_certificates(path: Path) -> list[x509.Certificate]:
     """Return the file's certificates, at least one. Raises CommandFailed."""
     try:
-        return x509.load_pem_x509_certificates(_read(path))
+        return x509.load_pem_x509_certificates(_read_pem(path))
     except (ValueError, x509.InvalidVersion) as error:
         raise CommandFailed(f"{path} holds no certificate in PEM") from error
 
@@ -33,12 +33,12 @@ def read_certificates(path: Path) -> list[x509.Certificate]:
 def read_key(path: Path) -> PrivateKeyTypes:
     """Return the file's unencrypted private key. Raises CommandFailed."""
     try:
-        return load_pem_private_key(_read(path), password=None)
+        return load_pem_private_key(_read_pem(path), password=None)
     except (ValueError, TypeError, UnsupportedAlgorithm) as error:
         raise CommandFailed(f"{path} holds no unencrypted private key in PEM") from error
 
 
-def write(path: Path, content: bytes, mode: int) -> None:
+def write_atomically(path: Path, content: bytes, mode: int) -> None:
     """Create or replace a file atomically. Raises CommandFailed.
 
     A node must still be able to read a replaced file. So it keeps its owner and its group's read
@@ -63,8 +63,8 @@ def write(path: Path, content: bytes, mode: int) -> None:
         raise CommandFailed(f"cannot write {path}: {error.strerror}") from error
 
 
-def _read(path: Path) -> bytes:
+def _read_pem(path: Path) -> bytes:
     try:
-        return pem_in(read_bytes(path, bytes_max=FILE_BYTES_MAX, pipe=True)[0])
+        return normalize_pem(read_bytes(path, bytes_max=FILE_BYTES_MAX, pipe=True)[0])
     except UnusableFile as error:
-        raise CommandFailed(error.about(path)) from error
+        raise CommandFailed(error.message_for(path)) from error

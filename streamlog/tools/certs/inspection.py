@@ -15,11 +15,11 @@ from typing import Any
 
 from cryptography import x509
 
-from streamlog.adapters.tls.certificates import RENEW_BEFORE_MS, RENEW_BEFORE_SHARE
+from streamlog.adapters.tls.certificates import RENEW_BEFORE_MS, RENEW_LIFETIME_DIVISOR
 from streamlog.adapters.tls.grpc_certificates import authority_problem, chain_problem
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
-from streamlog.tools.certs.authority import issued_by, names_of
-from streamlog.tools.certs.directory import CAS, KINDS
+from streamlog.tools.certs.authority import alternative_names, is_issued_by
+from streamlog.tools.certs.directory import CA_NAMES, CERTIFICATE_KINDS
 from streamlog.tools.certs.files import read_certificates, read_key
 
 
@@ -33,33 +33,42 @@ def inspect(path: Path) -> list[dict[str, Any]]:
     else:
         files = {*path.glob("ca/*.pem"), *path.glob("*.crt"), *path.glob("[!.]*/*.crt")}
         for folder in (path, *path.glob("[!.]*/")):
-            files |= {folder / f"{stem}.crt" for stem in KINDS if (folder / f"{stem}.key").exists()}
+            files |= {
+                folder / f"{stem}.crt"
+                for stem in CERTIFICATE_KINDS
+                if (folder / f"{stem}.key").exists()
+            }
     if not files:
         raise CommandFailed(
             f"there are no certificates (*.crt) in {path}; 'streamlog certs init' makes them",
             EXIT_USAGE,
         )
-    rows, seen = [], set()
+    rows = []
+    seen = set()
     for file in sorted(files):
         try:
             chain = read_certificates(file)
             for certificate in chain:
-                if certificate not in seen or file.stem not in CAS:
+                if certificate not in seen or file.stem not in CA_NAMES:
                     problems = list(_validity_problems(certificate))
                     if certificate is chain[0]:
                         problems += _key_and_ca_problems(file, chain)
-                    rows.append(_row(file, certificate, problems))
+                    rows.append(_certificate_row(file, certificate, problems))
             seen.update(chain)
         except CommandFailed as failure:
-            rows.append(_row(file, None, [failure.message]))
+            rows.append(_certificate_row(file, None, [failure.message]))
     return rows
 
 
-def _row(file: Path, certificate: x509.Certificate | None, problems: list[str]) -> dict[str, Any]:
+def _certificate_row(
+    file: Path, certificate: x509.Certificate | None, problems: list[str]
+) -> dict[str, Any]:
     return {
         "file": str(file),
         "subject": certificate and certificate.subject.rfc4514_string(),
-        "names": [str(name.value) for name in names_of(certificate)] if certificate else [],
+        "names": [str(name.value) for name in alternative_names(certificate)]
+        if certificate
+        else [],
         "issuer": certificate and certificate.issuer.rfc4514_string(),
         "expires_at_ms": certificate and int(certificate.not_valid_after_utc.timestamp()) * 1_000,
         "problems": problems,
@@ -67,20 +76,21 @@ def _row(file: Path, certificate: x509.Certificate | None, problems: list[str]) 
 
 
 def _validity_problems(certificate: x509.Certificate) -> Iterator[str]:
-    begin, end = certificate.not_valid_before_utc, certificate.not_valid_after_utc
+    begin = certificate.not_valid_before_utc
+    end = certificate.not_valid_after_utc
     now = datetime.now(UTC)
     if now > end:
         yield "has expired"
     elif now < begin:
         yield "is not valid yet; is the clock right?"
     elif end - now < min(
-        timedelta(milliseconds=RENEW_BEFORE_MS), (end - begin) / RENEW_BEFORE_SHARE
+        timedelta(milliseconds=RENEW_BEFORE_MS), (end - begin) / RENEW_LIFETIME_DIVISOR
     ):
         yield "expires soon"
 
 
 def _key_and_ca_problems(file: Path, chain: list[x509.Certificate]) -> Iterator[str]:
-    kind = KINDS.get(file.stem)
+    kind = CERTIFICATE_KINDS.get(file.stem)
     key = file if file.match("ca/*.pem") else file.with_suffix(".key")
     try:
         if kind or key.exists():
@@ -90,7 +100,7 @@ def _key_and_ca_problems(file: Path, chain: list[x509.Certificate]) -> Iterator[
                 yield f"its key is open to all users: chmod 600 {shlex.quote(str(key))}"
         if kind:
             cas = read_certificates(file.with_name(f"{kind.ca}.crt"))
-            if not any(issued_by(link, ca) for link in chain for ca in cas):
+            if not any(is_issued_by(link, ca) for link in chain for ca in cas):
                 yield f"no CA of {kind.ca}.crt has signed it"
     except CommandFailed as failure:
         yield failure.message
@@ -98,7 +108,7 @@ def _key_and_ca_problems(file: Path, chain: list[x509.Certificate]) -> Iterator[
         yield problem
     if file.match("node-*/peer.crt"):
         uri = f"streamlog:node:{file.parent.name.removeprefix('node-')}"
-        if uri not in [name.value for name in names_of(chain[0])]:
+        if uri not in [name.value for name in alternative_names(chain[0])]:
             yield f"lacks the URI {uri}"
 
 

@@ -16,7 +16,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
-from streamlog.tools.certs.authority import PEER, CertifiedKey, issue
+from streamlog.tools.certs.authority import PEER_USAGES, CertifiedKey, issue_certificate
 
 
 def main(settings_file: Path, ca_folder: Path) -> None:
@@ -33,7 +33,9 @@ def main(settings_file: Path, ca_folder: Path) -> None:
     ca = CertifiedKey(x509.load_pem_x509_certificate((ca_folder / "tls.crt").read_bytes()), key)
     node_id = settings["node.id"]
     validity = ca.certificate.not_valid_after_utc - datetime.now(UTC)
-    issued = issue(ca, f"node-{node_id}", PEER, node_id=node_id, validity=validity)
+    issued = issue_certificate(
+        ca, f"node-{node_id}", PEER_USAGES, node_id=node_id, validity=validity
+    )
     Path(settings["peer.key.file"]).write_bytes(issued.key_pem)
     Path(settings["peer.cert.file"]).write_bytes(issued.certificate_pem)
     Path(settings["peer.ca.file"]).write_bytes(ca.certificate_pem)

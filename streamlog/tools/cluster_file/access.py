@@ -7,50 +7,51 @@ from functools import partial
 from typing import Final
 
 from streamlog.client import Admin
-from streamlog.model.access.entries import ANY, OIDC, ROLE, USER, Acl, Quota
-from streamlog.model.access.topic_filters import doubts_about
-from streamlog.model.settings.quantity import quantity_text
-from streamlog.tools.cluster_file.changes import Change, Difference, Step
-from streamlog.tools.cluster_file.layout import Layout
+from streamlog.model.access.entries import ANY, OIDC_PREFIX, ROLE_PREFIX, USER_PREFIX, Acl, Quota
+from streamlog.model.access.topic_filters import acl_warnings
+from streamlog.model.settings.quantity import format_quantity
+from streamlog.tools.cluster_file.changes import Difference, LayoutChange, PlanStep
+from streamlog.tools.cluster_file.layout import ClusterLayout
 
 ENTRIES_PER_CALL: Final = 1_000
 
 
 def access_steps(
-    admin: Admin, present: Layout, wanted: Layout, removed: Collection[Acl | Quota]
-) -> Iterator[Step]:
+    admin: Admin, present: ClusterLayout, wanted: ClusterLayout, removed: Collection[Acl | Quota]
+) -> Iterator[PlanStep]:
     """Yield the steps that store the wanted entries and delete the `removed` ones.
 
     Denials are added first and deleted last. An interruption between two steps therefore never
     leaves a permission without a denial that limits it.
     """
     quotas = {each.user: each for each in present.access if isinstance(each, Quota)}
-    changes: dict[Acl | Quota, Change] = {}
-    for entry in sorted(wanted.access, key=_denies, reverse=True):
+    changes: dict[Acl | Quota, LayoutChange] = {}
+    for entry in sorted(wanted.access, key=_is_denial, reverse=True):
         if entry in present.access:
             continue
-        line, obstacle = wanted.access[entry], _unknown_user(entry, present.users)
+        line = wanted.access[entry]
+        obstacle = _unknown_user_problem(entry, present.users)
         if isinstance(entry, Acl):
-            changes[entry] = Change(
+            changes[entry] = LayoutChange(
                 "create",
                 "acl",
                 str(entry),
                 line,
-                warnings=list(doubts_about(entry)),
+                warnings=list(acl_warnings(entry)),
                 obstacle=obstacle,
             )
         else:
             old = quotas.get(entry.user)
             rates = list(_rate_differences(old, entry))
-            changes[entry] = Change(
+            changes[entry] = LayoutChange(
                 "alter" if old else "create", "quota", entry.user, line, rates, obstacle=obstacle
             )
-    for entry in sorted(removed, key=_denies):
+    for entry in sorted(removed, key=_is_denial):
         if isinstance(entry, Acl):
             warnings = ["other ACLs may allow what this one denied"] if entry.deny else []
-            changes[entry] = Change("delete", "acl", str(entry), warnings=warnings)
+            changes[entry] = LayoutChange("delete", "acl", str(entry), warnings=warnings)
         else:
-            changes[entry] = Change("delete", "quota", entry.user)
+            changes[entry] = LayoutChange("delete", "quota", entry.user)
     entries = list(changes)
     for start in range(0, len(entries), ENTRIES_PER_CALL):
         part = entries[start : start + ENTRIES_PER_CALL]
@@ -59,16 +60,16 @@ def access_steps(
             put=[each for each in part if each in wanted.access],
             remove=[each for each in part if each not in wanted.access],
         )
-        yield Step([changes[each] for each in part], call, partial(call, validate_only=True))
+        yield PlanStep([changes[each] for each in part], call, partial(call, validate_only=True))
 
 
-def _denies(entry: Acl | Quota) -> bool:
+def _is_denial(entry: Acl | Quota) -> bool:
     return isinstance(entry, Acl) and entry.deny
 
 
-def _unknown_user(entry: Acl | Quota, users: Collection[str]) -> str:
-    name = entry.user if isinstance(entry, Quota) else entry.principal.removeprefix(USER)
-    if name in users or name == ANY or name.startswith((ROLE, OIDC)):
+def _unknown_user_problem(entry: Acl | Quota, users: Collection[str]) -> str:
+    name = entry.user if isinstance(entry, Quota) else entry.principal.removeprefix(USER_PREFIX)
+    if name in users or name == ANY or name.startswith((ROLE_PREFIX, OIDC_PREFIX)):
         return ""
     return f"there is no user {name!r} ('streamlog user create' adds one)"
 
@@ -81,4 +82,4 @@ def _rate_differences(before: Quota | None, after: Quota) -> Iterator[Difference
 
 
 def _rate_text(name: str, rate: int) -> str:
-    return quantity_text(rate, "bytes" if "bytes" in name else "") if rate else "unlimited"
+    return format_quantity(rate, "bytes" if "bytes" in name else "") if rate else "unlimited"

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Literal
 
-from streamlog.model.settings.setting import Setting, readable
+from streamlog.model.settings.setting import Setting, format_for_display
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,7 +27,7 @@ class Difference:
 
 
 @dataclass(frozen=True, slots=True)
-class Change:
+class LayoutChange:
     """The creation, alteration or deletion of one topic, queue, ACL or quota, as the user sees it."""
 
     action: Literal["create", "alter", "delete"]
@@ -47,11 +47,11 @@ class Change:
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Step:
+class PlanStep:
     """One call to the cluster, which makes all of its changes or none."""
 
-    changes: Sequence[Change]
-    make: Callable[[], Awaitable[object]]
+    changes: Sequence[LayoutChange]
+    apply: Callable[[], Awaitable[object]]
     validate: Callable[[], Awaitable[object]] | None = None
     """Asks the cluster whether it would accept the call. Topics and queues have no such request
     for their deletion.
@@ -78,7 +78,7 @@ def setting_differences(
             return setting.parse(settings[key]) if key in settings else setting.default
 
         def show(value: object) -> str:
-            return readable(known, key, setting.format(value)) or '""'
+            return format_for_display(known, key, setting.format(value)) or '""'
 
         return Difference(key, None if before is None else value(before), value(after), show)
 

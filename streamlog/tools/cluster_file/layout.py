@@ -7,17 +7,17 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from streamlog.client import Admin, Binding, QueueUnknown, TopicUnknown
-from streamlog.client.queues.admin import DEAD_LETTER_TOPIC
+from streamlog.client.queues.admin import DEAD_LETTER_TOPIC_SETTING
 from streamlog.model.access.entries import Acl, Quota, User
 from streamlog.model.internal_topics import is_internal
 from streamlog.model.messaging.names import STORED_PREFIX
 from streamlog.model.redaction import REDACTED, is_secret_name, redact_urls
 from streamlog.model.settings.queue import QUEUE_SETTINGS
 from streamlog.model.settings.topic import PURPOSE, RESTORE_SETTINGS, TOPIC_SETTINGS
-from streamlog.tools.concurrency import for_each
+from streamlog.tools.concurrency import map_concurrently
 
 SECTIONS: Final = ("topics", "queues", "acls", "quotas")
-MANAGERS: Final = {
+MANAGERS_BY_PREFIX: Final = {
     "sqs.": "the SQS gateway",
     "sns.": "the SQS gateway",
     STORED_PREFIX: "the AMQP broker",
@@ -26,8 +26,8 @@ MANAGERS: Final = {
 
 The component keeps changing state in them, which applying a file would overwrite.
 """
-MANAGED_PREFIXES: Final = tuple(MANAGERS)
-DECLARABLE: Final = {
+MANAGED_PREFIXES: Final = tuple(MANAGERS_BY_PREFIX)
+DECLARABLE_TOPIC_SETTINGS: Final = {
     key: each for key, each in TOPIC_SETTINGS.items() if key not in (*RESTORE_SETTINGS, PURPOSE)
 }
 """The topic settings that a file manages."""
@@ -36,7 +36,7 @@ CALLS_AT_ONCE: Final = 4
 
 
 @dataclass(frozen=True, slots=True)
-class Topic:
+class TopicLayout:
     """The definition of a topic. A number is 0 if the file leaves it to the cluster."""
 
     partitions: int = 0
@@ -47,7 +47,7 @@ class Topic:
 
 
 @dataclass(frozen=True, slots=True)
-class Queue:
+class QueueLayout:
     """The definition of a queue."""
 
     bindings: tuple[Binding, ...]
@@ -60,17 +60,20 @@ class Queue:
     @property
     def topics(self) -> list[str]:
         """The topics that the queue reads, and its dead-letter topic."""
-        names = [*(each.topic for each in self.bindings), self.settings.get(DEAD_LETTER_TOPIC)]
+        names = [
+            *(each.topic for each in self.bindings),
+            self.settings.get(DEAD_LETTER_TOPIC_SETTING),
+        ]
         return list(dict.fromkeys(filter(None, names)))
 
 
 @dataclass(slots=True)
-class Layout:
+class ClusterLayout:
     """The topics, queues, ACLs and quotas of a file or a cluster. A cluster's line numbers are all 0."""
 
     sections: Collection[str]
-    topics: dict[str, Topic] = field(default_factory=dict)
-    queues: dict[str, Queue] = field(default_factory=dict)
+    topics: dict[str, TopicLayout] = field(default_factory=dict)
+    queues: dict[str, QueueLayout] = field(default_factory=dict)
     access: dict[Acl | Quota, int] = field(default_factory=dict)
     """The ACLs and quotas, each with its line."""
     users: set[str] = field(default_factory=set)
@@ -89,13 +92,13 @@ def redacted_label(name: str, value: str) -> tuple[str, str]:
 
 async def read_layout(
     admin: Admin, sections: Collection[str], settings_of: Collection[str] | None = None
-) -> Layout:
+) -> ClusterLayout:
     """Read the parts of these sections that the user may see from the cluster. Raises ClientError.
 
     `settings_of` limits the topics whose settings are read, because each takes a call. Settings
     that only a newer release knows are left out, so that `apply` never resets them.
     """
-    layout = Layout(sections)
+    layout = ClusterLayout(sections)
 
     async def read_topic(name: str) -> None:
         try:
@@ -103,10 +106,10 @@ async def read_layout(
         except TopicUnknown:  # It was deleted after it was listed.
             del layout.topics[name]
             return
-        known = (each for each in topic.config if each.key in DECLARABLE)
+        known = (each for each in topic.config if each.key in DECLARABLE_TOPIC_SETTINGS)
         settings = {each.key: each.value for each in known if each.overridden}
         replicas = len(topic.partitions[0].replica_node_ids)
-        layout.topics[name] = Topic(len(topic.partitions), replicas, settings)
+        layout.topics[name] = TopicLayout(len(topic.partitions), replicas, settings)
 
     async def read_queue(name: str) -> None:
         try:
@@ -114,16 +117,20 @@ async def read_layout(
         except QueueUnknown:
             return
         settings = {key: text for key, text in queue.settings.items() if key in QUEUE_SETTINGS}
-        layout.queues[name] = Queue(queue.bindings, settings, queue.labels)
+        layout.queues[name] = QueueLayout(queue.bindings, settings, queue.labels)
 
     if "topics" in sections:
         for each in await admin.list_topics():
             if not is_internal(each.name):
-                layout.topics[each.name] = Topic(each.partition_count, each.replication_factor)
+                layout.topics[each.name] = TopicLayout(
+                    each.partition_count, each.replication_factor
+                )
         names = [name for name in layout.topics if settings_of is None or name in settings_of]
-        await for_each(names, read_topic, CALLS_AT_ONCE)
+        await map_concurrently(names, read_topic, CALLS_AT_ONCE)
     if "queues" in sections:
-        await for_each([each.name for each in await admin.list_queues()], read_queue, CALLS_AT_ONCE)
+        await map_concurrently(
+            [each.name for each in await admin.list_queues()], read_queue, CALLS_AT_ONCE
+        )
     if "acls" in sections or "quotas" in sections:
         for entry in await admin.describe_access():
             if isinstance(entry, User):

@@ -12,27 +12,32 @@ from functools import partial
 
 from streamlog.client import Admin
 from streamlog.tools.cluster_file.access import access_steps
-from streamlog.tools.cluster_file.changes import Change, Step
-from streamlog.tools.cluster_file.layout import MANAGED_PREFIXES, Layout, read_layout, section_of
-from streamlog.tools.cluster_file.queues import own_topics, queue_step
+from streamlog.tools.cluster_file.changes import LayoutChange, PlanStep
+from streamlog.tools.cluster_file.layout import (
+    MANAGED_PREFIXES,
+    ClusterLayout,
+    read_layout,
+    section_of,
+)
+from streamlog.tools.cluster_file.queues import implied_topics, queue_step
 from streamlog.tools.cluster_file.topics import topic_steps
 
 
 @dataclass(frozen=True, slots=True)
-class Plan:
+class LayoutPlan:
     """The steps that make a cluster match a file."""
 
-    steps: list[Step]
+    steps: list[PlanStep]
     kept: dict[str, list[str]]
     """For each section of the file, the names that only the cluster has and that will not be deleted."""
 
     @property
-    def changes(self) -> list[Change]:
+    def changes(self) -> list[LayoutChange]:
         """The changes of all steps, in order."""
         return [change for step in self.steps for change in step.changes]
 
 
-async def make_plan(admin: Admin, wanted: Layout, prune: Collection[str]) -> Plan:
+async def make_plan(admin: Admin, wanted: ClusterLayout, prune: Collection[str]) -> LayoutPlan:
     """Read the cluster and return the plan. It deletes only in the sections of `prune`."""
     sections = set(wanted.sections)
     if wanted.queues or "topics" in prune:
@@ -40,18 +45,20 @@ async def make_plan(admin: Admin, wanted: Layout, prune: Collection[str]) -> Pla
     present = await read_layout(admin, sections, settings_of=wanted.topics)
     steps = _definition_steps(admin, present, wanted)
 
-    queues = _unlisted(present.queues, wanted.queues)
+    queues = _names_not_in_file(present.queues, wanted.queues)
     remaining = present.queues | wanted.queues
     for name in queues if "queues" in prune else ():
         del remaining[name]
-        change = Change("delete", "queue", name, losses=["its unfinished messages will be dropped"])
-        steps.append(Step([change], partial(admin.delete_queue, name)))
+        change = LayoutChange(
+            "delete", "queue", name, losses=["its unfinished messages will be dropped"]
+        )
+        steps.append(PlanStep([change], partial(admin.delete_queue, name)))
 
     in_use = {topic for queue in remaining.values() for topic in queue.topics}
-    topics = _unlisted(present.topics, {*wanted.topics, *in_use})
+    topics = _names_not_in_file(present.topics, {*wanted.topics, *in_use})
     for name in topics if "topics" in prune else ():
-        change = Change("delete", "topic", name, losses=["all its records will be deleted"])
-        steps.append(Step([change], partial(admin.delete_topic, name)))
+        change = LayoutChange("delete", "topic", name, losses=["all its records will be deleted"])
+        steps.append(PlanStep([change], partial(admin.delete_topic, name)))
 
     keys = {each.key for each in wanted.access}
     entries = [each for each in present.access if each.key not in keys]
@@ -62,19 +69,21 @@ async def make_plan(admin: Admin, wanted: Layout, prune: Collection[str]) -> Pla
     for entry in entries:
         unlisted[section_of(entry)].append(entry.key)
     kept = (name for name in wanted.sections if name not in prune)
-    return Plan(steps, {name: unlisted[name] for name in kept if unlisted[name]})
+    return LayoutPlan(steps, {name: unlisted[name] for name in kept if unlisted[name]})
 
 
-def _definition_steps(admin: Admin, present: Layout, wanted: Layout) -> list[Step]:
+def _definition_steps(
+    admin: Admin, present: ClusterLayout, wanted: ClusterLayout
+) -> list[PlanStep]:
     """Return the steps that create and alter topics and queues."""
     topics = dict(wanted.topics)
     for name, queue in wanted.queues.items():
         # A topic that was deleted under its queue is not brought back unless the file lists it.
         old = present.queues[name].topics if name in present.queues else []
-        for own, topic in own_topics(name, queue).items():
+        for own, topic in implied_topics(name, queue).items():
             if own not in present.topics and own not in old:
                 topics.setdefault(own, topic)
-    steps: list[Step] = []
+    steps: list[PlanStep] = []
     for name, topic in topics.items():
         steps += topic_steps(admin, name, present.topics.get(name), topic)
     known = present.topics | topics
@@ -84,6 +93,6 @@ def _definition_steps(admin: Admin, present: Layout, wanted: Layout) -> list[Ste
     return steps
 
 
-def _unlisted(present: Collection[str], listed: Collection[str]) -> list[str]:
+def _names_not_in_file(present: Collection[str], listed: Collection[str]) -> list[str]:
     names = (name for name in present if not name.startswith(MANAGED_PREFIXES))
     return sorted(name for name in names if name not in listed)

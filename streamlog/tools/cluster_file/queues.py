@@ -9,34 +9,38 @@ from streamlog.client import Admin, Binding
 from streamlog.client.queues.admin import validate_queue
 from streamlog.model.redaction import REDACTED
 from streamlog.model.settings.queue import QUEUE_SETTINGS
-from streamlog.model.text import nearest
+from streamlog.model.text import similar_names
 from streamlog.queues.core.definition import DEAD_LETTER_TOPIC, HOLD_RETENTION
 from streamlog.tools.cluster_file.changes import (
-    Change,
     Difference,
-    Step,
+    LayoutChange,
+    PlanStep,
     as_json,
     setting_differences,
 )
-from streamlog.tools.cluster_file.layout import Queue, Topic, redacted_label
+from streamlog.tools.cluster_file.layout import QueueLayout, TopicLayout, redacted_label
 from streamlog.tools.cluster_file.writing import binding_fields
 
 
-def own_topics(name: str, queue: Queue) -> dict[str, Topic]:
+def implied_topics(name: str, queue: QueueLayout) -> dict[str, TopicLayout]:
     """Return the topics that `streamlog queue create` would create together with this queue."""
     usual = {
-        name: Topic(line=queue.line),
-        f"{name}.dlq": Topic(1, settings={"retention.ms": "-1"}, line=queue.line),
+        name: TopicLayout(line=queue.line),
+        f"{name}.dlq": TopicLayout(1, settings={"retention.ms": "-1"}, line=queue.line),
     }
     return {topic: usual[topic] for topic in queue.topics if topic in usual}
 
 
 def queue_step(
-    admin: Admin, name: str, present: Queue | None, wanted: Queue, topics: Collection[str]
-) -> Step | None:
+    admin: Admin,
+    name: str,
+    present: QueueLayout | None,
+    wanted: QueueLayout,
+    topics: Collection[str],
+) -> PlanStep | None:
     """Return the step that makes the queue match, if one is needed. `topics` will exist by then."""
     old_labels = present.labels if present else {}
-    labels = _with_secrets(wanted.labels, old_labels)
+    labels = _keep_redacted_labels(wanted.labels, old_labels)
     new_labels = {key: text for key, text in labels.items() if old_labels.get(key) != text}
     is_rebound = present is None or set(present.bindings) != set(wanted.bindings)
     differences = []
@@ -51,7 +55,7 @@ def queue_step(
 
     settings = {DEAD_LETTER_TOPIC: "", **wanted.settings}
     validate = partial(validate_queue, admin, name, wanted.bindings, settings)
-    obstacle = _obstacle(wanted, new_labels, topics)
+    obstacle = _find_obstacle(wanted, new_labels, topics)
     if present is None:
         create = partial(
             admin.create_queue,
@@ -61,8 +65,8 @@ def queue_step(
             labels=labels,
             from_end=wanted.from_end,
         )
-        change = Change("create", "queue", name, wanted.line, differences, obstacle=obstacle)
-        return Step([change], create, validate)
+        change = LayoutChange("create", "queue", name, wanted.line, differences, obstacle=obstacle)
+        return PlanStep([change], create, validate)
     alter = partial(
         admin.alter_queue,
         name,
@@ -75,12 +79,14 @@ def queue_step(
     )
     resumes = "paused" in present.settings and "paused" not in wanted.settings
     warnings = ["the queue is paused now, and will deliver messages again"] if resumes else []
-    losses = list(_losses(present, wanted))
-    change = Change("alter", "queue", name, wanted.line, differences, losses, warnings, obstacle)
-    return Step([change], alter, validate)
+    losses = list(_possible_message_losses(present, wanted))
+    change = LayoutChange(
+        "alter", "queue", name, wanted.line, differences, losses, warnings, obstacle
+    )
+    return PlanStep([change], alter, validate)
 
 
-def _with_secrets(wanted: Mapping[str, str], present: Mapping[str, str]) -> dict[str, str]:
+def _keep_redacted_labels(wanted: Mapping[str, str], present: Mapping[str, str]) -> dict[str, str]:
     """Return the wanted labels, but keep a present one if either is the other's redacted form."""
     labels = dict(wanted)
     for label in wanted.items():
@@ -103,11 +109,15 @@ def _label_differences(before: Mapping[str, str], after: Mapping[str, str]) -> I
             yield Difference(f"labels.{redacted_label(key, '')[0]}", old, new, as_json)
 
 
-def _obstacle(queue: Queue, new_labels: Mapping[str, str], topics: Collection[str]) -> str:
+def _find_obstacle(
+    queue: QueueLayout, new_labels: Mapping[str, str], topics: Collection[str]
+) -> str:
     """Return why the queue cannot be created or altered, or "" if it can."""
     for name in queue.topics:
         if name not in topics:
-            guess = f" (did you mean {near[0]!r}?)" if (near := nearest(name, [*topics])) else ""
+            guess = (
+                f" (did you mean {near[0]!r}?)" if (near := similar_names(name, [*topics])) else ""
+            )
             return f"its topic {name!r} is neither in the file nor in the cluster{guess}"
     for key, text in new_labels.items():
         if REDACTED in key + text:
@@ -115,7 +125,7 @@ def _obstacle(queue: Queue, new_labels: Mapping[str, str], topics: Collection[st
     return ""
 
 
-def _losses(before: Queue, after: Queue) -> Iterator[str]:
+def _possible_message_losses(before: QueueLayout, after: QueueLayout) -> Iterator[str]:
     """Yield the ways in which the new definition drops messages that the old one kept."""
     bound = {each.topic for each in after.bindings}
     for topic in sorted({each.topic for each in before.bindings if each not in after.bindings}):

@@ -16,19 +16,19 @@ from typing import Any
 import yaml
 
 from streamlog.client import Binding, HeaderCondition
-from streamlog.client.queues.admin import DEAD_LETTER_TOPIC
+from streamlog.client.queues.admin import DEAD_LETTER_TOPIC_SETTING
 from streamlog.model.access.entries import Acl, Operation, Quota, ResourceType
-from streamlog.model.settings.quantity import quantity_text
+from streamlog.model.settings.quantity import format_quantity
 from streamlog.model.settings.queue import QUEUE_SETTINGS
-from streamlog.model.settings.setting import Setting, readable
+from streamlog.model.settings.setting import Setting, format_for_display
 from streamlog.model.settings.topic import TOPIC_SETTINGS
 from streamlog.model.text import printable
 from streamlog.tools.cluster_file.layout import (
     MANAGED_PREFIXES,
     SECTIONS,
-    Layout,
-    Queue,
-    Topic,
+    ClusterLayout,
+    QueueLayout,
+    TopicLayout,
     redacted_label,
 )
 from streamlog.tools.cluster_file.parsing import CONDITION_LISTS
@@ -45,19 +45,19 @@ class _Dumper(yaml.SafeDumper):
         return super().represent_data(data)
 
 
-def yaml_text(layout: Layout) -> str:
+def yaml_text(layout: ClusterLayout) -> str:
     """Return the layout as YAML, with units for times and sizes."""
-    document = _document(layout, units=True)
+    document = _layout_document(layout, units=True)
     text = yaml.dump(document, Dumper=_Dumper, sort_keys=False, allow_unicode=True, width=inf)
     return printable(text, kept="\n")  # Whatever it escapes is inside double quotes.
 
 
-def json_text(layout: Layout) -> str:
+def json_text(layout: ClusterLayout) -> str:
     """Return the layout as JSON, with plain numbers."""
-    return json.dumps(_document(layout, units=False), indent=2) + "\n"
+    return json.dumps(_layout_document(layout, units=False), indent=2) + "\n"
 
 
-def _document(layout: Layout, *, units: bool) -> dict[str, Any]:
+def _layout_document(layout: ClusterLayout, *, units: bool) -> dict[str, Any]:
     def own(named: Mapping[str, Any]) -> list[tuple[str, Any]]:
         return sorted(each for each in named.items() if not each[0].startswith(MANAGED_PREFIXES))
 
@@ -75,19 +75,22 @@ def _document(layout: Layout, *, units: bool) -> dict[str, Any]:
     return {name: sections[name] for name in SECTIONS if name in layout.sections}
 
 
-def _topic_fields(topic: Topic, *, units: bool) -> dict[str, Any]:
+def _topic_fields(topic: TopicLayout, *, units: bool) -> dict[str, Any]:
     """Return a topic's entry in the file."""
-    return _given(
+    return _non_empty_fields(
         partitions=topic.partitions,
         replication_factor=topic.replication_factor,
         settings=_setting_fields(topic.settings, TOPIC_SETTINGS, units=units),
     )
 
 
-def _queue_fields(queue: Queue, *, units: bool) -> dict[str, Any]:
+def _queue_fields(queue: QueueLayout, *, units: bool) -> dict[str, Any]:
     """Return a queue's entry in the file, without the passwords in its labels."""
-    settings = {DEAD_LETTER_TOPIC: "", **queue.settings}  # Leaving it out would mean NAME.dlq.
-    return _given(
+    settings = {
+        DEAD_LETTER_TOPIC_SETTING: "",
+        **queue.settings,
+    }  # Leaving it out would mean NAME.dlq.
+    return _non_empty_fields(
         bindings=[binding_fields(each) for each in queue.bindings],
         settings=_setting_fields(settings, QUEUE_SETTINGS, units=units),
         labels=dict(redacted_label(*each) for each in sorted(queue.labels.items())),
@@ -96,16 +99,16 @@ def _queue_fields(queue: Queue, *, units: bool) -> dict[str, Any]:
 
 def binding_fields(binding: Binding) -> str | dict[str, Any]:
     """Return a binding's entry in the file, which is its topic's name if it has no filter."""
-    lists = {name: list(map(_condition, getattr(binding, name))) for name in CONDITION_LISTS}
-    filters = _given(key=binding.key, **lists)
+    lists = {name: list(map(_condition_fields, getattr(binding, name))) for name in CONDITION_LISTS}
+    filters = _non_empty_fields(key=binding.key, **lists)
     return {"topic": binding.topic, **filters} if filters else binding.topic
 
 
 def _quota_fields(quota: Quota, *, units: bool) -> dict[str, Any]:
     """Return a quota's entry in the file."""
     return {
-        name: quantity_text(rate, "bytes") if units and "bytes" in name else rate
-        for name, rate in _given(**quota.rates).items()
+        name: format_quantity(rate, "bytes") if units and "bytes" in name else rate
+        for name, rate in _non_empty_fields(**quota.rates).items()
     }
 
 
@@ -115,12 +118,12 @@ def _setting_fields(
     """Return stored settings as numbers, booleans and text."""
     fields = {}
     for key, text in sorted(settings.items()):
-        shown = readable(known, key, text) if units else text
+        shown = format_for_display(known, key, text) if units else text
         fields[key] = known[key].parse(text) if shown == text else shown
     return fields
 
 
-def _condition(condition: HeaderCondition) -> dict[str, Any]:
+def _condition_fields(condition: HeaderCondition) -> dict[str, Any]:
     fields: dict[str, Any] = {"header": condition.name}
     for name in ("equals", "prefix"):
         if (data := getattr(condition, name)) is not None:
@@ -145,11 +148,11 @@ def _acl_entries(acls: list[Acl]) -> list[dict[str, Any]]:
             "principal": acl.principal,
             "deny" if acl.deny else "allow": tuple(operations[acl]),
             acl.resource_type.name.lower(): acl.resource_type is ResourceType.CLUSTER or acl.name,
-            **_given(prefix=acl.prefixed),
+            **_non_empty_fields(prefix=acl.prefixed),
         }
         for acl in sorted(operations, key=lambda each: (each.principal, each.key))
     ]
 
 
-def _given(**fields: Any) -> dict[str, Any]:
+def _non_empty_fields(**fields: Any) -> dict[str, Any]:
     return {name: value for name, value in fields.items() if value}

@@ -15,22 +15,24 @@ from typing import Any, Final
 
 import yaml
 
-from streamlog.model.redaction import redacted_start
-from streamlog.model.text import nearest
+from streamlog.model.redaction import redact_and_truncate
+from streamlog.model.text import similar_names
 
 DEPTH_MAX: Final = 20
 EXPANDED_CHARACTERS_MAX: Final = 32 << 20
 """The limit on a file's size with all its aliases written out."""
-VALUE_CHARACTERS: Final = 16
+VALUE_OVERHEAD_CHARACTERS: Final = 16
 """What each value adds to a file's expanded size besides its text. This bounds the number of values."""
-_PASTED: Final = re.compile(r"^[\u201c\u201d\u201e\u2018\u2019]|^[\u00a0\u200b]|[\u00a0\u200b]$")
+_WORD_PROCESSOR_CHARACTERS: Final = re.compile(
+    r"^[\u201c\u201d\u201e\u2018\u2019]|^[\u00a0\u200b]|[\u00a0\u200b]$"
+)
 """Matches the curly quotes and special spaces that word processors insert, and YAML does not know."""
 
 _LOADER: Final = getattr(yaml, "CBaseLoader", yaml.BaseLoader)
 _NULLS: Final = ("", "~", "null", "Null", "NULL")
 _JSON_ESCAPE: Final = re.compile(r"(\\u(?i:d[89ab][0-9a-f]{2})\\u(?i:d[c-f][0-9a-f]{2}))|\\.")
 """An escape in JSON. The group matches a surrogate pair, which YAML's parser does not accept."""
-_CAUSES: Final = (
+_SYNTAX_ERROR_HINTS: Final = (
     (r"^\s*```", "remove the code fence (```) around the text"),
     (r"^\s*//", "a comment begins with #"),
     (r"^ *\t", "indent with spaces, not with tabs"),
@@ -48,11 +50,11 @@ class InvalidFile(Exception):
 
 
 @dataclass(frozen=True, slots=True)
-class Value:
+class YamlValue:
     """A scalar, a list or a mapping. Its methods raise InvalidFile if it is of another kind."""
 
     line: int
-    content: str | list[Value] | dict[str, Value]
+    content: str | list[YamlValue] | dict[str, YamlValue]
     name: str = "the file"
     """The key under which the value stands, for error messages."""
     is_null: bool = False
@@ -60,7 +62,7 @@ class Value:
     def refusal(self, allowed: str) -> InvalidFile:
         """Return an error that names the value and says what is allowed."""
         if isinstance(self.content, str):
-            shown = repr(redacted_start(self.content, 100)) if self.content else "empty"
+            shown = repr(redact_and_truncate(self.content, 100)) if self.content else "empty"
         else:
             shown = "a list" if isinstance(self.content, list) else "a mapping"
         return InvalidFile(self.line, f"{self.name} is {shown}; give {allowed}")
@@ -81,13 +83,13 @@ class Value:
             raise self.refusal("a number without a leading zero, which some tools read as octal")
         return self.text()
 
-    def elements(self) -> list[Value]:
+    def elements(self) -> list[YamlValue]:
         """Return the elements of a list. A single value counts as a list of one."""
         if isinstance(self.content, list):
             return [replace(each, name=f"an entry of {self.name}") for each in self.content]
         return [] if self.is_null else [self]
 
-    def mapping(self) -> dict[str, Value]:
+    def mapping(self) -> dict[str, YamlValue]:
         """Return the entries of a mapping. A missing value counts as an empty mapping."""
         if isinstance(self.content, dict):
             return self.content
@@ -95,12 +97,13 @@ class Value:
             return {}
         raise self.refusal("a mapping, with one 'name: value' per line")
 
-    def fields(self, *known: str, required: Sequence[str] = ()) -> dict[str, Value]:
+    def fields(self, *known: str, required: Sequence[str] = ()) -> dict[str, YamlValue]:
         """Return the entries of a mapping that may only have these keys."""
-        entries, names = self.mapping(), (*required, *known)
+        entries = self.mapping()
+        names = (*required, *known)
         for key, value in entries.items():
             if key not in names:
-                near = nearest(key[:100], names)
+                near = similar_names(key[:100], names)
                 hint = f"did you mean {near[0]}?" if near else f"its fields are {', '.join(names)}"
                 raise InvalidFile(value.line, f"{self.name} has no field {key[:100]!r}; {hint}")
         for key in required:
@@ -109,11 +112,11 @@ class Value:
         return entries
 
 
-MISSING: Final = Value(1, "", is_null=True)
+MISSING: Final = YamlValue(1, "", is_null=True)
 """Stands for a list or a mapping that the file leaves out."""
 
 
-def read_yaml(text: str) -> Value:
+def read_yaml(text: str) -> YamlValue:
     """Return the only document of a text. Raises InvalidFile."""
     if re.match(r'\s*\{\s*"', text):
         text = _JSON_ESCAPE.sub(lambda m: json.loads(f'"{m[0]}"') if m[1] else m[0], text)
@@ -121,15 +124,17 @@ def read_yaml(text: str) -> Value:
         line = text.count("\n", 0, control.start()) + 1
         raise InvalidFile(line, f"YAML does not allow the character {control[0]!a}")
     try:
-        return _Reader(yaml.parse(text, _LOADER)).document()
+        return _Reader(yaml.parse(text, _LOADER)).read_document()
     except yaml.MarkedYAMLError as error:
         lines = text.rstrip("\n").split("\n")
         index = min(error.problem_mark.line if error.problem_mark else 0, len(lines) - 1)
-        problem = f"{redacted_start(lines[index], 100)!r} is not valid YAML: {error.problem}"
+        problem = f"{redact_and_truncate(lines[index], 100)!r} is not valid YAML: {error.problem}"
         if error.context_mark and error.context_mark.line != index:
             problem += f" {error.context} from line {error.context_mark.line + 1}"
         near = "\n".join(lines[max(0, index - 1) : index + 1])
-        advice = next((f"; {fix}" for form, fix in _CAUSES if re.search(f"(?m){form}", near)), "")
+        advice = next(
+            (f"; {fix}" for form, fix in _SYNTAX_ERROR_HINTS if re.search(f"(?m){form}", near)), ""
+        )
         raise InvalidFile(index + 1, problem + advice) from None
 
 
@@ -139,64 +144,68 @@ class _Reader:
     def __init__(self, events: Iterator[Any]) -> None:
         self._events = events
         self._characters = 0
-        self._anchors: dict[str, tuple[Value, int]] = {}
+        self._anchors: dict[str, tuple[YamlValue, int]] = {}
         """Each anchor's value and expanded size. A value gets here only when it is complete, so it
         cannot contain itself.
         """
 
-    def document(self) -> Value:
+    def read_document(self) -> YamlValue:
         found = MISSING
         for event in self._events:
-            if isinstance(event, yaml.NodeEvent) and not (value := self._value(event, 0)).is_null:
+            if (
+                isinstance(event, yaml.NodeEvent)
+                and not (value := self._read_value(event, 0)).is_null
+            ):
                 if not found.is_null:
                     raise InvalidFile(value.line, "a second document begins; remove the ---")
                 found = value
         return found
 
-    def _value(self, event: Any, depth: int) -> Value:
-        line, before = event.start_mark.line + 1, self._characters
+    def _read_value(self, event: Any, depth: int) -> YamlValue:
+        line = event.start_mark.line + 1
+        before = self._characters
         if isinstance(event, yaml.AliasEvent):
             if event.anchor not in self._anchors:
                 raise InvalidFile(line, f"the alias *{event.anchor} has no anchor before it")
             value, characters = self._anchors[event.anchor]
-            self._count(line, characters)
+            self._count_characters(line, characters)
             return value
         if event.tag is not None:
             raise InvalidFile(line, f"the tag {event.tag!r} is not supported; use quotes for text")
         if depth > DEPTH_MAX:
             raise InvalidFile(line, f"values are nested more than {DEPTH_MAX} levels deep")
-        self._count(line, VALUE_CHARACTERS + len(getattr(event, "value", "")))
+        self._count_characters(line, VALUE_OVERHEAD_CHARACTERS + len(getattr(event, "value", "")))
         if isinstance(event, yaml.SequenceStartEvent):
-            value = Value(line, list(self._children(depth)))
+            value = YamlValue(line, list(self._read_children(depth)))
         elif isinstance(event, yaml.MappingStartEvent):
-            value = Value(line, _entries(self._children(depth)))
+            value = YamlValue(line, _build_mapping(self._read_children(depth)))
         else:
-            value = Value(line, event.value, is_null=not event.style and event.value in _NULLS)
-            if not event.style and _PASTED.search(event.value):
+            value = YamlValue(line, event.value, is_null=not event.style and event.value in _NULLS)
+            if not event.style and _WORD_PROCESSOR_CHARACTERS.search(event.value):
                 raise replace(value, name="a value").refusal("straight quotes and ordinary spaces")
         if event.anchor is not None:
             self._anchors[event.anchor] = value, self._characters - before
         return value
 
-    def _children(self, depth: int) -> Iterator[Value]:
+    def _read_children(self, depth: int) -> Iterator[YamlValue]:
         while not isinstance(event := next(self._events), yaml.CollectionEndEvent):
-            yield self._value(event, depth + 1)
+            yield self._read_value(event, depth + 1)
 
-    def _count(self, line: int, characters: int) -> None:
+    def _count_characters(self, line: int, characters: int) -> None:
         self._characters += characters
         if self._characters > EXPANDED_CHARACTERS_MAX:
             limit = f"{EXPANDED_CHARACTERS_MAX >> 20} MiB"
             raise InvalidFile(line, f"the values and their aliases expand to more than {limit}")
 
 
-def _entries(keys_and_values: Iterator[Value]) -> dict[str, Value]:
-    entries: dict[str, Value] = {}
+def _build_mapping(keys_and_values: Iterator[YamlValue]) -> dict[str, YamlValue]:
+    entries: dict[str, YamlValue] = {}
     for key, value in zip(keys_and_values, keys_and_values, strict=True):
         if not isinstance(name := key.content, str):
             raise replace(key, name="a key").refusal("a name")
         if name in entries:
             raise InvalidFile(key.line, f"{name[:100]!r} is already in line {entries[name].line}")
-        entries[name] = Value(key.line, value.content, name[:255], value.is_null)
+        entries[name] = YamlValue(key.line, value.content, name[:255], value.is_null)
     if "<<" in entries and not isinstance(entries["<<"].content, str):
         for merged in entries.pop("<<").elements():
             for name, value in merged.mapping().items():

@@ -9,5 +9,5 @@ Invariants:
 - The console has no credentials or permissions of its own. It makes every call as the visitor.
 - Only a POST changes anything, and `application` checks each POST before any page sees it.
 - Templates escape all values, and nothing marks a value as safe.
-- Every address that a page contains comes from `Visit.url`, which adds the path prefix.
+- Every address that a page contains comes from `PageVisit.url`, which adds the path prefix.
 """

@@ -23,9 +23,9 @@ from streamlog.client import (
     Security,
     TopicUnknown,
 )
-from streamlog.model.access.entries import USER
-from streamlog.tools.console.fairness import Caller, Limit, TooBusy, Turns
-from streamlog.tools.console.guard import HEADERS, Guard
+from streamlog.model.access.entries import USER_PREFIX
+from streamlog.tools.console.fairness import ConcurrencyLimit, FairLimiter, Requester, TooBusy
+from streamlog.tools.console.guard import SECURITY_HEADERS, CrossSiteGuard
 from streamlog.tools.console.pages import (
     access,
     groups,
@@ -37,23 +37,25 @@ from streamlog.tools.console.pages import (
     schemas,
     topics,
 )
-from streamlog.tools.console.proxy import Proxy, without_prefix
+from streamlog.tools.console.proxy import ProxySettings, without_prefix
 from streamlog.tools.console.rendering import TEMPLATES
-from streamlog.tools.console.sessions import Sessions, new_cookie
-from streamlog.tools.console.visit import Fields, Page, Visit
+from streamlog.tools.console.sessions import ConsoleSessions, new_cookie
+from streamlog.tools.console.visit import PageHandlers, PageVisit, RequestFields
 
 PAGES: Final = {
     path: page
     for module in (overview, topics, records, groups, queues, messaging, mqtt, schemas, access)
     for path, page in module.PAGES.items()
 }
-_UNKNOWN_NAMES: Final = ("UNKNOWN_EXCHANGE", "UNKNOWN_VIRTUAL_HOST")
+_NOT_FOUND_REASONS: Final = ("UNKNOWN_EXCHANGE", "UNKNOWN_VIRTUAL_HOST")
 FORM_BYTES_MAX: Final = 4 << 20
-LOGIN, LOGOUT, STATIC = "/login", "/logout", "/static"
+LOGIN = "/login"
+LOGOUT = "/logout"
+STATIC = "/static"
 _STATIC_FILE: Final = re.compile(rf"{STATIC}/([a-z]+\.[a-z]+)")
 
 
-class Refused(Exception):
+class RequestRefused(Exception):
     """The console itself refuses the request, with this HTTP status."""
 
     def __init__(self, status: int, message: str) -> None:
@@ -61,9 +63,9 @@ class Refused(Exception):
         self.status = status
 
 
-FAILURES: Final = (Refused, TooBusy, ClientError, ValueError, TimeoutError)
+EXPECTED_ERRORS: Final = (RequestRefused, TooBusy, ClientError, ValueError, TimeoutError)
 """The errors that are shown to the visitor. Any other exception is a bug."""
-TITLES: Final = {
+ERROR_TITLES: Final = {
     400: "That did not work",
     403: "Not allowed",
     404: "Not found",
@@ -86,7 +88,7 @@ class Console:
             addresses.
         read_only: Whether to refuse all forms except those that log in and out.
         users_only: Whether to require a login even if the cluster serves anonymous clients.
-        public_url, trusted_proxies: See `Proxy`. An invalid value raises ValueError.
+        public_url, trusted_proxies: See `ProxySettings`. An invalid value raises ValueError.
     """
 
     def __init__(
@@ -101,74 +103,87 @@ class Console:
         public_url: str = "",
         trusted_proxies: Iterable[str] = (),
     ) -> None:
-        self.proxy = Proxy(public_url, trusted_proxies, [*PAGES, LOGIN, LOGOUT, STATIC])
-        self._guard = Guard(filter(None, [*host_names, self.proxy.host_name]), self.proxy.host)
-        self._sessions, self._port = Sessions(bootstrap, security), port
-        self._static = StaticFiles(packages=[("streamlog.tools.console", "static")])
-        self._requests = Turns("requests", browser=Limit(6, 24), account=Limit(16, 64))
-        self._reads = Turns("reads of records", browser=Limit(2, 6), account=Limit(4, 16))
-        # A node takes 20 logins at a time from one address, and all of ours come from one address.
-        self._logins = Turns(
-            "logins", browser=Limit(1, 2), account=Limit(4, 16), everybody=Limit(12, 200)
+        self.proxy = ProxySettings(public_url, trusted_proxies, [*PAGES, LOGIN, LOGOUT, STATIC])
+        self._guard = CrossSiteGuard(
+            filter(None, [*host_names, self.proxy.host_name]), self.proxy.host
         )
-        self._read_only, self._users_only = read_only, users_only
+        self._sessions = ConsoleSessions(bootstrap, security)
+        self._port = port
+        self._static = StaticFiles(packages=[("streamlog.tools.console", "static")])
+        self._request_limiter = FairLimiter(
+            "requests", browser=ConcurrencyLimit(6, 24), account=ConcurrencyLimit(16, 64)
+        )
+        self._read_limiter = FairLimiter(
+            "reads of records", browser=ConcurrencyLimit(2, 6), account=ConcurrencyLimit(4, 16)
+        )
+        # A node takes 20 logins at a time from one address, and all of ours come from one address.
+        self._login_limiter = FairLimiter(
+            "logins",
+            browser=ConcurrencyLimit(1, 2),
+            account=ConcurrencyLimit(4, 16),
+            everybody=ConcurrencyLimit(12, 200),
+        )
+        self._read_only = read_only
+        self._users_only = users_only
         for template in TEMPLATES.list_templates():  # No visitor waits for the compiler.
             TEMPLATES.get_template(template)
         self.application = Starlette(
-            routes=[Route("/{path:path}", self._answer, methods=["GET", "POST"])]
+            routes=[Route("/{path:path}", self._handle_request, methods=["GET", "POST"])]
         )
 
     async def aclose(self) -> None:
         """End all sessions."""
         await self._sessions.close()
 
-    async def _answer(self, request: Request) -> Response:
-        if not self._guard.knows_host(request.headers):
+    async def _handle_request(self, request: Request) -> Response:
+        if not self._guard.is_own_host(request.headers):
             advice = "unknown host name; start the console with --allow-host NAME\n"
-            return PlainTextResponse(advice, 421, HEADERS)
+            return PlainTextResponse(advice, 421, SECURITY_HEADERS)
         try:
             prefix = self.proxy.prefix_of(request)
         except ValueError as error:
-            return PlainTextResponse(f"{error}\n", 400, HEADERS)
+            return PlainTextResponse(f"{error}\n", 400, SECURITY_HEADERS)
         path = without_prefix(f"/{request.path_params['path']}", prefix)
         if file := _STATIC_FILE.fullmatch(path):
             return await self._static.get_response(file[1], request.scope)
-        return await self._answer_page(request, prefix, path)
+        return await self._handle_page_request(request, prefix, path)
 
-    async def _answer_page(self, request: Request, prefix: str, path: str) -> Response:
+    async def _handle_page_request(self, request: Request, prefix: str, path: str) -> Response:
         sent = request.cookies.get(self._cookie_name(prefix), "")
         cookie = sent or new_cookie()
         session = await self._sessions.of(cookie)
-        query = Fields(request.query_params)
+        query = RequestFields(request.query_params)
         shown = {
-            "token": self._guard.token_of(cookie),
+            "token": self._guard.csrf_token_for(cookie),
             "read_only": self._read_only,
             "is_logged_in": session is not self._sessions.anonymous,
-            "notice": session.notices.take(query["done"]),
+            "notice": session.confirmations.take(query["done"]),
         }
-        caller = Caller(session.account or self.proxy.address_of(request), sent)
-        visit = Visit(path, query, session, shown, caller, self._reads, prefix)
+        caller = Requester(session.account or self.proxy.visitor_address(request), sent)
+        visit = PageVisit(path, query, session, shown, caller, self._read_limiter, prefix)
         try:
-            async with self._requests.turn(caller):
+            async with self._request_limiter.acquire(caller):
                 response = await self._route(request, visit, cookie)
         except AuthenticationFailed:
             await self._sessions.log_out(cookie)
             response = RedirectResponse(visit.url(LOGIN, next=visit.here()), 303)
-        except FAILURES as error:
-            status = _status_of(error)
-            response = visit.page("error.html", title=TITLES[status], failure=error, status=status)
+        except EXPECTED_ERRORS as error:
+            status = _http_status_of(error)
+            response = visit.page(
+                "error.html", title=ERROR_TITLES[status], failure=error, status=status
+            )
             response.status_code = status
         if not sent:
             self._set_cookie(request, response, prefix, cookie)
-        response.headers.update(HEADERS)
+        response.headers.update(SECURITY_HEADERS)
         return response
 
-    async def _route(self, request: Request, visit: Visit, cookie: str) -> Response:
+    async def _route(self, request: Request, visit: PageVisit, cookie: str) -> Response:
         is_post = request.method == "POST"
         if is_post:
-            visit.form = await _form_of(request)
-            if not self._guard.is_genuine(request.headers, cookie, visit.form["token"]):
-                raise Refused(
+            visit.form = await _read_form(request)
+            if not self._guard.is_own_form(request.headers, cookie, visit.form["token"]):
+                raise RequestRefused(
                     403,
                     "this form came from another site, or was opened before the console started, so"
                     " nothing was done. Reload the page. If this persists behind a proxy, start the"
@@ -182,31 +197,32 @@ class Console:
             await self._sessions.log_out(cookie)
             return RedirectResponse(visit.url(LOGIN), 303)
         if is_post and self._read_only:
-            raise Refused(403, "this console is read-only; nothing was done")
+            raise RequestRefused(403, "this console is read-only; nothing was done")
         if (page := PAGES.get(visit.path)) is None:
-            raise Refused(404, f"there is no page {visit.path}")
+            raise RequestRefused(404, f"there is no page {visit.path}")
         # Check the login on every request, so that a revoked user cannot see cached surveys.
         visit.shown["identity"] = identity = await visit.admin.who_am_i()
-        if self._users_only and not identity.principal.startswith(USER):
+        if self._users_only and not identity.principal.startswith(USER_PREFIX):
             if identity.authentication != "off":
                 return RedirectResponse(visit.url(LOGIN, next=visit.here()), 303)
-            raise Refused(
+            raise RequestRefused(
                 403,
                 "the cluster has no logins, so any visitor of this console could do anything."
                 " Secure the cluster, or start the console on loopback or with --insecure.",
             )
-        return await _act(page, visit) if is_post else await page.show(visit)
+        return await _run_form_action(page, visit) if is_post else await page.show(visit)
 
-    async def _log_in(self, request: Request, visit: Visit, cookie: str) -> Response:
-        form, address = visit.form, self.proxy.address_of(request)
+    async def _log_in(self, request: Request, visit: PageVisit, cookie: str) -> Response:
+        form = visit.form
+        address = self.proxy.visitor_address(request)
         try:
-            async with self._logins.turn(Caller(address, cookie)):
+            async with self._login_limiter.acquire(Requester(address, cookie)):
                 new = await self._sessions.log_in(
                     form["user"], form["password"], form["key"], address
                 )
         except (ClientError, TooBusy, ValueError) as error:
             response = visit.page("login.html", refusal=error)
-            response.status_code = _status_of(error)
+            response.status_code = _http_status_of(error)
             return response
         await self._sessions.log_out(cookie)
         wanted, mark, fields = visit.query["next"].partition("?")
@@ -231,39 +247,39 @@ class Console:
         )
 
 
-async def _act(page: Page, visit: Visit) -> Response:
+async def _run_form_action(page: PageHandlers, visit: PageVisit) -> Response:
     """Run the action that a posted form names. If it fails, show the page again with the error."""
     if (action := page.actions.get(visit.form["action"])) is None:
-        raise Refused(400, f"this page has no action {visit.form['action']!r}")
+        raise RequestRefused(400, f"this page has no action {visit.form['action']!r}")
     try:
         return await action(visit)
-    except FAILURES as error:
+    except EXPECTED_ERRORS as error:
         visit.shown["error"] = error
         response = await page.show(visit)
-        response.status_code = _status_of(error)
+        response.status_code = _http_status_of(error)
         return response
     finally:
-        visit.session.surveys.forget(visit.caller)
+        visit.session.surveys.invalidate(visit.caller)
 
 
-async def _form_of(request: Request) -> Fields:
+async def _read_form(request: Request) -> RequestFields:
     body = bytearray()
     try:
         async for part in request.stream():
             body += part
             if len(body) > FORM_BYTES_MAX:
-                raise Refused(413, f"a form may have at most {FORM_BYTES_MAX >> 20} MiB")
+                raise RequestRefused(413, f"a form may have at most {FORM_BYTES_MAX >> 20} MiB")
     except ClientDisconnect:
-        raise Refused(400, "the form was cut off") from None
+        raise RequestRefused(400, "the form was cut off") from None
     fields = parse_qsl(body.decode(), keep_blank_values=True, max_num_fields=200)
-    return Fields((name, text.replace("\r\n", "\n")) for name, text in fields)
+    return RequestFields((name, text.replace("\r\n", "\n")) for name, text in fields)
 
 
-def _status_of(error: Exception) -> int:
-    if isinstance(error, ClientError) and error.reason in _UNKNOWN_NAMES:
+def _http_status_of(error: Exception) -> int:
+    if isinstance(error, ClientError) and error.reason in _NOT_FOUND_REASONS:
         return 404
     match error:
-        case Refused():
+        case RequestRefused():
             return error.status
         case TooBusy():
             return 429

@@ -8,23 +8,24 @@ from dataclasses import dataclass
 from typing import Final
 
 from streamlog.client import Series
-from streamlog.model.text import size_text
-from streamlog.tools.console.rendering import compact, seconds_text
+from streamlog.model.text import format_size
+from streamlog.tools.console.rendering import compact_number_text, seconds_text
 
 STEP_MS: Final = 10_000
 """The interval between the points that nodes record."""
 SPAN_MS_MIN: Final = 120_000
-WIDTH, HEIGHT = 1_000, 100
+WIDTH = 1_000
+HEIGHT = 100
 
 
 @dataclass(frozen=True, slots=True)
-class Scale:
+class ChartScale:
     """Formats the values of a chart, and ends its axis at a round number of one of the `units`."""
 
     form: Callable[[float], str]
     units: tuple[int, ...] = (1,)
 
-    def top_above(self, value: float) -> float:
+    def axis_top_for(self, value: float) -> float:
         """Return the top of an axis that fits the value. Half of the top is a round number too."""
         unit = max((each for each in self.units if each <= value), default=1)
         count = max(value / unit, 2)
@@ -32,16 +33,16 @@ class Scale:
         return unit * next(power * n for n in (1, 2, 3, 4, 6, 8, 10) if power * n >= count)
 
 
-COUNT: Final = Scale(compact)
-BYTES: Final = Scale(size_text, (1, 1 << 10, 1 << 20, 1 << 30))
-SECONDS: Final = Scale(seconds_text, (1, 60, 3_600, 86_400))
+COUNT_SCALE: Final = ChartScale(compact_number_text)
+BYTES_SCALE: Final = ChartScale(format_size, (1, 1 << 10, 1 << 20, 1 << 30))
+SECONDS_SCALE: Final = ChartScale(seconds_text, (1, 60, 3_600, 86_400))
 
 Points = dict[int, float]
 """Values by their time in Unix milliseconds, in ascending order of time."""
 
 
 @dataclass(frozen=True, slots=True)
-class Line:
+class ChartLine:
     """One series of a chart. The line has gaps where points are missing."""
 
     label: str
@@ -56,14 +57,14 @@ class Line:
 class Chart:
     """A chart whose x axis runs from `start_ms` to `end_ms`, and whose y axis from 0 to `top`."""
 
-    lines: list[Line]
+    lines: list[ChartLine]
     start_ms: int
     end_ms: int
     top: float
     form: Callable[[float], str]
 
 
-def combined(
+def combine_series(
     history: Iterable[Series], name: str, how: Callable[[list[float]], float] = sum
 ) -> Points:
     """Merge all nodes' series of this name, using `how` to combine the values of each time."""
@@ -75,26 +76,26 @@ def combined(
     return {at_ms: how(by_time[at_ms]) for at_ms in sorted(by_time)}
 
 
-def latest(points: Points) -> float | None:
+def latest_value(points: Points) -> float | None:
     """Return the newest value, or None if there are no points."""
     return next(reversed(points.values()), None)
 
 
-def chart(series: Mapping[str, Points], scale: Scale) -> Chart | None:
+def build_chart(series: Mapping[str, Points], scale: ChartScale) -> Chart | None:
     """Build a chart from series by their labels. Return None if there are no points."""
     times = [at_ms for points in series.values() for at_ms in points]
     if not times:
         return None
     end_ms = max(times)
     steps = range(min(*times, end_ms - SPAN_MS_MIN), end_ms + 1, STEP_MS)
-    top = scale.top_above(max(value for points in series.values() for value in points.values()))
-    lines = [_line(label, points, steps, top, scale.form) for label, points in series.items()]
+    top = scale.axis_top_for(max(value for points in series.values() for value in points.values()))
+    lines = [_build_line(label, points, steps, top, scale.form) for label, points in series.items()]
     return Chart(lines, steps.start, end_ms, top, scale.form)
 
 
-def _line(
+def _build_line(
     label: str, points: Points, steps: range, top: float, form: Callable[[float], str]
-) -> Line:
+) -> ChartLine:
     runs: list[list[tuple[float, float]]] = []
     for index, at_ms in enumerate(steps):
         if at_ms in points:
@@ -104,4 +105,4 @@ def _line(
     paths = ["M" + " ".join(f"{x:.0f},{y:.1f}" for x, y in run) + "h0" for run in runs]
     areas = (f"{path}V{HEIGHT}H{run[0][0]:.0f}Z" for path, run in zip(paths, runs, strict=True))
     values = [form(points[at_ms]) if at_ms in points else "–" for at_ms in steps]
-    return Line(label, "".join(paths), "".join(areas), latest(points), values)
+    return ChartLine(label, "".join(paths), "".join(areas), latest_value(points), values)

@@ -10,17 +10,23 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from streamlog.client import Admin, ClientError, NodeReplicas, Series
-from streamlog.tools.console.charts import BYTES, COUNT, Chart, chart, combined
-from streamlog.tools.console.group_state import State, stall_now, state_of
-from streamlog.tools.console.surveys import Survey
-from streamlog.tools.console.visit import Visit
-from streamlog.tools.doctor.replicas import counts_records
+from streamlog.tools.console.charts import (
+    BYTES_SCALE,
+    COUNT_SCALE,
+    Chart,
+    build_chart,
+    combine_series,
+)
+from streamlog.tools.console.group_state import GroupBadge, current_stall, group_badge
+from streamlog.tools.console.surveys import ConsoleSurvey
+from streamlog.tools.console.visit import PageVisit
+from streamlog.tools.doctor.replicas import has_exact_record_counts
 
 DESCRIBED_AT_ONCE: Final = 4
 
 
 @dataclass(slots=True)
-class Stored:
+class StorageTotals:
     """The totals of one node or topic. `size_bytes` counts all replicas, and `offsets` only
     leaders.
     """
@@ -36,59 +42,60 @@ class Stored:
 
 
 @dataclass(frozen=True, slots=True)
-class Storage:
+class ClusterStorage:
     """The storage totals per node and per topic, from the nodes that answered."""
 
-    nodes: dict[int, Stored] = field(default_factory=lambda: defaultdict(Stored))
-    topics: dict[str, Stored] = field(default_factory=lambda: defaultdict(Stored))
+    nodes: dict[int, StorageTotals] = field(default_factory=lambda: defaultdict(StorageTotals))
+    topics: dict[str, StorageTotals] = field(default_factory=lambda: defaultdict(StorageTotals))
     free_bytes: dict[int, int] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
-class Lag:
+class ConsumerGroupLag:
     """The lag of one consumer group. A figure is None if it is unknown."""
 
     group: str
     records: int | None
     seconds: float | None
     topics: tuple[str, ...]
-    state: State
+    state: GroupBadge
     is_upper_bound: bool
 
 
-def by_lag(lag: Lag | None) -> tuple[float, int]:
+def lag_sort_key(lag: ConsumerGroupLag | None) -> tuple[float, int]:
     """Return a sort key that puts the group with the oldest unread record first."""
     return (0, 0) if lag is None else (-(lag.seconds or 0), -(lag.records or 0))
 
 
-async def storage_of(visit: Visit) -> Survey[Storage]:
+async def storage_survey(visit: PageVisit) -> ConsoleSurvey[ClusterStorage]:
     """Return the survey of storage, which needs the permission to describe the cluster."""
-    return await visit.survey("storage", lambda: _storage(visit.admin))
+    return await visit.survey("storage", lambda: _collect_storage(visit.admin))
 
 
-async def lags_of(visit: Visit) -> Survey[dict[str, Lag]]:
+async def lag_survey(visit: PageVisit) -> ConsoleSurvey[dict[str, ConsumerGroupLag]]:
     """Return the survey of lag by group name. It omits groups whose coordinator does not answer."""
-    return await visit.survey("lags", lambda: _lags(visit.admin))
+    return await visit.survey("lags", lambda: _collect_lags(visit.admin))
 
 
 def traffic_charts(history: Sequence[Series]) -> dict[str, Chart | None]:
     """Return the charts of records and bytes per second, by title."""
     return {
-        f"{unit.capitalize()} per second": chart(
-            {way.capitalize(): combined(history, f"{unit}_{way}") for way in ("in", "out")}, scale
+        f"{unit.capitalize()} per second": build_chart(
+            {way.capitalize(): combine_series(history, f"{unit}_{way}") for way in ("in", "out")},
+            scale,
         )
-        for unit, scale in (("records", COUNT), ("bytes", BYTES))
+        for unit, scale in (("records", COUNT_SCALE), ("bytes", BYTES_SCALE))
     }
 
 
-async def _storage(admin: Admin) -> Storage:
+async def _collect_storage(admin: Admin) -> ClusterStorage:
     async def of_node(address: str) -> NodeReplicas | None:
         with suppress(ClientError):
             return await admin.describe_node(address)
         return None
 
     nodes = (await admin.describe_cluster()).nodes
-    storage = Storage()
+    storage = ClusterStorage()
     reports = await asyncio.gather(*(of_node(n.address) for n in nodes if n.live))
     for report in filter(None, reports):
         storage.free_bytes[report.node_id] = report.disk_free_bytes
@@ -101,21 +108,22 @@ async def _storage(admin: Admin) -> Storage:
                     stored.remote_bytes += replica.tier.remote_bytes if replica.tier else 0
                     # Without dense offsets, offset 0 is a control batch in every partition.
                     first = max(0 if replica.dense_offsets else 1, replica.start_offset)
-                    stored.is_exact &= counts_records([replica])
+                    stored.is_exact &= has_exact_record_counts([replica])
                     stored.offsets += max(0, replica.committed_end_offset - first)
     return storage
 
 
-async def _lags(admin: Admin) -> dict[str, Lag]:
-    listed, lags = iter(await admin.list_groups()), {}
+async def _collect_lags(admin: Admin) -> dict[str, ConsumerGroupLag]:
+    listed = iter(await admin.list_groups())
+    lags = {}
 
     async def describe() -> None:
         for each in listed:
             with suppress(ClientError):
                 group = await admin.describe_group(each.name)
                 topics = tuple(dict.fromkeys(partition.topic for partition in group.partitions))
-                state = state_of(group, stall_now(group))
-                lags[each.name] = Lag(
+                state = group_badge(group, current_stall(group))
+                lags[each.name] = ConsumerGroupLag(
                     each.name,
                     group.lag_records,
                     group.lag_seconds,

@@ -15,8 +15,8 @@ from typing import Final, NamedTuple, Protocol, TypeVar
 
 from streamlog.client import ConsumerRecord
 from streamlog.client.schemas.cache import SchemaCache
-from streamlog.client.schemas.decoding import Decoded, LenientDecoder
-from streamlog.model.text import size_text
+from streamlog.client.schemas.decoding import DecodedValue, LenientDecoder
+from streamlog.model.text import format_size
 from streamlog.schemas.header import HEADER_BYTES
 from streamlog.tools.console.values import preview
 
@@ -24,11 +24,11 @@ DECODED_BYTES_MAX: Final = 256 * 1_024
 """Larger keys and values are shown as they are stored."""
 TEXT_CHARACTERS_MAX: Final = 1 << 20
 """The decoded text is cut here. Long field names can make it far larger than its payload."""
-TURN_S: Final = 0.02
+TIME_SLICE_S: Final = 0.02
 _ENCODER: Final = json.JSONEncoder(ensure_ascii=False)
 
 
-class Stored(Protocol):
+class HasKeyAndValue(Protocol):
     """A record, a queue's message or a dead letter."""
 
     @property
@@ -40,12 +40,12 @@ class Stored(Protocol):
         """The stored value."""
 
 
-StoredT = TypeVar("StoredT", bound=Stored)
+StoredT = TypeVar("StoredT", bound=HasKeyAndValue)
 ResultT = TypeVar("ResultT")
 
 
 @dataclass(frozen=True, slots=True)
-class Content:
+class DecodedContent:
     """A key or a value, with the outcome of decoding it."""
 
     stored: bytes | None
@@ -68,15 +68,15 @@ class Previews(NamedTuple):
     value: str | None
 
 
-class Opened(NamedTuple):
+class DecodedRecord(NamedTuple):
     """A record with its decoded key and value, for the view that shows it in full."""
 
     record: ConsumerRecord
-    key: Content
-    value: Content
+    key: DecodedContent
+    value: DecodedContent
 
 
-class Decoder:
+class RecordDecoder:
     """Decodes the records of one request. Do not use it from two tasks at once."""
 
     def __init__(self, schemas: SchemaCache) -> None:
@@ -96,19 +96,19 @@ class Decoder:
         results: list[ResultT] = []
         pending = map(work, records)
         while len(results) < len(records):
-            results += await asyncio.to_thread(_one_turn, pending)
+            results += await asyncio.to_thread(_run_time_slice, pending)
         return results
 
-    async def previews(self, records: Sequence[Stored]) -> list[Previews]:
+    async def previews(self, records: Sequence[HasKeyAndValue]) -> list[Previews]:
         """Return the key and the value of each record as a list shows them."""
         return await self.each(
             records, lambda r: Previews(self.content(r.key).preview, self.content(r.value).preview)
         )
 
-    async def opened(self, record: ConsumerRecord) -> Opened:
+    async def opened(self, record: ConsumerRecord) -> DecodedRecord:
         """Decode the key and the value of one record."""
         (opened,) = await self.each(
-            [record], lambda r: Opened(r, self.content(r.key), self.content(r.value))
+            [record], lambda r: DecodedRecord(r, self.content(r.key), self.content(r.value))
         )
         return opened
 
@@ -118,24 +118,25 @@ class Decoder:
             return True
         return bool(data and not data[0] and part in (self.content(data).decoded or b""))
 
-    def content(self, data: bytes | None) -> Content:
+    def content(self, data: bytes | None) -> DecodedContent:
         """Decode a key or a value. Call this only from the `work` of `each`."""
         is_large = data is not None and len(data) > DECODED_BYTES_MAX
         outcome = self._decoder.decode(data[:HEADER_BYTES] if data and is_large else data)
         if outcome is None:
-            return Content(data)
+            return DecodedContent(data)
         if is_large:
-            limit = size_text(DECODED_BYTES_MAX)
+            limit = format_size(DECODED_BYTES_MAX)
             problem = f"The console decodes only keys and values of up to {limit}."
-            return Content(data, problem=problem)
-        if isinstance(outcome, Decoded):
-            return Content(data, _json(outcome.value), outcome.schema_id)
-        return Content(data, problem=outcome.problem)
+            return DecodedContent(data, problem=problem)
+        if isinstance(outcome, DecodedValue):
+            return DecodedContent(data, _truncated_json(outcome.value), outcome.schema_id)
+        return DecodedContent(data, problem=outcome.problem)
 
 
-def _one_turn(pending: Iterator[ResultT]) -> list[ResultT]:
+def _run_time_slice(pending: Iterator[ResultT]) -> list[ResultT]:
     """Collect results for about TURN_S, so that a cancelled request soon frees its thread."""
-    results, end_s = [], time.monotonic() + TURN_S
+    results = []
+    end_s = time.monotonic() + TIME_SLICE_S
     for result in pending:
         results.append(result)
         if time.monotonic() > end_s:
@@ -143,8 +144,9 @@ def _one_turn(pending: Iterator[ResultT]) -> list[ResultT]:
     return results
 
 
-def _json(value: object) -> bytes:
-    parts, length = [], 0
+def _truncated_json(value: object) -> bytes:
+    parts = []
+    length = 0
     for part in _ENCODER.iterencode(value):
         parts.append(part)
         if (length := length + len(part)) > TEXT_CHARACTERS_MAX:

@@ -1,6 +1,6 @@
 """Keeps one user from using up the resources that all users of the console share.
 
-Work that takes time (pages, reads of records, logins) runs in `Turns`. Each caller may run a few
+Work that takes time (pages, reads of records, logins) runs in `FairLimiter`. Each caller may run a few
 tasks at once, and waits only behind its own work. Stored items (sessions, surveys, cursors) have a
 limit. At that limit, `key_to_evict` picks an entry of the caller who holds the most.
 """
@@ -16,7 +16,7 @@ from typing import Final, NamedTuple, TypeVar
 KeyT = TypeVar("KeyT")
 
 
-class Caller(NamedTuple):
+class Requester(NamedTuple):
     """Identifies the sender of a request, so that limits can be applied to it."""
 
     account: str
@@ -25,10 +25,10 @@ class Caller(NamedTuple):
     """The browser's cookie, or "" if it sent none. It separates visitors who share an address."""
 
 
-NOBODY: Final = Caller("")
+NOBODY: Final = Requester("")
 
 
-class Limit(NamedTuple):
+class ConcurrencyLimit(NamedTuple):
     """The number of tasks that may run at once, and the number that may wait in addition."""
 
     running: int
@@ -39,54 +39,63 @@ class TooBusy(Exception):
     """The caller has reached its limit of running and waiting work."""
 
 
-class Turns:
+class FairLimiter:
     """Limits the concurrency of one kind of work per browser, per account and, optionally, in total.
 
     An account has at most `account.running` entries in the global queue, which is served in order.
     So however much one account requests, another waits for a few of its tasks at most.
 
-    Invariant: `_lines` has an entry only while some task runs or waits in it.
+    Invariant: `_semaphores` has an entry only while some task runs or waits in it.
     """
 
     def __init__(
-        self, what: str, *, browser: Limit, account: Limit, everybody: Limit | None = None
+        self,
+        what: str,
+        *,
+        browser: ConcurrencyLimit,
+        account: ConcurrencyLimit,
+        everybody: ConcurrencyLimit | None = None,
     ) -> None:
-        self._what = what
-        self._browser, self._account, self._everybody = browser, account, everybody
-        self._lines: dict[tuple[str, ...], asyncio.Semaphore] = {}
-        self._lengths = Counter[tuple[str, ...]]()
+        self._work_name = what
+        self._browser_limit = browser
+        self._account_limit = account
+        self._global_limit = everybody
+        self._semaphores: dict[tuple[str, ...], asyncio.Semaphore] = {}
+        self._task_counts = Counter[tuple[str, ...]]()
 
     @asynccontextmanager
-    async def turn(self, caller: Caller) -> AsyncIterator[None]:
+    async def acquire(self, caller: Requester) -> AsyncIterator[None]:
         """Wait until the caller may run the block. Raises TooBusy."""
         async with AsyncExitStack() as lines:
             for key, limit, whose in (
-                (caller, self._browser, "your browser has"),
-                ((caller.account,), self._account, "your user or address has"),
-                ((), self._everybody, "the console has"),
+                (caller, self._browser_limit, "your browser has"),
+                ((caller.account,), self._account_limit, "your user or address has"),
+                ((), self._global_limit, "the console has"),
             ):
                 if limit is not None:
-                    await lines.enter_async_context(self._in_line(key, limit, whose))
+                    await lines.enter_async_context(self._acquire_one_limit(key, limit, whose))
             yield
 
     @asynccontextmanager
-    async def _in_line(self, key: tuple[str, ...], limit: Limit, whose: str) -> AsyncIterator[None]:
-        if self._lengths[key] >= sum(limit):
+    async def _acquire_one_limit(
+        self, key: tuple[str, ...], limit: ConcurrencyLimit, whose: str
+    ) -> AsyncIterator[None]:
+        if self._task_counts[key] >= sum(limit):
             raise TooBusy(
-                f"{whose} {sum(limit)} {self._what} in progress, which is the limit; try again soon"
+                f"{whose} {sum(limit)} {self._work_name} in progress, which is the limit; try again soon"
             )
-        line = self._lines.setdefault(key, asyncio.Semaphore(limit.running))
-        self._lengths[key] += 1
+        line = self._semaphores.setdefault(key, asyncio.Semaphore(limit.running))
+        self._task_counts[key] += 1
         try:
             async with line:
                 yield
         finally:
-            self._lengths[key] -= 1
-            if not self._lengths[key]:
-                del self._lengths[key], self._lines[key]
+            self._task_counts[key] -= 1
+            if not self._task_counts[key]:
+                del self._task_counts[key], self._semaphores[key]
 
 
-def key_to_evict(owners: Mapping[KeyT, Caller]) -> KeyT:
+def key_to_evict(owners: Mapping[KeyT, Requester]) -> KeyT:
     """Choose the entry to evict: the first one of the busiest browser of the busiest account.
 
     The busiest is the one that owns the most keys.

@@ -6,40 +6,42 @@ import time
 from typing import Final, NamedTuple
 
 from streamlog.client import GroupDescription, GroupPhase
-from streamlog.tools.doctor.stalls import Stall, stall_of
+from streamlog.tools.doctor.stalls import GroupStall, find_stall
 
 BEHIND_S: Final = 60
 """A group is behind when its oldest unread record is this old."""
 SLOW_MS: Final = 30_000
 """A member is slow when it has handled nothing for this long."""
-_TONES: Final = {GroupPhase.STABLE: "good", GroupPhase.RECONCILING: "warning"}
+_BADGE_TONES: Final = {GroupPhase.STABLE: "good", GroupPhase.RECONCILING: "warning"}
 
 
-class State(NamedTuple):
+class GroupBadge(NamedTuple):
     """The text of a badge, and its class in the style sheet."""
 
     text: str
     tone: str
 
 
-def stall_now(group: GroupDescription) -> Stall:
+def current_stall(group: GroupDescription) -> GroupStall:
     """Find the group's stalled members and partitions, using the console's clock."""
-    return stall_of(group, time.time_ns() // 1_000_000)
+    return find_stall(group, time.time_ns() // 1_000_000)
 
 
-def state_of(group: GroupDescription, stall: Stall) -> State:
+def group_badge(group: GroupDescription, stall: GroupStall) -> GroupBadge:
     """Return the group's badge, which shows its phase unless it is stuck, slow, behind or degraded."""
     if stall.is_stuck:
-        return State("stuck", "critical")
+        return GroupBadge("stuck", "critical")
     if group.phase is GroupPhase.STABLE:
         if stall.holdings or any(member.idle_ms >= SLOW_MS for member in group.members):
-            return State("slow", "warning")
+            return GroupBadge("slow", "warning")
         if behind := [each for each in group.partitions if (each.lag_seconds or 0) >= BEHIND_S]:
             if all(each.held_by_transaction for each in behind):
-                return State("held up", "warning")
-            return State("behind", "warning")
+                return GroupBadge("held up", "warning")
+            return GroupBadge("behind", "warning")
         if group.findings or not all(member.connected for member in group.members):
-            return State("degraded", "warning")
+            return GroupBadge("degraded", "warning")
         if any(each.end_offset is None for each in group.partitions):
-            return State(group.phase.value, "")  # A leader did not answer, so lag may be hidden.
-    return State(group.phase.value, _TONES.get(group.phase, ""))
+            return GroupBadge(
+                group.phase.value, ""
+            )  # A leader did not answer, so lag may be hidden.
+    return GroupBadge(group.phase.value, _BADGE_TONES.get(group.phase, ""))

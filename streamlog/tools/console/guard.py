@@ -17,7 +17,7 @@ from starlette.datastructures import Headers
 
 from streamlog.model.hosts import is_known_host
 
-HEADERS: Final = {
+SECURITY_HEADERS: Final = {
     "Content-Security-Policy": "default-src 'none'; script-src 'self'; style-src 'self';"
     " img-src 'self'; connect-src 'self'; form-action 'self'; frame-ancestors 'none';"
     " base-uri 'none'",
@@ -29,7 +29,7 @@ HEADERS: Final = {
 """The security headers of every page."""
 
 
-class Guard:
+class CrossSiteGuard:
     """Checks the host name of each request, and the origin and token of each form.
 
     Args:
@@ -42,15 +42,15 @@ class Guard:
         self._names = {name.lower() for name in host_names}
         self._secret = secrets.token_bytes(32)
 
-    def knows_host(self, headers: Headers) -> bool:
+    def is_own_host(self, headers: Headers) -> bool:
         """Return whether the request is addressed to one of the console's own names."""
         return is_known_host(headers.get("host", ""), self._names)
 
-    def token_of(self, cookie: str) -> str:
+    def csrf_token_for(self, cookie: str) -> str:
         """Return the CSRF token for the forms of the visitor with this cookie."""
         return hmac.new(self._secret, cookie.encode(), "sha256").hexdigest()
 
-    def is_genuine(self, headers: Headers, cookie: str, token: str) -> bool:
+    def is_own_form(self, headers: Headers, cookie: str, token: str) -> bool:
         """Return whether a form comes from a page that the console served to this visitor."""
         if (site := headers.get("sec-fetch-site")) is not None:
             is_own = site == "same-origin"
@@ -60,4 +60,4 @@ class Guard:
             forwarded = headers.get("x-forwarded-host", "").partition(",")[0]
             hosts = filter(None, (headers.get("host"), forwarded, self._public_host))
             is_own = origin is None or origin.partition("://")[2] in hosts
-        return is_own and hmac.compare_digest(token.encode(), self.token_of(cookie).encode())
+        return is_own and hmac.compare_digest(token.encode(), self.csrf_token_for(cookie).encode())

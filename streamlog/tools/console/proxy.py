@@ -26,7 +26,7 @@ _DEFAULT_PORTS: Final = {"http": "80", "https": "443"}
 _LOOPBACK: Final = ("127.0.0.0/8", "::1")
 
 
-class Proxy:
+class ProxySettings:
     """The operator's settings for a reverse proxy. An invalid argument raises ValueError.
 
     Args:
@@ -39,21 +39,22 @@ class Proxy:
 
     def __init__(self, public_url: str, trusted: Iterable[str], own_paths: Iterable[str]) -> None:
         self._own_paths = tuple(own_paths)
-        self._trusted = [_network(each) for each in (*_LOOPBACK, *trusted)]
+        self._trusted_networks = [_parse_network(each) for each in (*_LOOPBACK, *trusted)]
         self.scheme = self.host_name = self.host = ""
         """The parts of the public URL. `host` has the port, as a browser's Origin does."""
         path = public_url
         if found := _URL.match(public_url):
-            self.scheme, self.host_name = found["scheme"].lower(), found["name"].lower()
+            self.scheme = found["scheme"].lower()
+            self.host_name = found["name"].lower()
             has_port = found["port"] not in (None, _DEFAULT_PORTS[self.scheme])
             self.host = f"{self.host_name}:{found['port']}" if has_port else self.host_name
             path = public_url[found.end() :]
-        self.prefix = self._checked(path, f"--public-url {public_url!r}")
+        self.prefix = self._validate_prefix(path, f"--public-url {public_url!r}")
 
     def prefix_of(self, request: Request) -> str:
         """Return the prefix, such as "/streamlog", or "". Raises ValueError for a bad header."""
         sent = request.headers.get("x-forwarded-prefix", "")
-        return self.prefix or self._checked(sent, f"X-Forwarded-Prefix {sent[:50]!r}")
+        return self.prefix or self._validate_prefix(sent, f"X-Forwarded-Prefix {sent[:50]!r}")
 
     def uses_https(self, request: Request) -> bool:
         """Return whether the browser's connection has TLS, which the proxy may have ended."""
@@ -62,7 +63,7 @@ class Proxy:
         schemes = (self.scheme, request.url.scheme, origin_scheme, headers.get("x-forwarded-proto"))
         return "https" in schemes
 
-    def address_of(self, request: Request) -> str:
+    def visitor_address(self, request: Request) -> str:
         """Return the visitor's IP address, or for IPv6 its /64 network, which one user may own."""
         peer = request.client.host if request.client else ""
         forwarded = ",".join(request.headers.getlist("x-forwarded-for")).split(",")
@@ -76,11 +77,11 @@ class Proxy:
             address = getattr(address, "ipv4_mapped", None) or address
             bits = 32 if address.version == 4 else 64
             found = str(ipaddress.ip_network((address.packed, bits), strict=False))
-            if not any(address in network for network in self._trusted):
+            if not any(address in network for network in self._trusted_networks):
                 break
         return found
 
-    def _checked(self, path: str, what: str) -> str:
+    def _validate_prefix(self, path: str, what: str) -> str:
         prefix = path.removesuffix("/")
         if len(prefix) > PREFIX_CHARACTERS_MAX or not _PREFIX.fullmatch(prefix):
             raise ValueError(
@@ -100,7 +101,7 @@ def without_prefix(path: str, prefix: str) -> str:
     return (path[len(prefix) :] or "/") if f"{path}/".startswith(f"{prefix}/") else path
 
 
-def _network(text: str) -> ipaddress.IPv4Network | ipaddress.IPv6Network:
+def _parse_network(text: str) -> ipaddress.IPv4Network | ipaddress.IPv6Network:
     try:
         return ipaddress.ip_network(text, strict=False)
     except ValueError:

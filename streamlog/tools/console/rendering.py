@@ -10,7 +10,7 @@ from urllib.parse import urlencode
 
 import jinja2
 
-from streamlog.model.text import counted, duration_text, printable, size_text
+from streamlog.model.text import format_count, format_duration, format_size, printable
 from streamlog.model.version import SOFTWARE
 from streamlog.tools.console import values
 
@@ -26,7 +26,7 @@ def url(path: str, /, **fields: object) -> str:
     return f"{path}?{query}" if query else path
 
 
-def compact(number: float) -> str:
+def compact_number_text(number: float) -> str:
     """Format a number in few characters, such as 0.4, 12, 1,234, 12.3k or 4.5M."""
     for unit, letter, least in ((1e9, "G", 1e9), (1e6, "M", 1e6), (1e3, "k", 1e4)):
         if number >= least:
@@ -36,10 +36,10 @@ def compact(number: float) -> str:
 
 def seconds_text(seconds: float) -> str:
     """Format a duration that is given in seconds."""
-    return duration_text(seconds * 1_000)
+    return format_duration(seconds * 1_000)
 
 
-def moment(unix_ms: int, timespec: str = "seconds") -> str:
+def timestamp_text(unix_ms: int, timespec: str = "seconds") -> str:
     """Format a timestamp in UTC, or as a number if a producer chose one beyond the calendar."""
     try:
         at = EPOCH + timedelta(milliseconds=unix_ms)
@@ -58,7 +58,7 @@ def _or_dash(form: Callable[..., str]) -> Callable[..., str]:
     return written
 
 
-def _shown(value: object) -> object:
+def _escape_invisible(value: object) -> object:
     """Escape the invisible characters of every value that a template prints.
 
     A value that is HTML already passes unchanged. A template uses the filter `e` for that, where the
@@ -70,7 +70,7 @@ def _shown(value: object) -> object:
 TEMPLATES: Final = jinja2.Environment(
     loader=jinja2.PackageLoader("streamlog.tools.console"),
     autoescape=True,
-    finalize=_shown,
+    finalize=_escape_invisible,
     auto_reload=False,
     trim_blocks=True,
     lstrip_blocks=True,
@@ -78,10 +78,10 @@ TEMPLATES: Final = jinja2.Environment(
 TEMPLATES.globals.update(values=values, software=SOFTWARE)
 TEMPLATES.filters.update(
     number=_or_dash("{:,}".format),
-    compact=_or_dash(compact),
-    counted=partial(counted, grouped=True),
-    size=_or_dash(size_text),
-    duration=_or_dash(duration_text),
+    compact=_or_dash(compact_number_text),
+    counted=partial(format_count, grouped=True),
+    size=_or_dash(format_size),
+    duration=_or_dash(format_duration),
     seconds=_or_dash(seconds_text),
-    moment=_or_dash(moment),
+    moment=_or_dash(timestamp_text),
 )

@@ -21,12 +21,12 @@ LINES_MAX: Final = 3_000
 """The most lines that a page shows."""
 CONTEXT_LINES: Final = 3
 COMPARED_LINES_MAX: Final = 20_000
-COMPARE_S: Final = 1.0
+COMPARE_TIMEOUT_S: Final = 1.0
 """The time limit of a comparison. Beyond it or COMPARED_LINES_MAX, whole stretches count as replaced."""
 _dumps: Final = json.JSONEncoder(ensure_ascii=False).encode
 
 
-class Line(NamedTuple):
+class DiffLine(NamedTuple):
     """A line of a schema or of a diff. Its number is None on the side that lacks the line."""
 
     kind: Literal["same", "removed", "added", "skipped"]
@@ -35,30 +35,30 @@ class Line(NamedTuple):
     text: str
 
 
-def laid_out(schema: SchemaDefinition) -> list[str]:
+def schema_lines(schema: SchemaDefinition) -> list[str]:
     """Return the lines of a schema. The registry stores JSON on a single line, so it is indented."""
     if schema.schema_type == "PROTOBUF":
         return schema.text.rstrip("\n").split("\n")
     return list(_json_lines("", json.loads(schema.text), "", 0))
 
 
-def with_references(schema: SchemaDefinition) -> list[str]:
+def lines_with_references(schema: SchemaDefinition) -> list[str]:
     """Return a schema's lines, preceded by its references, since versions may differ only in those."""
     return [
         *(
             f"// {each.name} refers to version {each.version} of {each.subject}"
             for each in schema.references
         ),
-        *laid_out(schema),
+        *schema_lines(schema),
     ]
 
 
-def changes(old: Sequence[str], new: Sequence[str]) -> list[Line]:
+def diff_lines(old: Sequence[str], new: Sequence[str]) -> list[DiffLine]:
     """Return the changed lines with some context, or nothing if the texts are the same.
 
     At most one line more than LINES_MAX is returned.
     """
-    return [] if old == new else list(islice(_changes(old, new), LINES_MAX + 1))
+    return [] if old == new else list(islice(_iter_diff_lines(old, new), LINES_MAX + 1))
 
 
 def _json_lines(label: str, value: Any, end: str, depth: int) -> Iterator[str]:
@@ -70,60 +70,65 @@ def _json_lines(label: str, value: Any, end: str, depth: int) -> Iterator[str]:
         yield line + end
         return
     if isinstance(value, dict):
-        brackets, items = "{}", [(f"{_dumps(name)}: ", item) for name, item in value.items()]
+        brackets = "{}"
+        items = [(f"{_dumps(name)}: ", item) for name, item in value.items()]
     else:
-        brackets, items = "[]", [("", item) for item in value]
+        brackets = "[]"
+        items = [("", item) for item in value]
     yield f"{start}{label}{brackets[0]}"
     for number, (name, item) in enumerate(items, 1):
         yield from _json_lines(name, item, "," * (number < len(items)), depth + 1)
     yield f"{start}{brackets[1]}{end}"
 
 
-def _changes(old: Sequence[str], new: Sequence[str]) -> Iterator[Line]:
+def _iter_diff_lines(old: Sequence[str], new: Sequence[str]) -> Iterator[DiffLine]:
     # A line does not count as changed if it only got a comma, because an item was added after it.
-    matcher = _Matcher(*([line.removesuffix(",") for line in lines] for lines in (old, new)))
+    matcher = _BoundedMatcher(*([line.removesuffix(",") for line in lines] for lines in (old, new)))
     shown_end = 0
     for group in matcher.get_grouped_opcodes(CONTEXT_LINES):
         if group[0][3] > shown_end:
-            yield _skipped(group[0][3] - shown_end)
+            yield _skipped_lines_marker(group[0][3] - shown_end)
         for tag, old_start, old_end, new_start, shown_end in group:
-            olds, news = range(old_start, old_end), range(new_start, shown_end)
+            olds = range(old_start, old_end)
+            news = range(new_start, shown_end)
             if tag == "equal":
                 pairs = zip(olds, news, strict=True)
-                yield from (Line("same", a + 1, b + 1, new[b]) for a, b in pairs)
+                yield from (DiffLine("same", a + 1, b + 1, new[b]) for a, b in pairs)
             else:
-                yield from (Line("removed", a + 1, None, old[a]) for a in olds)
-                yield from (Line("added", None, b + 1, new[b]) for b in news)
+                yield from (DiffLine("removed", a + 1, None, old[a]) for a in olds)
+                yield from (DiffLine("added", None, b + 1, new[b]) for b in news)
     if len(new) > shown_end:
-        yield _skipped(len(new) - shown_end)
+        yield _skipped_lines_marker(len(new) - shown_end)
 
 
-def _skipped(count: int) -> Line:
-    return Line("skipped", None, None, f"{count:,} unchanged line{'s' * (count > 1)}")
+def _skipped_lines_marker(count: int) -> DiffLine:
+    return DiffLine("skipped", None, None, f"{count:,} unchanged line{'s' * (count > 1)}")
 
 
-class _Matcher(SequenceMatcher[str]):
+class _BoundedMatcher(SequenceMatcher[str]):
     """Bounds difflib's search, which can take cubic time. The result is then correct, but longer."""
 
     def __init__(self, old: list[str], new: list[str]) -> None:
         super().__init__(None, old, new)
-        self._old, self._new = old, new
-        self._end_s = time.monotonic() + COMPARE_S
+        self._old = old
+        self._new = new
+        self._end_s = time.monotonic() + COMPARE_TIMEOUT_S
 
     def find_longest_match(
         self, alo: int = 0, ahi: int | None = None, blo: int = 0, bhi: int | None = None
     ) -> Match:
         """Prefer a common start or end, which is cheap to find, and search only within limits."""
-        old, new = self._old[alo:ahi], self._new[blo:bhi]
-        if size := _common_start(old, new):
+        old = self._old[alo:ahi]
+        new = self._new[blo:bhi]
+        if size := _common_prefix_length(old, new):
             return Match(alo, blo, size)
-        if size := _common_start(old[::-1], new[::-1]):
+        if size := _common_prefix_length(old[::-1], new[::-1]):
             return Match(alo + len(old) - size, blo + len(new) - size, size)
         if max(len(old), len(new)) > COMPARED_LINES_MAX or time.monotonic() > self._end_s:
             return Match(alo, blo, 0)
         return super().find_longest_match(alo, ahi, blo, bhi)
 
 
-def _common_start(old: list[str], new: list[str]) -> int:
+def _common_prefix_length(old: list[str], new: list[str]) -> int:
     differing = (n for n, (a, b) in enumerate(zip(old, new, strict=False)) if a != b)
     return next(differing, min(len(old), len(new)))

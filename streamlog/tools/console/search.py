@@ -22,24 +22,24 @@ from typing import Final, NamedTuple
 
 from streamlog.client import Client, Consumer, ConsumerRecord, TopicPartition
 from streamlog.client.scan import OffsetRange, Scan
-from streamlog.tools.console.decoding import Decoder
+from streamlog.tools.console.decoding import RecordDecoder
 
 PAGE_RECORDS: Final = 50
-SEARCH_S: Final = 2.0
+SEARCH_TIME_LIMIT_S: Final = 2.0
 """A search starts no further window after this time."""
 WINDOW_OFFSETS_MAX: Final = 200_000
 """The most offsets in the windows of all partitions together.
 
 Each partition still gets at least one page, however many partitions there are.
 """
-GROWTH: Final = 4
+WINDOW_GROWTH_FACTOR: Final = 4
 
-Remaining = dict[TopicPartition, range]
+RemainingOffsets = dict[TopicPartition, range]
 """The offsets that are still to be searched."""
 
 
 @dataclass(frozen=True, slots=True)
-class Filter:
+class SearchFilter:
     """The substrings that a record's key, value and header must contain.
 
     `header` is NAME or NAME=SUBSTRING. An empty field matches every record.
@@ -49,7 +49,7 @@ class Filter:
     value: bytes = b""
     header: str = ""
 
-    def passes(self, decoder: Decoder, record: ConsumerRecord) -> bool:
+    def matches(self, decoder: RecordDecoder, record: ConsumerRecord) -> bool:
         """Return whether the record matches, as stored or as decoded. Case matters."""
         return (
             self._has_header(record)
@@ -64,7 +64,7 @@ class Filter:
         return any(n == name and part.encode() in (v or b"") for n, v in record.headers)
 
 
-class Row(NamedTuple):
+class RecordPreview(NamedTuple):
     """The preview of a record in a list. Its size is bounded, however large the record is."""
 
     partition: int
@@ -75,28 +75,28 @@ class Row(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Found:
+class SearchPage:
     """One page of search results."""
 
-    rows: list[Row]
+    rows: list[RecordPreview]
     searched: int
     """The number of offsets that this page has covered."""
-    remaining: Remaining
+    remaining: RemainingOffsets
 
 
-def offsets_in(remaining: Remaining) -> int:
+def offsets_in(remaining: RemainingOffsets) -> int:
     """Return the total number of offsets in the ranges."""
     return sum(map(len, remaining.values()))
 
 
-def consumer_of(client: Client) -> Consumer:
+def page_consumer(client: Client) -> Consumer:
     """Return a consumer that prefetches little, because a page needs only a few records."""
     return client.consumer(below_start="earliest", prefetch_bytes=1 << 20, response_bytes=1 << 17)
 
 
 async def record_at(client: Client, pair: TopicPartition, offsets: range) -> ConsumerRecord | None:
     """Return the first record within the offsets, or None. Raises ClientError."""
-    async with consumer_of(client) as consumer:
+    async with page_consumer(client) as consumer:
         scan = Scan(consumer, [OffsetRange(pair, offsets.start, offsets.stop)])
         async with aclosing(scan.records()) as batches:
             async for batch in batches:
@@ -105,19 +105,25 @@ async def record_at(client: Client, pair: TopicPartition, offsets: range) -> Con
 
 
 async def search(
-    client: Client, decoder: Decoder, remaining: Remaining, wanted: Filter, *, newest: bool
-) -> Found:
+    client: Client,
+    decoder: RecordDecoder,
+    remaining: RemainingOffsets,
+    wanted: SearchFilter,
+    *,
+    newest: bool,
+) -> SearchPage:
     """Return the next page, searching backwards from the end if `newest` is set. Raises
     ClientError.
     """
     step = -1 if newest else 1
     unread = {pair: offsets[::step] for pair, offsets in remaining.items()}
-    hits: dict[TopicPartition, list[Row]] = {pair: [] for pair in unread}
-    size, deadline_s = PAGE_RECORDS + 1, time.monotonic() + SEARCH_S
-    async with consumer_of(client) as consumer:
+    hits: dict[TopicPartition, list[RecordPreview]] = {pair: [] for pair in unread}
+    size = PAGE_RECORDS + 1
+    deadline_s = time.monotonic() + SEARCH_TIME_LIMIT_S
+    async with page_consumer(client) as consumer:
         while windows := {pair: each[:size][::step] for pair, each in unread.items() if each}:
             begun_s = time.monotonic()
-            read = await _read(consumer, decoder, windows, wanted, newest=newest)
+            read = await _search_windows(consumer, decoder, windows, wanted, newest=newest)
             for pair, rows in read.items():
                 hits[pair] += rows
                 is_cut = len(rows) == PAGE_RECORDS
@@ -125,8 +131,12 @@ async def search(
                 unread[pair] = unread[pair][passed:]
             if sum(map(len, hits.values())) >= PAGE_RECORDS or time.monotonic() > deadline_s:
                 break
-            if time.monotonic() - begun_s < SEARCH_S / GROWTH:  # Decoding makes windows slow.
-                size = max(size, min(size * GROWTH, WINDOW_OFFSETS_MAX // len(windows)))
+            if (
+                time.monotonic() - begun_s < SEARCH_TIME_LIMIT_S / WINDOW_GROWTH_FACTOR
+            ):  # Decoding makes windows slow.
+                size = max(
+                    size, min(size * WINDOW_GROWTH_FACTOR, WINDOW_OFFSETS_MAX // len(windows))
+                )
     merged = heapq.merge(*hits.values(), key=lambda row: row.timestamp_ms, reverse=newest)
     rows = list(islice(merged, PAGE_RECORDS))
     shown = set(rows)
@@ -134,22 +144,27 @@ async def search(
         if (left := next((row for row in found if row not in shown), None)) is not None:
             unread[pair] = range(left.offset, unread[pair].stop, step)
     rest = {pair: offsets[::step] for pair, offsets in unread.items() if offsets}
-    return Found(rows, offsets_in(remaining) - offsets_in(rest), rest)
+    return SearchPage(rows, offsets_in(remaining) - offsets_in(rest), rest)
 
 
-async def _read(
-    consumer: Consumer, decoder: Decoder, windows: Remaining, wanted: Filter, *, newest: bool
-) -> dict[TopicPartition, list[Row]]:
+async def _search_windows(
+    consumer: Consumer,
+    decoder: RecordDecoder,
+    windows: RemainingOffsets,
+    wanted: SearchFilter,
+    *,
+    newest: bool,
+) -> dict[TopicPartition, list[RecordPreview]]:
     """Return up to a page of matches from each window, starting at its end if `newest` is set."""
-    found = {pair: deque[Row](maxlen=PAGE_RECORDS) for pair in windows}
+    found = {pair: deque[RecordPreview](maxlen=PAGE_RECORDS) for pair in windows}
     consumer.assign([])  # This clears the partitions that the last scan paused.
     scan = Scan(consumer, [OffsetRange(p, each.start, each.stop) for p, each in windows.items()])
     async for topic, partition, records in scan.records():
         rows = found[TopicPartition(topic, partition)]
-        verdicts = await decoder.each(records, partial(wanted.passes, decoder))
-        passed = list(compress(records, verdicts))
+        match_flags = await decoder.each(records, partial(wanted.matches, decoder))
+        passed = list(compress(records, match_flags))
         kept = passed[-PAGE_RECORDS:] if newest else passed[: PAGE_RECORDS - len(rows)]
         for record, shown in zip(kept, await decoder.previews(kept), strict=True):
-            rows.append(Row(partition, record.offset, record.timestamp_ms, *shown))
+            rows.append(RecordPreview(partition, record.offset, record.timestamp_ms, *shown))
         await asyncio.sleep(0)  # Let other visitors' requests run.
     return {pair: list(reversed(rows) if newest else rows) for pair, rows in found.items()}

@@ -13,10 +13,10 @@ from typing import Final, Generic, TypeVar
 
 from streamlog.client import CallPolicy, Client, Security
 from streamlog.client.schemas.cache import SchemaCache
-from streamlog.model.access.entries import USER
-from streamlog.tools.console.fairness import NOBODY, Caller, key_to_evict
-from streamlog.tools.console.search import Remaining
-from streamlog.tools.console.surveys import Surveys
+from streamlog.model.access.entries import USER_PREFIX
+from streamlog.tools.console.fairness import NOBODY, Requester, key_to_evict
+from streamlog.tools.console.search import RemainingOffsets
+from streamlog.tools.console.surveys import SurveyCache
 
 T = TypeVar("T")
 
@@ -27,7 +27,7 @@ SESSIONS_MAX: Final = 200
 USER_SESSIONS_MAX: Final = 10
 """The limit on one user's sessions. A login beyond it ends that user's oldest session."""
 LIFETIME_S: Final = 12 * 3_600
-KEPT_MAX: Final = 64
+STORED_VALUES_MAX: Final = 64
 
 
 def new_cookie() -> str:
@@ -35,7 +35,7 @@ def new_cookie() -> str:
     return secrets.token_urlsafe(32)
 
 
-class Kept(Generic[T]):
+class LinkedValueStore(Generic[T]):
     """Stores values on the server under random names, so that a link can refer to them.
 
     Beyond KEPT_MAX values, the oldest value of the visitor who has the most is evicted.
@@ -43,13 +43,14 @@ class Kept(Generic[T]):
 
     def __init__(self) -> None:
         self._values: dict[str, T] = {}
-        self._owners: dict[str, Caller] = {}
+        self._owners: dict[str, Requester] = {}
 
-    def put(self, value: T, owner: Caller = NOBODY) -> str:
+    def put(self, value: T, owner: Requester = NOBODY) -> str:
         """Keep the value, and return its name."""
         name = secrets.token_urlsafe(9)
-        self._values[name], self._owners[name] = value, owner
-        if len(self._values) > KEPT_MAX:
+        self._values[name] = value
+        self._owners[name] = owner
+        if len(self._values) > STORED_VALUES_MAX:
             self.take(key_to_evict(self._owners))
         return name
 
@@ -63,7 +64,7 @@ class Kept(Generic[T]):
         return self._values.pop(name, None)
 
 
-class Session:
+class ConsoleSession:
     """The client of one user, with that user's surveys, search cursors and confirmation messages."""
 
     def __init__(self, bootstrap: str, security: Security) -> None:
@@ -73,9 +74,9 @@ class Session:
         """The session's own schema cache, because users may read different subjects."""
         self.account = ""
         """The user or address whose limits apply to the session, or "" for the anonymous session."""
-        self.surveys = Surveys()
-        self.cursors = Kept[Remaining]()
-        self.notices = Kept[str]()
+        self.surveys = SurveyCache()
+        self.cursors = LinkedValueStore[RemainingOffsets]()
+        self.confirmations = LinkedValueStore[str]()
         self.ends_at_s = time.monotonic() + LIFETIME_S
 
     async def close(self) -> None:
@@ -84,7 +85,7 @@ class Session:
         await self.client.close()
 
 
-class Sessions:
+class ConsoleSessions:
     """The sessions of all visitors, by cookie.
 
     Only the CA and the TLS switch of `security` are used, because a login or a client certificate
@@ -93,11 +94,11 @@ class Sessions:
 
     def __init__(self, bootstrap: str, security: Security) -> None:
         self._bootstrap = bootstrap
-        self._trust = Security(ca_file=security.ca_file, tls=security.uses_tls)
-        self._by_cookie: dict[str, Session] = {}
-        self.anonymous = Session(bootstrap, self._trust)
+        self._tls_settings = Security(ca_file=security.ca_file, tls=security.uses_tls)
+        self._by_cookie: dict[str, ConsoleSession] = {}
+        self.anonymous = ConsoleSession(bootstrap, self._tls_settings)
 
-    async def of(self, cookie: str) -> Session:
+    async def of(self, cookie: str) -> ConsoleSession:
         """Return the cookie's session, or the anonymous one if the cookie is unknown or expired."""
         while self._by_cookie:
             oldest, session = next(iter(self._by_cookie.items()))
@@ -112,21 +113,21 @@ class Sessions:
         A cluster without logins accepts anybody. The session then counts against the `address`.
         """
         if token:
-            security = replace(self._trust, token=token)
+            security = replace(self._tls_settings, token=token)
         elif user and password:
-            security = replace(self._trust, user=user, password=password)
+            security = replace(self._tls_settings, user=user, password=password)
         else:
             raise ValueError("give a user and its password, or an API key")
-        session = Session(self._bootstrap, security)
+        session = ConsoleSession(self._bootstrap, security)
         try:
             principal = (await session.admin.who_am_i()).principal
         except BaseException:
             await session.close()
             raise
         cookie = new_cookie()
-        session.account = principal if principal.startswith(USER) else address
+        session.account = principal if principal.startswith(USER_PREFIX) else address
         self._by_cookie[cookie] = session
-        owners = {key: Caller(each.account) for key, each in self._by_cookie.items()}
+        owners = {key: Requester(each.account) for key, each in self._by_cookie.items()}
         own = [key for key, owner in owners.items() if owner.account == session.account]
         if len(own) > USER_SESSIONS_MAX:
             await self.log_out(own[0])

@@ -16,32 +16,33 @@ from math import inf
 from typing import Any, Final, Generic, TypeVar
 
 from streamlog.client import ClientError
-from streamlog.tools.console.fairness import NOBODY, Caller, TooBusy, key_to_evict
+from streamlog.tools.console.fairness import NOBODY, Requester, TooBusy, key_to_evict
 
 T = TypeVar("T")
 
 SURVEYS_MAX: Final = 48
 """The limit per session. Beyond it, the visitor with the most surveys loses the least recently used."""
 TIMEOUT_S: Final = 30
-REST_FACTOR: Final = 10
+PAUSE_FACTOR: Final = 10
 """The pause before a survey runs again, as a multiple of the CPU time of its last run."""
-REST_S_MIN, REST_S_MAX = 1.0, 30.0
-SHOWN_S_MAX: Final = 120
+PAUSE_S_MIN = 1.0
+PAUSE_S_MAX = 30.0
+RESULT_AGE_S_MAX: Final = 120
 """A result that is older than this is not shown while the next one is pending."""
 
 
-class Survey(Generic[T]):
+class ConsoleSurvey(Generic[T]):
     """A query that runs in the background, with its latest result: a `value`, an `error` or neither."""
 
-    def __init__(self, owner: Caller = NOBODY) -> None:
+    def __init__(self, owner: Requester = NOBODY) -> None:
         self.owner = owner
         self.is_shared = False
         """Whether a visitor other than the one who started the survey has requested it."""
         self.value: T | None = None
         self.error: Exception | None = None
         self.task: asyncio.Task[None] | None = None
-        self._took_s = self._rest_s = 0.0
-        self._answered_s = -inf
+        self._last_duration_s = self._pause_s = 0.0
+        self._answered_at_s = -inf
 
     @property
     def _is_running(self) -> bool:
@@ -50,59 +51,62 @@ class Survey(Generic[T]):
     @property
     def is_pending(self) -> bool:
         """Whether a new result is expected soon."""
-        return self._is_running or self._answered_s == -inf
+        return self._is_running or self._answered_at_s == -inf
 
-    async def look(self, ask: Callable[[], Awaitable[T]], wait_s: float) -> None:
+    async def refresh_if_due(self, run_query: Callable[[], Awaitable[T]], wait_s: float) -> None:
         """Run the query again if its pause is over, and wait up to `wait_s` for the result.
 
         Do not wait if the previous run took longer than `wait_s`.
         """
-        age_s = time.monotonic() - self._answered_s
-        if age_s > SHOWN_S_MAX:
+        age_s = time.monotonic() - self._answered_at_s
+        if age_s > RESULT_AGE_S_MAX:
             self.value = self.error = None
-        if not self._is_running and age_s > self._rest_s:
-            self.task = asyncio.create_task(self._run(ask))
-        if self.task is not None and self._is_running and self._took_s < wait_s:
+        if not self._is_running and age_s > self._pause_s:
+            self.task = asyncio.create_task(self._run(run_query))
+        if self.task is not None and self._is_running and self._last_duration_s < wait_s:
             await asyncio.wait([self.task], timeout=wait_s)
         if self.task is not None and self.task.done() and not self.task.cancelled():
             self.task.result()  # Raise any unexpected exception of the task.
 
-    def end_rest(self) -> None:
-        """End the pause, so that the next `look` runs the query again."""
-        self._rest_s = 0
+    def end_pause(self) -> None:
+        """End the pause, so that the next `refresh_if_due` runs the query again."""
+        self._pause_s = 0
 
-    async def _run(self, ask: Callable[[], Awaitable[T]]) -> None:
-        begun_s, used_s = time.monotonic(), time.thread_time()
+    async def _run(self, run_query: Callable[[], Awaitable[T]]) -> None:
+        begun_s = time.monotonic()
+        used_s = time.thread_time()
         try:
             async with asyncio.timeout(TIMEOUT_S):
-                self.value, self.error = await ask(), None
+                self.value = await run_query()
+                self.error = None
         except (ClientError, TooBusy, ValueError) as error:
-            self.value, self.error = None, error
+            self.value = None
+            self.error = error
         except TimeoutError:
             self.value, self.error = None, TimeoutError(f"no answer within {TIMEOUT_S} s")
-        self._answered_s = time.monotonic()
-        self._took_s = self._answered_s - begun_s
+        self._answered_at_s = time.monotonic()
+        self._last_duration_s = self._answered_at_s - begun_s
         cost_s = 0 if self.error else time.thread_time() - used_s
-        self._rest_s = min(max(REST_S_MIN, REST_FACTOR * cost_s), REST_S_MAX)
+        self._pause_s = min(max(PAUSE_S_MIN, PAUSE_FACTOR * cost_s), PAUSE_S_MAX)
 
 
-class Surveys:
+class SurveyCache:
     """The surveys of one session. A survey's key must include everything that its query depends on."""
 
     def __init__(self) -> None:
-        self._by_key: dict[Hashable, Survey[Any]] = {}
+        self._by_key: dict[Hashable, ConsoleSurvey[Any]] = {}
         self._cancelled: set[asyncio.Task[None]] = set()
 
-    def of(self, key: Hashable, caller: Caller = NOBODY) -> Survey[Any]:
+    def of(self, key: Hashable, caller: Requester = NOBODY) -> ConsoleSurvey[Any]:
         """Return the survey with this key, or a new one."""
-        survey = self._by_key.pop(key) if key in self._by_key else Survey[Any](caller)
+        survey = self._by_key.pop(key) if key in self._by_key else ConsoleSurvey[Any](caller)
         survey.is_shared |= survey.owner != caller
         self._by_key[key] = survey
         if len(self._by_key) > SURVEYS_MAX:
             self._drop(key_to_evict({key: each.owner for key, each in self._by_key.items()}))
         return survey
 
-    def forget(self, caller: Caller) -> None:
+    def invalidate(self, caller: Requester) -> None:
         """Expire the cached results, so that the caller's next page shows the change that it made.
 
         Surveys that other visitors wait for are not cancelled.
@@ -111,7 +115,7 @@ class Surveys:
             if survey.owner == caller and not survey.is_shared:
                 self._drop(key)
             else:
-                survey.end_rest()
+                survey.end_pause()
 
     async def close(self) -> None:
         """Cancel all running surveys."""

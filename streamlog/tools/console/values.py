@@ -16,13 +16,13 @@ HEX_BYTES_MAX: Final = 8 * 1_024
 INDENT_LEVELS_MAX: Final = 16
 HIGHLIGHTED_MAX: Final = 20
 """The most quoted parts that are colored in one line."""
-_TOKEN: Final = re.compile(
+_JSON_TOKEN: Final = re.compile(
     r'(?P<string>"(?:[^"\\]|\\.)*")(?P<name>\s*:)?|(?P<empty>\{\s*\}|\[\s*\])|(?P<open>[{\[])'
     r"|(?P<close>[}\]])|(?P<comma>,)|(?P<literal>[^\s,\]}]+)"
 )
 _QUOTED: Final = re.compile(r'("(?:[^"\\]|\\.)*+"?)')
-_LAYOUT: Final = str.maketrans("\n\r\t", "   ")
-_exact: Final = partial(printable, kept="\n\t", exact=True)
+_WHITESPACE_TO_SPACES: Final = str.maketrans("\n\r\t", "   ")
+_escape_invisible: Final = partial(printable, kept="\n\t", exact=True)
 
 
 def preview(data: bytes | None) -> str | None:
@@ -30,19 +30,21 @@ def preview(data: bytes | None) -> str | None:
     if data is None:
         return None
     begin = data[:PREVIEW_BYTES]
-    text = _decoded(begin)
-    line = begin.hex(" ") if text is None else _exact(text.translate(_LAYOUT))
+    text = _decode_if_text(begin)
+    line = (
+        begin.hex(" ") if text is None else _escape_invisible(text.translate(_WHITESPACE_TO_SPACES))
+    )
     return line + "…" * (len(data) > PREVIEW_BYTES)
 
 
 def is_text(data: bytes) -> bool:
     """Return whether the data is better shown as text than as hex."""
-    return _decoded(data[:SHOWN_BYTES_MAX]) is not None
+    return _decode_if_text(data[:SHOWN_BYTES_MAX]) is not None
 
 
 def as_text(data: bytes) -> str:
     """Decode up to SHOWN_BYTES_MAX bytes, and escape invalid UTF-8 and invisible characters."""
-    return _exact(data[:SHOWN_BYTES_MAX].decode(errors="backslashreplace"))
+    return _escape_invisible(data[:SHOWN_BYTES_MAX].decode(errors="backslashreplace"))
 
 
 def as_hex(data: bytes) -> str:
@@ -68,14 +70,15 @@ def as_json(data: bytes) -> list[tuple[str, str]] | None:
         json.loads(text, parse_int=str)
     except (ValueError, RecursionError):
         return None
-    parts, depth = [], 0
-    for token in _TOKEN.finditer(text):
+    parts = []
+    depth = 0
+    for token in _JSON_TOKEN.finditer(text):
         kind = token.lastgroup or ""
         depth += (kind == "open") - (kind == "close")
         line = "\n" + "  " * min(depth, INDENT_LEVELS_MAX)
         match kind:
             case "name":
-                parts += [("name", _exact(token["string"])), ("", ": ")]
+                parts += [("name", _escape_invisible(token["string"])), ("", ": ")]
             case "open" | "comma":
                 parts.append(("", token[0] + line))
             case "close":
@@ -83,7 +86,7 @@ def as_json(data: bytes) -> list[tuple[str, str]] | None:
             case "empty":
                 parts.append(("", token[0][0] + token[0][-1]))
             case _:
-                parts.append((kind, _exact(token[0])))
+                parts.append((kind, _escape_invisible(token[0])))
     return parts
 
 
@@ -93,10 +96,10 @@ def highlighted(line: str) -> list[tuple[str, str]]:
     parts = [("", pieces[0])]
     for quoted, rest in zip(pieces[1::2], pieces[2::2], strict=True):
         parts += [("name" if rest.startswith(":") else "string", quoted), ("", rest)]
-    return [(kind, _exact(text)) for kind, text in parts]
+    return [(kind, _escape_invisible(text)) for kind, text in parts]
 
 
-def _decoded(begin: bytes) -> str | None:
+def _decode_if_text(begin: bytes) -> str | None:
     """Return the text, or None if the data is binary. The last character may be incomplete."""
     try:
         text = codecs.getincrementaldecoder("utf-8")().decode(begin)

@@ -12,24 +12,24 @@ from typing import Any, Final, Generic, TypeVar
 
 from starlette.responses import HTMLResponse, RedirectResponse, Response
 
-from streamlog.model.places import OFFSET_MAX, Place, read_place
-from streamlog.tools.console.decoding import Decoder
-from streamlog.tools.console.fairness import Caller, Turns
+from streamlog.model.position_specs import OFFSET_MAX, PositionSpec, parse_position
+from streamlog.tools.console.decoding import RecordDecoder
+from streamlog.tools.console.fairness import FairLimiter, Requester
 from streamlog.tools.console.rendering import TEMPLATES, url
-from streamlog.tools.console.sessions import Session
-from streamlog.tools.console.surveys import Survey
+from streamlog.tools.console.sessions import ConsoleSession
+from streamlog.tools.console.surveys import ConsoleSurvey
 
 T = TypeVar("T")
 
 PAGE_ROWS: Final = 50
-OPEN_S: Final = 0.04
+FIRST_LOAD_WAIT_S: Final = 0.04
 """How long a page waits for its surveys. It is shown without those that take longer."""
-REFRESH_S: Final = 1.0
+REFRESH_WAIT_S: Final = 1.0
 """How long a page waits when the browser refreshes it in the background, with `wait=1`."""
 
 
 @dataclass(frozen=True, slots=True)
-class Paged(Generic[T]):
+class TablePage(Generic[T]):
     """The rows of one page of a table; `number` counts from 1."""
 
     rows: Sequence[T]
@@ -38,7 +38,7 @@ class Paged(Generic[T]):
     total: int
 
 
-class Fields(dict[str, str]):
+class RequestFields(dict[str, str]):
     """The fields of a query or a form. A missing field reads as an empty string."""
 
     def __missing__(self, name: str) -> str:
@@ -54,14 +54,14 @@ class Fields(dict[str, str]):
         allowed = f"{low} or more" if high == OFFSET_MAX else f"{low} to {high}"
         raise ValueError(f"{name} is {text!r}, but must be a whole number, {allowed}")
 
-    def place(self, name: str) -> Place:
+    def place(self, name: str) -> PositionSpec:
         """Parse a field as a position in a log. A time without a zone is UTC. Raises ValueError."""
         now_ms = time.time_ns() // 1_000_000
-        return read_place(name, self[name].strip(), now_ms, lambda at: at.replace(tzinfo=UTC))
+        return parse_position(name, self[name].strip(), now_ms, lambda at: at.replace(tzinfo=UTC))
 
 
 @dataclass
-class Visit:
+class PageVisit:
     """One request, as the handler of a page receives it.
 
     `path` is the page's own path, without the `prefix`. `shown` holds the values that every template
@@ -69,52 +69,58 @@ class Visit:
     """
 
     path: str
-    query: Fields
-    session: Session
+    query: RequestFields
+    session: ConsoleSession
     shown: dict[str, Any]
-    caller: Caller
-    reads: Turns
+    caller: Requester
+    reads: FairLimiter
     prefix: str = ""
-    form: Fields = field(default_factory=Fields)
-    _surveys: list[Survey[Any]] = field(default_factory=list)
-    _begun_s: float = field(default_factory=time.monotonic)
+    form: RequestFields = field(default_factory=RequestFields)
+    _surveys: list[ConsoleSurvey[Any]] = field(default_factory=list)
+    _started_at_s: float = field(default_factory=time.monotonic)
 
     def __post_init__(self) -> None:
         self.client, self.admin = self.session.client, self.session.admin
 
-    async def survey(self, key: Hashable, ask: Callable[[], Awaitable[T]]) -> Survey[T]:
+    async def survey(
+        self, key: Hashable, run_query: Callable[[], Awaitable[T]]
+    ) -> ConsoleSurvey[T]:
         """Start a background query if necessary, and wait for it until the page must be sent."""
-        survey: Survey[T] = self.session.surveys.of(key, self.caller)
+        survey: ConsoleSurvey[T] = self.session.surveys.of(key, self.caller)
         self._surveys.append(survey)
-        patience_s = REFRESH_S if self.query["wait"] else OPEN_S
-        await survey.look(ask, self._begun_s + patience_s - time.monotonic())
+        patience_s = REFRESH_WAIT_S if self.query["wait"] else FIRST_LOAD_WAIT_S
+        await survey.refresh_if_due(run_query, self._started_at_s + patience_s - time.monotonic())
         return survey
 
-    def decoder(self) -> Decoder:
+    def new_decoder(self) -> RecordDecoder:
         """Return a decoder of records, which knows only the schemas that this visitor may read."""
-        return Decoder(self.session.schemas)
+        return RecordDecoder(self.session.schemas)
 
-    def reading(self) -> AbstractAsyncContextManager[None]:
+    def read_slot(self) -> AbstractAsyncContextManager[None]:
         """Return a context that limits concurrent reads of records, the console's most costly work."""
-        return self.reads.turn(self.caller)
+        return self.reads.acquire(self.caller)
 
-    async def reading_survey(self, key: Hashable, ask: Callable[[], Awaitable[T]]) -> Survey[T]:
+    async def reading_survey(
+        self, key: Hashable, run_query: Callable[[], Awaitable[T]]
+    ) -> ConsoleSurvey[T]:
         """Run a survey that reads records. Accounts do not share it, so none waits for another."""
 
         async def in_turn() -> T:
-            async with self.reading():
-                return await ask()
+            async with self.read_slot():
+                return await run_query()
 
         # A browser has no cookie during its first request, so the cookie is not part of the key.
         return await self.survey((self.caller.account, key), in_turn)
 
-    def paged(self, rows: Sequence[T]) -> Paged[T]:
+    def paged(self, rows: Sequence[T]) -> TablePage[T]:
         """Return the rows that the query field `page` selects. Raises ValueError."""
         pages = max(1, -(-len(rows) // PAGE_ROWS))
         number = min(self.query.number("page", 1) or 1, pages)
-        return Paged(rows[(number - 1) * PAGE_ROWS : number * PAGE_ROWS], number, pages, len(rows))
+        return TablePage(
+            rows[(number - 1) * PAGE_ROWS : number * PAGE_ROWS], number, pages, len(rows)
+        )
 
-    def matching(self, rows: Sequence[T], text_of: Callable[[T], str]) -> list[T]:
+    def filter_by_search(self, rows: Sequence[T], text_of: Callable[[T], str]) -> list[T]:
         """Return the rows whose text contains the query field `q`, ignoring case."""
         part = self.query["q"].strip().casefold()
         return [row for row in rows if part in text_of(row).casefold()]
@@ -136,17 +142,17 @@ class Visit:
         )
         return HTMLResponse(html)
 
-    def done(self, notice: str, path: str, /, **fields: object) -> Response:
+    def redirect_with_message(self, message: str, path: str, /, **fields: object) -> Response:
         """Redirect to a page after a change, and show a confirmation message there."""
-        name = self.session.notices.put(notice, self.caller)
+        name = self.session.confirmations.put(message, self.caller)
         return RedirectResponse(self.url(path, **fields, done=name), 303)
 
 
-Handler = Callable[[Visit], Awaitable[Response]]
+Handler = Callable[[PageVisit], Awaitable[Response]]
 
 
 @dataclass(frozen=True, slots=True)
-class Page:
+class PageHandlers:
     """The handlers of one path.
 
     `show` answers a GET and changes nothing. A POST names one of the `actions` in its field `action`.

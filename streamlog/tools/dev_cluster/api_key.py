@@ -16,4 +16,4 @@ async def provide_api_key(cluster: LocalCluster) -> None:
             return
     async with Admin(cluster.bootstrap, security=cluster.security) as admin:
         key = await admin.create_api_key(ADMIN, description="streamlog dev")
-    files.write(cluster.token_file, f"{key.token}\n".encode(), files.PRIVATE)
+    files.write_atomically(cluster.token_file, f"{key.token}\n".encode(), files.PRIVATE_MODE)

@@ -1,6 +1,6 @@
 """Finds what is wrong with a cluster, why it matters, and how to fix it (docs/operators/doctor.md).
 
-`survey` queries the cluster and returns `Facts`. `checks` evaluates the facts without I/O.
+`survey` queries the cluster and returns `ClusterFacts`. `checks` evaluates the facts without I/O.
 `streamlog doctor`, `streamlog cluster status` and the console all show the resulting findings.
 Importing this package does not load the client, so a command prints its help quickly.
 """
@@ -23,8 +23,8 @@ async def diagnose(client: Client) -> list[Finding]:
     The call changes nothing in the cluster, and takes at most 20 seconds. An unreachable cluster,
     a refused login and missing permissions are returned as findings instead of being raised.
     """
-    from streamlog.tools.doctor.checks import judge
-    from streamlog.tools.doctor.survey import Survey
+    from streamlog.tools.doctor.checks import run_checks
+    from streamlog.tools.doctor.survey import DoctorSurvey
 
-    async with Survey.of(client) as survey:
-        return judge(await survey.everything())
+    async with DoctorSurvey.of(client) as survey:
+        return run_checks(await survey.everything())

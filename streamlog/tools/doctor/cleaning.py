@@ -6,16 +6,16 @@ from collections.abc import Iterable, Sequence
 from enum import StrEnum
 from typing import TYPE_CHECKING, Final
 
-from streamlog.model.text import duration_text
-from streamlog.tools.doctor.finding import first_of
+from streamlog.model.text import format_duration
+from streamlog.tools.doctor.finding import join_first_names
 
 if TYPE_CHECKING:
     from streamlog.client import QueueDescription, ReplicaCleaning, ReplicaDescription
 
-LATE_MS: Final = 30 * 60_000
+CLEANING_OVERDUE_MS: Final = 30 * 60_000
 """How long a cleaning pass may be due, or a cleaning order postponed, before it needs attention."""
 
-_POSTPONEMENTS: Final = {
+_POSTPONEMENT_REASONS: Final = {
     "queue": "a queue with hold.retention still needs the records",
     "coordinator": "a coordinator of queues does not answer",
     "metadata": "the leader's copy of the metadata may be stale",
@@ -24,7 +24,7 @@ _POSTPONEMENTS: Final = {
 }
 
 
-class State(StrEnum):
+class ReplicaCleaningState(StrEnum):
     """The state of a replica's cleaning. The members are listed worst first."""
 
     BLOCKS_READERS = "refuses readers"
@@ -40,7 +40,9 @@ class State(StrEnum):
     UP_TO_DATE = "up to date"
 
 
-def state_of(replica: ReplicaDescription, peers: Iterable[ReplicaDescription] = ()) -> State | None:
+def cleaning_state(
+    replica: ReplicaDescription, peers: Iterable[ReplicaDescription] = ()
+) -> ReplicaCleaningState | None:
     """Return the worst state that applies, or None if the replica is not cleaned.
 
     `peers` are the replicas of its partition. Only their leader knows that an order is postponed.
@@ -48,23 +50,27 @@ def state_of(replica: ReplicaDescription, peers: Iterable[ReplicaDescription] = 
     if (cleaning := replica.cleaning) is None:
         return None
     applies = {
-        State.BLOCKS_READERS: cleaning.refuses_readers and replica.role == "leader",
-        State.FAILING: bool(cleaning.failure),
-        State.HELD: bool(cleaning.waits_for_transaction),
-        State.BEHIND: cleaning.due_ms >= LATE_MS,
-        State.POSTPONED: cleaning.postponed_ms >= LATE_MS,
-        State.CLEANING: cleaning.due_ms > 0 or cleaning.refuses_readers,
-        State.WAITING: any(r.cleaning and r.cleaning.postponed_by for r in (replica, *peers)),
+        ReplicaCleaningState.BLOCKS_READERS: cleaning.refuses_readers and replica.role == "leader",
+        ReplicaCleaningState.FAILING: bool(cleaning.failure),
+        ReplicaCleaningState.HELD: bool(cleaning.waits_for_transaction),
+        ReplicaCleaningState.BEHIND: cleaning.due_ms >= CLEANING_OVERDUE_MS,
+        ReplicaCleaningState.POSTPONED: cleaning.postponed_ms >= CLEANING_OVERDUE_MS,
+        ReplicaCleaningState.CLEANING: cleaning.due_ms > 0 or cleaning.refuses_readers,
+        ReplicaCleaningState.WAITING: any(
+            r.cleaning and r.cleaning.postponed_by for r in (replica, *peers)
+        ),
     }
-    return next((state for state, is_so in applies.items() if is_so), State.UP_TO_DATE)
+    return next(
+        (state for state, is_so in applies.items() if is_so), ReplicaCleaningState.UP_TO_DATE
+    )
 
 
-def is_held(replicas: Iterable[ReplicaDescription]) -> bool:
+def is_postponed_by_queue(replicas: Iterable[ReplicaDescription]) -> bool:
     """Return whether a queue keeps the leader of one of these replicas from ordering a cleaning."""
     return any(each.cleaning and each.cleaning.postponed_by == "queue" for each in replicas)
 
 
-def holders_of(topic: str, queues: Iterable[QueueDescription]) -> list[str]:
+def queues_holding_retention(topic: str, queues: Iterable[QueueDescription]) -> list[str]:
     """Return the names of the topic's queues that have `hold.retention` and unfinished messages."""
     return [
         queue.name
@@ -75,13 +81,17 @@ def holders_of(topic: str, queues: Iterable[QueueDescription]) -> list[str]:
     ]
 
 
-def postponement(cleaning: ReplicaCleaning, holders: Sequence[str]) -> str:
-    """Return a clause that says why the leader orders no cleaning. `holders` are from `holders_of`."""
-    why = _POSTPONEMENTS.get(cleaning.postponed_by, f"it waits for: {cleaning.postponed_by}")
-    return f"{why} ({first_of(holders)})" if holders and cleaning.postponed_by == "queue" else why
+def postponement_reason(cleaning: ReplicaCleaning, holders: Sequence[str]) -> str:
+    """Return a clause that says why the leader orders no cleaning. `holders` are from `queues_holding_retention`."""
+    why = _POSTPONEMENT_REASONS.get(cleaning.postponed_by, f"it waits for: {cleaning.postponed_by}")
+    return (
+        f"{why} ({join_first_names(holders)})"
+        if holders and cleaning.postponed_by == "queue"
+        else why
+    )
 
 
-def remarks(cleaning: ReplicaCleaning, holders: Sequence[str]) -> list[str]:
+def cleaning_remarks(cleaning: ReplicaCleaning, holders: Sequence[str]) -> list[str]:
     """Return a sentence for each thing that delays the cleaning, or that the delay causes."""
     found = []
     if cleaning.failure:
@@ -96,7 +106,7 @@ def remarks(cleaning: ReplicaCleaning, holders: Sequence[str]) -> list[str]:
         found.append("The keys do not fit into cleaner.memory.bytes, so it takes several passes.")
     if cleaning.postponed_by:
         found.append(
-            f"No cleaning has been ordered for {duration_text(cleaning.postponed_ms)}, because"
-            f" {postponement(cleaning, holders)}."
+            f"No cleaning has been ordered for {format_duration(cleaning.postponed_ms)}, because"
+            f" {postponement_reason(cleaning, holders)}."
         )
     return found

@@ -8,7 +8,7 @@ from enum import StrEnum
 from functools import cached_property
 from typing import TYPE_CHECKING, Final
 
-from streamlog.tools.doctor.replicas import Replicas, by_partition
+from streamlog.tools.doctor.replicas import ReplicasByPartition, group_by_partition
 
 if TYPE_CHECKING:
     from streamlog.client import (
@@ -31,18 +31,18 @@ if TYPE_CHECKING:
         TransactionListing,
     )
     from streamlog.client.queues.sqs_dead_letters import SqsDeadLetterQueue
-    from streamlog.tools.doctor.subscriptions import HeldSubscription
+    from streamlog.tools.doctor.subscriptions import StalledSubscription
 
-CLUSTER: Final = "the cluster"
-TOPICS: Final = "topics"
-EXCHANGES: Final = "exchanges"
-DEAD_LETTERS: Final = "the dead letters of"
-"""Subjects of requests, as `Gap.subject` names them."""
+CLUSTER_SUBJECT: Final = "the cluster"
+TOPICS_SUBJECT: Final = "topics"
+EXCHANGES_SUBJECT: Final = "exchanges"
+DEAD_LETTERS_SUBJECT: Final = "the dead letters of"
+"""Subjects of requests, as `SurveyGap.subject` names them."""
 DEAD_LETTERS_MAX: Final = 100
 """The doctor counts at most this many dead letters per queue."""
 
 
-class Cause(StrEnum):
+class GapCause(StrEnum):
     """The reason why a request got no answer."""
 
     LOGIN = "login"
@@ -51,11 +51,11 @@ class Cause(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Gap:
+class SurveyGap:
     """A request that failed, so that part of the cluster was not checked."""
 
     subject: str
-    cause: Cause
+    cause: GapCause
     detail: str
 
 
@@ -73,7 +73,7 @@ class MessagingFacts:
 
 
 @dataclass(frozen=True)
-class Facts:
+class ClusterFacts:
     """The data that one survey collected from a cluster, which the doctor's checks evaluate.
 
     A field is empty if the survey did not request it, or got no answer.
@@ -98,10 +98,10 @@ class Facts:
     """
     principal: str = ""
     """The user who ran the survey. It is empty without a login."""
-    gaps: Sequence[Gap] = ()
+    gaps: Sequence[SurveyGap] = ()
     sqs_dead_letters: Mapping[str, SqsDeadLetterQueue] = field(default_factory=dict)
     """The SQS dead-letter queues, by source queue. These sources are not in `dead_letters`."""
-    held_subscriptions: Mapping[str, Sequence[HeldSubscription]] = field(default_factory=dict)
+    held_subscriptions: Mapping[str, Sequence[StalledSubscription]] = field(default_factory=dict)
     """The SNS subscriptions that have stopped delivering, by their topic's name in the cluster."""
     transactions: Sequence[TransactionListing] = ()
     """The transactions that have not ended everywhere, and that the user may describe."""
@@ -115,7 +115,7 @@ class Facts:
         return self.cluster.nodes if self.cluster else ()
 
     @property
-    def answers(self) -> list[NodeDamage]:
+    def health_reports(self) -> list[NodeDamage]:
         """The health reports of the nodes that answered."""
         return [each for each in self.health.values() if each is not None]
 
@@ -125,6 +125,6 @@ class Facts:
         return [replica for node in self.stored.values() for replica in node.replicas]
 
     @cached_property
-    def partitions(self) -> Replicas:
+    def partitions(self) -> ReplicasByPartition:
         """The replicas on all nodes that answered, grouped by topic and partition."""
-        return by_partition(self.replicas)
+        return group_by_partition(self.replicas)

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final, NamedTuple
 
-NAMED_MAX: Final = 5
+NAMES_LISTED_MAX: Final = 5
 """The most partitions, topics or nodes that one sentence lists by name."""
 
 
@@ -73,13 +73,15 @@ def command(words: str, *operands: object, **options: object) -> str:
     return shlex.join(["streamlog", *words.split(), *rest])
 
 
-def first_of(names: Iterable[object]) -> str:
+def join_first_names(names: Iterable[object]) -> str:
     """Join the first NAMED_MAX names with commas, and add "..." if there are more."""
     texts = list(map(str, names))
-    return ", ".join([*texts[:NAMED_MAX], *(["..."] if len(texts) > NAMED_MAX else [])])
+    return ", ".join(
+        [*texts[:NAMES_LISTED_MAX], *(["..."] if len(texts) > NAMES_LISTED_MAX else [])]
+    )
 
 
-def nodes_named(node_ids: Iterable[int]) -> str:
+def nodes_phrase(node_ids: Iterable[int]) -> str:
     """Return a phrase such as "node 1" or "nodes 1, 2"."""
     ids = list(node_ids)
-    return f"{'nodes' if ids[1:] else 'node'} {first_of(ids)}"
+    return f"{'nodes' if ids[1:] else 'node'} {join_first_names(ids)}"

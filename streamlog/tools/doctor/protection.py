@@ -8,11 +8,11 @@ from typing import Final
 
 from streamlog.model import cluster_version
 from streamlog.model.node_security import NodeSecurity
-from streamlog.model.settings.address import CLIENTS, GRPC, GRPC_MTLS, GRPC_TLS
-from streamlog.tools.doctor.facts import Facts
-from streamlog.tools.doctor.finding import nodes_named
+from streamlog.model.settings.address import CLIENTS_LISTENER, GRPC, GRPC_MTLS, GRPC_TLS
+from streamlog.tools.doctor.facts import ClusterFacts
+from streamlog.tools.doctor.finding import nodes_phrase
 
-_STEPS: Final[tuple[tuple[Callable[[NodeSecurity], bool], str], ...]] = (
+_SECURING_STEPS: Final[tuple[tuple[Callable[[NodeSecurity], bool], str], ...]] = (
     (
         lambda node: node.peer_tls == "off",
         "restart {} with certs.dir (streamlog certs init), peer.tls = optional and bind.protocol = grpc",
@@ -31,7 +31,7 @@ _STEPS: Final[tuple[tuple[Callable[[NodeSecurity], bool], str], ...]] = (
         "once an administrator and all clients can log in, restart {} with authentication = required",
     ),
     (
-        lambda node: node.listeners.get(CLIENTS) == GRPC,
+        lambda node: node.listeners.get(CLIENTS_LISTENER) == GRPC,
         "once all clients use TLS, restart {} with bind.protocol = grpc-tls",
     ),
 )
@@ -39,7 +39,7 @@ _STEPS: Final[tuple[tuple[Callable[[NodeSecurity], bool], str], ...]] = (
 
 
 @dataclass(frozen=True, slots=True)
-class Protection:
+class ClusterProtection:
     """The state of TLS and authentication across the nodes of a cluster."""
 
     version: int
@@ -50,37 +50,41 @@ class Protection:
     """
 
     @classmethod
-    def of(cls, facts: Facts) -> Protection:
+    def of(cls, facts: ClusterFacts) -> ClusterProtection:
         """Collect the security settings that the nodes reported."""
-        reported = {each.node_id: each.security for each in facts.answers}
+        reported = {each.node_id: each.security for each in facts.health_reports}
         version = facts.cluster.cluster_version if facts.cluster else 0
         return cls(version, {node.node_id: reported.get(node.node_id) for node in facts.nodes})
 
     @property
-    def is_open(self) -> bool | None:
+    def is_unsecured(self) -> bool | None:
         """Whether any node admits unauthenticated clients or peers.
 
         It is None if no reporting node does, but some node did not report.
         """
-        if self._where(lambda node: {node.peer_tls, node.authentication} != {"required"}):
+        if self._node_ids_where(lambda node: {node.peer_tls, node.authentication} != {"required"}):
             return True
-        return None if self._silent else False
+        return None if self._unreported_node_ids else False
 
     @property
     def next_step(self) -> str | None:
         """The next step to secure the cluster, or None if the reporting nodes need none."""
-        for is_before, step in _STEPS:
-            if behind := self._where(is_before):
-                if self._silent:  # A silent node may be a step behind, and would be cut off.
-                    return f"start {nodes_named(self._silent)} on the current release"
-                if self.version < cluster_version.ACCESS:
+        for is_before, step in _SECURING_STEPS:
+            if behind := self._node_ids_where(is_before):
+                if (
+                    self._unreported_node_ids
+                ):  # A silent node may be a step behind, and would be cut off.
+                    return f"start {nodes_phrase(self._unreported_node_ids)} on the current release"
+                if self.version < cluster_version.VERSION_WITH_ACLS:
                     return "streamlog cluster raise-version"
-                return step.format(nodes_named(behind) + (", one at a time," if behind[1:] else ""))
+                return step.format(
+                    nodes_phrase(behind) + (", one at a time," if behind[1:] else "")
+                )
         return None
 
     @property
-    def _silent(self) -> list[int]:
+    def _unreported_node_ids(self) -> list[int]:
         return [node_id for node_id, node in self.nodes.items() if node is None]
 
-    def _where(self, holds: Callable[[NodeSecurity], bool]) -> list[int]:
+    def _node_ids_where(self, holds: Callable[[NodeSecurity], bool]) -> list[int]:
         return [n for n, node in self.nodes.items() if node is not None and holds(node)]

@@ -8,13 +8,13 @@ from typing import TYPE_CHECKING, Final
 if TYPE_CHECKING:
     from streamlog.client import ReplicaDescription, TopicListing
 
-LAG_MAX: Final = 20_000
+IN_SYNC_LAG_MAX: Final = 20_000
 """A replica is in sync if it lacks at most this many offsets, as in a node's readiness check."""
 
-Replicas = Mapping[tuple[str, int], Sequence["ReplicaDescription"]]
+ReplicasByPartition = Mapping[tuple[str, int], Sequence["ReplicaDescription"]]
 
 
-def by_partition(replicas: Iterable[ReplicaDescription]) -> Replicas:
+def group_by_partition(replicas: Iterable[ReplicaDescription]) -> ReplicasByPartition:
     """Group replicas by topic and partition."""
     found: dict[tuple[str, int], list[ReplicaDescription]] = {}
     for replica in replicas:
@@ -22,7 +22,7 @@ def by_partition(replicas: Iterable[ReplicaDescription]) -> Replicas:
     return found
 
 
-def counts_records(replicas: Iterable[ReplicaDescription]) -> bool:
+def has_exact_record_counts(replicas: Iterable[ReplicaDescription]) -> bool:
     """Return whether offset differences in these replicas are exact record counts, not upper bounds.
 
     Return False if there are no replicas.
@@ -30,7 +30,7 @@ def counts_records(replicas: Iterable[ReplicaDescription]) -> bool:
     return {each.dense_offsets and not each.has_holes for each in replicas} == {True}
 
 
-def in_sync(replicas: Iterable[ReplicaDescription]) -> list[int]:
+def in_sync_node_ids(replicas: Iterable[ReplicaDescription]) -> list[int]:
     """Return the ids of the nodes whose replica of one partition is in sync."""
     known = list(replicas)
     committed = max((replica.committed_end_offset for replica in known), default=0)
@@ -40,12 +40,14 @@ def in_sync(replicas: Iterable[ReplicaDescription]) -> list[int]:
         replica.node_id
         for replica in known
         if not replica.lost
-        and replica.end_offset + LAG_MAX >= committed
+        and replica.end_offset + IN_SYNC_LAG_MAX >= committed
         and (replica.end_offset or replica.end_term or not has_entries)
     ]
 
 
-def under_replicated(topics: Iterable[TopicListing], stored: Replicas) -> list[tuple[str, int]]:
+def under_replicated(
+    topics: Iterable[TopicListing], stored: ReplicasByPartition
+) -> list[tuple[str, int]]:
     """Return the partitions that have fewer replicas in sync than their replication factor.
 
     This includes partitions on which no node has reported.
@@ -54,7 +56,7 @@ def under_replicated(topics: Iterable[TopicListing], stored: Replicas) -> list[t
         (topic.name, number)
         for topic in topics
         for number in range(topic.partition_count)
-        if len(in_sync(stored.get((topic.name, number), ()))) < topic.replication_factor
+        if len(in_sync_node_ids(stored.get((topic.name, number), ()))) < topic.replication_factor
     ]
 
 

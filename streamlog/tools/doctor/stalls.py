@@ -15,29 +15,29 @@ from collections.abc import Container
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 
-from streamlog.model.text import duration_text
-from streamlog.tools.doctor.finding import first_of
+from streamlog.model.text import format_duration
+from streamlog.tools.doctor.finding import join_first_names
 
 if TYPE_CHECKING:
     from streamlog.client import GroupDescription, GroupPartitionLag, HeldRecords
 
 STUCK_MS: Final = 300_000
 """A partition is stuck when a record has waited this long, and nothing was committed meanwhile."""
-RESTART_MS: Final = 60_000
+RESTART_GRACE_MS: Final = 60_000
 """Consumers get this much time to come back and to make their first commit."""
-REMARKABLE_MS: Final = 10_000
+TRANSACTION_WAIT_SHOWN_MS: Final = 10_000
 """How long records must wait for an open transaction before the wait is mentioned."""
 NO_PROGRESS: Final = "no_progress"
-NOT_KNOWN: Final = "it is not known which record, if any, is the cause"
+UNKNOWN_CAUSE_TEXT: Final = "it is not known which record, if any, is the cause"
 
 
 @dataclass(frozen=True, slots=True)
-class Holding:
+class UnfinishedRecords:
     """Records that a member of a consumer group has received and reports as unfinished."""
 
     member_id: str
     records: HeldRecords
-    is_next: bool
+    starts_at_first_unread: bool
     """Whether the records begin with the first one that the group has not committed."""
     is_cause: bool
     """Whether the group is stuck because of these records."""
@@ -50,7 +50,7 @@ class Holding:
     @property
     def can_skip(self) -> bool:
         """Whether a reset to `records.end_offset` drops the cause and no other record."""
-        return self.is_cause and self.is_one_record and self.is_next
+        return self.is_cause and self.is_one_record and self.starts_at_first_unread
 
     @property
     def text(self) -> str:
@@ -59,7 +59,7 @@ class Holding:
         what = f"the record at offset {held.start_offset}"
         if not self.is_one_record:
             what = f"the records at offsets {held.start_offset} to {held.end_offset - 1}"
-        lasting = f" for {duration_text(held.for_ms)}" if held.for_ms else ""
+        lasting = f" for {format_duration(held.for_ms)}" if held.for_ms else ""
         return f"member {self.member_id} has held {what} of {held.topic}/{held.partition}{lasting}"
 
     @property
@@ -69,13 +69,13 @@ class Holding:
             return "The member received these records as a batch, so it is not known which one it is working on."
         if not self.is_cause:
             return "The member may only be slow."
-        if not self.is_next:
+        if not self.starts_at_first_unread:
             return "Skipping it could also drop earlier records, which the group has not committed."
         return ""
 
 
 @dataclass(frozen=True, slots=True)
-class Stall:
+class GroupStall:
     """The partitions and members of a consumer group that make no progress.
 
     All fields are empty for a group that keeps up.
@@ -85,7 +85,7 @@ class Stall:
     """The stuck partitions, the one with the oldest unread record first."""
     member_ids: frozenset[str]
     """The members that are stuck."""
-    holdings: tuple[Holding, ...]
+    holdings: tuple[UnfinishedRecords, ...]
     """The records that members hold. The causes come first, then those held longest."""
 
     @property
@@ -94,12 +94,12 @@ class Stall:
         return bool(self.member_ids)
 
     @property
-    def cause(self) -> Holding | None:
+    def cause(self) -> UnfinishedRecords | None:
         """The records that the group is stuck on, or None if they are not known."""
         return next((each for each in self.holdings if each.is_cause), None)
 
 
-def stall_of(group: GroupDescription, now_ms: int) -> Stall:
+def find_stall(group: GroupDescription, now_ms: int) -> GroupStall:
     """Find what is stalled in a consumer group, whose description must include its lag.
 
     `now_ms` is the Unix time in milliseconds.
@@ -114,7 +114,7 @@ def stall_of(group: GroupDescription, now_ms: int) -> Stall:
             if lag is None or lag.member_id != member.member_id:
                 continue
             # A report is one heartbeat old, so a commit or a reset may have overtaken it.
-            first = _first_unread(lag)
+            first = _first_unread_offset(lag)
             held = replace(reported, start_offset=max(reported.start_offset, first or 0))
             if held.start_offset >= held.end_offset:
                 continue
@@ -124,10 +124,10 @@ def stall_of(group: GroupDescription, now_ms: int) -> Stall:
                 or held.for_ms >= STUCK_MS
                 or (is_next and (held.topic, held.partition) in stuck)
             )
-            holdings.append(Holding(member.member_id, held, is_next, is_cause))
+            holdings.append(UnfinishedRecords(member.member_id, held, is_next, is_cause))
     holdings.sort(key=lambda each: (not each.is_cause, -each.records.for_ms))
     owners = {each.member_id for each in stuck.values()}
-    return Stall(
+    return GroupStall(
         tuple(sorted(stuck.values(), key=lambda each: -(each.lag_seconds or 0))),
         frozenset(idle | owners | {each.member_id for each in holdings if each.is_cause}),
         tuple(holdings),
@@ -142,10 +142,14 @@ def transaction_remark(group: GroupDescription, explained: Container[str] = ()) 
     held = [
         f"{each.topic}/{each.partition}"
         for each in group.partitions
-        if each.held_by_transaction and (each.lag_seconds or 0) * 1_000 >= REMARKABLE_MS
+        if each.held_by_transaction and (each.lag_seconds or 0) * 1_000 >= TRANSACTION_WAIT_SHOWN_MS
     ]
     held = [each for each in held if each not in explained]
-    return f"the unread records of {first_of(held)} wait for an open transaction" if held else ""
+    return (
+        f"the unread records of {join_first_names(held)} wait for an open transaction"
+        if held
+        else ""
+    )
 
 
 def _stuck_partitions(
@@ -163,12 +167,14 @@ def _stuck_partitions(
         committed_ms = each.committed.committed_at_ms
         tried_ms = min([joined[each.member_id], *(at for at in joins if at > committed_ms)])
         waited_ms = min((each.lag_seconds or 0) * 1_000, now_ms - committed_ms)
-        if each.member_id in idle or (waited_ms >= STUCK_MS and now_ms - tried_ms >= RESTART_MS):
+        if each.member_id in idle or (
+            waited_ms >= STUCK_MS and now_ms - tried_ms >= RESTART_GRACE_MS
+        ):
             stuck.append(each)
     return stuck
 
 
-def _first_unread(lag: GroupPartitionLag) -> int | None:
+def _first_unread_offset(lag: GroupPartitionLag) -> int | None:
     """Return the offset of the first uncommitted record, which may follow control batches."""
     if lag.end_offset is None or lag.lag_records is None:
         return None

@@ -14,13 +14,13 @@ if TYPE_CHECKING:
     from streamlog.client import Admin
 
 SNS_PREFIX: Final = "sns."
-HELD_MS: Final = 300_000
+SUBSCRIPTION_STALLED_MS: Final = 300_000
 """A subscription counts as stalled if a message of this age has not been delivered."""
-_PROTOCOL: Final = re.compile(r"subscription\.(([^.]{13})[^.]*)\.Protocol")
+_PROTOCOL_LABEL: Final = re.compile(r"subscription\.(([^.]{13})[^.]*)\.Protocol")
 _OFFSET: Final = re.compile(r"[0-9]{1,18}")
 
 
-class HeldSubscription(NamedTuple):
+class StalledSubscription(NamedTuple):
     """A subscription that is behind its topic."""
 
     arn: str
@@ -28,15 +28,17 @@ class HeldSubscription(NamedTuple):
     """The SQS name of the queue that it delivers to."""
 
 
-async def held_subscriptions(admin: Admin, now_ms: int, topic: str) -> list[HeldSubscription]:
+async def find_stalled_subscriptions(
+    admin: Admin, now_ms: int, topic: str
+) -> list[StalledSubscription]:
     """Return the stalled subscriptions of an SNS topic, given its name in the cluster."""
     labels = (await admin.describe_queue(topic)).labels
-    if not (positions := dict(_positions(labels))):
+    if not (positions := dict(_subscription_positions(labels))):
         return []
-    (recent,) = (await admin.list_offsets([(topic, 0)], now_ms - HELD_MS)).values()
+    (recent,) = (await admin.list_offsets([(topic, 0)], now_ms - SUBSCRIPTION_STALLED_MS)).values()
     name = labels.get("name") or topic.removeprefix(SNS_PREFIX)
     return [
-        HeldSubscription(
+        StalledSubscription(
             f"arn:aws:sns:us-east-1:123456789012:{name}:{id_}",
             labels.get(f"subscription.{id_}.Endpoint", "").rpartition(":")[2],
         )
@@ -45,10 +47,10 @@ async def held_subscriptions(admin: Admin, now_ms: int, topic: str) -> list[Held
     ]
 
 
-def _positions(labels: Mapping[str, str]) -> Iterator[tuple[str, int]]:
+def _subscription_positions(labels: Mapping[str, str]) -> Iterator[tuple[str, int]]:
     """Yield the id and position of each subscription of a queue, if a gateway has stored one."""
     for key, protocol in labels.items():
-        if protocol == "sqs" and (found := _PROTOCOL.fullmatch(key)):
+        if protocol == "sqs" and (found := _PROTOCOL_LABEL.fullmatch(key)):
             texts = (labels.get(f"{kind}.{found[2]}", "") for kind in ("owner", "delivered"))
             if offsets := [int(each[0]) for each in map(_OFFSET.match, texts) if each]:
                 yield found[1], max(offsets)

@@ -1,4 +1,4 @@
-"""Collects `Facts` from a cluster within a time limit, and records each failed request as a `Gap`.
+"""Collects `ClusterFacts` from a cluster within a time limit, and records each failed request as a `SurveyGap`.
 
 Invariant: no request changes the cluster.
 """
@@ -29,55 +29,55 @@ from streamlog.client import (
     TransactionListing,
 )
 from streamlog.client.queues.sqs_dead_letters import SqsDeadLetterQueue, sqs_dead_letter_queue
-from streamlog.model.access.entries import ROLE, USER, Operation, ResourceType
-from streamlog.model.cluster_version import DEVICES
-from streamlog.model.internal_topics import MESSAGING, TRANSACTIONS, is_internal
+from streamlog.model.access.entries import ROLE_PREFIX, USER_PREFIX, Operation, ResourceType
+from streamlog.model.cluster_version import VERSION_WITH_MQTT
+from streamlog.model.internal_topics import MESSAGING_TOPIC, TRANSACTIONS_TOPIC, is_internal
 from streamlog.tools.doctor.facts import (
-    CLUSTER,
-    DEAD_LETTERS,
+    CLUSTER_SUBJECT,
     DEAD_LETTERS_MAX,
-    EXCHANGES,
-    TOPICS,
-    Cause,
-    Facts,
-    Gap,
+    DEAD_LETTERS_SUBJECT,
+    EXCHANGES_SUBJECT,
+    TOPICS_SUBJECT,
+    ClusterFacts,
+    GapCause,
     MessagingFacts,
+    SurveyGap,
 )
-from streamlog.tools.doctor.subscriptions import SNS_PREFIX, held_subscriptions
+from streamlog.tools.doctor.subscriptions import SNS_PREFIX, find_stalled_subscriptions
 
-QUESTION_TIMEOUT_MS: Final = 5_000
+REQUEST_TIMEOUT_MS: Final = 5_000
 TOTAL_TIMEOUT_MS: Final = 20_000
-QUESTIONS_AT_ONCE: Final = 16
+REQUESTS_AT_ONCE: Final = 16
 """The most concurrent requests of one kind."""
 _POLICY: Final = CallPolicy(request_timeout_ms=3_000, total_timeout_ms=3_000)
-"""The client times out before `Survey.ask` does, so the gap gets the client's specific error."""
+"""The client times out before `DoctorSurvey.request` does, so the gap gets the client's specific error."""
 
 AnswerT = TypeVar("AnswerT")
 
 
-class Survey:
+class DoctorSurvey:
     """One inspection of a cluster. Its time limit starts when it is constructed."""
 
     def __init__(self, admin: Admin, now_ms: int) -> None:
         self.admin = admin
-        self.gaps: list[Gap] = []
+        self.gaps: list[SurveyGap] = []
         self._now_ms = now_ms
         self._loop = asyncio.get_running_loop()
         self._deadline_s = self._loop.time() + TOTAL_TIMEOUT_MS / 1_000
 
     @classmethod
     @asynccontextmanager
-    async def of(cls, client: Client) -> AsyncIterator[Survey]:
+    async def of(cls, client: Client) -> AsyncIterator[DoctorSurvey]:
         """Open a survey that uses the client's connection settings, but its own short timeouts."""
         async with Admin(**{**client.settings, "policy": _POLICY}) as admin:
             yield cls(admin, client.settings["environment"].clock.wall_ms())
 
-    async def ask(self, subject: str, call: Callable[[], Awaitable[AnswerT]]) -> AnswerT | None:
+    async def request(self, subject: str, call: Callable[[], Awaitable[AnswerT]]) -> AnswerT | None:
         """Make one request and return its answer.
 
         Return None if the request fails, which records a gap, or if its subject was just deleted.
         """
-        left_s = min(QUESTION_TIMEOUT_MS / 1_000, self._deadline_s - self._loop.time())
+        left_s = min(REQUEST_TIMEOUT_MS / 1_000, self._deadline_s - self._loop.time())
         try:
             if left_s <= 0:
                 raise TimeoutError
@@ -86,40 +86,43 @@ class Survey:
         except (GroupUnknown, QueueUnknown, TopicUnknown):
             pass
         except AuthenticationFailed as error:
-            self.gaps.append(Gap(subject, Cause.LOGIN, str(error)))
+            self.gaps.append(SurveyGap(subject, GapCause.LOGIN, str(error)))
         except PermissionDenied as error:
-            self.gaps.append(Gap(subject, Cause.RIGHTS, str(error)))
+            self.gaps.append(SurveyGap(subject, GapCause.RIGHTS, str(error)))
         except ClientError as error:
-            self.gaps.append(Gap(subject, Cause.FAILURE, str(error)))
+            self.gaps.append(SurveyGap(subject, GapCause.FAILURE, str(error)))
         except TimeoutError:
-            self.gaps.append(Gap(subject, Cause.FAILURE, "no answer in time"))
+            self.gaps.append(SurveyGap(subject, GapCause.FAILURE, "no answer in time"))
         return None
 
-    async def ask_each(
+    async def request_each(
         self, kind: str, names: Iterable[str], call: Callable[[str], Awaitable[AnswerT]]
     ) -> dict[str, AnswerT]:
         """Make one request per name, and return the successful answers by name."""
-        waiting, answers = iter(names), dict[str, AnswerT]()
+        waiting = iter(names)
+        answers = dict[str, AnswerT]()
 
         async def work() -> None:
             for name in waiting:
-                if (answer := await self.ask(f"{kind} {name}", partial(call, name))) is not None:
+                if (
+                    answer := await self.request(f"{kind} {name}", partial(call, name))
+                ) is not None:
                     answers[name] = answer
 
-        await asyncio.gather(*(work() for _ in range(QUESTIONS_AT_ONCE)))
+        await asyncio.gather(*(work() for _ in range(REQUESTS_AT_ONCE)))
         return dict(sorted(answers.items()))
 
-    async def nodes(self, cluster: ClusterDescription | None) -> Facts:
+    async def nodes(self, cluster: ClusterDescription | None) -> ClusterFacts:
         """Collect the facts about nodes, replicas and topics."""
         live = {
             each.address: each.node_id for each in (cluster.nodes if cluster else ()) if each.live
         }
         health, stored, topics = await asyncio.gather(
-            self.ask_each("node", live, self.admin.describe_damage),
-            self.ask_each("the replicas on", live, self.admin.describe_node),
-            self.ask(TOPICS, self.admin.list_topics),
+            self.request_each("node", live, self.admin.describe_damage),
+            self.request_each("the replicas on", live, self.admin.describe_node),
+            self.request(TOPICS_SUBJECT, self.admin.list_topics),
         )
-        return Facts(
+        return ClusterFacts(
             self._now_ms,
             cluster,
             health={node_id: health.get(address) for address, node_id in live.items()},
@@ -128,31 +131,31 @@ class Survey:
             gaps=tuple(self.gaps),
         )
 
-    async def everything(self) -> Facts:
+    async def everything(self) -> ClusterFacts:
         """Collect all facts, including those about consumer groups and queues.
 
         A user who may not describe the cluster still gets the facts that it is allowed to see.
         """
-        cluster = await self.ask(CLUSTER, self.admin.describe_cluster)
-        if cluster is None and all(gap.cause is not Cause.RIGHTS for gap in self.gaps):
-            return Facts(self._now_ms, gaps=tuple(self.gaps))
+        cluster = await self.request(CLUSTER_SUBJECT, self.admin.describe_cluster)
+        if cluster is None and all(gap.cause is not GapCause.RIGHTS for gap in self.gaps):
+            return ClusterFacts(self._now_ms, gaps=tuple(self.gaps))
         facts, principal = await asyncio.gather(
             self.nodes(cluster), self._check_permissions(cluster)
         )
         groups, (queues, dead), transactions = await asyncio.gather(
-            self._groups(), self._queues(), self._transactions(facts)
+            self._collect_groups(), self._collect_queues(), self._collect_transactions(facts)
         )
         behind = {each.topic for group in groups for each in group.partitions if each.lag_records}
-        described = await self.ask_each("topic", sorted(behind), self.admin.describe_topic)
-        held = await self.ask_each(
+        described = await self.request_each("topic", sorted(behind), self.admin.describe_topic)
+        held = await self.request_each(
             "the subscriptions of",
             [each.name for each in queues if each.name.startswith(SNS_PREFIX)],
-            partial(held_subscriptions, self.admin, self._now_ms),
+            partial(find_stalled_subscriptions, self.admin, self._now_ms),
         )
         paused = [each.name for each in queues if each.paused]
-        labelled = await self.ask_each("queue", paused, self.admin.describe_queue)
-        missing_subjects = await self._missing_subjects(facts)
-        messaging = await self._messaging(facts)
+        labelled = await self.request_each("queue", paused, self.admin.describe_queue)
+        missing_subjects = await self._find_missing_subjects(facts)
+        messaging = await self._collect_messaging(facts)
         return replace(
             facts,
             described=described,
@@ -168,48 +171,55 @@ class Survey:
             gaps=tuple(self.gaps),
         )
 
-    async def _groups(self) -> list[GroupDescription]:
-        names = [each.name for each in await self.ask("groups", self.admin.list_groups) or ()]
-        return list((await self.ask_each("group", names, self.admin.describe_group)).values())
+    async def _collect_groups(self) -> list[GroupDescription]:
+        names = [each.name for each in await self.request("groups", self.admin.list_groups) or ()]
+        return list((await self.request_each("group", names, self.admin.describe_group)).values())
 
-    async def _transactions(self, facts: Facts) -> Sequence[TransactionListing]:
-        if all(each.topic != TRANSACTIONS for each in facts.replicas):
+    async def _collect_transactions(self, facts: ClusterFacts) -> Sequence[TransactionListing]:
+        if all(each.topic != TRANSACTIONS_TOPIC for each in facts.replicas):
             return ()  # The cluster has never had any, and its nodes may not know the call.
-        return await self.ask("transactions", self.admin.list_transactions) or ()
+        return await self.request("transactions", self.admin.list_transactions) or ()
 
-    async def _messaging(self, facts: Facts) -> MessagingFacts:
-        if all(each.topic != MESSAGING for each in facts.replicas):
+    async def _collect_messaging(self, facts: ClusterFacts) -> MessagingFacts:
+        if all(each.topic != MESSAGING_TOPIC for each in facts.replicas):
             return MessagingFacts()  # It was never used, and the nodes may not know the calls.
         usage, exchanges, queues, bindings, connections = await asyncio.gather(
-            self.ask("the messaging catalog", self.admin.describe_messaging),
-            self.ask(EXCHANGES, self.admin.list_exchanges),
-            self.ask("the queues of virtual hosts", self.admin.list_messaging_queues),
-            self.ask("bindings", partial(self.admin.list_bindings, kind="topic")),
-            self.ask("connections", self.admin.list_connections),
+            self.request("the messaging catalog", self.admin.describe_messaging),
+            self.request(EXCHANGES_SUBJECT, self.admin.list_exchanges),
+            self.request("the queues of virtual hosts", self.admin.list_messaging_queues),
+            self.request("bindings", partial(self.admin.list_bindings, kind="topic")),
+            self.request("connections", self.admin.list_connections),
         )
         if exchanges == []:  # The built-in exchanges always exist.
-            self.gaps.append(Gap(EXCHANGES, Cause.RIGHTS, "the user may not describe any exchange"))
+            self.gaps.append(
+                SurveyGap(
+                    EXCHANGES_SUBJECT, GapCause.RIGHTS, "the user may not describe any exchange"
+                )
+            )
         connected = connections.items if connections else ()
         found = MessagingFacts(usage, exchanges or (), queues or (), bindings or (), connected)
-        if facts.cluster is None or facts.cluster.cluster_version < DEVICES:
+        if facts.cluster is None or facts.cluster.cluster_version < VERSION_WITH_MQTT:
             return found
         mqtt, full = await asyncio.gather(
-            self.ask("MQTT's totals", self.admin.describe_mqtt),
-            self.ask("MQTT sessions", partial(self.admin.list_mqtt_sessions, only_full=True)),
+            self.request("MQTT's totals", self.admin.describe_mqtt),
+            self.request("MQTT sessions", partial(self.admin.list_mqtt_sessions, only_full=True)),
         )
         return replace(found, mqtt=mqtt, full_sessions=full or ())
 
-    async def _missing_subjects(self, facts: Facts) -> list[tuple[str, str]]:
-        validated = {f"{name}-{part}": (name, part) for name, part in await self._validated(facts)}
-        listed = await self.ask("subjects", self.admin.list_subjects) if validated else None
+    async def _find_missing_subjects(self, facts: ClusterFacts) -> list[tuple[str, str]]:
+        validated = {
+            f"{name}-{part}": (name, part)
+            for name, part in await self._find_schema_validations(facts)
+        }
+        listed = await self.request("subjects", self.admin.list_subjects) if validated else None
         if listed is None:
             return []
         # The list also omits the subjects that the user may not describe, so ask about the rest.
         unlisted = sorted(validated.keys() - {each.subject for each in listed})
-        missing = await self.ask_each("subject", unlisted, self._has_no_versions)
+        missing = await self.request_each("subject", unlisted, self._has_no_versions)
         return [validated[subject] for subject, is_missing in missing.items() if is_missing]
 
-    async def _validated(self, facts: Facts) -> list[tuple[str, str]]:
+    async def _find_schema_validations(self, facts: ClusterFacts) -> list[tuple[str, str]]:
         """Return the topic and the part, "key" or "value", of each schema validation."""
         modes = {
             each.name: {"key": each.key_schema_validation, "value": each.value_schema_validation}
@@ -217,7 +227,7 @@ class Survey:
             if not is_internal(each.name)
         }
         unknown = [name for name in modes if not modes[name]["key"]]  # An older node listed them.
-        described = await self.ask_each("topic", unknown, self.admin.describe_topic)
+        described = await self.request_each("topic", unknown, self.admin.describe_topic)
         for name, topic in described.items():
             config = {each.key: each.value for each in topic.config}
             modes[name] = {
@@ -237,14 +247,16 @@ class Survey:
             return True
         return False
 
-    async def _queues(
+    async def _collect_queues(
         self,
     ) -> tuple[Sequence[QueueDescription], dict[str, int | SqsDeadLetterQueue]]:
-        queues = await self.ask("queues", self.admin.list_queues) or ()
+        queues = await self.request("queues", self.admin.list_queues) or ()
         names = [each.name for each in queues if each.totals.dead_letters]
-        return queues, await self.ask_each(DEAD_LETTERS, names, self._dead_letters)
+        return queues, await self.request_each(
+            DEAD_LETTERS_SUBJECT, names, self._count_dead_letters
+        )
 
-    async def _dead_letters(self, queue: str) -> int | SqsDeadLetterQueue:
+    async def _count_dead_letters(self, queue: str) -> int | SqsDeadLetterQueue:
         """Return the SQS dead-letter queue that holds a queue's dead letters, or else their number."""
         count = partial(self.admin.redrive_dead_letters, limit=DEAD_LETTERS_MAX, validate_only=True)
         return await sqs_dead_letter_queue(self.admin, queue) or await count(queue)
@@ -254,10 +266,10 @@ class Survey:
 
         Listings silently omit what a user may not see, so no other request would reveal that.
         """
-        me = await self.ask("the user's permissions", self.admin.who_am_i)
-        if me is None or not me.principal.startswith(USER):
+        me = await self.request("the user's permissions", self.admin.who_am_i)
+        if me is None or not me.principal.startswith(USER_PREFIX):
             return ""
-        own = {me.principal, f"{USER}*", *(ROLE + role for role in me.roles)}
+        own = {me.principal, f"{USER_PREFIX}*", *(ROLE_PREFIX + role for role in me.roles)}
         for kind, subject in (
             (ResourceType.TOPIC, "some topics"),
             (ResourceType.GROUP, "some groups and queues"),
@@ -265,7 +277,7 @@ class Survey:
             check = partial(self.admin.check_access, kind)
             if (
                 cluster is None
-                or (decisions := await self.ask("the user's permissions", check)) is None
+                or (decisions := await self.request("the user's permissions", check)) is None
             ):
                 continue
             allowed = [
@@ -275,5 +287,5 @@ class Survey:
             ]
             if not (allowed and all(allowed)):
                 detail = f"{me.principal} may not describe every {kind.name.lower()}"
-                self.gaps.append(Gap(subject, Cause.RIGHTS, detail))
+                self.gaps.append(SurveyGap(subject, GapCause.RIGHTS, detail))
         return me.principal

@@ -22,8 +22,8 @@ from streamlog.client import Client, ConditionFailed, ConsumerRecord, TopicParti
 from streamlog.client.scan import OffsetRange, Scan
 from streamlog.model.command_failure import CommandFailed
 
-SUFFIX: Final = ".kafka-import"
-SETTINGS: Final = {
+CHECKPOINT_TOPIC_SUFFIX: Final = ".kafka-import"
+CHECKPOINT_TOPIC_SETTINGS: Final = {
     "retention.ms": "-1",
     "retention.bytes": "256MiB",
     "segment.bytes": "16MiB",
@@ -33,11 +33,11 @@ READ_AHEAD_BYTES: Final = 64 * 1024
 
 T = TypeVar("T")
 
-Runs = tuple[tuple[int, int], ...]
+OffsetRuns = tuple[tuple[int, int], ...]
 """Source offsets, as ascending half-open ranges."""
 
 
-def runs_of(offsets: Iterable[int]) -> Runs:
+def runs_of(offsets: Iterable[int]) -> OffsetRuns:
     """Return ascending offsets as half-open ranges."""
     runs: list[tuple[int, int]] = []
     for offset in offsets:
@@ -45,21 +45,21 @@ def runs_of(offsets: Iterable[int]) -> Runs:
     return tuple(runs)
 
 
-def count_from(runs: Runs, offset: int) -> int:
+def count_offsets_from(runs: OffsetRuns, offset: int) -> int:
     """Return how many of the offsets in `runs` are at or after `offset`."""
     return sum(end - max(start, offset) for start, end in runs if end > offset)
 
 
 @dataclass(frozen=True, slots=True)
-class Intent:
+class AppendIntent:
     """A batch that is about to be appended, identified by its source offsets and its SHA-256."""
 
-    runs: Runs
+    runs: OffsetRuns
     digest: str
 
 
 @dataclass(frozen=True, slots=True)
-class Checkpoint:
+class ImportCheckpoint:
     """The saved progress of the import of one partition."""
 
     source_identity: str
@@ -69,9 +69,9 @@ class Checkpoint:
     """The source offset before which everything is copied."""
     end: int = 0
     """The end offset that the next append expects at the destination."""
-    intents: tuple[Intent, ...] = ()
+    intents: tuple[AppendIntent, ...] = ()
     """The batches that may have been sent. One of them may be stored at `end`, now or later."""
-    last_runs: Runs = ()
+    last_runs: OffsetRuns = ()
     """The source offsets of the batch that was copied last."""
     last_end: int = 0
     """The destination offset after that batch."""
@@ -86,7 +86,7 @@ class Checkpoint:
         return json.dumps(asdict(self), separators=(",", ":"), ensure_ascii=False).encode()
 
     @classmethod
-    def from_json(cls, value: bytes) -> Checkpoint:
+    def from_json(cls, value: bytes) -> ImportCheckpoint:
         """Parse a record's value. Raises ValueError if it is not a checkpoint of this version."""
         try:
             fields = json.loads(value)
@@ -94,41 +94,41 @@ class Checkpoint:
                 raise ValueError("the checkpoint has another version")
             foreign_from = fields["foreign_from"]
             return cls(
-                source_identity=_typed(fields["source_identity"], str),
-                topic_id=_typed(fields["topic_id"], int),
-                position=_typed(fields["position"], int),
-                end=_typed(fields["end"], int),
+                source_identity=_require_type(fields["source_identity"], str),
+                topic_id=_require_type(fields["topic_id"], int),
+                position=_require_type(fields["position"], int),
+                end=_require_type(fields["end"], int),
                 intents=tuple(
-                    Intent(_runs(each["runs"]), _typed(each["digest"], str))
+                    AppendIntent(_parse_runs(each["runs"]), _require_type(each["digest"], str))
                     for each in fields["intents"]
                 ),
-                last_runs=_runs(fields["last_runs"]),
-                last_end=_typed(fields["last_end"], int),
-                maps_from=_typed(fields["maps_from"], int),
-                foreign_from=None if foreign_from is None else _typed(foreign_from, int),
+                last_runs=_parse_runs(fields["last_runs"]),
+                last_end=_require_type(fields["last_end"], int),
+                maps_from=_require_type(fields["maps_from"], int),
+                foreign_from=None if foreign_from is None else _require_type(foreign_from, int),
             )
         except (KeyError, TypeError, RecursionError) as error:
             raise ValueError("the value is not a checkpoint") from error
 
 
-def _typed(value: Any, kind: type[T]) -> T:
+def _require_type(value: Any, kind: type[T]) -> T:
     if type(value) is not kind:
         raise TypeError(f"{value!r} is not of type {kind.__name__}")
     return value
 
 
-def _runs(pairs: Any) -> Runs:
-    return tuple((_typed(start, int), _typed(end, int)) for start, end in pairs)
+def _parse_runs(pairs: Any) -> OffsetRuns:
+    return tuple((_require_type(start, int), _require_type(end, int)) for start, end in pairs)
 
 
 def checkpoint_topic(topic: str) -> str:
     """Return the name of a topic's checkpoint topic. It begins alike, so a prefix ACL covers both."""
     if len(topic) > 228:
         topic = f"{topic[:228]}{crc32(topic.encode()):08x}"
-    return topic + SUFFIX
+    return topic + CHECKPOINT_TOPIC_SUFFIX
 
 
-class Destination:
+class ImportDestination:
     """The clients of the streamlog cluster that receives the import."""
 
     def __init__(self, client: Client, delivery_timeout_ms: float) -> None:
@@ -157,58 +157,62 @@ class CheckpointLog:
     ClientError.
     """
 
-    def __init__(self, here: Destination, pair: TopicPartition) -> None:
-        self._here, self._topic = here, pair.topic
+    def __init__(self, destination: ImportDestination, pair: TopicPartition) -> None:
+        self._destination = destination
+        self._topic = pair.topic
         self._pair = TopicPartition(checkpoint_topic(pair.topic), pair.partition)
-        self._end = self._checked = 0
+        self._end = self._fence_checked_offset = 0
 
-    async def last(self) -> Checkpoint | None:
+    async def last(self) -> ImportCheckpoint | None:
         """Return the newest checkpoint, or None."""
-        end = await self._here.offset(self._pair, "latest")
+        end = await self._destination.offset(self._pair, "latest")
         while end > 0:
             start = max(0, end - 16)
-            found = [each async for each in self._here.read(self._pair, start, end) if each.value]
+            found = [
+                each async for each in self._destination.read(self._pair, start, end) if each.value
+            ]
             if found:
-                return self._parsed(found[-1])
+                return self._parse_checkpoint(found[-1])
             end = start
         return None
 
-    async def reaching(self, position: int) -> Checkpoint | None:
+    async def find_first_reaching(self, position: int) -> ImportCheckpoint | None:
         """Return the oldest checkpoint that is at or beyond a source offset."""
-        at = await self._here.offset(self._pair, position + 1)
-        found = [each async for each in self._here.read(self._pair, at, at + 1)]
-        return self._parsed(found[0]) if found else None
+        at = await self._destination.offset(self._pair, position + 1)
+        found = [each async for each in self._destination.read(self._pair, at, at + 1)]
+        return self._parse_checkpoint(found[0]) if found else None
 
-    async def fence(self) -> None:
+    async def write_fence(self) -> None:
         """Append a fence, which makes this importer the only writer."""
-        place = await self._here.producer.append_batch(*self._pair, [(None, None, 0)])
+        place = await self._destination.producer.append_batch(*self._pair, [(None, None, 0)])
         self._end = place.offset + 1
 
     async def check_fence(self) -> None:
         """Raise CommandFailed if another importer has started since this one."""
-        start, end = max(self._end, self._checked), await self._here.offset(self._pair, "latest")
-        async with aclosing(self._here.read(self._pair, start, end)) as records:
+        start = max(self._end, self._fence_checked_offset)
+        end = await self._destination.offset(self._pair, "latest")
+        async with aclosing(self._destination.read(self._pair, start, end)) as records:
             if start < end and await anext(records, None) is not None:
-                raise self._fenced()
-        self._checked = end
+                raise self._fenced_error()
+        self._fence_checked_offset = end
 
-    async def write(self, checkpoint: Checkpoint) -> None:
+    async def write(self, checkpoint: ImportCheckpoint) -> None:
         """Append a checkpoint. Raises CommandFailed if another importer has started."""
         record = (None, checkpoint.to_json(), checkpoint.position + 1)
         try:
-            place = await self._here.producer.append_batch(
+            place = await self._destination.producer.append_batch(
                 *self._pair, [record], expected_end_offset=self._end
             )
         except ConditionFailed:
-            raise self._fenced() from None
+            raise self._fenced_error() from None
         self._end = place.offset + 1
 
-    def _fenced(self) -> CommandFailed:
+    def _fenced_error(self) -> CommandFailed:
         return CommandFailed(f"another import of {self._topic} has taken over; this one stops")
 
-    def _parsed(self, record: ConsumerRecord) -> Checkpoint:
+    def _parse_checkpoint(self, record: ConsumerRecord) -> ImportCheckpoint:
         try:
-            return Checkpoint.from_json(record.value or b"")
+            return ImportCheckpoint.from_json(record.value or b"")
         except ValueError:
             raise CommandFailed(
                 f"{record.topic}/{record.partition} has no checkpoint of this version at offset"

@@ -15,16 +15,16 @@ from typing import Final
 from streamlog.client import ClientError, GroupUnknown, OffsetAndMetadata, TopicPartition
 from streamlog.client.operate.group_views import CommittedOffset
 from streamlog.model.errors import Reason
-from streamlog.tools.kafka_import.checkpoints import Destination
-from streamlog.tools.kafka_import.partition_copy import PartitionCopy
+from streamlog.tools.kafka_import.checkpoints import ImportDestination
+from streamlog.tools.kafka_import.partition_copy import PartitionImport
 
-RENEW_MS: Final = 3_600_000
+RECOMMIT_AFTER_MS: Final = 3_600_000
 """The age at which a commit is repeated, so that it does not expire before the switch."""
 COMMIT_OFFSETS_MAX: Final = 2_000
 """The most offsets per commit. Their metadata must fit into one request."""
 
 
-class GroupState(StrEnum):
+class GroupImportState(StrEnum):
     """The state of the import of one consumer group. Each value is the text that the user reads."""
 
     MAPPED = "mapped"
@@ -33,13 +33,13 @@ class GroupState(StrEnum):
     INVALID_NAME = "left out: its name is not allowed here"
 
 
-_BY_REASON: Final = {
-    Reason.GROUP_NOT_EMPTY.name: GroupState.SWITCHED,
-    Reason.INVALID_GROUP_NAME.name: GroupState.INVALID_NAME,
+_STATE_BY_ERROR_REASON: Final = {
+    Reason.GROUP_NOT_EMPTY.name: GroupImportState.SWITCHED,
+    Reason.INVALID_GROUP_NAME.name: GroupImportState.INVALID_NAME,
 }
 
 
-def _mark(offset: int, source_offset: int | str = "") -> str:
+def _commit_metadata(offset: int, source_offset: int | str = "") -> str:
     """Return the metadata of an imported commit.
 
     It also names the destination offset, because some consumers commit the metadata that they
@@ -48,56 +48,62 @@ def _mark(offset: int, source_offset: int | str = "") -> str:
     return f"{offset} imported from Kafka's {source_offset}"
 
 
-async def map_group(
-    here: Destination,
+async def import_group_offsets(
+    destination: ImportDestination,
     group: str,
     committed: Mapping[TopicPartition, int],
-    copies: Mapping[TopicPartition, PartitionCopy],
-) -> GroupState:
+    copies: Mapping[TopicPartition, PartitionImport],
+) -> GroupImportState:
     """Map the offsets that a consumer group committed at the source, and commit them. Raises
     ClientError.
     """
     wanted = {pair: min(offset, copies[pair].position) for pair, offset in committed.items()}
     try:
-        known = await _imported(here, group, copies)
+        known = await _imported_offsets(destination, group, copies)
         if known is None:
-            return GroupState.SWITCHED
-        due = [pair for pair in wanted if not _is_current(known.get(pair), wanted[pair])]
+            return GroupImportState.SWITCHED
+        due = [pair for pair in wanted if not _is_commit_current(known.get(pair), wanted[pair])]
         for first in range(0, len(due), COMMIT_OFFSETS_MAX):
             pairs = due[first : first + COMMIT_OFFSETS_MAX]
             commits: dict[tuple[str, int], OffsetAndMetadata] = {}
-            for pair, start in (await here.admin.list_offsets(pairs, "earliest")).items():
+            for pair, start in (await destination.admin.list_offsets(pairs, "earliest")).items():
                 # Below the start, a consumer's reset policy might take it to the end.
-                offset = max(start.offset, await copies[pair].mapped(wanted[pair]))
-                commits[pair] = OffsetAndMetadata(offset, _mark(offset, wanted[pair]))
-            async with here.client.consumer(group=group, auto_commit_ms=None) as consumer:
-                if await _imported(here, group, copies) is None:  # Mapping can take long.
-                    return GroupState.SWITCHED
+                offset = max(start.offset, await copies[pair].map_offset(wanted[pair]))
+                commits[pair] = OffsetAndMetadata(offset, _commit_metadata(offset, wanted[pair]))
+            async with destination.client.consumer(group=group, auto_commit_ms=None) as consumer:
+                if (
+                    await _imported_offsets(destination, group, copies) is None
+                ):  # Mapping can take long.
+                    return GroupImportState.SWITCHED
                 await consumer.commit(commits)
     except ClientError as error:
-        if error.reason not in _BY_REASON:
+        if error.reason not in _STATE_BY_ERROR_REASON:
             raise
-        return _BY_REASON[error.reason]
-    return GroupState.MAPPED if wanted == committed else GroupState.AHEAD
+        return _STATE_BY_ERROR_REASON[error.reason]
+    return GroupImportState.MAPPED if wanted == committed else GroupImportState.AHEAD
 
 
-async def _imported(
-    here: Destination, group: str, pairs: Mapping[TopicPartition, object]
+async def _imported_offsets(
+    destination: ImportDestination, group: str, pairs: Mapping[TopicPartition, object]
 ) -> dict[TopicPartition, CommittedOffset] | None:
     """Return the consumer group's offsets at the destination, or None if it committed in `pairs`
     itself.
     """
     try:
-        known = await here.admin.group_offsets(group)
+        known = await destination.admin.group_offsets(group)
     except GroupUnknown:
         return {}
-    ours = (at.metadata.startswith(_mark(at.offset)) for pair, at in known.items() if pair in pairs)
+    ours = (
+        at.metadata.startswith(_commit_metadata(at.offset))
+        for pair, at in known.items()
+        if pair in pairs
+    )
     return known if all(ours) else None
 
 
-def _is_current(at: CommittedOffset | None, source_offset: int) -> bool:
+def _is_commit_current(at: CommittedOffset | None, source_offset: int) -> bool:
     return (
         at is not None
-        and at.metadata == _mark(at.offset, source_offset)
-        and time.time() * 1_000 - at.committed_at_ms < RENEW_MS
+        and at.metadata == _commit_metadata(at.offset, source_offset)
+        and time.time() * 1_000 - at.committed_at_ms < RECOMMIT_AFTER_MS
     )

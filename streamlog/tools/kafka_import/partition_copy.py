@@ -17,17 +17,17 @@ from typing import Any, Final, NamedTuple
 from streamlog.client import ConditionFailed, RecordRejected, TopicPartition
 from streamlog.client.produce.record_encoder import (
     check_timestamp,
+    encode_headers,
     encode_record,
-    headers_fields,
     timestamp_field,
 )
 from streamlog.model.command_failure import CommandFailed
 from streamlog.tools.kafka_import.checkpoints import (
-    Checkpoint,
+    AppendIntent,
     CheckpointLog,
-    Destination,
-    Intent,
-    count_from,
+    ImportCheckpoint,
+    ImportDestination,
+    count_offsets_from,
     runs_of,
 )
 
@@ -39,7 +39,7 @@ INTENTS_MAX: Final = 8
 
 
 @dataclass(frozen=True, slots=True)
-class Tolerance:
+class ImportTolerance:
     """The problems that the user accepts. Each is reported through `note` instead of being raised."""
 
     note: Callable[[str], None]
@@ -54,25 +54,33 @@ class _Record(NamedTuple):
     encoded: bytes
 
 
-def _encoded(key: bytes | None, value: bytes | None, timestamp_ms: int, headers: Any) -> bytes:
-    fields = headers_fields(headers) if headers else b""
+def _encode_record(
+    key: bytes | None, value: bytes | None, timestamp_ms: int, headers: Any
+) -> bytes:
+    fields = encode_headers(headers) if headers else b""
     return encode_record(key, value, timestamp_field(timestamp_ms), fields)
 
 
-class PartitionCopy:
+class PartitionImport:
     """Copies one partition. Methods raise CommandFailed and ClientError.
 
-    Only one task may write, but others may call `mapped` at the same time.
+    Only one task may write, but others may call `map_offset` at the same time.
     """
 
     def __init__(
-        self, here: Destination, pair: TopicPartition, first: Checkpoint, tolerance: Tolerance
+        self,
+        destination: ImportDestination,
+        pair: TopicPartition,
+        first: ImportCheckpoint,
+        tolerance: ImportTolerance,
     ) -> None:
-        self._here, self._pair, self._tolerance = here, pair, tolerance
+        self._destination = destination
+        self._pair = pair
+        self._tolerance = tolerance
         self._name = f"{pair.topic}/{pair.partition}"
-        self.log = CheckpointLog(here, pair)
+        self.checkpoint_log = CheckpointLog(destination, pair)
         self._state = first
-        self._stored: Checkpoint | None = None
+        self._saved_checkpoint: ImportCheckpoint | None = None
         self.records = self.size_bytes = 0
         """The records and bytes that this run has copied."""
 
@@ -83,38 +91,44 @@ class PartitionCopy:
 
     async def take_over(self) -> None:
         """Fence the previous importer, and continue from its last checkpoint."""
-        await self.log.fence()
-        self._stored = await self.log.last()
-        if self._stored and self._stored.source_identity != self._state.source_identity:
+        await self.checkpoint_log.write_fence()
+        self._saved_checkpoint = await self.checkpoint_log.last()
+        if (
+            self._saved_checkpoint
+            and self._saved_checkpoint.source_identity != self._state.source_identity
+        ):
             raise CommandFailed(f"an import of {self._name} from another source has just begun")
-        self._state = self._stored or self._state
-        await self._find_intent()
-        await self.checkpoint()
+        self._state = self._saved_checkpoint or self._state
+        await self._recover_intent()
+        await self.save_checkpoint()
 
-    async def checkpoint(self) -> None:
+    async def save_checkpoint(self) -> None:
         """Write a checkpoint if the state has changed."""
-        if self._state != self._stored:
-            await self.log.write(self._state)
-            self._stored = self._state
+        if self._state != self._saved_checkpoint:
+            await self.checkpoint_log.write(self._state)
+            self._saved_checkpoint = self._state
 
-    async def copy(self, messages: Sequence[Any]) -> None:
+    async def copy_messages(self, messages: Sequence[Any]) -> None:
         """Append messages that librdkafka has fetched to the destination partition."""
         batch: list[_Record] = []
-        size_bytes, now_ms = 0, int(time.time() * 1_000)
+        size_bytes = 0
+        now_ms = int(time.time() * 1_000)
         for message in messages:
             stamp_ms = message.timestamp()[1]
             try:
                 stamp_ms = now_ms if stamp_ms == -1 else check_timestamp(stamp_ms)
                 parts = (message.key(), message.value(), stamp_ms, message.headers())
-                encoded = _encoded(*parts)
+                encoded = _encode_record(*parts)
             except (ValueError, SystemError) as error:  # SystemError: a header name is not UTF-8.
                 await self._append(batch)
-                batch, size_bytes = [], 0
+                batch = []
+                size_bytes = 0
                 self._skip_invalid(message.offset(), error.__cause__ or error)
                 continue
             if size_bytes + len(encoded) > BATCH_BYTES or len(batch) == BATCH_RECORDS:
                 await self._append(batch)
-                batch, size_bytes = [], 0
+                batch = []
+                size_bytes = 0
             batch.append(_Record(message.offset(), parts, encoded))
             size_bytes += len(encoded)
         await self._append(batch)
@@ -134,21 +148,25 @@ class PartitionCopy:
         self._tolerance.note(f"skipped {gone}: the source deleted them")
         self.advance(start)
 
-    async def mapped(self, offset: int) -> int:
+    async def map_offset(self, offset: int) -> int:
         """Return the destination offset for a consumer group that is at this source offset.
 
         The result never skips a record that the consumer group has not read. It is 0 if the offset
         is older than all remaining checkpoints.
         """
         state = self._state
-        found = state if offset >= state.maps_from else await self.log.reaching(offset)
+        found = (
+            state
+            if offset >= state.maps_from
+            else await self.checkpoint_log.find_first_reaching(offset)
+        )
         if found is None or offset < found.maps_from:
             self._tolerance.note(
                 f"the oldest checkpoints of {self._name} are gone: a consumer group that is this far behind"
                 " reads it from its start"
             )
             return 0
-        exact = found.last_end - count_from(found.last_runs, offset)
+        exact = found.last_end - count_offsets_from(found.last_runs, offset)
         return exact if state.foreign_from is None else min(exact, state.foreign_from)
 
     async def _append(self, batch: list[_Record]) -> None:
@@ -158,18 +176,20 @@ class PartitionCopy:
             if not batch:
                 return
             content = b"".join(each.encoded for each in batch)
-            intent = Intent(runs_of(each.offset for each in batch), sha256(content).hexdigest())
+            intent = AppendIntent(
+                runs_of(each.offset for each in batch), sha256(content).hexdigest()
+            )
             others = tuple(each for each in self._state.intents if each != intent)
             self._state = replace(self._state, intents=(*others, intent)[-INTENTS_MAX:])
-            await self.checkpoint()
+            await self.save_checkpoint()
             try:
-                place = await self._here.producer.append_batch(
+                place = await self._destination.producer.append_batch(
                     *self._pair, [each.parts for each in batch], expected_end_offset=self._state.end
                 )
             except ConditionFailed as error:
-                await self.log.check_fence()
-                if not await self._find_intent():
-                    self._pass_foreign(int(error.metadata["end_offset"]))
+                await self.checkpoint_log.check_fence()
+                if not await self._recover_intent():
+                    self._skip_foreign_records(int(error.metadata["end_offset"]))
             except RecordRejected as error:
                 index = error.metadata.get("record_index")
                 if index is None and (len(batch) > 1 or "TOO_LARGE" not in error.reason):
@@ -180,32 +200,33 @@ class PartitionCopy:
                 else:
                     self._skip_invalid(batch[0].offset, error)
             else:
-                self._copied(intent, place.offset + len(batch))
+                self._mark_copied(intent, place.offset + len(batch))
                 self.records += len(batch)
                 self.size_bytes += len(content)
 
-    async def _find_intent(self) -> bool:
+    async def _recover_intent(self) -> bool:
         """Return whether a batch that the checkpoint announced was stored, and if so mark it copied."""
         intents = {each.digest: each for each in self._state.intents}
         if not intents:
             return False
-        left = max(count_from(each.runs, 0) for each in intents.values())
-        digest, found = sha256(), None
-        end = await self._here.offset(self._pair, "latest")
-        async with aclosing(self._here.read(self._pair, self._state.end, end)) as records:
+        left = max(count_offsets_from(each.runs, 0) for each in intents.values())
+        digest = sha256()
+        found = None
+        end = await self._destination.offset(self._pair, "latest")
+        async with aclosing(self._destination.read(self._pair, self._state.end, end)) as records:
             while left and (record := await anext(records, None)):
                 left -= 1
                 digest.update(
-                    _encoded(record.key, record.value, record.timestamp_ms, record.headers)
+                    _encode_record(record.key, record.value, record.timestamp_ms, record.headers)
                 )
                 # One intent may be the beginning of another, so the longest match counts.
                 if intent := intents.get(digest.hexdigest()):
                     found = intent, record.offset + 1
         if found:
-            self._copied(*found)
+            self._mark_copied(*found)
         return found is not None
 
-    def _copied(self, intent: Intent, end: int) -> None:
+    def _mark_copied(self, intent: AppendIntent, end: int) -> None:
         before = self._state.last_runs
         self._state = replace(
             self._state,
@@ -217,7 +238,7 @@ class PartitionCopy:
         )
         self.advance(intent.runs[-1][1])
 
-    def _pass_foreign(self, end: int) -> None:
+    def _skip_foreign_records(self, end: int) -> None:
         """Continue after the records that another producer wrote, if the user allows that."""
         state = self._state
         if end < state.end:

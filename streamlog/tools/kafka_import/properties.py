@@ -12,13 +12,20 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from streamlog.client.connections.credential_files import read_as
+from streamlog.client.connections.credential_files import read_and_decode
 from streamlog.files.small_files import QUOTES, decode_text
 
 OPTION: Final = "--from-config"
-_TAKEN: Final = ("security.protocol", "ssl.", "sasl.", "enable.ssl.", "client.id", "client.rack")
+_SECURITY_KEY_PREFIXES: Final = (
+    "security.protocol",
+    "ssl.",
+    "sasl.",
+    "enable.ssl.",
+    "client.id",
+    "client.rack",
+)
 _JAVA_ONLY: Final = re.compile(r"ssl\.(protocol|enabled\.protocols|truststore\..*)|.*\.type")
-_RENAMED: Final = {
+_LIBRDKAFKA_NAMES: Final = {
     "ssl.truststore.location": "ssl.ca.location",
     "ssl.truststore.certificates": "ssl.ca.pem",
     "ssl.keystore.certificate.chain": "ssl.certificate.pem",
@@ -35,21 +42,29 @@ _JKS_MAGIC: Final = b"\xfe\xed\xfe\xed"
 def security_settings(path: Path) -> dict[str, str]:
     """Return the file's settings for librdkafka. Raises ValueError, whose message shows no secret."""
     # Java writes properties in ISO 8859-1.
-    given = _parsed(read_as(partial(decode_text, fallback="latin-1"), OPTION, path))
-    _refuse_quotes(path, given)
-    taken = {_RENAMED.get(key, key): given[key] for key in given if key.startswith(_TAKEN)}
+    properties = _parse_properties(
+        read_and_decode(partial(decode_text, fallback="latin-1"), OPTION, path)
+    )
+    _refuse_quotes(path, properties)
+    taken = {
+        _LIBRDKAFKA_NAMES.get(key, key): properties[key]
+        for key in properties
+        if key.startswith(_SECURITY_KEY_PREFIXES)
+    }
     if jaas := taken.pop("sasl.jaas.config", ""):
-        taken |= _login(jaas)
+        taken |= _parse_jaas_login(jaas)
     if taken.get("ssl.endpoint.identification.algorithm") == "":
         taken["ssl.endpoint.identification.algorithm"] = "none"
-    store = given.get("ssl.truststore.location")
-    if store and b"-----BEGIN" not in read_as(bytes, "ssl.truststore.location", Path(store)):
+    store = properties.get("ssl.truststore.location")
+    if store and b"-----BEGIN" not in read_and_decode(
+        bytes, "ssl.truststore.location", Path(store)
+    ):
         raise ValueError(
             f"ssl.truststore.location {store} is not PEM; name the file that this makes:"
             f" keytool -list -rfc -keystore {store} > ca.pem"
         )
-    if store := given.get("ssl.keystore.location"):
-        content = read_as(bytes, "ssl.keystore.location", Path(store))
+    if store := properties.get("ssl.keystore.location"):
+        content = read_and_decode(bytes, "ssl.keystore.location", Path(store))
         if content.startswith(_JKS_MAGIC):
             raise ValueError(
                 f"ssl.keystore.location {store} is neither PEM nor PKCS12; name the file that this"
@@ -59,18 +74,18 @@ def security_settings(path: Path) -> dict[str, str]:
             del taken["ssl.keystore.location"]
             taken["ssl.certificate.location"] = taken["ssl.key.location"] = store
     settings = {
-        key: _pem(value) if key.endswith(".pem") else value
+        key: _wrap_pem_lines(value) if key.endswith(".pem") else value
         for key, value in taken.items()
         if not _JAVA_ONLY.fullmatch(key)
     }
     if any(map(_SECRET.search, settings)):
-        read_as(bytes, OPTION, path, secret=True)
+        read_and_decode(bytes, OPTION, path, secret=True)
     return settings
 
 
-def _refuse_quotes(path: Path, given: dict[str, str]) -> None:
+def _refuse_quotes(path: Path, properties: dict[str, str]) -> None:
     """Refuse quotes that would silently become part of a value. A password may have them."""
-    for key, value in given.items():
+    for key, value in properties.items():
         if key == "sasl.jaas.config" and re.search(
             r"(username|password)\s*=\s*[\u2018-\u201e]", value
         ):
@@ -81,14 +96,14 @@ def _refuse_quotes(path: Path, given: dict[str, str]) -> None:
             raise ValueError(f"{key} in {path} is in quotes; a properties file takes none")
 
 
-def _parsed(text: str) -> dict[str, str]:
+def _parse_properties(text: str) -> dict[str, str]:
     text = re.sub(r"(?m)^[^\S\n]*[#!].*", "", text)
     text = re.sub(r"(\\\\)|\\[ \t]*\n(?=[ \t])[ \t]*|\\\n", r"\1", text)  # Join continued lines.
     pairs = re.findall(r"(?m)^[^\S\n]*([\w.]+)[^\S\n]*[=:]?(.*)", text)
-    return {key: _unescaped(value.strip()) for key, value in pairs}
+    return {key: _unescape(value.strip()) for key, value in pairs}
 
 
-def _unescaped(text: str) -> str:
+def _unescape(text: str) -> str:
     return re.sub(
         r"\\(?:u([0-9a-fA-F]{4})|(.))",
         lambda found: chr(int(found[1], 16)) if found[1] else _ESCAPES.get(found[2], found[2]),
@@ -96,14 +111,14 @@ def _unescaped(text: str) -> str:
     )
 
 
-def _pem(text: str) -> str:
+def _wrap_pem_lines(text: str) -> str:
     """Split PEM text into lines. Java accepts it on one line, but OpenSSL does not."""
     return "\n".join(re.findall(r"-----[A-Z0-9 ]+-----|[\w+/=]{1,64}", text)) + "\n"
 
 
-def _login(jaas: str) -> dict[str, str]:
+def _parse_jaas_login(jaas: str) -> dict[str, str]:
     found = re.findall(r"""(\w+)\s*=\s*(?:(["'])((?:\\.|.)*?)\2|([^\s;]+))""", jaas)
-    options = {name: _unescaped(quoted) or bare for name, _, quoted, bare in found}
+    options = {name: _unescape(quoted) or bare for name, _, quoted, bare in found}
     if not {"username", "password"} <= options.keys():
         raise ValueError(
             f"sasl.jaas.config of {OPTION} has no username and password; for other logins give"

@@ -11,14 +11,14 @@ from streamlog.client import Admin, CallPolicy, Client
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.kafka_ids import cluster_id_text
 from streamlog.model.settings.topic import DAY_MS
-from streamlog.tools.concurrency import for_each
-from streamlog.tools.kafka_import.checkpoints import Destination
-from streamlog.tools.kafka_import.importer import Importer
-from streamlog.tools.kafka_import.partition_copy import Tolerance
-from streamlog.tools.kafka_import.source import Source
-from streamlog.tools.kafka_import.topics import TopicPlan, plan_topic
+from streamlog.tools.concurrency import map_concurrently
+from streamlog.tools.kafka_import.checkpoints import ImportDestination
+from streamlog.tools.kafka_import.importer import KafkaImporter
+from streamlog.tools.kafka_import.partition_copy import ImportTolerance
+from streamlog.tools.kafka_import.source import KafkaSource
+from streamlog.tools.kafka_import.topics import TopicImportPlan, plan_topic
 
-OUTAGE_MS: Final = DAY_MS
+OUTAGE_TIMEOUT_MS: Final = DAY_MS
 """How long an import waits for the destination cluster. It is long because imports run unattended.
 """
 
@@ -35,21 +35,21 @@ class ImportRequest:
     """The consumer groups to copy. If it is empty, all are copied."""
     settings: Mapping[str, str]
     replication_factor: int
-    tolerance: Tolerance
+    tolerance: ImportTolerance
 
 
 @dataclass(frozen=True, slots=True)
 class PlannedImport:
     """An import that is ready to run, and has changed nothing yet."""
 
-    importer: Importer
-    plans: list[TopicPlan]
+    importer: KafkaImporter
+    plans: list[TopicImportPlan]
     groups: list[str]
     """The consumer groups that have offsets in the topics at the source."""
 
 
 @asynccontextmanager
-async def planned_import(
+async def plan_import(
     request: ImportRequest, connection: Mapping[str, Any], policy: CallPolicy
 ) -> AsyncIterator[PlannedImport]:
     """Plan an import, and keep both clusters connected until the block ends.
@@ -60,8 +60,8 @@ async def planned_import(
     async with Admin(**connection, policy=policy) as admin:
         cluster_id = (await admin.describe_cluster()).cluster_id
     patience_ms = policy.total_timeout_ms
-    patient = replace(policy, total_timeout_ms=OUTAGE_MS, unknown_topic_wait_ms=patience_ms)
-    with closing(Source(request.addresses, request.security)) as source:
+    patient = replace(policy, total_timeout_ms=OUTAGE_TIMEOUT_MS, unknown_topic_wait_ms=patience_ms)
+    with closing(KafkaSource(request.addresses, request.security)) as source:
         await source.connect()
         if source.cluster_id in (cluster_id, cluster_id_text(int(cluster_id, 16))):
             raise CommandFailed(
@@ -69,19 +69,20 @@ async def planned_import(
                 "--bootstrap",
                 EXIT_USAGE,
             )
-        await source.check_names(request.topics)
+        await source.check_topics_exist(request.topics)
         async with Client(**connection, policy=policy) as client:
-            here = Destination(client, patience_ms)
-            planned = await for_each(
+            destination = ImportDestination(client, patience_ms)
+            planned = await map_concurrently(
                 request.topics,
                 lambda name: plan_topic(
-                    source, here, name, request.settings, request.replication_factor
+                    source, destination, name, request.settings, request.replication_factor
                 ),
             )
         async with Client(**connection, policy=patient) as client:
-            here, plans = Destination(client, OUTAGE_MS), list(planned.values())
-            importer = Importer(source, here, plans, request.groups, request.tolerance)
-            found = list(await importer.source_groups())
+            destination = ImportDestination(client, OUTAGE_TIMEOUT_MS)
+            plans = list(planned.values())
+            importer = KafkaImporter(source, destination, plans, request.groups, request.tolerance)
+            found = list(await importer.source_group_offsets())
             for group in request.groups:
                 if group not in found:
                     raise CommandFailed(

@@ -19,17 +19,17 @@ from confluent_kafka import KafkaError, KafkaException, admin
 from streamlog.client import TopicPartition
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.kafka_ids import native_cluster_id
-from streamlog.model.text import nearest
+from streamlog.model.text import similar_names
 from streamlog.tools.kafka_import.properties import OPTION
 
 kafka_admin: Any = admin  # Its type annotations lack half of its public names.
 
 TIMEOUT_S: Final = 15
-REFRESH_S: Final = 3
+METADATA_TIMEOUT_S: Final = 3
 PAUSE_S: Final = 0.2
 """The duration of a poll, and the pause before a call is repeated."""
 POLL_BYTES_MAX: Final = 16 * 1024 * 1024
-_PASSING: Final = frozenset(
+_TEMPORARY_ERRORS: Final = frozenset(
     {
         *("_TIMED_OUT", "_TIMED_OUT_QUEUE", "_TRANSPORT", "_RESOLVE", "_ALL_BROKERS_DOWN"),
         *("_WAIT_COORD", "_DESTROY_BROKER", "_UNKNOWN_PARTITION", "REQUEST_TIMED_OUT"),
@@ -37,7 +37,7 @@ _PASSING: Final = frozenset(
         *("COORDINATOR_LOAD_IN_PROGRESS", "COORDINATOR_NOT_AVAILABLE", "NOT_COORDINATOR"),
     }
 )
-_CONSUMER: Final = {
+_CONSUMER_SETTINGS: Final = {
     "group.id": "streamlog-import",  # librdkafka requires one.
     "enable.auto.commit": False,
     "isolation.level": "read_committed",
@@ -70,7 +70,7 @@ class SourceSettings(NamedTuple):
 
 
 @dataclass(slots=True)
-class Fetched:
+class FetchedPartition:
     """The result of a poll for one partition."""
 
     messages: list[Any] = field(default_factory=list)
@@ -80,7 +80,7 @@ class Fetched:
     """Whether the read offset was out of range. Nothing more arrives until the next assignment."""
 
 
-class Source:
+class KafkaSource:
     """A client of the Kafka cluster that is imported. Methods raise CommandFailed.
 
     After `connect` has succeeded, the methods wait for a cluster that is down.
@@ -90,7 +90,7 @@ class Source:
         self.addresses = addresses
         self.cluster_id = ""
         self._last_error: KafkaError | None = None
-        self._calls: list[tuple[float, str]] = []
+        self._pending_calls: list[tuple[float, str]] = []
         settings: dict[str, Any] = {
             "client.id": "streamlog-import",
             **security,
@@ -100,7 +100,7 @@ class Source:
         }
         try:
             self._admin = kafka_admin.AdminClient(settings | {"error_cb": self._on_error})
-            self._consumer = kafka.Consumer(settings | _CONSUMER)
+            self._consumer = kafka.Consumer(settings | _CONSUMER_SETTINGS)
         except KafkaException as error:
             raise CommandFailed(f"{OPTION}: {error.args[0].str()}", EXIT_USAGE) from None
         self._thread = ThreadPoolExecutor(1)
@@ -110,10 +110,10 @@ class Source:
         self._thread.shutdown()
         self._consumer.close()
 
-    def trouble(self) -> str | None:
+    def stall_reason(self) -> str | None:
         """Return a message about the oldest call that has waited for more than a second, or None."""
-        if self._calls and time.monotonic() - self._calls[0][0] > 1:
-            return f"Kafka at {self.addresses} has not returned {self._calls[0][1]}"
+        if self._pending_calls and time.monotonic() - self._pending_calls[0][0] > 1:
+            return f"Kafka at {self.addresses} has not returned {self._pending_calls[0][1]}"
         return None
 
     async def connect(self) -> None:
@@ -135,15 +135,15 @@ class Source:
     async def topic(self, name: str) -> SourceTopic:
         """Return the topic's current identity and number of partitions."""
         topics = kafka.TopicCollection([name])
-        (response,) = await self._ask(f"topic {name!r}", self._admin.describe_topics, topics)
+        (response,) = await self._call_admin(f"topic {name!r}", self._admin.describe_topics, topics)
         # Older streamlog nodes showed their id in hexadecimal, and checkpoints hold that form.
         uuid = response.topic_id.get_most_significant_bits().to_bytes(8, signed=True)
         cluster_id = native_cluster_id(self.cluster_id or "", uuid) or self.cluster_id
         return SourceTopic(f"{cluster_id}/{response.topic_id}", len(response.partitions))
 
-    async def check_names(self, names: Collection[str]) -> None:
+    async def check_topics_exist(self, names: Collection[str]) -> None:
         """Raise CommandFailed unless all these topics exist."""
-        (response,) = await self._ask(
+        (response,) = await self._call_admin(
             "its topics",
             lambda request_timeout: self._thread.submit(
                 self._admin.list_topics, timeout=request_timeout
@@ -151,7 +151,7 @@ class Source:
         )
         for name in names:
             if name not in response.topics:
-                near = " or ".join(map(repr, nearest(name, list(response.topics))))
+                near = " or ".join(map(repr, similar_names(name, list(response.topics))))
                 raise CommandFailed(
                     f"Kafka at {self.addresses} has no topic {name!r} that this user may see"
                     + (f"; did you mean {near}?" if near else "")
@@ -160,49 +160,55 @@ class Source:
     async def settings(self, name: str) -> SourceSettings:
         """Return all settings in effect for a topic, and the names of those that are not defaults."""
         resources = [kafka_admin.ConfigResource("topic", name)]
-        (response,) = await self._ask(
+        (response,) = await self._call_admin(
             f"the settings of {name!r}", self._admin.describe_configs, resources
         )
         values = {key: entry.value for key, entry in response.items() if entry.value is not None}
         return SourceSettings(values, {key for key in values if not response[key].is_default})
 
-    async def starts(self, pairs: Collection[TopicPartition]) -> Offsets:
+    async def start_offsets(self, pairs: Collection[TopicPartition]) -> Offsets:
         """Return the start offsets of the partitions."""
-        return await self._offsets(pairs, kafka_admin.OffsetSpec.earliest(), stable=False)
+        return await self._list_offsets(pairs, kafka_admin.OffsetSpec.earliest(), stable=False)
 
-    async def ends(self, pairs: Collection[TopicPartition], *, stable: bool = True) -> Offsets:
+    async def end_offsets(
+        self, pairs: Collection[TopicPartition], *, stable: bool = True
+    ) -> Offsets:
         """Return the end offsets. With `stable`, a partition ends where its first open transaction
         begins.
         """
-        return await self._offsets(pairs, kafka_admin.OffsetSpec.latest(), stable=stable)
+        return await self._list_offsets(pairs, kafka_admin.OffsetSpec.latest(), stable=stable)
 
-    async def _offsets(
+    async def _list_offsets(
         self, pairs: Collection[TopicPartition], spec: Any, *, stable: bool
     ) -> Offsets:
         specs = {kafka.TopicPartition(*pair): spec for pair in pairs}
         level = kafka.IsolationLevel["READ_COMMITTED" if stable else "READ_UNCOMMITTED"]
-        response = await self._ask(
+        response = await self._call_admin(
             "offsets", self._admin.list_offsets, specs, isolation_level=level
         )
         return {pair: each.offset for pair, each in zip(pairs, response, strict=True)}
 
     async def groups(self) -> list[str]:
         """Return the consumer groups that the user may see."""
-        (response,) = await self._ask("its groups", self._admin.list_consumer_groups)
+        (response,) = await self._call_admin("its groups", self._admin.list_consumer_groups)
         return sorted({group.group_id for group in response.valid})
 
     async def committed(self, group: str) -> Offsets:
         """Return a consumer group's committed offsets in all topics."""
         groups = [kafka.ConsumerGroupTopicPartitions(group)]
         call = self._admin.list_consumer_group_offsets
-        (response,) = await self._ask(f"the offsets of group {group!r}", call, groups)
-        return {_pair(each): each.offset for each in response.topic_partitions if each.offset >= 0}
+        (response,) = await self._call_admin(f"the offsets of group {group!r}", call, groups)
+        return {
+            _to_topic_partition(each): each.offset
+            for each in response.topic_partitions
+            if each.offset >= 0
+        }
 
     async def reads(self, group: str, topics: Collection[str]) -> bool:
         """Return whether a consumer group reads one of the topics, or may do so after its current
         rebalance.
         """
-        (response,) = await self._ask(
+        (response,) = await self._call_admin(
             f"group {group!r}", self._admin.describe_consumer_groups, [group]
         )
         read = {at.topic for each in response.members for at in each.assignment.topic_partitions}
@@ -217,18 +223,20 @@ class Source:
             self._consumer.incremental_unassign(wanted)
         self._consumer.incremental_assign(wanted)
 
-    async def poll(self) -> dict[TopicPartition, Fetched]:
+    async def poll(self) -> dict[TopicPartition, FetchedPartition]:
         """Return the messages that arrive within PAUSE_S, by partition."""
         return await asyncio.wrap_future(self._thread.submit(self._poll))
 
-    def _poll(self) -> dict[TopicPartition, Fetched]:
-        found: dict[tuple[str, int], Fetched] = defaultdict(Fetched)
-        deadline_s, size_bytes = time.monotonic() + PAUSE_S, 0
+    def _poll(self) -> dict[TopicPartition, FetchedPartition]:
+        found: dict[tuple[str, int], FetchedPartition] = defaultdict(FetchedPartition)
+        deadline_s = time.monotonic() + PAUSE_S
+        size_bytes = 0
         while size_bytes < POLL_BYTES_MAX and (left_s := deadline_s - time.monotonic()) > 0:
             message: Any = self._consumer.poll(left_s)
             if message is None:
                 break
-            pair, error = (message.topic(), message.partition()), message.error()
+            pair = (message.topic(), message.partition())
+            error = message.error()
             if error is None:
                 found[pair].messages.append(message)
                 size_bytes += len(message)
@@ -236,17 +244,17 @@ class Source:
                 found[pair].end = message.offset()
             elif error.name() == "_AUTO_OFFSET_RESET":
                 found[pair].out_of_range = True
-            elif error.name() not in {*_PASSING, "GROUP_AUTHORIZATION_FAILED"}:
-                raise self._failure(f"the records of {pair[0]!r}", error)
+            elif error.name() not in {*_TEMPORARY_ERRORS, "GROUP_AUTHORIZATION_FAILED"}:
+                raise self._to_command_failure(f"the records of {pair[0]!r}", error)
         return {TopicPartition(*pair): fetched for pair, fetched in found.items()}
 
-    async def _ask(
+    async def _call_admin(
         self, what: str, call: Callable[..., Any], *arguments: Any, **options: Any
     ) -> list[Any]:
         """Make an admin call, retry it on temporary errors, and return the result of each of its
         futures.
         """
-        self._calls.append(entry := (time.monotonic(), what))
+        self._pending_calls.append(entry := (time.monotonic(), what))
         try:
             while True:
                 self._admin.poll(0)  # Otherwise its errors pile up.
@@ -259,17 +267,19 @@ class Source:
                         raise KafkaException(partial)
                     return results
                 except KafkaException as error:
-                    if error.args[0].name() not in _PASSING:
-                        raise self._failure(what, error.args[0]) from None
+                    if error.args[0].name() not in _TEMPORARY_ERRORS:
+                        raise self._to_command_failure(what, error.args[0]) from None
                 await asyncio.sleep(PAUSE_S)
                 # Otherwise librdkafka keeps a dead controller or leader until minutes later.
                 with suppress(KafkaException):
-                    refresh = self._thread.submit(self._admin.list_topics, timeout=REFRESH_S)
+                    refresh = self._thread.submit(
+                        self._admin.list_topics, timeout=METADATA_TIMEOUT_S
+                    )
                     await asyncio.wrap_future(refresh)
         finally:
-            self._calls.remove(entry)
+            self._pending_calls.remove(entry)
 
-    def _failure(self, what: str, error: KafkaError) -> CommandFailed:
+    def _to_command_failure(self, what: str, error: KafkaError) -> CommandFailed:
         message = f"Kafka at {self.addresses} did not return {what}: {error.str()}"
         if "AUTHORIZATION" in error.name():
             message += "; the user needs Read and DescribeConfigs on topics, Describe on groups"
@@ -280,5 +290,5 @@ class Source:
             self._last_error = error
 
 
-def _pair(partition: Any) -> TopicPartition:
+def _to_topic_partition(partition: Any) -> TopicPartition:
     return TopicPartition(partition.topic, partition.partition)

@@ -15,19 +15,19 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
-from streamlog.storage.history.history import MANIFEST, Manifest
+from streamlog.storage.history.history import MANIFEST, HistoryManifest
 from streamlog.storage.recovery.recovery import RecoveredGroup
 from streamlog.storage.sealed_file import DamagedFile
 from streamlog.storage.segments.segment_logs import (
     GROUPS_DIRECTORY,
     HISTORY_SUFFIX,
-    group_of,
     log_directory,
+    parse_group_directory,
 )
-from streamlog.tools.log_inspection.data_directory import known_history, recover_in_memory
-from streamlog.tools.log_inspection.finding import Findings, reason_of
+from streamlog.tools.log_inspection.data_directory import expected_history, recover_in_memory
+from streamlog.tools.log_inspection.finding import FileFindings, file_error_text
 from streamlog.tools.log_inspection.history_files import (
-    KnownHistory,
+    ExpectedHistory,
     listed_path,
     read_manifest,
 )
@@ -36,7 +36,7 @@ from streamlog.tools.log_inspection.overlay_disk import OverlayDisk
 
 
 @dataclass(frozen=True, slots=True)
-class CurrentFile:
+class FileToDump:
     """A segment file to dump, with the bounds below which its records are hidden from readers."""
 
     path: Path
@@ -45,17 +45,17 @@ class CurrentFile:
     """The lower bound as a position in the Raft log. It is 0 for a file of a history."""
 
 
-def files_to_dump(paths: Sequence[Path], *, everything: bool) -> Iterator[CurrentFile]:
+def files_to_dump(paths: Sequence[Path], *, everything: bool) -> Iterator[FileToDump]:
     """Yield the given files, and the segment files below the given directories.
 
     Unless `everything` is set, a directory yields what readers get of each cleaned log. Raises
     CommandFailed if a path is missing, a directory has no segments, or a history is unusable.
     """
     found = [(path, _segment_files(path)) for path in paths]
-    logs = _Logs()
+    logs = _LogLookup()
     for path, files in found:
         if everything or not path.is_dir():
-            yield from map(CurrentFile, files)
+            yield from map(FileToDump, files)
             continue
         inside = path.resolve()
         by_log: dict[Path, list[Path]] = {}
@@ -65,7 +65,7 @@ def files_to_dump(paths: Sequence[Path], *, everything: bool) -> Iterator[Curren
             else:
                 by_log.setdefault(file.parent, []).append(file)
         for directory, segments in by_log.items():
-            for each in logs.current(directory, segments):
+            for each in logs.current_files(directory, segments):
                 if each.path.is_relative_to(inside):
                     yield replace(each, path=path / each.path.relative_to(inside))
 
@@ -84,60 +84,65 @@ def _segment_files(path: Path) -> list[Path]:
     )
 
 
-class _Logs:
+class _LogLookup:
     """Looks up logs, and recovers each data directory only once."""
 
     def __init__(self) -> None:
         self._recovered: dict[Path, dict[int, RecoveredGroup]] = {}
 
-    def current(self, directory: Path, segments: Sequence[Path]) -> list[CurrentFile]:
+    def current_files(self, directory: Path, segments: Sequence[Path]) -> list[FileToDump]:
         """Return the files of a log's history, followed by `segments`, which are in `directory`."""
-        root, group = directory.parent.parent.parent, self._group_in(directory)
-        known = known_history(group) if group else None
+        root = directory.parent.parent.parent
+        group = self._recovered_group_of(directory)
+        known = expected_history(group) if group else None
         history = directory.parent / f"{directory.name}{HISTORY_SUFFIX}"
-        if not history.is_dir() and not (known and known.order.owns_start):
-            return list(map(CurrentFile, segments))
+        if not history.is_dir() and not (known and known.order.defines_start):
+            return list(map(FileToDump, segments))
         if group and directory != root / log_directory(
             group.replay.group_id, group.replay.generation
         ):
             return []
-        manifest = _manifest(history, known)
+        manifest = _load_manifest(history, known)
         start = max(manifest.start, known.order.start if known else 0)
         position = max(manifest.end, known.log_start if known else 0)
         cleaned = (history / listed_path(info) for info in manifest.files if info.end > start)
         return [
-            *(CurrentFile(path, start) for path in cleaned),
-            *(CurrentFile(path, start, position) for path in segments),
+            *(FileToDump(path, start) for path in cleaned),
+            *(FileToDump(path, start, position) for path in segments),
         ]
 
-    def _group_in(self, directory: Path) -> RecoveredGroup | None:
-        groups, group_id = directory.parent.parent, group_of(directory.parent.name)
+    def _recovered_group_of(self, directory: Path) -> RecoveredGroup | None:
+        groups = directory.parent.parent
+        group_id = parse_group_directory(directory.parent.name)
         if groups.name != GROUPS_DIRECTORY or group_id is None:
             return None
         if (root := groups.parent) not in self._recovered:
-            self._recovered[root] = asyncio.run(_recover(root))
+            self._recovered[root] = asyncio.run(_recover_groups(root))
         return self._recovered[root].get(group_id)
 
 
-async def _recover(root: Path) -> dict[int, RecoveredGroup]:
+async def _recover_groups(root: Path) -> dict[int, RecoveredGroup]:
     """Return the node's Raft groups by id, or none if the node could not start on these files."""
-    node = await check_node_identity(OverlayDisk(root, _ignore), Findings())
-    recovered, _ = await recover_in_memory(root, node, _ignore) if node else (None, "")
+    node = await check_node_identity(OverlayDisk(root, _ignore_progress), FileFindings())
+    recovered, _ = await recover_in_memory(root, node, _ignore_progress) if node else (None, "")
     return {group.replay.group_id: group for group in recovered.groups} if recovered else {}
 
 
-def _manifest(history: Path, known: KnownHistory | None) -> Manifest:
+def _load_manifest(history: Path, known: ExpectedHistory | None) -> HistoryManifest:
     """Return the manifest, or an empty one if the Raft log has all records. Raises CommandFailed."""
-    manifest, problem = None, ""
+    manifest = None
+    problem = ""
     if history.is_dir():
         try:
-            manifest = asyncio.run(read_manifest(OverlayDisk(history, _ignore), ".", None, known))
+            manifest = asyncio.run(
+                read_manifest(OverlayDisk(history, _ignore_progress), ".", None, known)
+            )
         except (DamagedFile, OSError) as error:
-            problem = reason_of(error)
-    if problem := known.gap(manifest) if known else problem:
+            problem = file_error_text(error)
+    if problem := known.describe_gap(manifest) if known else problem:
         raise CommandFailed(f"{history / MANIFEST}: {problem}. Add --all to print every file.")
-    return manifest or Manifest()
+    return manifest or HistoryManifest()
 
 
-def _ignore(_: int) -> None:
+def _ignore_progress(_: int) -> None:
     """Do nothing. This is the `on_read` callback where no progress is shown."""

@@ -23,38 +23,38 @@ from streamlog.cluster.local_state import LocalState
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.storage import checkpoint, disk_space, identity, snapshot_file
 from streamlog.storage.entry_codec import BatchEntryCodec, topic_identity
-from streamlog.storage.identity import NodeIdentity
+from streamlog.storage.identity import DataDirectoryIdentity
 from streamlog.storage.journal import journal_file
-from streamlog.storage.recovery.recovery import Recovered, RecoveredGroup, Recovery
+from streamlog.storage.recovery.recovery import RecoveredGroup, RecoveryResult, StoreRecovery
 from streamlog.storage.recovery.replay import GroupReplay
 from streamlog.storage.segments.orders import NO_ORDER
 from streamlog.storage.segments.segment_file import SegmentIdentity
 from streamlog.storage.segments.segment_logs import (
     GROUPS_DIRECTORY,
     HISTORY_SUFFIX,
-    SegmentLogs,
-    copies_beside,
+    SegmentLogFactory,
     group_directory,
-    group_of,
     history_directory,
     log_directory,
+    names_of_other_copies,
+    parse_group_directory,
     snapshot_path,
 )
 from streamlog.storage.segments.segment_resources import SegmentResources, SegmentSettings
 from streamlog.tools.log_inspection.finding import (
-    COPY_ADVICE,
-    LOST_ADVICE,
-    NEWER_ADVICE,
-    NODE_ADVICE,
+    FETCH_FROM_REPLICAS_ADVICE,
+    LOST_REPLICA_ADVICE,
+    NEWER_VERSION_ADVICE,
     ONLY_COPY_ADVICE,
     ONLY_HISTORY_ADVICE,
-    Findings,
-    Verdict,
-    reason_of,
+    REPLACE_NODE_ADVICE,
+    FileFindings,
+    FileVerdict,
+    file_error_text,
 )
-from streamlog.tools.log_inspection.history_files import HistoryFiles, KnownHistory
+from streamlog.tools.log_inspection.history_files import ExpectedHistory, HistoryCheck
 from streamlog.tools.log_inspection.journal_files import JournalCheck
-from streamlog.tools.log_inspection.log_files import KnownLog, LogFiles
+from streamlog.tools.log_inspection.log_files import ExpectedLog, LogCheck
 from streamlog.tools.log_inspection.node_files import (
     check_checkpoints,
     check_local_state,
@@ -62,20 +62,22 @@ from streamlog.tools.log_inspection.node_files import (
 )
 from streamlog.tools.log_inspection.overlay_disk import OverlayDisk
 
-FILES: Final = (identity.PATH, local_state.PATH)
-DIRECTORIES: Final = (journal_file.DIRECTORY, checkpoint.DIRECTORY, GROUPS_DIRECTORY)
-_KNOWN: Final = frozenset({*FILES, *DIRECTORIES, identity.RUNNING_PATH, LOCK_FILE, disk_space.PATH})
+NODE_FILES: Final = (identity.PATH, local_state.PATH)
+NODE_DIRECTORIES: Final = (journal_file.DIRECTORY, checkpoint.DIRECTORY, GROUPS_DIRECTORY)
+_KNOWN_NAMES: Final = frozenset(
+    {*NODE_FILES, *NODE_DIRECTORIES, identity.RUNNING_PATH, LOCK_FILE, disk_space.RESERVE_PATH}
+)
 
 
 def is_data_directory(path: Path) -> bool:
     """Return whether a path looks like a node's data directory, even if parts are missing."""
-    return any((path / name).is_file() for name in FILES) or any(
-        (path / name).is_dir() for name in DIRECTORIES
+    return any((path / name).is_file() for name in NODE_FILES) or any(
+        (path / name).is_dir() for name in NODE_DIRECTORIES
     )
 
 
 @contextmanager
-def held(root: Path) -> Iterator[None]:
+def lock_data_directory(root: Path) -> Iterator[None]:
     """Hold the directory's lock. Raises CommandFailed when a node has it."""
     try:
         lock = DirectoryLock(root, shared=True)
@@ -94,7 +96,7 @@ def held(root: Path) -> Iterator[None]:
         lock.release()
 
 
-class DataDirectory:
+class DataDirectoryCheck:
     """Checks the data directory of one node."""
 
     def __init__(
@@ -103,11 +105,13 @@ class DataDirectory:
         """Call `on_read` with each number of bytes read, and `on_progress` with the name of each
         step.
         """
-        self._root, self._on_read, self._on_progress = root, on_read, on_progress
+        self._root = root
+        self._on_read = on_read
+        self._on_progress = on_progress
         self._disk = OverlayDisk(root, on_read)
-        self._findings = Findings()
+        self._findings = FileFindings()
 
-    async def check(self) -> Findings:
+    async def check(self) -> FileFindings:
         """Return all findings. Raises CommandFailed if the user may not read the files."""
         findings = self._findings
         self._on_progress("the node's files")
@@ -126,8 +130,8 @@ class DataDirectory:
             await self._check_logs(node, recovered, state)
         else:
             await self._check_unknown_logs()
-        if refusal and not findings.have_damage():
-            findings.node_damaged(".", f"the node would not start: {refusal}")
+        if refusal and not findings.has_damage():
+            findings.add_node_damage(".", f"the node would not start: {refusal}")
         return findings
 
     async def _check_root(self) -> bool:
@@ -136,74 +140,79 @@ class DataDirectory:
         for name in names:
             if name == identity.RUNNING_PATH:
                 what = "the node did not stop in an orderly way"
-                self._findings.note(name, what, Verdict.NORMAL)
+                self._findings.note(name, what, FileVerdict.NORMAL)
             elif name.endswith(".tmp"):
-                self._findings.note(name, "was being written", Verdict.NORMAL)
-            elif name not in _KNOWN:
-                self._findings.note(name, "no file of a node", Verdict.FOREIGN)
+                self._findings.note(name, "was being written", FileVerdict.NORMAL)
+            elif name not in _KNOWN_NAMES:
+                self._findings.note(name, "no file of a node", FileVerdict.FOREIGN)
         return identity.RUNNING_PATH in names
 
     # Logs, as recovery finds them.
 
     async def _check_logs(
-        self, node: NodeIdentity, recovered: Recovered, state: LocalState | None
+        self, node: DataDirectoryIdentity, recovered: RecoveryResult, state: LocalState | None
     ) -> None:
         if state is not None:
             self._check_metadata_replica(recovered, state)
-        for path in recovered.unknown:
+        for path in recovered.unknown_directories:
             what = "neither the checkpoint nor the journal names it"
-            self._findings.note(path, what, Verdict.FOREIGN)
-        for group_id in recovered.deleted:
+            self._findings.note(path, what, FileVerdict.FOREIGN)
+        for group_id in recovered.deleted_groups:
             if (self._root / group_directory(group_id)).exists():
-                self._findings.note(group_directory(group_id), "was being deleted", Verdict.NORMAL)
+                self._findings.note(
+                    group_directory(group_id), "was being deleted", FileVerdict.NORMAL
+                )
         for number, group in enumerate(recovered.groups, 1):
             self._on_progress(f"log {number} of {len(recovered.groups)}")
             await self._check_log(node, group)
 
-    def _check_metadata_replica(self, recovered: Recovered, state: LocalState) -> None:
+    def _check_metadata_replica(self, recovered: RecoveryResult, state: LocalState) -> None:
         found = [g.replay.creation for g in recovered.groups if g.replay.group_id == METADATA_GROUP]
         expected = state.metadata_replica_id
         if state.metadata_group_created and not found:
             what = "the node's replica of the metadata is gone"
-            self._findings.damaged(group_directory(METADATA_GROUP), what, NODE_ADVICE)
+            self._findings.add_damage(group_directory(METADATA_GROUP), what, REPLACE_NODE_ADVICE)
         elif found and expected not in {None, found[0].local_replica_id}:
             what = (
                 f"is another node's: it names replica {expected} of the metadata, here is "
                 f"{found[0].local_replica_id}"
             )
-            self._findings.damaged(local_state.PATH, what, NODE_ADVICE)
+            self._findings.add_damage(local_state.PATH, what, REPLACE_NODE_ADVICE)
 
-    async def _check_log(self, node: NodeIdentity, group: RecoveredGroup) -> None:
-        replay, findings = group.replay, Findings()
+    async def _check_log(self, node: DataDirectoryIdentity, group: RecoveredGroup) -> None:
+        replay = group.replay
+        findings = FileFindings()
         directory = group_directory(replay.group_id)
         names = await self._disk.list_directory(directory)
-        for name in copies_beside(names, replay.generation):
+        for name in names_of_other_copies(names, replay.generation):
             what = "another copy of the log, not whole or replaced"
-            findings.note(f"{directory}/{name}", what, Verdict.NORMAL)
-        advice = _advice(replay)
+            findings.note(f"{directory}/{name}", what, FileVerdict.NORMAL)
+        advice = _log_damage_advice(replay)
         if replay.damage is None:
-            known = known_log(replay, node.cluster_id, advice)
+            known = expected_log(replay, node.cluster_id, advice)
             await self._check_snapshot(replay, known, findings)
             files = log_directory(replay.group_id, replay.generation)
-            findings += await LogFiles(self._root, files, known, self._on_read).check()
-            findings += await HistoryFiles(
+            findings += await LogCheck(self._root, files, known, self._on_read).check()
+            findings += await HistoryCheck(
                 self._root,
                 history_directory(replay.group_id, replay.generation),
                 self._on_read,
                 identity=known.identity,
-                known=known_history(group),
+                known=expected_history(group),
                 advice=ONLY_HISTORY_ADVICE if advice == ONLY_COPY_ADVICE else advice,
             ).check()
         what = f"group {replay.group_id} (topic {topic_identity(replay.creation)}, partition "
         what += f"{replay.creation.partition})"
-        if replay.lost is not None:
-            findings.damaged(directory, f"{what} is lost: {replay.lost}", LOST_ADVICE)
-        elif group.damage is not None and not findings.have_damage():
-            findings.damaged(directory, f"{what} waits for a copy: {group.damage}", advice)
+        if replay.lost_reason is not None:
+            findings.add_damage(
+                directory, f"{what} is lost: {replay.lost_reason}", LOST_REPLICA_ADVICE
+            )
+        elif group.damage is not None and not findings.has_damage():
+            findings.add_damage(directory, f"{what} waits for a copy: {group.damage}", advice)
         self._findings += findings
 
     async def _check_snapshot(
-        self, replay: GroupReplay, known: KnownLog, findings: Findings
+        self, replay: GroupReplay, known: ExpectedLog, findings: FileFindings
     ) -> None:
         path = snapshot_path(replay.group_id, replay.generation)
         start = replay.start.end
@@ -212,16 +221,18 @@ class DataDirectory:
             loaded = await snapshot_file.load(self._disk, path, known.identity)
             end = loaded[0].end if loaded is not None else None
             freed = replay.creation.freed_by_snapshots
-            snapshot_file.check_reach(end, path, known.identity, start, freed_by_snapshots=freed)
+            snapshot_file.check_reaches_log_start(
+                end, path, known.identity, start, freed_by_snapshots=freed
+            )
         except LogCorrupt as error:
             if start > 0:
-                findings.damaged(path, error.detail, known.advice)
+                findings.add_damage(path, error.detail, known.advice)
             else:  # The log is complete, so the state machine can be rebuilt from it.
-                findings.note(path, error.detail, Verdict.REBUILT)
+                findings.note(path, error.detail, FileVerdict.REBUILT)
         except OSError as error:
-            findings.damaged(path, reason_of(error), known.advice)
+            findings.add_damage(path, file_error_text(error), known.advice)
         except StorageFailed as error:
-            findings.damaged(path, error.cause, NEWER_ADVICE)
+            findings.add_damage(path, error.cause, NEWER_VERSION_ADVICE)
         else:
             if end is not None:
                 findings.note(path, f"state up to offset {end}")
@@ -230,9 +241,9 @@ class DataDirectory:
 
     async def _check_unknown_logs(self) -> None:
         for name in await self._disk.list_directory(GROUPS_DIRECTORY):
-            group_id = group_of(name)
+            group_id = parse_group_directory(name)
             if group_id is None or not (self._root / GROUPS_DIRECTORY / name).is_dir():
-                self._findings.note(f"{GROUPS_DIRECTORY}/{name}", "no log", Verdict.FOREIGN)
+                self._findings.note(f"{GROUPS_DIRECTORY}/{name}", "no log", FileVerdict.FOREIGN)
                 continue
             self._on_progress(f"group {group_id}")
             for below in await self._disk.list_directory(group_directory(group_id)):
@@ -240,31 +251,31 @@ class DataDirectory:
                 if not (self._root / directory).is_dir():
                     continue
                 if below.endswith(HISTORY_SUFFIX):
-                    history = HistoryFiles(self._root, directory, self._on_read)
+                    history = HistoryCheck(self._root, directory, self._on_read)
                     self._findings += await history.check()
                 else:
-                    log = LogFiles(self._root, directory, None, self._on_read)
+                    log = LogCheck(self._root, directory, None, self._on_read)
                     self._findings += await log.check()
 
 
 class RecoveryOutcome(NamedTuple):
     """The result of running a node's recovery in memory."""
 
-    recovered: Recovered | None
+    recovered: RecoveryResult | None
     refusal: str
     """Why the node would not start, if `recovered` is None."""
 
 
 async def recover_in_memory(
-    root: Path, node: NodeIdentity, on_read: Callable[[int], None]
+    root: Path, node: DataDirectoryIdentity, on_read: Callable[[int], None]
 ) -> RecoveryOutcome:
     """Return what the node will recover at its next start, or the reason why it will not start."""
     disk = OverlayDisk(root, on_read)
     resources = SegmentResources.create(disk, RealClock())
     codec = BatchEntryCodec()
-    logs = SegmentLogs(resources, node.cluster_id, codec, lambda _: SegmentSettings())
+    logs = SegmentLogFactory(resources, node.cluster_id, codec, lambda _: SegmentSettings())
     try:
-        recovered = await Recovery(disk, node.directory_id, logs).run()
+        recovered = await StoreRecovery(disk, node.directory_id, logs).run()
     except StorageFailed as error:
         return RecoveryOutcome(None, error.cause)
     except OSError as error:
@@ -275,24 +286,27 @@ async def recover_in_memory(
     return RecoveryOutcome(recovered, "")
 
 
-def known_history(group: RecoveredGroup) -> KnownHistory | None:
+def expected_history(group: RecoveredGroup) -> ExpectedHistory | None:
     """Return the state of the Raft log that the history must match, or None if the log is unreadable."""
     if (segments := group.segments) is None:
         return None
     order = segments.state.orders[-1] if segments.state.orders else NO_ORDER
-    return KnownHistory(group.replay.creation, order, group.state.start.end, segments.end.end)
+    return ExpectedHistory(group.replay.creation, order, group.state.start.end, segments.end.end)
 
 
-def known_log(replay: GroupReplay, cluster_id: int, advice: str) -> KnownLog:
+def expected_log(replay: GroupReplay, cluster_id: int, advice: str) -> ExpectedLog:
     """Return the range and identity that a log's files must have, according to recovery."""
-    creation, durable, end = replay.creation, replay.durable, replay.trusted
+    creation = replay.creation
+    durable = replay.durable_end
+    end = replay.trusted_end
     active: int | None = None
     required = False
     if any(end == start.end for start in replay.starts):
         active = end
     elif end >= durable.end.end:
-        active, required = durable.segment_base, durable.position > 0
-    return KnownLog(
+        active = durable.segment_base
+        required = durable.position > 0
+    return ExpectedLog(
         SegmentIdentity(
             cluster_id, topic_identity(creation), creation.partition, creation.group_id
         ),
@@ -305,8 +319,8 @@ def known_log(replay: GroupReplay, cluster_id: int, advice: str) -> KnownLog:
     )
 
 
-def _advice(replay: GroupReplay) -> str:
+def _log_damage_advice(replay: GroupReplay) -> str:
     """Return the advice for damage to a log, which depends on whether it has other replicas."""
     replicas = replay.memberships[-1][1].replicas()
     others = [r for r in replicas if r.replica_id != replay.creation.local_replica_id]
-    return COPY_ADVICE if others else ONLY_COPY_ADVICE
+    return FETCH_FROM_REPLICAS_ADVICE if others else ONLY_COPY_ADVICE

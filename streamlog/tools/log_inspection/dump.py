@@ -13,18 +13,18 @@ from streamlog.model.batch import KAFKA_FORMAT_VERSION, TRANSACTIONAL, BatchHead
 from streamlog.model.command_failure import CommandFailed
 from streamlog.model.kafka_records import records_of
 from streamlog.model.record_set import MalformedPayload
-from streamlog.model.text import text_of
-from streamlog.storage.segments.orders import Order, order_in
-from streamlog.tools.log_inspection.current_files import CurrentFile
+from streamlog.model.text import bytes_as_json_field
+from streamlog.storage.segments.orders import CleaningOrder, order_in_frame
+from streamlog.tools.log_inspection.current_files import FileToDump
 from streamlog.tools.log_inspection.segment_batches import (
     DamagedSegment,
-    SegmentBatches,
-    place_text,
+    SegmentBatchReader,
+    position_text,
 )
 from streamlog.v1 import batch_pb2
 
 
-def dump_file(file: CurrentFile, *, records: bool) -> Iterator[str | dict[str, Any]]:
+def dump_file(file: FileToDump, *, records: bool) -> Iterator[str | dict[str, Any]]:
     """Yield a description of a segment file, and then each batch in its JSON form.
 
     Records below the file's bounds are left out, but control batches are not. Raises CommandFailed
@@ -32,15 +32,15 @@ def dump_file(file: CurrentFile, *, records: bool) -> Iterator[str | dict[str, A
     """
     path = file.path
     try:
-        segment = SegmentBatches(path)
-        identity, start = segment.info.identity, place_text(segment.end, segment.slot_bits)
+        segment = SegmentBatchReader(path)
+        identity, start = segment.info.identity, position_text(segment.end, segment.slot_bits)
         yield (
             f"group {identity.group_id}, topic {identity.topic_id}, partition {identity.partition},"
             f" from {start}"
         )
         for batch in segment.batches():
             header = batch.header
-            base, end = header.positions()
+            base, end = header.raft_positions()
             is_gone = end <= file.start_position or header.end_offset <= file.start_offset
             if is_gone and not header.control:
                 continue
@@ -68,10 +68,10 @@ def dump_file(file: CurrentFile, *, records: bool) -> Iterator[str | dict[str, A
                 line["transactional"] = True
             if header.control and (event := _transaction_event(batch.payload)) is not None:
                 line["transaction"] = event
-            if (order := order_in(header, batch.frame, 0)) is not None:
-                line["order"] = _order(order, header.slot_bits)
+            if (order := order_in_frame(header, batch.frame, 0)) is not None:
+                line["order"] = _cleaning_order_json(order, header.slot_bits)
             if records and not header.control:
-                values = _values(header, batch.payload, identity.group_id == METADATA_GROUP)
+                values = _records_json(header, batch.payload, identity.group_id == METADATA_GROUP)
                 line["values"] = [each for each in values if each["offset"] >= file.start_offset]
             yield line
     except (DamagedSegment, DecodeError) as error:
@@ -80,7 +80,7 @@ def dump_file(file: CurrentFile, *, records: bool) -> Iterator[str | dict[str, A
         raise CommandFailed(f"{path}: {error.strerror}") from error
 
 
-def _order(order: Order, slot_bits: int) -> dict[str, Any]:
+def _cleaning_order_json(order: CleaningOrder, slot_bits: int) -> dict[str, Any]:
     """Return a cleaning order in its JSON form, in offsets. Erased keys are only counted."""
     return {
         "start": order.start,
@@ -116,7 +116,7 @@ def _transaction_event(payload: bytes) -> dict[str, Any] | None:
     return None
 
 
-def _values(header: BatchHeader, payload: bytes, is_metadata: bool) -> list[dict[str, Any]]:
+def _records_json(header: BatchHeader, payload: bytes, is_metadata: bool) -> list[dict[str, Any]]:
     """Return the records of a batch in their JSON form. Raises DamagedSegment."""
     try:
         records = list(records_of(header, payload))
@@ -127,8 +127,8 @@ def _values(header: BatchHeader, payload: bytes, is_metadata: bool) -> list[dict
     return [
         {
             "offset": header.base_offset + record.offset_delta,
-            **text_of("key", record.key if record.HasField("key") else None),
-            **text_of("value", record.value if record.HasField("value") else None),
+            **bytes_as_json_field("key", record.key if record.HasField("key") else None),
+            **bytes_as_json_field("value", record.value if record.HasField("value") else None),
         }
         for record in records
     ]
@@ -143,15 +143,15 @@ def _without_secrets(value: bytes) -> bytes:
     if not record.HasField("access_changed"):
         return value
     record.DiscardUnknownFields()
-    _clear_bytes(record)
+    _clear_bytes_fields(record)
     return record.SerializeToString()
 
 
-def _clear_bytes(message: Message) -> None:
+def _clear_bytes_fields(message: Message) -> None:
     """Clear all bytes fields recursively. Every secret is stored in such a field."""
     for field, content in message.ListFields():
         if field.type == field.TYPE_BYTES:
             message.ClearField(field.name)
         elif field.type == field.TYPE_MESSAGE:
             for part in [content] if isinstance(content, Message) else content:
-                _clear_bytes(part)
+                _clear_bytes_fields(part)

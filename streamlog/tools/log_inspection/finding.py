@@ -11,12 +11,14 @@ from replication.errors import LogCorrupt, StorageFailed
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.storage.sealed_file import DamagedFile
 
-NODE_ADVICE: Final = (
+REPLACE_NODE_ADVICE: Final = (
     "put the file back as it was; if it is lost, start a node in its place, on an empty data "
     "directory under a node id that was never used, then 'streamlog node replace'"
 )
 """The advice for damage to a file that may hold the node's Raft votes, which no other node has."""
-COPY_ADVICE: Final = "start the node: it fetches what is missing from the other replicas"
+FETCH_FROM_REPLICAS_ADVICE: Final = (
+    "start the node: it fetches what is missing from the other replicas"
+)
 ONLY_COPY_ADVICE: Final = (
     "put the file back as it was: this is the only replica, no other node has what is gone"
 )
@@ -24,16 +26,16 @@ ONLY_HISTORY_ADVICE: Final = (
     "this is the only replica: put the file back as it was, or save the intact records with"
     " 'streamlog log dump', start the node, and 'streamlog topic trim' past these offsets"
 )
-LOST_ADVICE: Final = (
+LOST_REPLICA_ADVICE: Final = (
     "start the node: new replicas take the place of its own, from the others; where those that are "
     "left are no majority: 'streamlog partition force-recover'"
 )
 INDEX_ADVICE: Final = "move the index files of this segment away: the node recreates them"
-WHOLE_NODE_ADVICE: Final = "verify the node's whole data directory: that tells what to do"
-NEWER_ADVICE: Final = "use the version of the software that wrote it"
+VERIFY_NODE_ADVICE: Final = "verify the node's whole data directory: that tells what to do"
+NEWER_VERSION_ADVICE: Final = "use the version of the software that wrote it"
 
 
-class Verdict(StrEnum):
+class FileVerdict(StrEnum):
     """The result of checking a file. The report uses this order, so the worst are near its summary."""
 
     OK = "ok"
@@ -47,37 +49,41 @@ class Verdict(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Finding:
+class FileFinding:
     """One line of the report: a file, what was found in it, and its status."""
 
     file: str
     """The path, which is relative to the data directory until the report is assembled."""
     what: str
-    verdict: Verdict = Verdict.OK
+    verdict: FileVerdict = FileVerdict.OK
     next_step: str | None = None
     """The advice. Invariant: every finding of damage has one."""
 
 
-class Findings(list[Finding]):
+class FileFindings(list[FileFinding]):
     """The findings about a data directory, or about some of its files."""
 
-    def note(self, file: str, what: str, verdict: Verdict = Verdict.OK) -> None:
+    def note(self, file: str, what: str, verdict: FileVerdict = FileVerdict.OK) -> None:
         """Add a finding that needs no action."""
-        self.append(Finding(file, what, verdict))
+        self.append(FileFinding(file, what, verdict))
 
-    def damaged(self, file: str, what: str, advice: str) -> None:
+    def add_damage(self, file: str, what: str, advice: str) -> None:
         """Add a finding of damage. If `what` begins with the path, that is removed."""
-        self.append(Finding(file, what.removeprefix(f"{file}: "), Verdict.DAMAGED, advice))
+        self.append(FileFinding(file, what.removeprefix(f"{file}: "), FileVerdict.DAMAGED, advice))
 
-    def node_damaged(self, file: str, what: str) -> None:
+    def add_node_damage(self, file: str, what: str) -> None:
         """Add a finding of damage to a file that only this node has."""
-        self.damaged(file, what, NEWER_ADVICE if "this version knows" in what else NODE_ADVICE)
+        self.add_damage(
+            file,
+            what,
+            NEWER_VERSION_ADVICE if "this version knows" in what else REPLACE_NODE_ADVICE,
+        )
 
-    def have_damage(self) -> bool:
-        return any(finding.verdict is Verdict.DAMAGED for finding in self)
+    def has_damage(self) -> bool:
+        return any(finding.verdict is FileVerdict.DAMAGED for finding in self)
 
 
-def reason_of(error: Exception) -> str:
+def file_error_text(error: Exception) -> str:
     """Return the text of an error about a file's content.
 
     Raises CommandFailed if the cause is a missing permission or a lack of file descriptors instead.

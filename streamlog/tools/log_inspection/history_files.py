@@ -4,7 +4,7 @@
 - Each retained record must be in the history or in the Raft log, unless it is in the object store.
 - A file that the manifest does not list is a leftover, which the node removes.
 
-The second rule needs the result of the node's recovery (`KnownHistory`).
+The second rule needs the result of the node's recovery (`ExpectedHistory`).
 """
 
 from __future__ import annotations
@@ -16,65 +16,68 @@ from pathlib import Path
 from google.protobuf.message import DecodeError
 
 from replication.types import GroupCreation, Position
-from streamlog.storage.history.history import MANIFEST, MANIFEST_MAGIC, Manifest
-from streamlog.storage.history.history_file import FileInfo, directory_name
+from streamlog.storage.history.history import MANIFEST, MANIFEST_MAGIC, HistoryManifest
+from streamlog.storage.history.history_file import HistoryFileInfo, directory_name
 from streamlog.storage.log_file import read_log_file
 from streamlog.storage.sealed_file import DamagedFile, UnknownVersion
-from streamlog.storage.segments.orders import Order
+from streamlog.storage.segments.orders import CleaningOrder
 from streamlog.storage.segments.segment_file import (
-    SEGMENT,
-    TEMPORARY,
+    SEGMENT_SUFFIX,
+    TEMPORARY_SUFFIX,
     SegmentIdentity,
     file_name,
 )
 from streamlog.tools.log_inspection.finding import (
-    NEWER_ADVICE,
-    WHOLE_NODE_ADVICE,
-    Findings,
-    Verdict,
-    reason_of,
+    NEWER_VERSION_ADVICE,
+    VERIFY_NODE_ADVICE,
+    FileFindings,
+    FileVerdict,
+    file_error_text,
 )
-from streamlog.tools.log_inspection.log_files import KnownLog, LogFiles
+from streamlog.tools.log_inspection.log_files import ExpectedLog, LogCheck
 from streamlog.tools.log_inspection.overlay_disk import OverlayDisk
 
 
 @dataclass(frozen=True, slots=True)
-class KnownHistory:
+class ExpectedHistory:
     """The state of the Raft log that continues a history, as the node's recovery found it."""
 
     creation: GroupCreation
-    order: Order
+    order: CleaningOrder
     """The log's last cleaning order."""
     log_start: Position
     log_end: Position
 
-    def gap(self, manifest: Manifest | None) -> str:
+    def describe_gap(self, manifest: HistoryManifest | None) -> str:
         """Describe the retained offsets that are in neither the history nor the log, or return "".
 
-        This is the rule of `StoredRecords.check_whole`.
+        This is the rule of `StoredRecords.check_no_gap`.
         """
         offset_at = self.creation.offset_at
-        start = max(self.order.needed_from, offset_at(manifest.end) if manifest else 0)
+        start = max(self.order.needed_on_disk_from, offset_at(manifest.end) if manifest else 0)
         end = offset_at(self.log_start)
-        if self.order.owns_start and start < end:
+        if self.order.defines_start and start < end:
             return f"offsets {start} to {end - 1} are in neither the history nor the log"
         return ""
 
 
-def listed_path(info: FileInfo) -> str:
+def listed_path(info: HistoryFileInfo) -> str:
     """Return the path of a listed segment file, relative to the history's directory."""
-    return f"{directory_name(info.serial)}/{file_name(info.base, SEGMENT)}"
+    return f"{directory_name(info.serial)}/{file_name(info.base, SEGMENT_SUFFIX)}"
 
 
 async def read_manifest(
-    disk: OverlayDisk, directory: str, identity: SegmentIdentity | None, known: KnownHistory | None
-) -> Manifest | None:
+    disk: OverlayDisk,
+    directory: str,
+    identity: SegmentIdentity | None,
+    known: ExpectedHistory | None,
+) -> HistoryManifest | None:
     """Return the manifest, or None if there is none. Raises DamagedFile and OSError."""
     path = f"{directory}/{MANIFEST}"
     if (content := await read_log_file(disk, path, MANIFEST_MAGIC, identity)) is None:
         return None
     try:
-        manifest = Manifest.decode(content)
+        manifest = HistoryManifest.decode(content)
     except DecodeError as error:
         raise DamagedFile(path, f"is malformed: {error}") from error
     if known is not None and manifest.end > known.log_end:
@@ -82,7 +85,7 @@ async def read_manifest(
     return manifest
 
 
-class HistoryFiles:
+class HistoryCheck:
     """Checks the directory of one history, which need not exist."""
 
     def __init__(
@@ -92,19 +95,23 @@ class HistoryFiles:
         on_read: Callable[[int], None],
         *,
         identity: SegmentIdentity | None = None,
-        known: KnownHistory | None = None,
-        advice: str = WHOLE_NODE_ADVICE,
+        known: ExpectedHistory | None = None,
+        advice: str = VERIFY_NODE_ADVICE,
     ) -> None:
         """Prepare to check `directory`, which is relative to `root`."""
-        self._root, self._directory, self._on_read = root, directory, on_read
-        self._identity, self._known, self._advice = identity, known, advice
+        self._root = root
+        self._directory = directory
+        self._on_read = on_read
+        self._identity = identity
+        self._expected = known
+        self._advice = advice
         self._disk = OverlayDisk(root, on_read)
-        self._findings = Findings()
+        self._findings = FileFindings()
 
-    async def check(self) -> Findings:
+    async def check(self) -> FileFindings:
         """Return a finding for each file that exists or is missing."""
         manifest, is_needed = await self._check_manifest()
-        if (known := self._known) and known.order.tier_end > known.order.start:
+        if (known := self._expected) and known.order.tier_end > known.order.start:
             what = (
                 f"offsets {known.order.start} to {known.order.tier_end - 1} are in the object store,"
                 " which was not checked"
@@ -112,67 +119,71 @@ class HistoryFiles:
             self._findings.note(self._directory.rpartition("/")[0], what)
         listed = manifest.files if manifest else ()
         for info in listed:
-            await self._check_listed(info)
+            await self._check_listed_file(info)
         serials = {info.serial for info in listed}
         for name in await self._disk.list_directory(self._directory):
             path = f"{self._directory}/{name}"
-            if name.endswith(f".{TEMPORARY}"):
-                self._findings.note(path, "was being written", Verdict.NORMAL)
+            if name.endswith(f".{TEMPORARY_SUFFIX}"):
+                self._findings.note(path, "was being written", FileVerdict.NORMAL)
             elif not (name.isdecimal() and (self._root / path).is_dir()):
                 if name != MANIFEST:
-                    self._findings.note(path, "is no file of a history", Verdict.FOREIGN)
+                    self._findings.note(path, "is no file of a history", FileVerdict.FOREIGN)
             elif manifest is None and is_needed:
-                self._findings += await LogFiles(self._root, path, None, self._on_read).check()
+                self._findings += await LogCheck(self._root, path, None, self._on_read).check()
             elif int(name) not in serials:
                 what = "is a leftover of the cleaner, which the manifest does not list"
-                self._findings.note(path, what, Verdict.NORMAL)
+                self._findings.note(path, what, FileVerdict.NORMAL)
         return self._findings
 
-    async def _check_manifest(self) -> tuple[Manifest | None, bool]:
+    async def _check_manifest(self) -> tuple[HistoryManifest | None, bool]:
         """Return the manifest if it is usable, and whether the files may be needed without it."""
-        path, known, findings = f"{self._directory}/{MANIFEST}", self._known, self._findings
-        manifest, problem = None, ""
+        path = f"{self._directory}/{MANIFEST}"
+        known = self._expected
+        findings = self._findings
+        manifest = None
+        problem = ""
         try:
             manifest = await read_manifest(self._disk, self._directory, self._identity, known)
         except UnknownVersion as error:
-            findings.damaged(path, error.detail, NEWER_ADVICE)
+            findings.add_damage(path, error.detail, NEWER_VERSION_ADVICE)
             return None, True
         except (DamagedFile, OSError) as error:
-            problem = reason_of(error)
-        if gap := known.gap(manifest) if known else "":
+            problem = file_error_text(error)
+        if gap := known.describe_gap(manifest) if known else "":
             problem = problem or ("ends below the start of the log" if manifest else "is missing")
-            findings.damaged(path, f"{problem}: {gap}", self._advice)
+            findings.add_damage(path, f"{problem}: {gap}", self._advice)
         elif problem and known:
-            findings.note(path, f"{problem}; the log has all records", Verdict.REBUILT)
+            findings.note(path, f"{problem}; the log has all records", FileVerdict.REBUILT)
         elif problem:
-            findings.damaged(path, problem, self._advice)
+            findings.add_damage(path, problem, self._advice)
         elif manifest:
-            what = f"files {len(manifest.files)}, compacted below offset {manifest.compacted}"
+            what = f"files {len(manifest.files)}, compacted below offset {manifest.compacted_below}"
             findings.note(path, what)
         return manifest, bool(gap) or known is None
 
-    async def _check_listed(self, info: FileInfo) -> None:
-        path, findings = f"{self._directory}/{listed_path(info)}", self._findings
-        if self._known is not None and info.end <= self._known.order.start:
-            findings.note(path, "holds only deleted records", Verdict.NORMAL)
+    async def _check_listed_file(self, info: HistoryFileInfo) -> None:
+        path = f"{self._directory}/{listed_path(info)}"
+        findings = self._findings
+        if self._expected is not None and info.end <= self._expected.order.start:
+            findings.note(path, "holds only deleted records", FileVerdict.NORMAL)
             return
         extent = f"the file is for the offsets from {info.base} up to {info.end}"
         try:
             size_bytes = (self._root / path).stat().st_size
         except OSError as error:
             is_missing = isinstance(error, FileNotFoundError)
-            what = "is missing" if is_missing else reason_of(error)
-            findings.damaged(path, f"{what}; {extent}", self._advice)
+            what = "is missing" if is_missing else file_error_text(error)
+            findings.add_damage(path, f"{what}; {extent}", self._advice)
             return
-        known = KnownLog(self._identity, info.base, info.end, info.end, False, self._advice)
-        found = await LogFiles(self._root, path.rpartition("/")[0], known, self._on_read).check()
+        known = ExpectedLog(self._identity, info.base, info.end, info.end, False, self._advice)
+        found = await LogCheck(self._root, path.rpartition("/")[0], known, self._on_read).check()
         for each in found:
             if each.file != path:
                 findings.append(each)
             elif size_bytes != info.size_bytes:
                 what = f"has {size_bytes} bytes, but the manifest says {info.size_bytes}"
-                findings.damaged(path, f"{what}; {extent}", self._advice)
-            elif each.verdict is Verdict.DAMAGED:
-                findings.damaged(path, f"{each.what}; {extent}", self._advice)
+                findings.add_damage(path, f"{what}; {extent}", self._advice)
+            elif each.verdict is FileVerdict.DAMAGED:
+                findings.add_damage(path, f"{each.what}; {extent}", self._advice)
             else:
                 findings.append(each)

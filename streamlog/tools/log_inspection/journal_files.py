@@ -17,16 +17,16 @@ from streamlog.storage.journal.frame import (
     FileHeader,
     decode_file_header,
 )
-from streamlog.storage.journal.scan import JournalFiles, JournalScan
-from streamlog.storage.recovery.recovery import Recovered
+from streamlog.storage.journal.scan import JournalFileReader, JournalScan
+from streamlog.storage.recovery.recovery import RecoveryResult
 from streamlog.storage.v1 import storage_pb2
 from streamlog.tools.log_inspection.finding import (
-    LOST_ADVICE,
-    NEWER_ADVICE,
-    NODE_ADVICE,
-    Findings,
-    Verdict,
-    reason_of,
+    LOST_REPLICA_ADVICE,
+    NEWER_VERSION_ADVICE,
+    REPLACE_NODE_ADVICE,
+    FileFindings,
+    FileVerdict,
+    file_error_text,
 )
 from streamlog.tools.log_inspection.overlay_disk import OverlayDisk
 
@@ -42,18 +42,20 @@ class JournalCheck:
         disk: OverlayDisk,
         journal_id: int | None,
         checkpoints: Sequence[storage_pb2.Checkpoint],
-        recovered: Recovered | None,
-        findings: Findings,
+        recovered: RecoveryResult | None,
+        findings: FileFindings,
     ) -> None:
         """Prepare to check the journal against the valid `checkpoints`, which are newest first.
 
         If `journal_id` is None, the id in the journal's files is trusted.
         """
-        self._disk, self._journal_id = disk, journal_id
-        self._checkpoints, self._recovered = checkpoints, recovered
+        self._disk = disk
+        self._journal_id = journal_id
+        self._checkpoints = checkpoints
+        self._recovered = recovered
         self._findings = findings
-        self._files = JournalFiles(disk)
-        self._frames: dict[int, tuple[int, int]] = {}
+        self._files = JournalFileReader(disk)
+        self._frame_stats: dict[int, tuple[int, int]] = {}
         """The number of frames in each file, and the LSN of its last frame."""
 
     async def check(self, *, running: bool) -> None:
@@ -65,10 +67,10 @@ class JournalCheck:
             if journal_file.sequence_of(name) is None:
                 path = f"{journal_file.DIRECTORY}/{name}"
                 if name.endswith(".journal.new"):
-                    self._findings.note(path, "was being made", Verdict.NORMAL)
+                    self._findings.note(path, "was being made", FileVerdict.NORMAL)
                 else:
-                    self._findings.note(path, "no file of a journal", Verdict.FOREIGN)
-        headers = {sequence: await self._header(sequence) for sequence in sequences}
+                    self._findings.note(path, "no file of a journal", FileVerdict.FOREIGN)
+        headers = {sequence: await self._read_header(sequence) for sequence in sequences}
         if self._journal_id is None:
             known = [header.journal_id for header in headers.values() if header is not None]
             self._journal_id = known[-1] if known else 0
@@ -76,36 +78,40 @@ class JournalCheck:
         first, first_lsn = begins[0] if begins else (1, 1)
         if first not in sequences and (sequences or begins):
             what = "is missing: recovery begins with it"
-            self._findings.damaged(journal_file.path_of(first), what, NODE_ADVICE)
-        begin, begin_lsn = first, first_lsn
+            self._findings.add_damage(journal_file.path_of(first), what, REPLACE_NODE_ADVICE)
+        begin = first
+        begin_lsn = first_lsn
         for older, lsn in begins[1:]:
             if older in sequences:
-                begin, begin_lsn = older, lsn
+                begin = older
+                begin_lsn = lsn
         needed = [sequence for sequence in sequences if sequence >= begin]
         scan = JournalScan(self._files, self._journal_id, needed, begin_lsn)
         while (flush := await scan.next_flush()) is not None:
             for frame in flush:
-                frames, _ = self._frames.get(frame.file_sequence, (0, 0))
-                self._frames[frame.file_sequence] = frames + 1, frame.header.lsn
+                frames, _ = self._frame_stats.get(frame.file_sequence, (0, 0))
+                self._frame_stats[frame.file_sequence] = frames + 1, frame.header.lsn
         self._report_gaps(scan)
-        end_sequence, end = begin, journal_file.first_frame_offset()
-        if scan.unproven:
-            last = scan.unproven[-1]
-            end_sequence, end = last.file_sequence, last.position + last.length
+        end_sequence = begin
+        end = journal_file.first_frame_offset()
+        if scan.unproven_flushes:
+            last = scan.unproven_flushes[-1]
+            end_sequence = last.file_sequence
+            end = last.position + last.length
         for sequence in sequences:
             await self._report_file(sequence, headers[sequence], first, end_sequence)
         places = {sequence: journal_file.first_frame_offset() for sequence in sequences}
         places[end_sequence] = end
         for sequence in sequences:
             if sequence >= end_sequence:
-                await self._report_end(scan, sequence, places[sequence], running=running)
+                await self._report_torn_end(scan, sequence, places[sequence], running=running)
 
-    async def _header(self, sequence: int) -> FileHeader | None:
+    async def _read_header(self, sequence: int) -> FileHeader | None:
         try:
             return decode_file_header(await self._files.first_block(sequence))
         except OSError as error:
             path = journal_file.path_of(sequence)
-            self._findings.damaged(path, reason_of(error), NODE_ADVICE)
+            self._findings.add_damage(path, file_error_text(error), REPLACE_NODE_ADVICE)
             return None
 
     def _report_gaps(self, scan: JournalScan) -> None:
@@ -117,16 +123,17 @@ class JournalCheck:
             if gap.position:
                 what += f" (byte {gap.position})"
             lost = sum(
-                group.replay.lost is not None and group.replay.covered_lsn < gap.resumed_lsn - 1
+                group.replay.lost_reason is not None
+                and group.replay.covered_lsn < gap.resumed_lsn - 1
                 for group in (recovered.groups if recovered is not None else ())
             )
             if recovered is not None and not lost:
                 what += "; a checkpoint has what they told"
-                self._findings.note(gap.path, what, Verdict.REBUILT)
+                self._findings.note(gap.path, what, FileVerdict.REBUILT)
             else:
                 if lost:
                     what += f": the node may have forgotten votes in {lost} logs"
-                self._findings.damaged(gap.path, what, LOST_ADVICE)
+                self._findings.add_damage(gap.path, what, LOST_REPLICA_ADVICE)
 
     async def _report_file(
         self, sequence: int, header: FileHeader | None, first: int, end_sequence: int
@@ -134,21 +141,22 @@ class JournalCheck:
         """Report on one file. Recovery begins with the file `first`, and `end_sequence` has the
         last flush.
         """
-        path, findings = journal_file.path_of(sequence), self._findings
+        path = journal_file.path_of(sequence)
+        findings = self._findings
         wrong = await self._file_problem(sequence, header)
         if header is not None and header.version > FORMAT_VERSION:
             what = f"format version {header.version}; this version knows {FORMAT_VERSION}"
-            findings.damaged(path, what, NEWER_ADVICE)
+            findings.add_damage(path, what, NEWER_VERSION_ADVICE)
         elif not wrong:
-            frames, last_lsn = self._frames.get(sequence, (0, 0))
+            frames, last_lsn = self._frame_stats.get(sequence, (0, 0))
             findings.note(path, f"frames {frames}, up to LSN {last_lsn}" if frames else "no frames")
         elif sequence >= first and sequence >= end_sequence:
-            findings.damaged(path, wrong, NODE_ADVICE)
+            findings.add_damage(path, wrong, REPLACE_NODE_ADVICE)
         elif sequence < first and header is not None and header.sequence != sequence:
-            findings.note(path, f"{wrong}: it was being reused", Verdict.NORMAL)
+            findings.note(path, f"{wrong}: it was being reused", FileVerdict.NORMAL)
         else:
             why = "all frames are whole" if sequence >= first else "a checkpoint has what it told"
-            findings.note(path, f"{wrong}; {why}", Verdict.REBUILT)
+            findings.note(path, f"{wrong}; {why}", FileVerdict.REBUILT)
 
     async def _file_problem(self, sequence: int, header: FileHeader | None) -> str:
         """Return what is wrong with a file's header or size, or an empty string."""
@@ -163,20 +171,18 @@ class JournalCheck:
             return f"has {size} bytes, its header says {header.file_bytes}"
         return ""
 
-    async def _report_end(
+    async def _report_torn_end(
         self, scan: JournalScan, sequence: int, position: int, *, running: bool
     ) -> None:
         """Report an incomplete flush at the end of the journal, if there is one."""
         head = await self._files.read(sequence, position, FRAME_HEADER_BYTES)
         if int.from_bytes(head[_LSN_BYTES], "little") != scan.next_lsn:
             return  # These are zeros, or leftovers from before the file was reused.
-        path, what = (
-            journal_file.path_of(sequence),
-            f"the last flush, byte {position}, is not whole",
-        )
+        path = journal_file.path_of(sequence)
+        what = f"the last flush, byte {position}, is not whole"
         if running:
             what += ": nothing in it was reported durable"
-            self._findings.note(path, what, Verdict.NORMAL)
+            self._findings.note(path, what, FileVerdict.NORMAL)
         else:
             what += "; a checkpoint has all that was before the stop"
-            self._findings.note(path, what, Verdict.REBUILT)
+            self._findings.note(path, what, FileVerdict.REBUILT)

@@ -1,7 +1,7 @@
 """Checks the files of one log: its segments, their indexes, and its state files.
 
 A node trusts a sealed segment by its name and size, and finds damage only when the segment is read.
-This module reads every byte. The checkpoint and the journal say what a log must hold (`KnownLog`).
+This module reads every byte. The checkpoint and the journal say what a log must hold (`ExpectedLog`).
 Without them the files are trusted, and the end of the last one is unknown.
 
 - A segment must reach the base offset of the next one, and the last must reach the known end.
@@ -22,13 +22,13 @@ from streamlog.storage.log_file import read_log_file
 from streamlog.storage.sealed_file import DamagedFile, UnknownVersion, read_sealed
 from streamlog.storage.segments.log_state import STATE_MAGIC, LogState, restore_log_state
 from streamlog.storage.segments.segment_file import (
-    INDEX,
-    SEGMENT,
+    INDEX_SUFFIX,
     SEGMENT_FILE_BYTES_MAX,
     SEGMENT_INFO_BYTES,
-    STATE,
-    TEMPORARY,
-    TIME_INDEX,
+    SEGMENT_SUFFIX,
+    STATE_SUFFIX,
+    TEMPORARY_SUFFIX,
+    TIME_INDEX_SUFFIX,
     SegmentIdentity,
     file_name,
     parse_file_name,
@@ -43,19 +43,19 @@ from streamlog.storage.segments.segment_index import (
 from streamlog.storage.segments.transactions import NO_TRANSACTIONS
 from streamlog.tools.log_inspection.finding import (
     INDEX_ADVICE,
-    NEWER_ADVICE,
-    WHOLE_NODE_ADVICE,
-    Findings,
-    Verdict,
-    reason_of,
+    NEWER_VERSION_ADVICE,
+    VERIFY_NODE_ADVICE,
+    FileFindings,
+    FileVerdict,
+    file_error_text,
 )
 from streamlog.tools.log_inspection.overlay_disk import OverlayDisk
 from streamlog.tools.log_inspection.segment_batches import (
-    Batch,
     DamagedSegment,
-    SegmentBatches,
+    SegmentBatchReader,
     TornSegment,
-    place_text,
+    ValidatedBatch,
+    position_text,
 )
 
 Result = TypeVar("Result")
@@ -64,7 +64,7 @@ _STATE_ADVICE: Final = "move the file away: the node recreates it from the segme
 
 
 @dataclass(frozen=True, slots=True)
-class KnownLog:
+class ExpectedLog:
     """The identity and range that a log's files must have, according to the checkpoint and journal."""
 
     identity: SegmentIdentity | None
@@ -76,7 +76,7 @@ class KnownLog:
     """
     active_base: int | None
     """The first position of the unsealed segment. None means the last segment below `end`."""
-    active_required: bool
+    is_active_required: bool
     """Whether the unsealed segment must exist even if it has no batch."""
     advice: str
     """The advice for damage to this log."""
@@ -84,144 +84,156 @@ class KnownLog:
     """How many low bits of a position count control entries, as in `GroupCreation`."""
 
 
-class LogFiles:
+class LogCheck:
     """Checks the directory of one log."""
 
     def __init__(
         self,
         root: Path,
         directory: str,
-        known: KnownLog | None,
+        known: ExpectedLog | None,
         on_read: Callable[[int], None] = lambda _: None,
     ) -> None:
         """Prepare to check `directory`, which is relative to `root`."""
-        self._directory, self._known, self._on_read = directory, known, on_read
+        self._directory = directory
+        self._expected = known
+        self._on_read = on_read
         self._path = root / directory
         self._disk = OverlayDisk(root, on_read)
         self._identity = known.identity if known is not None else None
         self._start = known.start if known is not None else 0
         self._end = known.end if known is not None else None
         self._slot_bits = known.slot_bits if known is not None else None
-        self._findings = Findings()
-        self._bases: dict[str, list[int]] = {SEGMENT: [], INDEX: [], TIME_INDEX: [], STATE: []}
-        self._active: int | None = None
+        self._findings = FileFindings()
+        self._bases: dict[str, list[int]] = {
+            SEGMENT_SUFFIX: [],
+            INDEX_SUFFIX: [],
+            TIME_INDEX_SUFFIX: [],
+            STATE_SUFFIX: [],
+        }
+        self._active_base: int | None = None
         """The first position of the unsealed segment."""
-        self._states: dict[int, bool] = {}
+        self._state_file_matches: dict[int, bool] = {}
         """Whether each readable state file, by its end offset, matches the batches."""
-        self._computed: LogState | None = None
+        self._computed_state: LogState | None = None
         """The state that results from the batches so far, or None if that is unknown."""
 
-    async def check(self) -> Findings:
+    async def check(self) -> FileFindings:
         """Return a finding for each file that exists or is missing."""
         for name in await self._disk.list_directory(self._directory):
             parsed = parse_file_name(name)
             if parsed is not None:
                 self._bases[parsed[1]].append(parsed[0])
-            elif name.endswith(f".{TEMPORARY}"):
-                self._note(name, "was being written", Verdict.NORMAL)
+            elif name.endswith(f".{TEMPORARY_SUFFIX}"):
+                self._add_note(name, "was being written", FileVerdict.NORMAL)
             else:
-                self._note(name, "no file of a log", Verdict.FOREIGN)
-        needed = self._needed()
-        if self._known is None:
+                self._add_note(name, "no file of a log", FileVerdict.FOREIGN)
+        needed = self._needed_segments()
+        if self._expected is None:
             self._start = min(needed, default=0)
-        await self._check_states(needed)
+        await self._load_state_files(needed)
         self._check_beginning(needed)
         for base, following in zip(needed, [*needed[1:], self._end], strict=False):
             await self._check_segment(base, following, is_last=base == needed[-1])
-        for kind in (INDEX, TIME_INDEX):
+        for kind in (INDEX_SUFFIX, TIME_INDEX_SUFFIX):
             for base in self._bases[kind]:
-                if base not in needed or base == self._active:
-                    self._note(file_name(base, kind), "of no sealed segment", Verdict.NORMAL)
-        for end, fits in self._states.items():
-            name = file_name(end, STATE)
+                if base not in needed or base == self._active_base:
+                    self._add_note(
+                        file_name(base, kind), "of no sealed segment", FileVerdict.NORMAL
+                    )
+        for end, fits in self._state_file_matches.items():
+            name = file_name(end, STATE_SUFFIX)
             if fits:
-                self._note(name, f"producers and terms up to {self._place(end)}")
+                self._add_note(name, f"producers and terms up to {self._position_text(end)}")
             else:
-                self._damaged(name, "is not what the batches lead to", _STATE_ADVICE)
+                self._add_damage(name, "is not what the batches lead to", _STATE_ADVICE)
         return self._findings
 
     # Segments.
 
-    def _needed(self) -> list[int]:
+    def _needed_segments(self) -> list[int]:
         """Return the bases of the segments that the node trusts, and report the others."""
-        known, bases = self._known, self._bases[SEGMENT]
+        known = self._expected
+        bases = self._bases[SEGMENT_SUFFIX]
         if known is None:
-            if bases and bases[-1] not in self._bases[INDEX]:
-                self._active = bases[-1]
+            if bases and bases[-1] not in self._bases[INDEX_SUFFIX]:
+                self._active_base = bases[-1]
             return bases
         below = [base for base in bases if base < known.end]
-        self._active = known.active_base if known.active_base is not None else max(below, default=0)
+        self._active_base = (
+            known.active_base if known.active_base is not None else max(below, default=0)
+        )
         needed: list[int] = []
         for base in bases:
-            if base < known.end or (known.active_required and base == known.active_base):
+            if base < known.end or (known.is_active_required and base == known.active_base):
                 needed.append(base)
             else:
-                self._note(
-                    file_name(base, SEGMENT),
-                    f"above {self._place(known.end)}, up to which files are believed: what counts "
+                self._add_note(
+                    file_name(base, SEGMENT_SUFFIX),
+                    f"above {self._position_text(known.end)}, up to which files are believed: what counts "
                     "of it is in the journal",
-                    Verdict.NORMAL,
+                    FileVerdict.NORMAL,
                 )
         return needed
 
     def _check_beginning(self, needed: list[int]) -> None:
-        known = self._known
+        known = self._expected
         if known is None:
             return
         first = min([*needed, known.end])
         if first > known.start:
-            self._damaged(
-                file_name(known.start, SEGMENT),
-                f"{self._missing(known.start, first)}: no segment holds them",
+            self._add_damage(
+                file_name(known.start, SEGMENT_SUFFIX),
+                f"{self._missing_range_text(known.start, first)}: no segment holds them",
             )
         active = known.active_base
-        if known.active_required and active == known.end and active not in needed:
-            self._damaged(file_name(active, SEGMENT), "is missing")
+        if known.is_active_required and active == known.end and active not in needed:
+            self._add_damage(file_name(active, SEGMENT_SUFFIX), "is missing")
 
     async def _check_segment(self, base: int, following: int | None, *, is_last: bool) -> None:
-        name = file_name(base, SEGMENT)
-        index = await self._load_index(base) if base != self._active else None
+        name = file_name(base, SEGMENT_SUFFIX)
+        index = await self._load_index(base) if base != self._active_base else None
         batches = records = 0
         try:
-            known_bits = None if self._known is None else self._known.slot_bits
-            segment = SegmentBatches(self._path / name, self._on_read, known_bits)
+            known_bits = None if self._expected is None else self._expected.slot_bits
+            segment = SegmentBatchReader(self._path / name, self._on_read, known_bits)
             if segment.slot_bits is not None:
                 self._slot_bits = segment.slot_bits
             self._check_identity(segment, base)
             rebuilt = RebuiltIndex(base, segment.head, index) if index is not None else None
             if base == 0:
-                self._computed = LogState()
-            await self._compare(base)
+                self._computed_state = LogState()
+            await self._compare_state(base)
             for batch in segment.batches(following):
                 batches += 1
                 records += 0 if batch.header.control else batch.header.record_count
-                self._apply(batch)
-                if (end := batch.header.positions()[1]) in self._states:
-                    await self._compare(end)
+                self._apply_batch(batch)
+                if (end := batch.header.raft_positions()[1]) in self._state_file_matches:
+                    await self._compare_state(end)
                 if rebuilt is not None:
                     rebuilt.add(batch)
         except (DamagedSegment, OSError) as error:
-            self._computed = None
+            self._computed_state = None
             self._report_error(name, error, following, is_last=is_last)
             return
         if following is not None and segment.end != following:
-            self._computed = None
+            self._computed_state = None
             self._report_gap(name, segment.end, following, is_last=is_last)
         else:
             what = (
-                f"group {segment.info.identity.group_id}, {segment.extent}: "
+                f"group {segment.info.identity.group_id}, {segment.range_text}: "
                 f"batches {batches}, records {records}"
             )
             extra = segment.size - segment.position
             if following is not None and extra:
                 what += f"; the {extra} bytes above are not believed and will be cut off"
-                self._note(name, what, Verdict.NORMAL)
+                self._add_note(name, what, FileVerdict.NORMAL)
             else:
-                self._note(name, what)
+                self._add_note(name, what)
         if index is not None and rebuilt is not None:
-            self._report_fit(base, index, rebuilt, segment)
+            self._report_index_match(base, index, rebuilt, segment)
 
-    def _check_identity(self, segment: SegmentBatches, base: int) -> None:
+    def _check_identity(self, segment: SegmentBatchReader, base: int) -> None:
         identity = segment.info.identity
         if self._identity is None:
             self._identity = identity
@@ -231,44 +243,55 @@ class LogFiles:
                 f"this log, group {self._identity.group_id}"
             )
         if segment.info.base_offset != base:
-            raise DamagedSegment(f"begins at {self._place(segment.info.base_offset)}")
+            raise DamagedSegment(f"begins at {self._position_text(segment.info.base_offset)}")
 
     def _report_error(
         self, name: str, error: DamagedSegment | OSError, following: int | None, *, is_last: bool
     ) -> None:
-        what = reason_of(error)
+        what = file_error_text(error)
         if following is not None and following <= self._start:
-            self._note(name, f"{what}; below the log's start, nothing needs it", Verdict.NORMAL)
-        elif self._known is None and is_last and isinstance(error, TornSegment):
-            self._note(name, f"{what}: the node cuts it off", Verdict.NORMAL)
+            self._add_note(
+                name, f"{what}; below the log's start, nothing needs it", FileVerdict.NORMAL
+            )
+        elif self._expected is None and is_last and isinstance(error, TornSegment):
+            self._add_note(name, f"{what}: the node cuts it off", FileVerdict.NORMAL)
         else:
-            self._damaged(name, what)
+            self._add_damage(name, what)
 
     def _report_gap(self, name: str, end: int, following: int, *, is_last: bool) -> None:
         if following <= self._start:
-            self._note(name, "below the log's start, and not whole", Verdict.NORMAL)
+            self._add_note(name, "below the log's start, and not whole", FileVerdict.NORMAL)
             return
         if end > following:
-            following_text = self._place(following)
-            self._damaged(
-                name, f"goes up to {self._place(end)}, into the segment from {following_text} on"
+            following_text = self._position_text(following)
+            self._add_damage(
+                name,
+                f"goes up to {self._position_text(end)}, into the segment from {following_text} on",
             )
             return
         end = max(end, self._start)
-        missing = self._missing(end, following)
-        if any(end in self._bases[kind] for kind in (INDEX, TIME_INDEX, STATE)) and not is_last:
-            self._note(name, f"up to {self._place(end)}")
-            self._damaged(file_name(end, SEGMENT), f"the file is gone: {missing}")
+        missing = self._missing_range_text(end, following)
+        if (
+            any(
+                end in self._bases[kind] for kind in (INDEX_SUFFIX, TIME_INDEX_SUFFIX, STATE_SUFFIX)
+            )
+            and not is_last
+        ):
+            self._add_note(name, f"up to {self._position_text(end)}")
+            self._add_damage(file_name(end, SEGMENT_SUFFIX), f"the file is gone: {missing}")
             return
         what = "the checkpoint says" if is_last else "the next segment begins at"
         following >>= self._slot_bits or 0
-        self._damaged(name, f"ends at {self._place(end)}, {what} {following}: {missing}")
+        self._add_damage(name, f"ends at {self._position_text(end)}, {what} {following}: {missing}")
 
     # Indexes.
 
     async def _load_index(self, base: int) -> SegmentIndex | None:
         contents: list[bytes] = []
-        for kind, magic in ((INDEX, OFFSET_INDEX_MAGIC), (TIME_INDEX, TIME_INDEX_MAGIC)):
+        for kind, magic in (
+            (INDEX_SUFFIX, OFFSET_INDEX_MAGIC),
+            (TIME_INDEX_SUFFIX, TIME_INDEX_MAGIC),
+        ):
             name = file_name(base, kind)
             path = self._log_path(name)
             sealed = await self._read_or_report(
@@ -277,47 +300,47 @@ class LogFiles:
             if sealed is not None:
                 contents.append(sealed.content)
             elif base not in self._bases[kind]:
-                self._note(name, "is missing", Verdict.REBUILT)
+                self._add_note(name, "is missing", FileVerdict.REBUILT)
         if len(contents) < 2:
             return None
-        name = file_name(base, INDEX)
+        name = file_name(base, INDEX_SUFFIX)
         try:
             return decode_index(name, contents[0], contents[1], interval=0)
         except DamagedFile as error:
-            self._note(name, error.detail, Verdict.REBUILT)
+            self._add_note(name, error.detail, FileVerdict.REBUILT)
             return None
 
-    def _report_fit(
-        self, base: int, saved: SegmentIndex, rebuilt: RebuiltIndex, segment: SegmentBatches
+    def _report_index_match(
+        self, base: int, saved: SegmentIndex, rebuilt: RebuiltIndex, segment: SegmentBatchReader
     ) -> None:
-        name = file_name(base, INDEX)
+        name = file_name(base, INDEX_SUFFIX)
         rebuilt.seal(segment.end, segment.position)
         if (saved.offsets[-1], saved.positions[-1]) != (segment.end, segment.size):
             # The node notices this itself, and rebuilds the index.
-            self._note(name, "does not fit its segment", Verdict.REBUILT)
+            self._add_note(name, "does not fit its segment", FileVerdict.REBUILT)
         elif (saved.encode_offsets(), saved.encode_times()) != (
             rebuilt.encode_offsets(),
             rebuilt.encode_times(),
         ):
-            self._damaged(name, "ends as its segment does, but does not fit it", INDEX_ADVICE)
+            self._add_damage(name, "ends as its segment does, but does not fit it", INDEX_ADVICE)
         else:
-            for kind in (INDEX, TIME_INDEX):
-                self._note(file_name(base, kind), "fits its segment")
+            for kind in (INDEX_SUFFIX, TIME_INDEX_SUFFIX):
+                self._add_note(file_name(base, kind), "fits its segment")
 
     # States.
 
-    async def _check_states(self, needed: list[int]) -> None:
+    async def _load_state_files(self, needed: list[int]) -> None:
         first = min(needed, default=self._start)
-        for end in self._bases[STATE]:
-            name = file_name(end, STATE)
+        for end in self._bases[STATE_SUFFIX]:
+            name = file_name(end, STATE_SUFFIX)
             if end < first or (self._end is not None and end > self._end):
-                self._note(name, "of what the files do not hold", Verdict.NORMAL)
+                self._add_note(name, "of what the files do not hold", FileVerdict.NORMAL)
             elif await self._load_state(end) is not None:
-                self._states[end] = True
+                self._state_file_matches[end] = True
 
     async def _load_state(self, end: int) -> LogState | None:
         """Return the state at `end`, or report its damage and return None."""
-        name = file_name(end, STATE)
+        name = file_name(end, STATE_SUFFIX)
         return await self._read_or_report(name, self._read_state(name, end))
 
     async def _read_state(self, name: str, end: int) -> LogState | None:
@@ -328,28 +351,28 @@ class LogFiles:
             return None
         state, found = restore_log_state(content, name)
         if found != end:
-            raise DamagedFile(name, f"ends at {self._place(found)}")
+            raise DamagedFile(name, f"ends at {self._position_text(found)}")
         return state
 
-    def _apply(self, batch: Batch) -> None:
-        computed = self._computed
+    def _apply_batch(self, batch: ValidatedBatch) -> None:
+        computed = self._computed_state
         if computed is not None and batch.header.term < computed.last_term:
-            computed = self._computed = None
+            computed = self._computed_state = None
         if computed is not None:
             computed.apply(batch.header, batch.frame)
 
-    async def _compare(self, end: int) -> None:
+    async def _compare_state(self, end: int) -> None:
         """Compare the saved state at `end` with the computed one, and continue from it if they
         match.
         """
-        computed = self._computed
-        saved = await self._load_state(end) if end in self._states else None
+        computed = self._computed_state
+        saved = await self._load_state(end) if end in self._state_file_matches else None
         if saved is None:
             return
         found = saved.freeze(end)
         expected = computed.freeze(end) if computed is not None else None
         if computed is not None and found is not None and expected is not None:
-            self._states[end] = (
+            self._state_file_matches[end] = (
                 found.producers == expected.producers
                 and found.data_end == expected.data_end
                 and (found.transactions or NO_TRANSACTIONS).open
@@ -359,15 +382,15 @@ class LogFiles:
                     or 0 in {saved.last_term, computed.last_term}
                 )
             )
-        if self._states[end]:
-            self._computed = saved
+        if self._state_file_matches[end]:
+            self._computed_state = saved
 
     # The report.
 
-    def _place(self, position: int) -> str:
-        return place_text(position, self._slot_bits)
+    def _position_text(self, position: int) -> str:
+        return position_text(position, self._slot_bits)
 
-    def _missing(self, start: int, end: int) -> str:
+    def _missing_range_text(self, start: int, end: int) -> str:
         bits = self._slot_bits
         if bits is None:
             return f"log positions {start} to {end - 1} are missing"
@@ -385,18 +408,18 @@ class LogFiles:
         try:
             return await reading
         except UnknownVersion as error:
-            self._damaged(name, error.detail, NEWER_ADVICE)
+            self._add_damage(name, error.detail, NEWER_VERSION_ADVICE)
         except (DamagedFile, OSError) as error:
-            self._note(name, reason_of(error), Verdict.REBUILT)
+            self._add_note(name, file_error_text(error), FileVerdict.REBUILT)
         return None
 
-    def _note(self, name: str, what: str, verdict: Verdict = Verdict.OK) -> None:
+    def _add_note(self, name: str, what: str, verdict: FileVerdict = FileVerdict.OK) -> None:
         self._findings.note(self._log_path(name), what, verdict)
 
-    def _damaged(self, name: str, what: str, advice: str | None = None) -> None:
+    def _add_damage(self, name: str, what: str, advice: str | None = None) -> None:
         if advice is None:
-            advice = self._known.advice if self._known is not None else WHOLE_NODE_ADVICE
-        self._findings.damaged(self._log_path(name), what, advice)
+            advice = self._expected.advice if self._expected is not None else VERIFY_NODE_ADVICE
+        self._findings.add_damage(self._log_path(name), what, advice)
 
 
 class RebuiltIndex(SegmentIndex):
@@ -405,19 +428,19 @@ class RebuiltIndex(SegmentIndex):
     The length of a range is a topic setting, which may have changed since the index was saved.
     """
 
-    __slots__ = ("_begins",)
+    __slots__ = ("_range_starts",)
 
     def __init__(self, base: int, head: bytes, saved: SegmentIndex) -> None:
         """Create an empty index. `head` is the segment's encoded SegmentInfo."""
         head_crc = google_crc32c.value(head)
         super().__init__(base, SEGMENT_INFO_BYTES, head_crc, SEGMENT_FILE_BYTES_MAX)
-        self._begins = frozenset(saved.offsets)
+        self._range_starts = frozenset(saved.offsets)
 
-    def add(self, batch: Batch) -> None:
+    def add(self, batch: ValidatedBatch) -> None:
         """Add the next batch."""
         header = batch.header
-        base, _ = header.positions()
-        if base in self._begins and batch.position != self.positions[-1]:
+        base, _ = header.raft_positions()
+        if base in self._range_starts and batch.position != self.positions[-1]:
             self._close_range(base, batch.position)
         has_records = header.record_count and not header.control
         timestamp_ms = header.max_timestamp_ms if has_records else None

@@ -11,50 +11,61 @@ from replication.errors import StorageFailed
 from streamlog.cluster import local_state
 from streamlog.cluster.local_state import LocalState, LocalStateFile
 from streamlog.storage import checkpoint, identity
-from streamlog.storage.identity import IdentityRefused, NodeIdentity, load_identity
+from streamlog.storage.identity import DataDirectoryIdentity, IdentityRefused, load_identity
 from streamlog.storage.sealed_file import UnknownVersion
 from streamlog.storage.v1 import storage_pb2
-from streamlog.tools.log_inspection.finding import NEWER_ADVICE, Findings, Verdict, reason_of
+from streamlog.tools.log_inspection.finding import (
+    NEWER_VERSION_ADVICE,
+    FileFindings,
+    FileVerdict,
+    file_error_text,
+)
 from streamlog.tools.log_inspection.overlay_disk import OverlayDisk
 
 
-async def check_node_identity(disk: OverlayDisk, findings: Findings) -> NodeIdentity | None:
+async def check_node_identity(
+    disk: OverlayDisk, findings: FileFindings
+) -> DataDirectoryIdentity | None:
     """Return the node's identity, or None if it is missing or damaged."""
     try:
         found = await load_identity(disk)
     except (IdentityRefused, OSError) as error:
-        findings.node_damaged(identity.PATH, reason_of(error))
+        findings.add_node_damage(identity.PATH, file_error_text(error))
         return None
     if found is None:
-        findings.node_damaged(identity.PATH, "is missing")
+        findings.add_node_damage(identity.PATH, "is missing")
     else:
         findings.note(identity.PATH, f"node {found.node_id} of cluster {found.cluster_id:032x}")
     return found
 
 
 async def check_local_state(
-    disk: OverlayDisk, node: NodeIdentity | None, findings: Findings
+    disk: OverlayDisk, node: DataDirectoryIdentity | None, findings: FileFindings
 ) -> LocalState | None:
     """Return the local state, which says what the node must hold, or None if it is unusable."""
-    path, file = local_state.PATH, LocalStateFile(disk)
+    path = local_state.PATH
+    file = LocalStateFile(disk)
     try:
         await file.load()
     except DecodeError as error:
-        findings.node_damaged(path, f"can not be parsed: {error}")
+        findings.add_node_damage(path, f"can not be parsed: {error}")
         return None
     except (StorageFailed, OSError) as error:
-        findings.node_damaged(path, reason_of(error).removesuffix(f". {local_state.ADVICE}"))
+        findings.add_node_damage(
+            path, file_error_text(error).removesuffix(f". {local_state.RECOVERY_ADVICE}")
+        )
         return None
-    state, bootstrap_record = file.state, file.state.bootstrap_record
+    state = file.state
+    bootstrap_record = file.state.bootstrap_record
     cluster_id = node.cluster_id if node is not None else 0
     if bootstrap_record is None and cluster_id == 0:
         findings.note(path, "the node belongs to no cluster yet")
     elif bootstrap_record is None:
-        findings.node_damaged(path, f"is missing, but the node is of cluster {cluster_id:032x}")
+        findings.add_node_damage(path, f"is missing, but the node is of cluster {cluster_id:032x}")
         return None
     elif cluster_id not in {0, bootstrap_record.cluster_id}:
         found = f"is of cluster {bootstrap_record.cluster_id:032x}"
-        findings.node_damaged(path, f"{found}, the node of cluster {cluster_id:032x}")
+        findings.add_node_damage(path, f"{found}, the node of cluster {cluster_id:032x}")
         return None
     else:
         findings.note(path, f"replicas up to metadata offset {state.created_through}")
@@ -62,7 +73,10 @@ async def check_local_state(
 
 
 async def check_checkpoints(
-    root: Path, on_read: Callable[[int], None], node: NodeIdentity | None, findings: Findings
+    root: Path,
+    on_read: Callable[[int], None],
+    node: DataDirectoryIdentity | None,
+    findings: FileFindings,
 ) -> list[storage_pb2.Checkpoint]:
     """Return the valid checkpoints, newest first. The node starts from the first of them."""
     directory_id = node.directory_id if node is not None else None
@@ -78,9 +92,9 @@ async def check_checkpoints(
                     await disk.remove(f"{checkpoint.DIRECTORY}/{other}")
             message = (await checkpoint.load_newest(disk, directory_id)).message
         except UnknownVersion as error:
-            findings.damaged(path, error.detail, NEWER_ADVICE)
+            findings.add_damage(path, error.detail, NEWER_VERSION_ADVICE)
         except (StorageFailed, OSError) as error:
-            what = reason_of(error)
+            what = file_error_text(error)
             damaged.append((path, what.partition(f"{path}: ")[2] or what))
         else:
             if message is not None:
@@ -88,12 +102,12 @@ async def check_checkpoints(
                 what = f"logs {len(message.groups)}, journal up to LSN {message.begin_lsn}"
                 findings.note(path, what + (", clean stop" * message.clean_stop))
             elif name.endswith(".tmp"):
-                findings.note(path, "was being written", Verdict.NORMAL)
+                findings.note(path, "was being written", FileVerdict.NORMAL)
             else:
-                findings.note(path, "no checkpoint", Verdict.FOREIGN)
+                findings.note(path, "no checkpoint", FileVerdict.FOREIGN)
     for path, what in damaged:
         if sound:
-            findings.note(path, f"{what}; the node begins with the other one", Verdict.REBUILT)
+            findings.note(path, f"{what}; the node begins with the other one", FileVerdict.REBUILT)
         else:
-            findings.node_damaged(path, what)
+            findings.add_node_damage(path, what)
     return sound

@@ -20,25 +20,27 @@ FREE_BYTES: Final = 1 << 50
 
 
 class OverlayFile:
-    """A `replication.ports.File` whose first bytes come from a real file, and whose rest is in
+    """A `replication.ports.DiskFile` whose first bytes come from a real file, and whose rest is in
     memory.
     """
 
     def __init__(self, path: str, origin: Path, size: int, on_read: Callable[[int], None]) -> None:
         """Create a file whose first `size` bytes are read from the real file `origin`."""
         self.path = path
-        self._origin, self._kept, self._on_read = origin, size, on_read
-        self._rest = bytearray()
+        self._real_path = origin
+        self._real_bytes = size
+        self._on_read = on_read
+        self._memory_tail = bytearray()
 
     def read_nowait(self, offset: int, length: int) -> bytes:
         """Read `length` bytes, or fewer at the end of the file. Raises OSError."""
         data = b""
-        if size := max(0, min(length, self._kept - offset)):
+        if size := max(0, min(length, self._real_bytes - offset)):
             self._on_read(size)
-            with self._origin.open("rb", buffering=0) as file:
+            with self._real_path.open("rb", buffering=0) as file:
                 data = os.pread(file.fileno(), size, offset)
-        begin = max(0, offset - self._kept)
-        return data + self._rest[begin : begin + length - size]
+        begin = max(0, offset - self._real_bytes)
+        return data + self._memory_tail[begin : begin + length - size]
 
     async def read(self, offset: int, length: int) -> bytes:
         return self.read_nowait(offset, length)
@@ -47,12 +49,12 @@ class OverlayFile:
         data = b"".join(buffers)
         if self.read_nowait(offset, len(data)) == data:
             return  # Recovery rewrites most of what it has read.
-        if offset < self._kept:
-            self._rest[:0] = self.read_nowait(offset, self._kept - offset)
-            self._kept = offset
-        begin = offset - self._kept
-        self._rest.extend(bytes(max(0, begin - len(self._rest))))
-        self._rest[begin : begin + len(data)] = data
+        if offset < self._real_bytes:
+            self._memory_tail[:0] = self.read_nowait(offset, self._real_bytes - offset)
+            self._real_bytes = offset
+        begin = offset - self._real_bytes
+        self._memory_tail.extend(bytes(max(0, begin - len(self._memory_tail))))
+        self._memory_tail[begin : begin + len(data)] = data
 
     async def write_durable(self, offset: int, buffers: Sequence[bytes]) -> None:
         await self.write(offset, buffers)
@@ -61,12 +63,12 @@ class OverlayFile:
         pass
 
     async def truncate(self, size: int) -> None:
-        self._kept = min(self._kept, size)
-        del self._rest[size - self._kept :]
-        self._rest.extend(bytes(size - self._kept - len(self._rest)))
+        self._real_bytes = min(self._real_bytes, size)
+        del self._memory_tail[size - self._real_bytes :]
+        self._memory_tail.extend(bytes(size - self._real_bytes - len(self._memory_tail)))
 
     async def size(self) -> int:
-        return self._kept + len(self._rest)
+        return self._real_bytes + len(self._memory_tail)
 
     async def close(self) -> None:
         pass
@@ -80,7 +82,8 @@ class OverlayDisk:
 
     def __init__(self, root: Path, on_read: Callable[[int], None] = lambda _: None) -> None:
         """Call `on_read` with each number of bytes that is read from a real file."""
-        self._root, self._on_read = root, on_read
+        self._root = root
+        self._on_read = on_read
         self._files: dict[str, OverlayFile | None] = {}
         """The files that were opened or changed. None marks a removed file."""
         self._directories: dict[str, None] = {}
@@ -95,7 +98,7 @@ class OverlayDisk:
             if file is not None:
                 raise OSError(errno.EEXIST, os.strerror(errno.EEXIST), path)
             file = self._files[path] = OverlayFile(path, self._root / path, 0, self._on_read)
-        return file or _missing(path)
+        return file or _raise_not_found(path)
 
     async def list_directory(self, path: str) -> Sequence[str]:
         try:
@@ -117,19 +120,19 @@ class OverlayDisk:
             path = path.rpartition("/")[0]
 
     async def rename(self, source: str, target: str) -> None:
-        file = self._find(source) or _missing(source)
+        file = self._find(source) or _raise_not_found(source)
         file.path = target
         self._files |= {source: None, target: file}
 
     async def remove(self, path: str) -> None:
-        self._files[path] = None if self._find(path) else _missing(path)
+        self._files[path] = None if self._find(path) else _raise_not_found(path)
 
     async def remove_tree(self, path: str) -> None:
         raise OSError(errno.EROFS, os.strerror(errno.EROFS), path)
 
     async def sync_directory(self, path: str) -> None:
         if path not in self._directories and not (self._root / path).is_dir():
-            _missing(path)
+            _raise_not_found(path)
 
     async def free_bytes(self) -> int:
         return FREE_BYTES
@@ -151,5 +154,5 @@ class OverlayDisk:
         return self._files[path]
 
 
-def _missing(path: str) -> NoReturn:
+def _raise_not_found(path: str) -> NoReturn:
     raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), path)

@@ -23,8 +23,8 @@ from streamlog.model.batch import (
     BatchHeader,
     CorruptFrame,
     check_frame,
-    check_payload,
     frame_length,
+    is_payload_intact,
     read_header,
 )
 from streamlog.storage.sealed_file import DamagedFile, UnknownVersion
@@ -32,7 +32,7 @@ from streamlog.storage.segments.segment_file import (
     FOOTER_TAG,
     SEGMENT_INFO_BYTES,
     SegmentInfo,
-    check_place,
+    check_frame_belongs,
     decode_segment_info,
 )
 from streamlog.v1 import batch_pb2
@@ -49,7 +49,7 @@ class TornSegment(DamagedSegment):
 
 
 @dataclass(frozen=True, slots=True)
-class Batch:
+class ValidatedBatch:
     """A validated frame of a segment, with its byte position in the file."""
 
     position: int
@@ -62,7 +62,7 @@ class Batch:
         return self.header.payload(self.frame, 0)
 
 
-def place_text(position: int, slot_bits: int | None) -> str:
+def position_text(position: int, slot_bits: int | None) -> str:
     """Name a position of the Raft log by its offset, if the log's `slot_bits` are known."""
     return f"log position {position}" if slot_bits is None else f"offset {position >> slot_bits}"
 
@@ -71,13 +71,13 @@ def _slot_bits(first_frame: bytes, info: SegmentInfo) -> int | None:
     """Return the slot bits in the header of a segment's first frame, if that header fits the file."""
     try:
         header = read_header(first_frame)
-        check_place(header, info.identity, info.base_offset, 0)
+        check_frame_belongs(header, info.identity, info.base_offset, 0)
     except CorruptFrame:
         return None
     return header.slot_bits
 
 
-class SegmentBatches:
+class SegmentBatchReader:
     """Reads one segment file. `end` and `position` advance with each batch that is yielded."""
 
     def __init__(
@@ -87,10 +87,12 @@ class SegmentBatches:
         slot_bits: int | None = None,
     ) -> None:
         """Read the file's header. Pass `slot_bits` if known. Raises DamagedSegment and OSError."""
-        self._path, self._on_read = path, on_read
+        self._path = path
+        self._on_read = on_read
         self.size = path.stat().st_size
         with path.open("rb") as file:
-            self.head, first_frame = file.read(SEGMENT_INFO_BYTES), file.read(PREFIX_BYTES)
+            self.head = file.read(SEGMENT_INFO_BYTES)
+            first_frame = file.read(PREFIX_BYTES)
         try:
             self.info: SegmentInfo = decode_segment_info(path.name, self.head)
         except UnknownVersion as error:
@@ -106,20 +108,21 @@ class SegmentBatches:
         self._term = 0
 
     @property
-    def extent(self) -> str:
+    def range_text(self) -> str:
         """The range of the batches so far, in words."""
-        start = place_text(self.info.base_offset, self.slot_bits)
+        start = position_text(self.info.base_offset, self.slot_bits)
         return f"from {start} up to {self.end >> (self.slot_bits or 0)}"
 
-    def batches(self, stop_offset: int | None = None) -> Iterator[Batch]:
+    def batches(self, stop_offset: int | None = None) -> Iterator[ValidatedBatch]:
         """Yield the batches up to `stop_offset` or the end of the file. Raises DamagedSegment and
         OSError.
         """
         with self._path.open("rb") as file:
             file.seek(self.position)
-            chunk, at = b"", 0
+            chunk = b""
+            at = 0
             while (stop_offset is None or self.end < stop_offset) and self.position < self.size:
-                chunk, at = self._filled(file, chunk, at, FRAME_LENGTH_END)
+                chunk, at = self._read_at_least(file, chunk, at, FRAME_LENGTH_END)
                 if chunk[at] == FOOTER_TAG:
                     self._check_footer(chunk[at:] + file.read())
                     return
@@ -128,21 +131,23 @@ class SegmentBatches:
                     if length is None or self.position + length > self.size:
                         raise TornSegment(
                             f"the file ends within the batch at byte {self.position}, "
-                            f"{place_text(self.end, self.slot_bits)}"
+                            f"{position_text(self.end, self.slot_bits)}"
                         )
-                    chunk, at = self._filled(file, chunk, at, length)
-                    batch = self._checked(chunk[at : at + length])
+                    chunk, at = self._read_at_least(file, chunk, at, length)
+                    batch = self._validate_frame(chunk[at : at + length])
                 except CorruptFrame as error:
                     raise DamagedSegment(
-                        f"byte {self.position}, {place_text(self.end, self.slot_bits)}: "
+                        f"byte {self.position}, {position_text(self.end, self.slot_bits)}: "
                         f"{error.detail}"
                     ) from error
-                _, self.end = batch.header.positions()
+                _, self.end = batch.header.raft_positions()
                 self.position += length
                 at += length
                 yield batch
 
-    def _filled(self, file: BinaryIO, chunk: bytes, at: int, length: int) -> tuple[bytes, int]:
+    def _read_at_least(
+        self, file: BinaryIO, chunk: bytes, at: int, length: int
+    ) -> tuple[bytes, int]:
         """Return a chunk and an index with at least `length` bytes after it, unless the file ends
         first.
         """
@@ -152,18 +157,19 @@ class SegmentBatches:
         self._on_read(len(more))
         return chunk[at:] + more, 0
 
-    def _checked(self, frame: bytes) -> Batch:
+    def _validate_frame(self, frame: bytes) -> ValidatedBatch:
         header = read_header(frame)
         check_frame(frame, 0, header)
-        batch, identity = Batch(self.position, header, frame), self.info.identity
+        batch = ValidatedBatch(self.position, header, frame)
+        identity = self.info.identity
         if (version := header.format_and_flags & VERSION_MASK) > NEWEST_FORMAT_VERSION:
             raise CorruptFrame(
                 0, f"format version {version}; this version knows {NEWEST_FORMAT_VERSION}"
             )
-        check_place(header, identity, self.end, 0)
+        check_frame_belongs(header, identity, self.end, 0)
         if header.term < self._term:
             raise CorruptFrame(0, f"term {header.term} comes after term {self._term}")
-        if not header.control and not check_payload(header, batch.payload):
+        if not header.control and not is_payload_intact(header, batch.payload):
             raise CorruptFrame(0, "the producer's checksum is wrong")
         self._term = header.term
         return batch

@@ -11,32 +11,32 @@ from pathlib import Path
 from typing import Final
 
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
-from streamlog.model.text import size_text
+from streamlog.model.text import format_size
 from streamlog.storage.segments.segment_logs import HISTORY_SUFFIX
 from streamlog.tools.log_inspection.data_directory import (
-    DIRECTORIES,
-    FILES,
-    DataDirectory,
-    held,
+    NODE_DIRECTORIES,
+    NODE_FILES,
+    DataDirectoryCheck,
     is_data_directory,
+    lock_data_directory,
 )
-from streamlog.tools.log_inspection.finding import WHOLE_NODE_ADVICE, Findings
-from streamlog.tools.log_inspection.history_files import HistoryFiles
-from streamlog.tools.log_inspection.log_files import LogFiles
-from streamlog.tools.log_inspection.segment_batches import DamagedSegment, SegmentBatches
+from streamlog.tools.log_inspection.finding import VERIFY_NODE_ADVICE, FileFindings
+from streamlog.tools.log_inspection.history_files import HistoryCheck
+from streamlog.tools.log_inspection.log_files import LogCheck
+from streamlog.tools.log_inspection.segment_batches import DamagedSegment, SegmentBatchReader
 
 STATUS_EVERY_S: Final = 1.0
 
 
-class Verification:
+class LogVerification:
     """Collects the findings for several paths, and passes its progress to `show`."""
 
     def __init__(self, show: Callable[[str], None]) -> None:
-        self.findings = Findings()
+        self.findings = FileFindings()
         self.read_bytes = 0
         self._show_status = show
-        self._where = ""
-        self._shown_s = 0.0
+        self._current_step = ""
+        self._shown_at_s = 0.0
 
     def check(self, path: Path) -> None:
         """Check a data directory, a directory of those, a directory of segments, or one segment
@@ -61,54 +61,57 @@ class Verification:
             [] if nodes else sorted({_directory_of(file, path) for file in path.rglob("*.segment")})
         )
         if not nodes and not logs:
-            expected = ", ".join((*FILES, *(f"{name}/" for name in DIRECTORIES)))
+            expected = ", ".join((*NODE_FILES, *(f"{name}/" for name in NODE_DIRECTORIES)))
             raise CommandFailed(
                 f"{path} is not the data directory of a node, which has {expected}; and it holds no "
                 "segment files (*.segment)",
                 EXIT_USAGE,
             )
         for root in nodes:
-            with held(root):
-                check = DataDirectory(root, self._read, partial(self._at, root))
-                self._add(root, asyncio.run(check.check()))
+            with lock_data_directory(root):
+                check = DataDirectoryCheck(
+                    root, self._on_bytes_read, partial(self._begin_step, root)
+                )
+                self._add_findings(root, asyncio.run(check.check()))
         for directory in logs:
-            self._at(directory, "segments")
+            self._begin_step(directory, "segments")
             files = (
-                HistoryFiles(directory, ".", self._read)
+                HistoryCheck(directory, ".", self._on_bytes_read)
                 if directory.resolve().suffix == HISTORY_SUFFIX
-                else LogFiles(directory, ".", None, self._read)
+                else LogCheck(directory, ".", None, self._on_bytes_read)
             )
-            self._add(directory, asyncio.run(files.check()))
+            self._add_findings(directory, asyncio.run(files.check()))
 
     def _check_file(self, path: Path) -> None:
-        self._at(path, "one file")
-        findings, batches = Findings(), 0
+        self._begin_step(path, "one file")
+        findings = FileFindings()
+        batches = 0
         try:
-            segment = SegmentBatches(path, self._read)
+            segment = SegmentBatchReader(path, self._on_bytes_read)
             for _ in segment.batches():
                 batches += 1
         except DamagedSegment as error:
-            findings.damaged(path.name, str(error), WHOLE_NODE_ADVICE)
+            findings.add_damage(path.name, str(error), VERIFY_NODE_ADVICE)
         else:
             group_id = segment.info.identity.group_id
-            findings.note(path.name, f"group {group_id}, {segment.extent}: batches {batches}")
-        self._add(path.parent, findings)
+            findings.note(path.name, f"group {group_id}, {segment.range_text}: batches {batches}")
+        self._add_findings(path.parent, findings)
 
-    def _add(self, root: Path, findings: Findings) -> None:
+    def _add_findings(self, root: Path, findings: FileFindings) -> None:
         self.findings += [replace(each, file=str(root / each.file)) for each in findings]
 
-    def _at(self, path: Path, what: str) -> None:
-        self._where = f"{path}: {what}"
-        self._show()
+    def _begin_step(self, path: Path, what: str) -> None:
+        self._current_step = f"{path}: {what}"
+        self._show_progress()
 
-    def _read(self, size_bytes: int) -> None:
+    def _on_bytes_read(self, size_bytes: int) -> None:
         self.read_bytes += size_bytes
-        if time.monotonic() - self._shown_s >= STATUS_EVERY_S:
-            self._show()
+        if time.monotonic() - self._shown_at_s >= STATUS_EVERY_S:
+            self._show_progress()
 
-    def _show(self) -> None:
-        self._shown_s = time.monotonic()
-        self._show_status(f"{self._where}; {size_text(self.read_bytes)} read")
+    def _show_progress(self) -> None:
+        self._shown_at_s = time.monotonic()
+        self._show_status(f"{self._current_step}; {format_size(self.read_bytes)} read")
 
 
 def _directory_of(segment: Path, below: Path) -> Path:

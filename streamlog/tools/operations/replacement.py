@@ -14,35 +14,35 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import TYPE_CHECKING, Final
 
 from streamlog.model.command_failure import CommandFailed
-from streamlog.model.text import counted
+from streamlog.model.text import format_count
 from streamlog.tools.operations.trackers import (
-    WATCH,
+    WATCH_HINT,
     DrainTracker,
     VoterTracker,
-    configure,
     controllers_of,
-    node_of,
-    setting_of,
+    controllers_setting,
+    find_node,
+    reconfigure_instructions,
 )
-from streamlog.tools.reporting import Note
+from streamlog.tools.reporting import NoteCallback
 
 if TYPE_CHECKING:
     from streamlog.client import Admin, ClusterDescription
 
-AGAIN: Final = "run the command again to resume"
+RESUME_HINT: Final = "run the command again to resume"
 
-Wait = Callable[[VoterTracker | DrainTracker, str], Awaitable[None]]
+WaitForTracker = Callable[[VoterTracker | DrainTracker, str], Awaitable[None]]
 """A function that waits for a tracker to finish. The string is the advice for a timeout."""
 
 
-async def planned(admin: Admin, old: int, new: int) -> list[str]:
+async def plan_replacement(admin: Admin, old: int, new: int) -> list[str]:
     """Describe the steps that remain to be done. Raises ClientError or CommandFailed."""
     cluster = await admin.describe_cluster()
-    if node_of(cluster, old) is None:
+    if find_node(cluster, old) is None:
         await admin.remove_node(old, validate_only=True)
         return [f"node {old} is removed already"]
-    if node_of(cluster, new) is None:
-        controllers = setting_of(cluster, controllers_of(cluster))
+    if find_node(cluster, new) is None:
+        controllers = controllers_setting(cluster, controllers_of(cluster))
         raise CommandFailed(
             f"node {new} is not registered; start it with an empty data directory: streamlog"
             f" server --node-id {new} --controllers {controllers}"
@@ -51,33 +51,33 @@ async def planned(admin: Admin, old: int, new: int) -> list[str]:
     if wanted := _controllers_after(cluster, old, new):
         await admin.set_controllers(wanted, validate_only=True)
         steps.append(f"would make node {new} a controller in the place of node {old}")
-    held = await admin.drain_node(old, replacement_node_id=new, validate_only=True)
+    replica_count = await admin.drain_node(old, replacement_node_id=new, validate_only=True)
     return [
         *steps,
-        f"would let node {new} take over {counted(held, 'replica')}",
+        f"would let node {new} take over {format_count(replica_count, 'replica')}",
         f"would remove node {old}",
     ]
 
 
-async def carried_out(
-    admin: Admin, old: int, new: int, wait: Wait, note: Note
+async def run_replacement(
+    admin: Admin, old: int, new: int, wait: WaitForTracker, note: NoteCallback
 ) -> AsyncIterator[str]:
     """Run the remaining steps and yield a line for each. Raises ClientError or CommandFailed."""
     cluster = await admin.describe_cluster()
-    if node_of(cluster, old) is None:
+    if find_node(cluster, old) is None:
         yield f"node {old} is removed already"
         return
     wanted = _controllers_after(cluster, old, new)
     if wanted:
         await admin.set_controllers(wanted)
         yield f"node {new} is a controller in the place of node {old}"
-        note(configure(setting_of(cluster, wanted)))
+        note(reconfigure_instructions(controllers_setting(cluster, wanted)))
     # Wait even if an interrupted run made the change. The old node may be needed until it is
     # complete.
-    await wait(VoterTracker(admin, wanted or controllers_of(cluster)), AGAIN)
-    held = await admin.drain_node(old, replacement_node_id=new)
-    await wait(DrainTracker(admin, old), f"{WATCH}; then {AGAIN}")
-    yield f"node {new} took over {counted(held, 'replica')}"
+    await wait(VoterTracker(admin, wanted or controllers_of(cluster)), RESUME_HINT)
+    replica_count = await admin.drain_node(old, replacement_node_id=new)
+    await wait(DrainTracker(admin, old), f"{WATCH_HINT}; then {RESUME_HINT}")
+    yield f"node {new} took over {format_count(replica_count, 'replica')}"
     await admin.remove_node(old)
     yield f"node {old} is removed; if its process runs, stop it"
 

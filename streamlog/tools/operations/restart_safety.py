@@ -12,20 +12,20 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from streamlog.model.errors import FORCE_ADVICE
-from streamlog.tools.doctor.replicas import by_partition, in_sync
-from streamlog.tools.operations.selection import Selection
-from streamlog.tools.operations.trackers import listed
+from streamlog.tools.doctor.replicas import group_by_partition, in_sync_node_ids
+from streamlog.tools.operations.selection import NodeSelection
+from streamlog.tools.operations.trackers import join_node_ids
 
 if TYPE_CHECKING:
     from streamlog.client import Admin, PartitionDescription, ReplicaDescription
 
 
-async def risks(admin: Admin, nodes: Selection) -> list[str]:
+async def find_stop_risks(admin: Admin, nodes: NodeSelection) -> list[str]:
     """Describe each partition, or the metadata, that would lose its majority if the nodes stopped.
 
     Raises ClientError or CommandFailed.
     """
-    refused = await refusal(admin, nodes)
+    refused = await maintenance_refusal(admin, nodes)
     found = [] if refused is None else [refused]
     cluster = await admin.describe_cluster()
     live = {each.node_id for each in cluster.nodes if each.live}
@@ -33,18 +33,18 @@ async def risks(admin: Admin, nodes: Selection) -> list[str]:
     if not stopping:
         return found
     replicas = await admin.describe_replicas()
-    stored = by_partition(replicas)
+    stored = group_by_partition(replicas)
     topics = dict.fromkeys(each.topic for each in replicas if each.node_id in stopping)
     for topic in topics:
         for partition in (await admin.describe_topic(topic)).partitions:
             known = stored.get((topic, partition.partition), ())
-            risk = _risk_of(partition, known, stopping, live)
+            risk = _partition_risk(partition, known, stopping, live)
             if risk:
                 found.append(f"{topic}/{partition.partition} {risk}")
     return found
 
 
-async def refusal(admin: Admin, nodes: Selection) -> str | None:
+async def maintenance_refusal(admin: Admin, nodes: NodeSelection) -> str | None:
     """Return why the metadata leader objects to stopping the nodes now, or None.
 
     This also works for a node that is already in maintenance. Raises ClientError for other errors.
@@ -60,7 +60,7 @@ async def refusal(admin: Admin, nodes: Selection) -> str | None:
     return None
 
 
-def _risk_of(
+def _partition_risk(
     partition: PartitionDescription,
     stored: Sequence[ReplicaDescription],
     stopping: set[int],
@@ -78,7 +78,7 @@ def _risk_of(
         return "is on its way to other nodes: wait until that is done"
     if 2 * len(live & set(members) - stopping) <= len(members):
         return ""
-    ready = [each for each in in_sync(stored) if each in members and each not in stopping]
+    ready = [each for each in in_sync_node_ids(stored) if each in members and each not in stopping]
     if 2 * len(ready) > len(members):
         return ""
-    return f"is on nodes {listed(members)}, and of the others {listed(ready)} have caught up"
+    return f"is on nodes {join_node_ids(members)}, and of the others {join_node_ids(ready)} have caught up"

@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 
 
 @dataclass(frozen=True, slots=True)
-class Selection:
+class NodeSelection:
     """One node, or all nodes of one host."""
 
     node_ids: tuple[int, ...]
@@ -40,13 +40,13 @@ class Selection:
         return {"node": self.first}
 
 
-async def select(admin: Admin, name: str) -> Selection:
+async def select_nodes(admin: Admin, name: str) -> NodeSelection:
     """Return the node with this id, or the nodes of this host. Raises ClientError or CommandFailed."""
     if name.isdecimal():
-        return Selection((int(name),))
+        return NodeSelection((int(name),))
     nodes = (await admin.describe_cluster()).nodes
     if node_ids := tuple(node.node_id for node in nodes if node.host == name):
-        return Selection(node_ids, name)
+        return NodeSelection(node_ids, name)
     hosts = ", ".join(sorted({node.host for node in nodes if node.host}))
     known = f"the hosts are {hosts}" if hosts else "no node has a host name, so give a node's id"
     raise CommandFailed(f"there is no host {name!r}; {known}", EXIT_USAGE)

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
 from streamlog.model.command_failure import CommandFailed
-from streamlog.model.text import counted
+from streamlog.model.text import format_count
 
 if TYPE_CHECKING:
     from streamlog.client import (
@@ -17,14 +17,14 @@ if TYPE_CHECKING:
         PartitionMove,
     )
 
-SHOWN_MAX: Final = 2
+PARTITIONS_SHOWN_MAX: Final = 2
 """How many partitions a progress line names."""
 STALE_POLLS_MAX: Final = 20
 """After this many polls, an unexpected state counts as somebody else's change.
 
 Before that, the node that answers may simply be behind the node that accepted the change.
 """
-WATCH: Final = "the cluster continues; watch it: streamlog partition moves --watch"
+WATCH_HINT: Final = "the cluster continues; watch it: streamlog partition moves --watch"
 
 
 class MoveTracker:
@@ -32,47 +32,49 @@ class MoveTracker:
 
     def __init__(self, admin: Admin, wanted: Sequence[PartitionAssignment]) -> None:
         self._admin = admin
-        self._left = {(each.topic, each.partition): each for each in wanted}
-        self._total = len(self._left)
-        self._elsewhere: dict[tuple[str, int], int] = {}
+        self._pending_moves = {(each.topic, each.partition): each for each in wanted}
+        self._total = len(self._pending_moves)
+        self._mismatch_polls: dict[tuple[str, int], int] = {}
 
-    async def look(self) -> str | None:
+    async def poll_progress(self) -> str | None:
         """Describe the remaining work, or return None if all partitions have arrived.
 
         Raises ClientError, or CommandFailed if somebody else moved one of them.
         """
         moves = {(move.topic, move.partition): move for move in await self._admin.list_moves()}
-        for topic in dict.fromkeys(topic for topic, number in self._left):
-            if any(key[0] == topic and key not in moves for key in self._left):
-                await self._look_at(topic)
-        if not self._left:
+        for topic in dict.fromkeys(topic for topic, number in self._pending_moves):
+            if any(key[0] == topic and key not in moves for key in self._pending_moves):
+                await self._check_topic(topic)
+        if not self._pending_moves:
             return None
-        arrived = self._total - len(self._left)
-        ours = [moves[key] for key in self._left if key in moves]
-        return f"{arrived} of {counted(self._total, 'partition')} moved{_how_far(ours)}"
+        arrived = self._total - len(self._pending_moves)
+        ours = [moves[key] for key in self._pending_moves if key in moves]
+        return f"{arrived} of {format_count(self._total, 'partition')} moved{_moves_in_progress_text(ours)}"
 
-    async def _look_at(self, topic: str) -> None:
+    async def _check_topic(self, topic: str) -> None:
         from streamlog.client import TopicUnknown
 
         try:
             partitions = (await self._admin.describe_topic(topic)).partitions
         except TopicUnknown:  # The topic was deleted, so stop waiting for it.
-            self._left = {key: each for key, each in self._left.items() if key[0] != topic}
+            self._pending_moves = {
+                key: each for key, each in self._pending_moves.items() if key[0] != topic
+            }
             return
         for partition in partitions:
             key = (topic, partition.partition)
-            wish = self._left.get(key)
-            if wish is None or partition.moving:
+            assignment = self._pending_moves.get(key)
+            if assignment is None or partition.moving:
                 continue
-            if partition.replica_node_ids == wish.node_ids:
-                del self._left[key]
+            if partition.replica_node_ids == assignment.node_ids:
+                del self._pending_moves[key]
                 continue
-            self._elsewhere[key] = self._elsewhere.get(key, 0) + 1
-            if self._elsewhere[key] >= STALE_POLLS_MAX:
+            self._mismatch_polls[key] = self._mismatch_polls.get(key, 0) + 1
+            if self._mismatch_polls[key] >= STALE_POLLS_MAX:
                 raise CommandFailed(
                     f"{topic}/{partition.partition} is on nodes "
-                    f"{listed(partition.replica_node_ids)} and not on "
-                    f"{listed(wish.node_ids)}: somebody else moved it in the meantime"
+                    f"{join_node_ids(partition.replica_node_ids)} and not on "
+                    f"{join_node_ids(assignment.node_ids)}: somebody else moved it in the meantime"
                 )
 
 
@@ -81,44 +83,47 @@ class DrainTracker:
 
     def __init__(self, admin: Admin, node_id: int, *siblings: int) -> None:
         """To track a whole host, give its other nodes as `siblings`."""
-        self._admin, self._node_id, self._siblings = admin, node_id, siblings
-        self._first: int | None = None
-        self._taken_back = 0
+        self._admin = admin
+        self._node_id = node_id
+        self._siblings = siblings
+        self._initial_replica_count: int | None = None
+        self._not_draining_polls = 0
 
-    async def look(self) -> str | None:
+    async def poll_progress(self) -> str | None:
         """Describe the remaining work, or return None if the node is empty.
 
         Raises ClientError, or CommandFailed if somebody returned the node to service.
         """
         from streamlog.client import NodeCondition
 
-        node = node_of(await self._admin.describe_cluster(), self._node_id)
+        node = find_node(await self._admin.describe_cluster(), self._node_id)
         if node is None:
             return None
         if node.condition is not NodeCondition.DRAINING:
-            self._taken_back += 1
-            if self._taken_back >= STALE_POLLS_MAX:
+            self._not_draining_polls += 1
+            if self._not_draining_polls >= STALE_POLLS_MAX:
                 raise CommandFailed(
                     f"node {self._node_id} is no longer draining: somebody returned it to service"
                 )
             return "nothing has moved yet"
-        self._taken_back = 0
-        held = await self._admin.drain_node(
+        self._not_draining_polls = 0
+        replica_count = await self._admin.drain_node(
             self._node_id, force=True, validate_only=True, whole_host=bool(self._siblings)
         )
-        if held == 0:
+        if replica_count == 0:
             return None
-        self._first = max(self._first or 0, held)
+        self._initial_replica_count = max(self._initial_replica_count or 0, replica_count)
         moves = [
             move
             for move in await self._admin.list_moves()
             if {self._node_id, *self._siblings}.intersection(move.leaving_node_ids)
         ]
-        gone = self._first - held
+        gone = self._initial_replica_count - replica_count
         how_far = (
-            _how_far(moves) or "; nothing is moving: check that the nodes involved are running"
+            _moves_in_progress_text(moves)
+            or "; nothing is moving: check that the nodes involved are running"
         )
-        return f"{gone} of {counted(self._first, 'replica')} moved{how_far}"
+        return f"{gone} of {format_count(self._initial_replica_count, 'replica')} moved{how_far}"
 
 
 class VoterTracker:
@@ -126,25 +131,27 @@ class VoterTracker:
 
     def __init__(self, admin: Admin, wanted: list[int]) -> None:
         """Track the node ids in `wanted`, which must be in ascending order."""
-        self._admin, self._wanted = admin, wanted
-        self._others = 0
+        self._admin = admin
+        self._desired_voters = wanted
+        self._mismatch_polls = 0
 
-    async def look(self) -> str | None:
+    async def poll_progress(self) -> str | None:
         """Describe the remaining work, or return None if exactly the desired nodes vote.
 
         Raises ClientError, or CommandFailed if somebody else changed the controllers.
         """
         cluster = await self._admin.describe_cluster()
-        named, voters = controllers_of(cluster), list(cluster.metadata_voter_node_ids)
-        if self._wanted == named == voters:
+        named = controllers_of(cluster)
+        voters = list(cluster.metadata_voter_node_ids)
+        if self._desired_voters == named == voters:
             return None
-        self._others = self._others + 1 if self._wanted != named else 0
-        if self._others >= STALE_POLLS_MAX:
+        self._mismatch_polls = self._mismatch_polls + 1 if self._desired_voters != named else 0
+        if self._mismatch_polls >= STALE_POLLS_MAX:
             raise CommandFailed(
-                f"the controllers are now set to {listed(named)} and not "
-                f"{listed(self._wanted)}: somebody else changed them in the meantime"
+                f"the controllers are now set to {join_node_ids(named)} and not "
+                f"{join_node_ids(self._desired_voters)}: somebody else changed them in the meantime"
             )
-        return f"the metadata's voters are {listed(voters)}, and should be {listed(self._wanted)}"
+        return f"the metadata's voters are {join_node_ids(voters)}, and should be {join_node_ids(self._desired_voters)}"
 
 
 def controllers_of(cluster: ClusterDescription) -> list[int]:
@@ -152,13 +159,13 @@ def controllers_of(cluster: ClusterDescription) -> list[int]:
     return [node.node_id for node in cluster.nodes if node.controller]
 
 
-def setting_of(cluster: ClusterDescription, wanted: list[int]) -> str:
+def controllers_setting(cluster: ClusterDescription, wanted: list[int]) -> str:
     """Return the value of the `controllers` setting for these nodes, ordered by id."""
     addresses = {node.node_id: node.address for node in cluster.nodes}
     return ",".join(f"{n}@{addresses[n]}" for n in sorted(wanted) if n in addresses)
 
 
-def configure(setting: str) -> str:
+def reconfigure_instructions(setting: str) -> str:
     """Return the instructions that the operator must follow after changing the controllers."""
     return (
         f"set controllers = {setting} in the configuration of every node, and turn new.cluster off"
@@ -167,12 +174,12 @@ def configure(setting: str) -> str:
     )
 
 
-def node_of(cluster: ClusterDescription, node_id: int) -> NodeDescription | None:
+def find_node(cluster: ClusterDescription, node_id: int) -> NodeDescription | None:
     """Return the node, or None if it is not registered."""
     return next((node for node in cluster.nodes if node.node_id == node_id), None)
 
 
-def progress_of(move: PartitionMove) -> str:
+def move_progress_text(move: PartitionMove) -> str:
     """Describe the progress of a move, as in "node 4: 45%"."""
     if not move.progress_known:
         return "no leader" if move.leader_node_id == 0 else "not known"
@@ -181,13 +188,13 @@ def progress_of(move: PartitionMove) -> str:
     return ", ".join(f"node {copy.node_id}: {move.share_of(copy):.0%}" for copy in move.copies)
 
 
-def _how_far(moves: Sequence[PartitionMove]) -> str:
+def _moves_in_progress_text(moves: Sequence[PartitionMove]) -> str:
     """Return the end of a progress line. Moves that are copying data come first."""
-    copying = sorted(moves, key=lambda move: not move.copies)[:SHOWN_MAX]
-    named = [f"{move.topic}/{move.partition} ({progress_of(move)})" for move in copying]
+    copying = sorted(moves, key=lambda move: not move.copies)[:PARTITIONS_SHOWN_MAX]
+    named = [f"{move.topic}/{move.partition} ({move_progress_text(move)})" for move in copying]
     return f"; under way: {', '.join(named)}" if named else ""
 
 
-def listed(node_ids: Sequence[int]) -> str:
+def join_node_ids(node_ids: Sequence[int]) -> str:
     """Join node ids with commas, or return "none"."""
     return ", ".join(map(str, node_ids)) or "none"

@@ -11,32 +11,32 @@ from contextlib import aclosing
 from typing import Final, NamedTuple
 
 from streamlog.client import Client, ConnectionLost
-from streamlog.client.connections.cluster_metadata import ClusterMetadata, TopicView
+from streamlog.client.connections.cluster_metadata import CachedTopic, ClusterMetadata
 from streamlog.client.connections.connection import LOG_SERVICE
-from streamlog.client.connections.leader_calls import LeaderCalls
+from streamlog.client.connections.leader_calls import LeaderRouter
 from streamlog.client.connections.offset_lookup import OffsetLookup
 from streamlog.client.errors import from_transport, from_wire
-from streamlog.client.produce.record_encoder import OFFSET_FIELDS, encode_record, headers_fields
+from streamlog.client.produce.record_encoder import OFFSET_FIELDS, encode_headers, encode_record
 from streamlog.client.records import Headers
-from streamlog.client.transport import ClientStream, TransportError
+from streamlog.client.transport import TransportError, TransportStream
 from streamlog.model import batch as format_
 from streamlog.model.record_set import encode_payload, new_compressor
-from streamlog.tools.outbox.table import Row
+from streamlog.tools.outbox.table import OutboxRow
 from streamlog.v1 import log_service_pb2 as pb
 from streamlog.v1.batch_pb2 import RecordBatch
 from streamlog.v1.record_pb2 import RecordSet
 
-HEADER: Final = "outbox.id"
+OUTBOX_ID_HEADER: Final = "outbox.id"
 TOKEN_BYTES: Final = 8
 EPOCH_MAX: Final = 2**31 - 1
 TIMEOUT_S: Final = 10
 METADATA_AGE_S: Final = 1
 
-Content = tuple[bytes | None, bytes | None, Headers]
+RecordContent = tuple[bytes | None, bytes | None, Headers]
 """A record's key, value and headers."""
 
 
-class Batch(NamedTuple):
+class OutboxBatch(NamedTuple):
     """The identity of a batch of outbox rows. It is stored as JSON in their column `batch`.
 
     Invariant: the batch is not in the log before the offset `start`.
@@ -57,22 +57,22 @@ def as_bytes(content: str | bytes | None) -> bytes | None:
     return content.encode() if isinstance(content, str) else content
 
 
-def content_of(row: Row) -> Content:
+def content_of(row: OutboxRow) -> RecordContent:
     """Return the key, value and headers of the row's record, without the `outbox.id` header."""
     headers = tuple((name, as_bytes(value)) for name, value in row.headers or ())
     return as_bytes(row.key), as_bytes(row.value), headers
 
 
-def encoded(row: Row, index: int, token: str = "00" * TOKEN_BYTES) -> bytes:
+def encode_row(row: OutboxRow, index: int, token: str = "00" * TOKEN_BYTES) -> bytes:
     """Encode a row as the record with this index in a batch. Raises ValueError."""
     if row.headers is None:
         raise ValueError("its headers are not a JSON object")
-    headers = [*row.headers, [HEADER, f"{token}:{row.id}"]]
-    fields = headers_fields([(name, as_bytes(value)) for name, value in headers])
+    headers = [*row.headers, [OUTBOX_ID_HEADER, f"{token}:{row.id}"]]
+    fields = encode_headers([(name, as_bytes(value)) for name, value in headers])
     return encode_record(as_bytes(row.key), as_bytes(row.value), b"", fields + OFFSET_FIELDS[index])
 
 
-async def _produce(stream: ClientStream, entry: pb.ProduceEntry) -> pb.ProduceResponse:
+async def _produce(stream: TransportStream, entry: pb.ProduceEntry) -> pb.ProduceResponse:
     await stream.send(pb.ProduceRequest(entries=[entry]).SerializeToString())
     await stream.done_sending()
     answer = pb.ProduceResponse()
@@ -81,64 +81,72 @@ async def _produce(stream: ClientStream, entry: pb.ProduceEntry) -> pb.ProduceRe
     return answer
 
 
-class Batches:
+class OutboxProducer:
     """Creates, sends and finds batches in the cluster. Methods raise ClientError and TimeoutError."""
 
     def __init__(self, client: Client) -> None:
-        self._client, self._metadata = client, ClusterMetadata(**client.settings)
+        self._client = client
+        self._metadata = ClusterMetadata(**client.settings)
         self._compressor = new_compressor()
         self._producer_id = self._epoch = 0
-        self._refreshed_s = 0.0
+        self._refreshed_at_s = 0.0
         self.cluster_id = ""
 
     async def init_producer(self) -> None:
         """Get a producer id. Call this before any other method."""
         request = pb.InitProducerRequest()
-        response = await self._metadata.call_any(request, pb.InitProducerResponse, idempotent=True)
+        response = await self._metadata.call_any_node(
+            request, pb.InitProducerResponse, idempotent=True
+        )
         self._producer_id, self._epoch = response.producer_id, response.producer_epoch
         self.cluster_id = self._metadata.connections.cluster_id
 
-    async def topic(self, name: str) -> TopicView:
+    async def topic(self, name: str) -> CachedTopic:
         """Return a topic's metadata, which is refreshed when it is older than METADATA_AGE_S."""
-        if time.monotonic() - self._refreshed_s > METADATA_AGE_S:
+        if time.monotonic() - self._refreshed_at_s > METADATA_AGE_S:
             await self._metadata.refresh()
-            self._refreshed_s = time.monotonic()
+            self._refreshed_at_s = time.monotonic()
         return await self._metadata.topic(name)
 
-    async def new(self, topic: TopicView, partition: int) -> Batch:
+    async def new(self, topic: CachedTopic, partition: int) -> OutboxBatch:
         """Return a new batch. It has its own producer epoch, which fences the earlier batches."""
         if self._epoch == EPOCH_MAX:
             await self.init_producer()
         self._epoch += 1
         to = self.cluster_id, topic.name, topic.topic_id, partition
-        return Batch(*to, self._producer_id, self._epoch, secrets.token_hex(TOKEN_BYTES))
+        return OutboxBatch(*to, self._producer_id, self._epoch, secrets.token_hex(TOKEN_BYTES))
 
-    async def end(self, batch: Batch) -> int:
+    async def end(self, batch: OutboxBatch) -> int:
         """Return the end offset of the batch's partition."""
         to = batch.topic_id, batch.partition
-        return (await OffsetLookup(LeaderCalls(self._metadata)).find([to], "latest"))[0].offset
+        return (await OffsetLookup(LeaderRouter(self._metadata)).find_offsets([to], "latest"))[
+            0
+        ].offset
 
-    async def stored(self, batch: Batch) -> Counter[Content]:
+    async def stored(self, batch: OutboxBatch) -> Counter[RecordContent]:
         """Return the batch's records from the log, or none if it is not there.
 
         The log itself is searched, because a partition forgets a producer after many others.
         """
         reading = self._client.read(batch.topic, partitions=[batch.partition], start=batch.start)
-        prefix, found = f"{batch.token}:".encode(), Counter[Content]()
+        prefix = f"{batch.token}:".encode()
+        found = Counter[RecordContent]()
         async with aclosing(reading.batches()) as parts, asyncio.timeout(TIMEOUT_S) as timeout:
             async for part in parts:
                 timeout.reschedule(asyncio.get_running_loop().time() + TIMEOUT_S)
                 for record in part.records:
                     name, value = record.headers[-1] if record.headers else ("", None)
-                    if name == HEADER and (value or b"").startswith(prefix):
+                    if name == OUTBOX_ID_HEADER and (value or b"").startswith(prefix):
                         found[record.key, record.value, tuple(record.headers[:-1])] += 1
                     elif found:  # The records of a batch are stored together.
                         return found
         return found
 
-    async def send(self, batch: Batch, rows: Sequence[Row]) -> None:
+    async def send(self, batch: OutboxBatch, rows: Sequence[OutboxRow]) -> None:
         """Make one attempt to send the batch. Only the holder of the table's lock may try again."""
-        entry = pb.ProduceEntry(topic_id=batch.topic_id, batch=self._framed(batch, rows))
+        entry = pb.ProduceEntry(
+            topic_id=batch.topic_id, batch=self._build_record_batch(batch, rows)
+        )
         if (address := self._metadata.leader_address(batch.topic_id, batch.partition)) is None:
             raise ConnectionLost(f"partition {batch.partition} has no leader", retriable=True)
         async with asyncio.timeout(TIMEOUT_S):
@@ -155,8 +163,8 @@ class Batches:
         if answer.results[0].HasField("error"):
             raise from_wire(answer.results[0].error)
 
-    def _framed(self, batch: Batch, rows: Sequence[Row]) -> RecordBatch:
-        content = b"".join(encoded(row, index, batch.token) for index, row in enumerate(rows))
+    def _build_record_batch(self, batch: OutboxBatch, rows: Sequence[OutboxRow]) -> RecordBatch:
+        content = b"".join(encode_row(row, index, batch.token) for index, row in enumerate(rows))
         packed = encode_payload(RecordSet.FromString(content), self._compressor)
         flags = format_.HAS_PRODUCER | packed.codec << format_.CODEC_SHIFT
         now_ms = self._metadata.environment.clock.wall_ms()

@@ -13,41 +13,46 @@ import psycopg
 from streamlog.client import Client
 from streamlog.model.command_failure import CommandFailed
 from streamlog.model.redaction import redact_urls
-from streamlog.tools.outbox.batches import Batches
-from streamlog.tools.outbox.reader import RETRY_S, Reader
-from streamlog.tools.outbox.table import Table, TableChanged
-from streamlog.tools.reporting import Note
+from streamlog.tools.outbox.batches import OutboxProducer
+from streamlog.tools.outbox.reader import RETRY_S, OutboxReader
+from streamlog.tools.outbox.table import OutboxTable, TableChanged
+from streamlog.tools.reporting import NoteCallback
 
-START_S: Final = 30.0
+FIRST_CONNECT_TIMEOUT_S: Final = 30.0
 """How long the first connection is retried after an error that may or may not be temporary."""
 
 # A failed connection has no SQLSTATE, so only its text tells the cause.
-_WRONG_DSN: Final = re.compile(
+_WRONG_DSN_ERRORS: Final = re.compile(
     "authentication failed|no password|does not exist|pg_hba|permission denied|invalid|certificate"
 )
-_TEMPORARY: Final = re.compile(
+_TEMPORARY_ERRORS: Final = re.compile(
     "the database system is|accepting connections|too many|connection slots|read-only"
 )
 
 
 async def read_outbox(
-    options: dict[str, Any], name: str, new_client: Callable[[], Client], note: Note
+    options: dict[str, Any], name: str, new_client: Callable[[], Client], note: NoteCallback
 ) -> None:
     """Read the table until the task is cancelled. Raises CommandFailed and ClientError."""
     async with new_client() as client:
-        batches = Batches(client)
+        batches = OutboxProducer(client)
         await batches.init_producer()
-        await _Sessions(options, name, batches, lambda text: note(redact_urls(text))).run()
+        await _SessionLoop(options, name, batches, lambda text: note(redact_urls(text))).run()
 
 
-class _Sessions:
+class _SessionLoop:
     """Opens one session after another. Once the table was usable, no database error ends the
     command.
     """
 
-    def __init__(self, options: dict[str, Any], name: str, batches: Batches, note: Note) -> None:
-        self._options, self._name, self._batches, self._note = options, name, batches, note
-        self._give_up_at_s = time.monotonic() + START_S
+    def __init__(
+        self, options: dict[str, Any], name: str, batches: OutboxProducer, note: NoteCallback
+    ) -> None:
+        self._options = options
+        self._name = name
+        self._producer = batches
+        self._note = note
+        self._give_up_at_s = time.monotonic() + FIRST_CONNECT_TIMEOUT_S
         self._has_started = False
         self._last_problem = ""
 
@@ -56,43 +61,44 @@ class _Sessions:
             try:
                 session = await psycopg.AsyncConnection.connect(autocommit=True, **self._options)
                 async with session:
-                    await self._read(Table(session, self._name))
+                    await self._lock_and_read(OutboxTable(session, self._name))
             except TableChanged:
                 self._note(f"{self._name} was recreated or altered; starting over")
                 continue
             except psycopg.Error as error:
-                self._failed(error)
+                self._handle_error(error)
             await asyncio.sleep(RETRY_S)
 
-    async def _read(self, table: Table) -> None:
-        is_reader = await table.try_lock()
-        self._has_started, self._last_problem = True, ""
+    async def _lock_and_read(self, table: OutboxTable) -> None:
+        is_reader = await table.try_become_reader()
+        self._has_started = True
+        self._last_problem = ""
         if not is_reader:
             self._note(f"standing by: another reader has {table.name}")
-            while not await table.try_lock():
+            while not await table.try_become_reader():
                 await asyncio.sleep(RETRY_S)
         self._note(f"reading {table.name}")
-        if not table.has_order:
+        if not table.has_ordered_ids:
             self._note(
                 "the column id is a uuid, so rows are not sent in the order of their inserts"
             )
-        await Reader(table, self._batches, self._note).run()
+        await OutboxReader(table, self._producer, self._note).run()
 
-    def _failed(self, error: psycopg.Error) -> None:
+    def _handle_error(self, error: psycopg.Error) -> None:
         """Report an error once while it lasts. Raises CommandFailed if the start was wrong."""
         why = "PostgreSQL: " + " ".join((error.diag.message_primary or str(error)).split())
         if isinstance(error, psycopg.ProgrammingError):
             why += f"; the reader selects, updates and deletes in {self._name} (see --print-sql)"
-        if not (self._has_started or self._may_pass(error)):
+        if not (self._has_started or self._may_be_temporary(error)):
             raise CommandFailed(redact_urls(why)) from None
         if why != self._last_problem:
             self._note(f"{why}; connecting again")
         self._last_problem = why
 
-    def _may_pass(self, error: psycopg.Error) -> bool:
+    def _may_be_temporary(self, error: psycopg.Error) -> bool:
         """Return whether an error at the start is worth waiting out."""
         if not isinstance(error, psycopg.OperationalError | psycopg.InternalError):
             return False
-        if error.sqlstate is not None or _TEMPORARY.search(str(error)):
+        if error.sqlstate is not None or _TEMPORARY_ERRORS.search(str(error)):
             return True
-        return not _WRONG_DSN.search(str(error)) and time.monotonic() < self._give_up_at_s
+        return not _WRONG_DSN_ERRORS.search(str(error)) and time.monotonic() < self._give_up_at_s

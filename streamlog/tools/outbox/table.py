@@ -1,6 +1,6 @@
 """Reads and changes the outbox table, always on the session that holds the reader's advisory locks.
 
-Invariant: a row is marked or deleted only while `lock` holds it, with the content that was read.
+Invariant: a row is marked or deleted only while `lock_rows` holds it, with the content that was read.
 """
 # ruff: noqa: S608 - statements are put together from constants and the quoted name of the table
 
@@ -20,7 +20,7 @@ from psycopg.sql import Identifier
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.redaction import redact_urls
 
-DEFINITION: Final = """\
+CREATE_TABLE_SQL: Final = """\
 CREATE TABLE {table} (
     id bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY,
     topic text NOT NULL,
@@ -45,52 +45,52 @@ NAME_LOCK_CLASS: Final = int.from_bytes(b"SLON")
 
 RowId = int | UUID
 
-_SESSION: Final = f"""
+_SESSION_SETUP_SQL: Final = f"""
     SET idle_session_timeout = {SESSION_TIMEOUT_MS}; SET tcp_user_timeout = {SESSION_TIMEOUT_MS};
     SET idle_in_transaction_session_timeout = {SESSION_TIMEOUT_MS};
     SET lock_timeout = {SESSION_TIMEOUT_MS}; SET statement_timeout = 0;
     SET synchronous_commit = on; SET default_transaction_isolation = 'read committed';
     SET client_encoding = 'UTF8'; SET row_security = off; SET jit = off"""
-_TRY_LOCK: Final = """
+_TRY_LOCK_SQL: Final = """
     SELECT pg_try_advisory_lock($1, hashtext(relnamespace::regnamespace::text || '.' || relname))
         AND pg_try_advisory_lock($2, oid::int)
     FROM pg_class WHERE oid = $3::oid"""
-_SHAPE: Final = """
+_COLUMN_TYPES_SQL: Final = """
     SELECT $1::regclass::oid, t.id, t.key, t.value, t.topic, t.headers, t.batch
     FROM (SELECT) one LEFT JOIN {table} t ON false"""
-_TOPIC: Final = "coalesce(t.topic::text, '')"
-_SIZE: Final = """(coalesce(octet_length({key}), 0)::bigint + coalesce(octet_length({value}), 0)
+_TOPIC_SQL: Final = "coalesce(t.topic::text, '')"
+_ROW_SIZE_SQL: Final = """(coalesce(octet_length({key}), 0)::bigint + coalesce(octet_length({value}), 0)
     + coalesce(octet_length(t.headers::text), 0))"""
-_VERSION: Final = f"""CASE WHEN {_SIZE} <= {ROW_BYTES_MAX}
-    THEN hashtextextended(ROW(t.topic, t.key, t.value, t.headers)::text, 0) ELSE {_SIZE} END"""
-_CONTENT: Final = f"""
-    t.id, {_TOPIC}, CASE WHEN {_SIZE} <= {ROW_BYTES_MAX} THEN {{key}} END,
-    CASE WHEN {_SIZE} <= {ROW_BYTES_MAX} THEN {{value}} END,
+_ROW_VERSION_SQL: Final = f"""CASE WHEN {_ROW_SIZE_SQL} <= {ROW_BYTES_MAX}
+    THEN hashtextextended(ROW(t.topic, t.key, t.value, t.headers)::text, 0) ELSE {_ROW_SIZE_SQL} END"""
+_ROW_COLUMNS_SQL: Final = f"""
+    t.id, {_TOPIC_SQL}, CASE WHEN {_ROW_SIZE_SQL} <= {ROW_BYTES_MAX} THEN {{key}} END,
+    CASE WHEN {_ROW_SIZE_SQL} <= {ROW_BYTES_MAX} THEN {{value}} END,
     CASE coalesce(jsonb_typeof(to_jsonb(t.headers)), 'null') WHEN 'null' THEN ARRAY[]::text[]
         WHEN 'object' THEN ARRAY(SELECT ARRAY[h.key, h.value] FROM jsonb_each_text(to_jsonb(t.headers)) h)
-    END, {_SIZE}, t.batch, {_VERSION}"""
-_MARKED: Final = f"""
-    SELECT {_CONTENT} FROM {{table}} t WHERE t.batch IS NOT NULL AND {_TOPIC} = (
-        SELECT min({_TOPIC}) FROM {{table}} t WHERE t.batch IS NOT NULL AND {_TOPIC} <> ALL($1))
+    END, {_ROW_SIZE_SQL}, t.batch, {_ROW_VERSION_SQL}"""
+_MARKED_ROWS_SQL: Final = f"""
+    SELECT {_ROW_COLUMNS_SQL} FROM {{table}} t WHERE t.batch IS NOT NULL AND {_TOPIC_SQL} = (
+        SELECT min({_TOPIC_SQL}) FROM {{table}} t WHERE t.batch IS NOT NULL AND {_TOPIC_SQL} <> ALL($1))
     ORDER BY t.id"""
-_OLDEST: Final = f"""
+_OLDEST_ROWS_SQL: Final = f"""
     WITH oldest AS (
-        SELECT t.id, {_SIZE} AS size FROM {{table}} t
-        WHERE {_TOPIC} <> ALL($1) AND t.id <> ALL($2::{{id}}[]) AND (t.key IS NULL
-            OR ({_TOPIC}, {{key}}) NOT IN (SELECT {_TOPIC}, {{key}} FROM {{table}} t
+        SELECT t.id, {_ROW_SIZE_SQL} AS size FROM {{table}} t
+        WHERE {_TOPIC_SQL} <> ALL($1) AND t.id <> ALL($2::{{id}}[]) AND (t.key IS NULL
+            OR ({_TOPIC_SQL}, {{key}}) NOT IN (SELECT {_TOPIC_SQL}, {{key}} FROM {{table}} t
                 WHERE t.id = ANY($2) AND t.key IS NOT NULL))
         ORDER BY t.id LIMIT $3)
-    SELECT {_CONTENT}
+    SELECT {_ROW_COLUMNS_SQL}
     FROM (SELECT id, sum(size) OVER (ORDER BY id) - size AS before FROM oldest) o
         JOIN {{table}} t ON t.id = o.id
     WHERE o.before < $4 ORDER BY t.id"""
-_BY_ID: Final = "WHERE id = ANY($1::{id}[])"
-_LOCK: Final = f"SELECT t.id, t.batch, {_VERSION} FROM {{table}} t {_BY_ID} FOR UPDATE SKIP LOCKED"
-_SENT_AS_THEY_ARE: Final = {types[name].oid for name in ("bytea", "text", "varchar", "bpchar")}
+_WHERE_IDS_SQL: Final = "WHERE id = ANY($1::{id}[])"
+_LOCK_ROWS_SQL: Final = f"SELECT t.id, t.batch, {_ROW_VERSION_SQL} FROM {{table}} t {_WHERE_IDS_SQL} FOR UPDATE SKIP LOCKED"
+_UNCONVERTED_TYPE_OIDS: Final = {types[name].oid for name in ("bytea", "text", "varchar", "bpchar")}
 _ID_TYPES: Final = {types[name].oid: name for name in ("int2", "int4", "int8", "numeric", "uuid")}
 
 
-class Row(NamedTuple):
+class OutboxRow(NamedTuple):
     """A row of the outbox table, as it was read."""
 
     id: RowId
@@ -106,10 +106,10 @@ class Row(NamedTuple):
     """A hash of the content, which shows whether the row was updated since."""
 
 
-class Locked(NamedTuple):
-    """The result of `Table.lock`. A row that was updated or deleted meanwhile is in neither set."""
+class RowLocks(NamedTuple):
+    """The result of `OutboxTable.lock_rows`. A row that was updated or deleted meanwhile is in neither set."""
 
-    ours: set[RowId]
+    acquired: set[RowId]
     """The rows that this transaction has locked, and that are unchanged."""
     busy: set[RowId]
     """The rows that another transaction has locked."""
@@ -119,7 +119,7 @@ class TableChanged(Exception):
     """The table was recreated, or a column has another type. The reader must start over."""
 
 
-def quoted(name: str) -> str:
+def quote_table_name(name: str) -> str:
     """Return a table's name quoted for SQL. Raises CommandFailed."""
     parts = name.split(".")
     if redact_urls(name) != name:  # PostgreSQL would repeat a part of it, which nothing recognises.
@@ -136,14 +136,14 @@ def quoted(name: str) -> str:
 def connection_options(dsn: str) -> dict[str, Any]:
     """Return psycopg's options for a DSN. Raises CommandFailed, whose message repeats none of it."""
     try:
-        given = conninfo_to_dict(dsn)
+        dsn_options = conninfo_to_dict(dsn)
     except (ProgrammingError, UnicodeError):
         raise CommandFailed(
             "--dsn is neither postgresql://USER@HOST/DATABASE nor 'host=… user=… dbname=…'",
             EXIT_USAGE,
         ) from None
     # Search the raw text too: libpq reads a badly escaped password as a host or port, and prints it.
-    text = " ".join([dsn, *(f"{key}=" for key in given)])
+    text = " ".join([dsn, *(f"{key}=" for key in dsn_options)])
     if re.search(r"://.*:.*@|(password|secret|_key)\s*=", text, re.IGNORECASE):
         raise CommandFailed(
             "--dsn has a password, which the process list shows; put it into ~/.pgpass, or into a"
@@ -156,87 +156,101 @@ def connection_options(dsn: str) -> dict[str, Any]:
         "connect_timeout": SESSION_TIMEOUT_MS // 1_000,
         "keepalives_idle": SESSION_TIMEOUT_MS // 1_000,
         "tcp_user_timeout": SESSION_TIMEOUT_MS,
-        **given,
+        **dsn_options,
     }
 
 
-class Table:
+class OutboxTable:
     """The outbox table in one database session. `name` is quoted. Methods raise psycopg.Error."""
 
     def __init__(self, connection: AsyncConnection, name: str) -> None:
-        self._connection, self.name = connection, name
+        self._connection = connection
+        self.name = name
         self._shape: tuple[int, ...] = ()
-        self._parts = {"table": name}
+        self._sql_fragments = {"table": name}
         """The parts of the statements that depend on the table."""
 
     @property
-    def has_order(self) -> bool:
+    def has_ordered_ids(self) -> bool:
         """Whether the ids give the order in which the rows were inserted."""
-        return self._parts["id"] != "uuid"
+        return self._sql_fragments["id"] != "uuid"
 
-    async def try_lock(self) -> bool:
+    async def try_become_reader(self) -> bool:
         """Try to become the table's reader, for as long as this session lasts.
 
         PostgreSQL ends the session when it is silent. Raises CommandFailed for unusable ids.
         """
-        await self._run(_SESSION)
+        await self._execute(_SESSION_SETUP_SQL)
         self._shape = oid, id_type, key_type, value_type, *_ = await self._read_shape()
         if id_type not in _ID_TYPES:
             raise CommandFailed(f"the column id of {self.name} must be a whole number or a uuid")
-        self._parts["id"] = _ID_TYPES[id_type]
+        self._sql_fragments["id"] = _ID_TYPES[id_type]
         for column, its_type in (("key", key_type), ("value", value_type)):
-            self._parts[column] = f"t.{column}" + "::text" * (its_type not in _SENT_AS_THEY_ARE)
+            self._sql_fragments[column] = f"t.{column}" + "::text" * (
+                its_type not in _UNCONVERTED_TYPE_OIDS
+            )
         await self.mark([], None)  # A missing permission shows before there are rows.
         await self.delete([])
-        if await self._run(_TRY_LOCK, NAME_LOCK_CLASS, LOCK_CLASS, oid) == [(True,)]:
+        if await self._execute(_TRY_LOCK_SQL, NAME_LOCK_CLASS, LOCK_CLASS, oid) == [(True,)]:
             return True
-        await self._run("SELECT pg_advisory_unlock_all()")
+        await self._execute("SELECT pg_advisory_unlock_all()")
         return False
 
     async def heartbeat(self) -> None:
         """Keep the session alive."""
-        await self._run("SELECT")
+        await self._execute("SELECT")
 
-    async def next_rows(self, held_topics: list[str], held_ids: list[RowId]) -> list[Row]:
+    async def next_rows(self, held_topics: list[str], held_ids: list[RowId]) -> list[OutboxRow]:
         """Return all marked rows of one topic, or else the oldest rows that no held row precedes.
 
         Raises TableChanged.
         """
-        found = await self._run(_MARKED, held_topics) or await self._run(
-            _OLDEST, held_topics, held_ids, ROUND_ROWS, ROUND_BYTES
+        found = await self._execute(_MARKED_ROWS_SQL, held_topics) or await self._execute(
+            _OLDEST_ROWS_SQL, held_topics, held_ids, ROUND_ROWS, ROUND_BYTES
         )
         if found and await self._read_shape() != self._shape:
             raise TableChanged
-        return list(map(Row._make, found))
+        return list(map(OutboxRow._make, found))
 
     @asynccontextmanager
-    async def lock(self, rows: Sequence[Row]) -> AsyncIterator[Locked]:
+    async def lock_rows(self, rows: Sequence[OutboxRow]) -> AsyncIterator[RowLocks]:
         """Run a transaction that locks the given rows, except changed ones and those locked by others."""
         async with self._connection.transaction():
-            now = {id_: state for id_, *state in await self._run(_LOCK, [row.id for row in rows])}
+            now = {
+                id_: state
+                for id_, *state in await self._execute(_LOCK_ROWS_SQL, [row.id for row in rows])
+            }
             ours = {row.id for row in rows if now.get(row.id) == [row.batch, row.version]}
             skipped = [row.id for row in rows if row.id not in now]
-            busy = await self._run(f"SELECT id FROM {{table}} {_BY_ID}", skipped) if skipped else []
-            yield Locked(ours, {id_ for (id_,) in busy})
+            busy = (
+                await self._execute(f"SELECT id FROM {{table}} {_WHERE_IDS_SQL}", skipped)
+                if skipped
+                else []
+            )
+            yield RowLocks(ours, {id_ for (id_,) in busy})
 
-    async def mark(self, rows: Iterable[Row], batch: str | None) -> None:
+    async def mark(self, rows: Iterable[OutboxRow], batch: str | None) -> None:
         """Set or clear the mark of locked rows."""
         ids = [row.id for row in rows]
-        await self._run(f"UPDATE {{table}} SET batch = $2 {_BY_ID}", ids, batch)
+        await self._execute(f"UPDATE {{table}} SET batch = $2 {_WHERE_IDS_SQL}", ids, batch)
 
-    async def delete(self, rows: Iterable[Row]) -> None:
+    async def delete(self, rows: Iterable[OutboxRow]) -> None:
         """Delete locked rows."""
-        await self._run(f"DELETE FROM {{table}} {_BY_ID}", [row.id for row in rows])
+        await self._execute(f"DELETE FROM {{table}} {_WHERE_IDS_SQL}", [row.id for row in rows])
 
     async def _read_shape(self) -> tuple[int, ...]:
         """Return the table's OID and the types of its columns."""
         async with AsyncRawCursor(self._connection) as cursor:
-            await cursor.execute(_SHAPE.format(table=self.name), [self.name], prepare=False)
+            await cursor.execute(
+                _COLUMN_TYPES_SQL.format(table=self.name), [self.name], prepare=False
+            )
             ((oid, *_),) = await cursor.fetchall()
             return oid, *(each.type_code for each in (cursor.description or [])[1:])
 
-    async def _run(self, statement: str, *values: object) -> list[Any]:
+    async def _execute(self, statement: str, *values: object) -> list[Any]:
         # Not prepared: a plan for an empty table is a bad one for a backlog.
         async with AsyncRawCursor(self._connection) as cursor:
-            await cursor.execute(statement.format(**self._parts), values or None, prepare=False)
+            await cursor.execute(
+                statement.format(**self._sql_fragments), values or None, prepare=False
+            )
             return await cursor.fetchall() if cursor.description else []

@@ -19,47 +19,51 @@ SUSPECTS_MAX: Final = 65_536
 """Beyond this number, the oldest suspects are forgotten."""
 
 
-class Suspects:
+class CrashSuspects:
     """The checksums of the messages that crashed processes held. Only the parent adds to them."""
 
     def __init__(self) -> None:
         self._checksums = RawArray(c_uint32, SUSPECTS_MAX)
-        self._added = RawValue(c_uint64)
-        self._copied = 0
-        self._copy: set[int] = set()
+        self._added_count = RawValue(c_uint64)
+        self._cached_count = 0
+        self._cached_checksums: set[int] = set()
 
     def add(self, checksum: int) -> None:
         """Make a message a suspect for all processes."""
-        self._checksums[self._added.value % SUSPECTS_MAX] = checksum
-        self._added.value += 1
+        self._checksums[self._added_count.value % SUSPECTS_MAX] = checksum
+        self._added_count.value += 1
 
     def __contains__(self, checksum: int) -> bool:
-        if (added := self._added.value) != self._copied:
-            self._copied, self._copy = added, set(self._checksums[: min(added, SUSPECTS_MAX)])
-        return checksum in self._copy
+        if (added := self._added_count.value) != self._cached_count:
+            self._cached_count, self._cached_checksums = (
+                added,
+                set(self._checksums[: min(added, SUSPECTS_MAX)]),
+            )
+        return checksum in self._cached_checksums
 
 
-class HeldMessages:
+class WorkerMessages:
     """The messages that one process holds, and a few that it has recently settled."""
 
-    def __init__(self, suspects: Suspects, concurrency: int) -> None:
+    def __init__(self, suspects: CrashSuspects, concurrency: int) -> None:
         self._suspects = suspects
         slots = 2 * concurrency  # A handler begins while its predecessor's message is settled.
         self._checksums = RawArray(c_uint32, slots)
         self._messages: list[Message[Any] | None] = [None] * slots
         self._slot = 0
 
-    def note_arrival(self, message: Message[Any]) -> bool:
+    def record_arrival(self, message: Message[Any]) -> bool:
         """Record in the child that a message has arrived. Return whether it must run alone."""
         for _ in self._messages:
             self._slot = (self._slot + 1) % len(self._messages)
             if (previous := self._messages[self._slot]) is None or previous.is_settled:
                 break
         checksum = crc32(message.id.encode()) or 1  # 0 marks an empty slot.
-        self._messages[self._slot], self._checksums[self._slot] = message, checksum
+        self._messages[self._slot] = message
+        self._checksums[self._slot] = checksum
         return message.deliveries > 1 and checksum in self._suspects
 
-    def note_crash(self) -> None:
+    def mark_as_suspects(self) -> None:
         """Mark the held messages as suspects. The parent calls this after the process has crashed."""
         for checksum in set(self._checksums) - {0}:
             self._suspects.add(checksum)

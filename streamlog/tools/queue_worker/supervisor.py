@@ -19,13 +19,13 @@ from types import FrameType
 from typing import Any, Final
 
 from streamlog.model.command_failure import EXIT_FAILED, EXIT_INTERRUPTED, CommandFailed
-from streamlog.model.text import counted
-from streamlog.tools.queue_worker.crash_suspects import HeldMessages, Suspects
+from streamlog.model.text import format_count
+from streamlog.tools.queue_worker.crash_suspects import CrashSuspects, WorkerMessages
 from streamlog.tools.queue_worker.worker_process import (
-    EXITING,
-    READY,
-    REPLACE,
-    Assignment,
+    EXITING_REPORT,
+    READY_REPORT,
+    REPLACE_REPORT,
+    WorkerProcessOptions,
     run_worker_process,
     stop_signals,
 )
@@ -33,7 +33,7 @@ from streamlog.tools.queue_worker.worker_process import (
 RESTART_PAUSE_S: Final = 1.0
 
 
-def _kill(child: BaseProcess) -> None:
+def _kill_process_group(child: BaseProcess) -> None:
     """Kill a child and the subprocesses of its handlers."""
     assert child.pid is not None
     child.kill()
@@ -48,21 +48,25 @@ class _Child:
 
     process: BaseProcess
     pipe: Connection
-    held: HeldMessages
+    held: WorkerMessages
     is_ready: bool = False
     is_retiring: bool = False
     is_exiting: bool = False
 
 
-class Supervisor:
+class WorkerSupervisor:
     """Starts the worker processes, replaces them, and stops them together."""
 
-    def __init__(self, assignment: Assignment, processes: int, say: Callable[[str], None]) -> None:
-        self._assignment, self._wanted, self._say = assignment, processes, say
+    def __init__(
+        self, assignment: WorkerProcessOptions, processes: int, say: Callable[[str], None]
+    ) -> None:
+        self._worker_options = assignment
+        self._process_count = processes
+        self._print_status = say
         self._context = get_context("spawn")  # gRPC does not survive a fork.
         self._children: list[_Child] = []
-        self._suspects = Suspects()
-        self._signals = 0
+        self._suspects = CrashSuspects()
+        self._signal_count = 0
         self._is_stopping = self._was_announced = False
         self._start_at_s = 0.0
         self._exit_code = 0
@@ -73,19 +77,19 @@ class Supervisor:
         previous = {number: signal.signal(number, self._on_signal) for number in stop_signals()}
         try:
             while self._children or not self._is_stopping:
-                if self._signals > 1:
+                if self._signal_count > 1:
                     return EXIT_INTERRUPTED
-                if self._signals and not self._is_stopping:
+                if self._signal_count and not self._is_stopping:
                     self._stop()
-                    self._say("stopping: waiting for running handlers; repeat to end them")
-                self._start_missing()
+                    self._print_status("stopping: waiting for running handlers; repeat to end them")
+                self._start_missing_children()
                 # The timeout is for the signals, whose handler only counts them.
                 wait([each.pipe for each in self._children if not each.pipe.closed], timeout=0.1)
                 for child in list(self._children):
-                    self._attend(child)
+                    self._poll_child(child)
         finally:
             for child in self._children:
-                _kill(child.process)
+                _kill_process_group(child.process)
             for number, handler in previous.items():
                 signal.signal(number, handler)
         if self._failure is not None:
@@ -94,30 +98,31 @@ class Supervisor:
 
     def _on_signal(self, number: int, frame: FrameType | None) -> None:
         # A closing terminal can send SIGHUP twice, which is not a request to hurry.
-        if number != signal.SIGHUP or not self._signals:
-            self._signals += 1
+        if number != signal.SIGHUP or not self._signal_count:
+            self._signal_count += 1
 
     def _stop(self) -> None:
         self._is_stopping = True
         for child in self._children:
             child.process.terminate()
 
-    def _start_missing(self) -> None:
+    def _start_missing_children(self) -> None:
         if self._is_stopping or time.monotonic() < self._start_at_s:
             return
-        for _ in range(self._wanted - len(self._children)):
+        for _ in range(self._process_count - len(self._children)):
             ours, theirs = self._context.Pipe()
-            held = HeldMessages(self._suspects, self._assignment.concurrency)
+            held = WorkerMessages(self._suspects, self._worker_options.concurrency)
             child = self._context.Process(
-                target=run_worker_process, args=(self._assignment, theirs, held)
+                target=run_worker_process, args=(self._worker_options, theirs, held)
             )
             child.start()
             theirs.close()
             self._children.append(_Child(child, ours, held))
 
-    def _attend(self, child: _Child) -> None:
+    def _poll_child(self, child: _Child) -> None:
         """Read a child's reports. If the child has ended, replace it or stop all the others."""
-        pipe, code = child.pipe, child.process.exitcode
+        pipe = child.pipe
+        code = child.process.exitcode
         try:
             while not pipe.closed and pipe.poll():
                 self._on_report(child, pipe.recv())
@@ -129,32 +134,37 @@ class Supervisor:
         self._children.remove(child)
         has_crashed = child.is_ready and (code < 0 or not child.is_exiting)
         if has_crashed:
-            child.held.note_crash()
+            child.held.mark_as_suspects()
         is_replaced = has_crashed or child.is_retiring
-        if self._is_stopping or self._signals:
+        if self._is_stopping or self._signal_count:
             return
         why = f"was ended by signal {-code}" if code < 0 else f"exited with code {code}"
         if is_replaced:
-            self._say(f"note: process {child.process.pid} {why}; starting another")
+            self._print_status(f"note: process {child.process.pid} {why}; starting another")
             self._start_at_s = time.monotonic() + RESTART_PAUSE_S
             return
         if self._failure is None:
-            self._say(f"stopping: process {child.process.pid} {why}")
+            self._print_status(f"stopping: process {child.process.pid} {why}")
         self._exit_code = EXIT_FAILED if code < 0 else code
         self._stop()
 
     def _on_report(self, child: _Child, report: Any) -> None:
-        if report == REPLACE:
+        if report == REPLACE_REPORT:
             child.is_retiring = True
-        elif report == EXITING:
+        elif report == EXITING_REPORT:
             child.is_exiting = True
-        elif report != READY:
+        elif report != READY_REPORT:
             self._failure = self._failure or CommandFailed(*report)
         else:
             child.is_ready = True
             ready = sum(each.is_ready for each in self._children)
-            if ready == self._wanted and not self._was_announced:
-                self._was_announced, each = True, self._assignment
-                processes = "1 process" if self._wanted == 1 else f"{self._wanted} processes"
-                handlers = counted(each.concurrency, "handler")
-                self._say(f"working on {each.queue}: {processes}, up to {handlers} in each")
+            if ready == self._process_count and not self._was_announced:
+                self._was_announced = True
+                each = self._worker_options
+                processes = (
+                    "1 process" if self._process_count == 1 else f"{self._process_count} processes"
+                )
+                handlers = format_count(each.concurrency, "handler")
+                self._print_status(
+                    f"working on {each.queue}: {processes}, up to {handlers} in each"
+                )

@@ -20,19 +20,19 @@ from pkgutil import resolve_name
 from typing import Any, Final
 
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
-from streamlog.tools.queue_worker.crash_suspects import HeldMessages
+from streamlog.tools.queue_worker.crash_suspects import WorkerMessages
 
-READY: Final = "ready"
+READY_REPORT: Final = "ready"
 """The report that a child sends when it has imported the handler."""
-REPLACE: Final = "replace"
+REPLACE_REPORT: Final = "replace"
 """The report that a child sends when it stops, but should be replaced."""
-EXITING: Final = "exiting"
+EXITING_REPORT: Final = "exiting"
 """The report that a child sends when it exits by itself. An exit without it is a crash."""
 LOGGED_FIELDS: Final = ("callback", "topic", "partition", "offset", "deliveries", "reason", "error")
 
 
 @dataclass(frozen=True, slots=True)
-class Assignment:
+class WorkerProcessOptions:
     """The options of a worker process: which handler to run on which queue, and how."""
 
     connection: Callable[[], dict[str, Any]]
@@ -41,7 +41,7 @@ class Assignment:
     handler: str
     concurrency: int
     time_limit_s: float | None
-    final: tuple[str, ...]
+    final_exceptions: tuple[str, ...]
 
 
 def stop_signals() -> list[signal.Signals]:
@@ -50,37 +50,39 @@ def stop_signals() -> list[signal.Signals]:
     return [signal.SIGINT, signal.SIGTERM, *([] if is_nohup else [signal.SIGHUP])]
 
 
-def run_worker_process(assignment: Assignment, parent: Connection, held: HeldMessages) -> None:
+def run_worker_process(
+    assignment: WorkerProcessOptions, parent: Connection, held_messages: WorkerMessages
+) -> None:
     """Work until a signal comes or the parent is gone. A failure is reported to the parent."""
     os.setsid()  # The terminal's signals must not reach the subprocesses of handlers.
     from streamlog.client import ClientError
 
     signal.signal(signal.SIGINT, signal.SIG_DFL)  # Nothing is leased yet, so it can simply end.
-    threading.Thread(target=_end_with, args=(parent,), daemon=True).start()
+    threading.Thread(target=_stop_when_parent_dies, args=(parent,), daemon=True).start()
     pid = os.getpid()
     try:
         # The first two entries are the standard library, which a user's queue.py must not hide.
         sys.path.insert(2, str(Path.cwd()))
-        worker = _Worker(assignment, parent, held)
-        _show_logs()
+        worker = _Worker(assignment, parent, held_messages)
+        _configure_logging()
         worker.run()
     except (CommandFailed, ClientError) as error:
         failure = error if isinstance(error, CommandFailed) else CommandFailed(str(error))
-        _report(parent, (failure.message, failure.exit_code))
+        _report_to_parent(parent, (failure.message, failure.exit_code))
         sys.exit(failure.exit_code)
     finally:
         if os.getpid() == pid:  # A handler may have forked this process.
-            _report(parent, EXITING)
+            _report_to_parent(parent, EXITING_REPORT)
 
 
-def _end_with(parent: Connection) -> None:
+def _stop_when_parent_dies(parent: Connection) -> None:
     """Shut down gracefully when the parent dies. It never writes, so the read ends only then."""
     with suppress(EOFError, OSError):
         parent.recv()
     os.kill(os.getpid(), signal.SIGTERM)
 
 
-def _report(parent: Connection, report: object) -> None:
+def _report_to_parent(parent: Connection, report: object) -> None:
     with suppress(OSError):
         parent.send(report)
 
@@ -88,11 +90,14 @@ def _report(parent: Connection, report: object) -> None:
 class _Worker:
     """Runs the user's handler on the queue. Raises CommandFailed if a name cannot be imported."""
 
-    def __init__(self, assignment: Assignment, parent: Connection, held: HeldMessages) -> None:
+    def __init__(
+        self, assignment: WorkerProcessOptions, parent: Connection, held_messages: WorkerMessages
+    ) -> None:
         from streamlog.client.handler_threads import check_handler
 
-        self._assignment, self._parent = assignment, parent
-        self._handler = _imported(assignment.handler)
+        self._assignment = assignment
+        self._parent = parent
+        self._handler = _import_object(assignment.handler)
         if not callable(self._handler):
             kind = type(self._handler).__name__
             why = f"{assignment.handler} is not a function; its type is {kind}"
@@ -104,8 +109,8 @@ class _Worker:
         self._options: dict[str, Any] = {
             "concurrency": assignment.concurrency,
             "time_limit": assignment.time_limit_s,
-            "final": tuple(map(_exception_class, assignment.final)),
-            "run_alone": held.note_arrival,
+            "final": tuple(map(_exception_class, assignment.final_exceptions)),
+            "run_alone": held_messages.record_arrival,
         }
 
     def run(self) -> None:
@@ -123,7 +128,8 @@ class _Worker:
     async def _run_async(self) -> None:
         from streamlog.client import Queue
 
-        loop, connection = asyncio.get_running_loop(), self._assignment.connection()
+        loop = asyncio.get_running_loop()
+        connection = self._assignment.connection()
 
         def stop() -> None:
             if not loop.is_closed():
@@ -138,7 +144,7 @@ class _Worker:
         pid = os.getpid()
 
         def retire(*_: object) -> None:
-            _report(self._parent, REPLACE)
+            _report_to_parent(self._parent, REPLACE_REPORT)
             stop()
 
         def on_signal(number: int, frame: object) -> None:
@@ -150,23 +156,23 @@ class _Worker:
 
         for number in stop_signals():
             signal.signal(number, on_signal)
-        _report(self._parent, READY)
+        _report_to_parent(self._parent, READY_REPORT)
         return retire
 
 
-def no_module(module: str) -> CommandFailed:
+def no_module_error(module: str) -> CommandFailed:
     """Return the error for a module that cannot be found."""
     why = f"there is no module {module!r} in {Path.cwd()} or on PYTHONPATH"
     return CommandFailed(why, EXIT_USAGE)
 
 
-def _imported(name: str) -> Any:
+def _import_object(name: str) -> Any:
     module, _, attribute = name.partition(":")
     try:
         found = resolve_name(f"{module}:")
     except Exception as error:
         if isinstance(error, ModuleNotFoundError) and f"{module}.".startswith(f"{error.name}."):
-            raise no_module(module) from None
+            raise no_module_error(module) from None
         traceback.print_exc()
         raise CommandFailed(f"importing {module} raised {type(error).__name__}: {error}") from None
     try:
@@ -182,13 +188,13 @@ def _exception_class(name: str) -> type[Exception]:
     if not module and not hasattr(builtins, attribute):
         why = f"no built-in exception is named {name!r}; for your own, give --final MODULE:CLASS"
         raise CommandFailed(why, EXIT_USAGE)
-    found = _imported(f"{module or 'builtins'}:{attribute}")
+    found = _import_object(f"{module or 'builtins'}:{attribute}")
     if not (isinstance(found, type) and issubclass(found, Exception)):
         raise CommandFailed(f"--final {name} is not a subclass of Exception", EXIT_USAGE)
     return found
 
 
-class _WithFields(logging.Formatter):
+class _FieldsFormatter(logging.Formatter):
     """Adds the values of the client's log events, which Python's own format leaves out."""
 
     def formatMessage(self, record: logging.LogRecord) -> str:  # noqa: N802 - logging's name
@@ -197,8 +203,8 @@ class _WithFields(logging.Formatter):
         return " ".join([super().formatMessage(record), *shown])
 
 
-def _show_logs() -> None:
+def _configure_logging() -> None:
     """Log to standard error, unless the handler's module has configured logging."""
     output = logging.StreamHandler()
-    output.setFormatter(_WithFields("%(asctime)s [%(process)d] %(levelname)s %(message)s"))
+    output.setFormatter(_FieldsFormatter("%(asctime)s [%(process)d] %(levelname)s %(message)s"))
     logging.basicConfig(level=logging.INFO, handlers=[output])

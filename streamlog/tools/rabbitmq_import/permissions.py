@@ -11,11 +11,18 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from streamlog.model.access.checks import check_entry
-from streamlog.model.access.entries import USER, AccessEntry, Acl, Operation, ResourceType, User
+from streamlog.model.access.entries import (
+    USER_PREFIX,
+    AccessEntry,
+    Acl,
+    Operation,
+    ResourceType,
+    User,
+)
 from streamlog.model.errors import StreamlogError
 from streamlog.model.messaging.names import exchange_resource, stored_name
-from streamlog.tools.rabbitmq_import.definitions import Definitions, Item
-from streamlog.tools.rabbitmq_import.plan import Plan, Step
+from streamlog.tools.rabbitmq_import.definitions import DefinitionItem, Definitions
+from streamlog.tools.rabbitmq_import.plan import RabbitImportPlan, RabbitImportStep
 
 ALTERNATIVES_MAX: Final = 200
 _OPERATIONS: Final = {
@@ -24,36 +31,40 @@ _OPERATIONS: Final = {
     "read": (Operation.READ,),
 }
 _DEFAULT_EXCHANGE: Final = "amq.default"
-_GROUP: Final = re.compile(r"\((?:\?:)?(?![?*])([^()]*)\)(?![*+?{])")
-_SIMPLE: Final = re.compile(r"(\^*)((?:[^\\^$*+?{}()]|\\[^a-zA-Z0-9])*?)(\.\*)?(\$*)")
-NO_LOGIN: Final = (
+_REGEX_GROUP: Final = re.compile(r"\((?:\?:)?(?![?*])([^()]*)\)(?![*+?{])")
+_LITERAL_OR_PREFIX: Final = re.compile(r"(\^*)((?:[^\\^$*+?{}()]|\\[^a-zA-Z0-9])*?)(\.\*)?(\$*)")
+NO_LOGIN_REMARK: Final = (
     "RabbitMQ's password hashes cannot be converted, so new users cannot log in yet. Give each its"
     " password with 'streamlog user password USER --prompt'."
 )
-_GUEST: Final = "RabbitMQ's default user is left out. An unsecured cluster accepts it anyway."
-_TAGS: Final = (
+_GUEST_REMARK: Final = (
+    "RabbitMQ's default user is left out. An unsecured cluster accepts it anyway."
+)
+_TAGS_REMARK: Final = (
     "Tags are left out. Grant ALTER on the cluster to administrators, and DESCRIBE for monitoring."
 )
-_INVALID: Final = "These users or permissions are left out, because a name is not allowed."
-_NARROWER: Final = (
+_INVALID_NAME_REMARK: Final = (
+    "These users or permissions are left out, because a name is not allowed."
+)
+_NARROWER_REMARK: Final = (
     "ACLs match only names and prefixes, so these permissions are imported in part or not at all."
     " Grant what is missing with 'streamlog acl allow'."
 )
-_ANY_QUEUE: Final = (
+_ANY_QUEUE_REMARK: Final = (
     "These users may publish to the default exchange. They get WRITE on all queues of the virtual"
     " host, which also lets them bind those queues."
 )
-ROUTING_KEYS: Final = (
+ROUTING_KEYS_REMARK: Final = (
     "ACLs cannot match routing keys with regular expressions, so these topic permissions become"
     " denials for the whole exchange. To allow all keys instead, remove the denial with"
     " 'streamlog acl delete'."
 )
-_UNRESTRICTABLE: Final = (
+_UNRESTRICTABLE_REMARK: Final = (
     "These users get no permissions, because one of their topic permissions cannot become a denial."
 )
 
 
-class Match(NamedTuple):
+class NameOrPrefix(NamedTuple):
     """A pattern that an ACL can express: an exact name, or a prefix."""
 
     name: str
@@ -64,83 +75,94 @@ class Match(NamedTuple):
         return name.startswith(self.name) if self.prefixed else name == self.name
 
 
-_EVERYTHING: Final = Match("", True)
+_MATCH_ALL: Final = NameOrPrefix("", True)
 
 
-def matches_of(pattern: str, *, may_be_empty: bool = False) -> tuple[list[Match], bool]:
+def translate_pattern(
+    pattern: str, *, may_be_empty: bool = False
+) -> tuple[list[NameOrPrefix], bool]:
     """Return names and prefixes that the pattern matches, and whether it matches nothing else.
 
     RabbitMQ searches for a pattern anywhere in a name, and takes the empty pattern for `^$`.
     A routing key `may_be_empty`, unlike the name of a queue or an exchange.
     """
-    alternatives = _alternatives(pattern or "^$")
-    matches, is_complete = list[Match](), bool(alternatives)
+    alternatives = _expand_alternatives(pattern or "^$")
+    matches = list[NameOrPrefix]()
+    is_complete = bool(alternatives)
     for each in alternatives:
         if each.lstrip("^").rstrip("$") == ".+" and not may_be_empty:
-            return [_EVERYTHING], True
-        if (found := _SIMPLE.fullmatch(each)) is None:
+            return [_MATCH_ALL], True
+        if (found := _LITERAL_OR_PREFIX.fullmatch(each)) is None:
             is_complete = False
             continue
         start, text, rest, end = found.groups()
-        match = Match(re.sub(r"\\(.)", r"\1", text), bool(rest or not end))
-        if match == _EVERYTHING:
+        match = NameOrPrefix(re.sub(r"\\(.)", r"\1", text), bool(rest or not end))
+        if match == _MATCH_ALL:
             return [match], True
         is_complete &= bool(start) and "." not in text.replace(r"\.", "")
         matches += [match] * bool(text)
     return list(dict.fromkeys(matches)), is_complete
 
 
-def _alternatives(pattern: str) -> list[str]:
+def _expand_alternatives(pattern: str) -> list[str]:
     """Expand the groups of a pattern into plain alternatives, or return [] if it is too complex."""
     if re.search(r"\[|\\[()|\\Q]|\\$", pattern):
         return []
-    texts, done = [f"({pattern})"], list[str]()
+    texts = [f"({pattern})"]
+    done = list[str]()
     for text in texts:
         if len(texts) > ALTERNATIVES_MAX:
             return []
-        if group := _GROUP.search(text):
+        if group := _REGEX_GROUP.search(text):
             texts += [text[: group.start()] + e + text[group.end() :] for e in group[1].split("|")]
         else:
             done.append(text)
     return done
 
 
-def add_access(definitions: Definitions, plan: Plan) -> None:
+def add_access_steps(definitions: Definitions, plan: RabbitImportPlan) -> None:
     """Add the users and their ACLs to the plan."""
-    users = {each["user"]: Item() for each in definitions["permissions"]}
+    users = {each["user"]: DefinitionItem() for each in definitions["permissions"]}
     users |= {each["name"]: each for each in definitions["users"]}
     if users.pop("guest", None) is not None:
-        plan.remark(_GUEST, "user 'guest'")
-    users = {name: each for name, each in users.items() if _add(plan, "user", User(name))}
+        plan.add_remark(_GUEST_REMARK, "user 'guest'")
+    users = {
+        name: each for name, each in users.items() if _add_step_if_valid(plan, "user", User(name))
+    }
     for name, each in users.items():
-        plan.remark(NO_LOGIN, f"user {name!r}")
+        plan.add_remark(NO_LOGIN_REMARK, f"user {name!r}")
         if tags := each.get("tags"):
             text = ", ".join(map(str, tags)) if isinstance(tags, list) else tags
-            plan.remark(_TAGS, f"user {name!r}: {text}")
+            plan.add_remark(_TAGS_REMARK, f"user {name!r}: {text}")
     # Denials come first, so that an interrupted import has not granted too much.
-    for section, translate in (("topic_permissions", _denials), ("permissions", _grants)):
+    for section, translate in (
+        ("topic_permissions", _denying_acls),
+        ("permissions", _granting_acls),
+    ):
         acls = [a for e in definitions[section] if e["user"] in users for a in translate(e, plan)]
         for acl in dict.fromkeys(acls):
-            if not _add(plan, "ACL", acl) and acl.deny:
-                users.pop(name := acl.principal.removeprefix(USER), None)
-                plan.remark(_UNRESTRICTABLE, f"user {name!r}")
+            if not _add_step_if_valid(plan, "ACL", acl) and acl.deny:
+                users.pop(name := acl.principal.removeprefix(USER_PREFIX), None)
+                plan.add_remark(_UNRESTRICTABLE_REMARK, f"user {name!r}")
 
 
-def _add(plan: Plan, kind: str, entry: AccessEntry) -> bool:
+def _add_step_if_valid(plan: RabbitImportPlan, kind: str, entry: AccessEntry) -> bool:
     try:
         check_entry(entry)
     except StreamlogError as error:
-        plan.remark(_INVALID, f"{entry}: {error.message}")
+        plan.add_remark(_INVALID_NAME_REMARK, f"{entry}: {error.message}")
         return False
-    plan.steps.append(Step(kind, str(entry), entry=entry))
+    plan.steps.append(RabbitImportStep(kind, str(entry), entry=entry))
     return True
 
 
-def _grants(permission: Item, plan: Plan) -> Iterator[Acl]:
-    user, vhost = permission["user"], permission["vhost"]
-    label, all_queues = f"user {user!r} in {vhost!r}", stored_name(vhost, "")
+def _granting_acls(permission: DefinitionItem, plan: RabbitImportPlan) -> Iterator[Acl]:
+    user = permission["user"]
+    vhost = permission["vhost"]
+    label = f"user {user!r} in {vhost!r}"
+    all_queues = stored_name(vhost, "")
     for field, operations in _OPERATIONS.items():
-        matches, is_complete = matches_of(permission[field])
+        matches, is_complete = translate_pattern(permission[field])
         resources = []
         for name, prefixed in matches:
             if name != _DEFAULT_EXCHANGE:
@@ -151,16 +173,21 @@ def _grants(permission: Item, plan: Plan) -> Iterator[Acl]:
                     resources.append((ResourceType.TOPIC, stored_name(vhost, name), prefixed))
         if field == "write" and any(e.name and e.covers(_DEFAULT_EXCHANGE) for e in matches):
             resources.append((ResourceType.TOPIC, all_queues, True))
-            plan.remark(_ANY_QUEUE, label)
+            plan.add_remark(_ANY_QUEUE_REMARK, label)
         if not is_complete:
             kept = ", ".join(name + "*" * prefixed for _, name, prefixed in resources) or "nothing"
-            plan.remark(_NARROWER, f"{label}: {field} {permission[field]} grants {kept}")
-        yield from (Acl(USER + user, each, *on) for on in resources for each in operations)
+            plan.add_remark(_NARROWER_REMARK, f"{label}: {field} {permission[field]} grants {kept}")
+        yield from (Acl(USER_PREFIX + user, each, *on) for on in resources for each in operations)
 
 
-def _denials(permission: Item, plan: Plan) -> Iterator[Acl]:
-    user, name = permission["user"], exchange_resource(permission["vhost"], permission["exchange"])
+def _denying_acls(permission: DefinitionItem, plan: RabbitImportPlan) -> Iterator[Acl]:
+    user = permission["user"]
+    name = exchange_resource(permission["vhost"], permission["exchange"])
     for field in ("write", "read") if permission["exchange"] else ():  # "" is no topic exchange.
-        if matches_of(permission[field], may_be_empty=True)[0] != [_EVERYTHING]:
-            plan.remark(ROUTING_KEYS, f"user {user!r} on {name!r}: {field} {permission[field]}")
-            yield Acl(USER + user, _OPERATIONS[field][0], ResourceType.EXCHANGE, name, deny=True)
+        if translate_pattern(permission[field], may_be_empty=True)[0] != [_MATCH_ALL]:
+            plan.add_remark(
+                ROUTING_KEYS_REMARK, f"user {user!r} on {name!r}: {field} {permission[field]}"
+            )
+            yield Acl(
+                USER_PREFIX + user, _OPERATIONS[field][0], ResourceType.EXCHANGE, name, deny=True
+            )

@@ -8,12 +8,12 @@ from typing import Any, Final, Literal
 
 from streamlog.model.access.entries import AccessEntry
 
-KINDS: Final = ("virtual host", "exchange", "queue", "binding", "user", "ACL")
+DEFINITION_KINDS: Final = ("virtual host", "exchange", "queue", "binding", "user", "ACL")
 """Things are created in this order."""
 
 
 @dataclass(slots=True, eq=False)
-class Step:
+class RabbitImportStep:
     """One definition to create. It has either the `options` of an admin method, or an access `entry`."""
 
     kind: str
@@ -25,20 +25,20 @@ class Step:
 
 
 @dataclass(slots=True)
-class Plan:
+class RabbitImportPlan:
     """The steps of an import, and its report."""
 
-    steps: list[Step] = field(default_factory=list)
+    steps: list[RabbitImportStep] = field(default_factory=list)
     remarks: dict[str, dict[str, None]] = field(default_factory=dict)
     """The subjects that need the operator's attention, grouped by their explanation."""
     has_policies: bool = False
     """Whether a policy sets something that an argument could set instead."""
 
-    def remark(self, explanation: str, subject: str) -> None:
+    def add_remark(self, explanation: str, subject: str) -> None:
         """Report something that is left out, or that will behave differently."""
         self.remarks.setdefault(explanation, {})[subject] = None
 
-    def retract(self, explanation: str, subjects: Iterable[str]) -> None:
+    def retract_remarks(self, explanation: str, subjects: Iterable[str]) -> None:
         """Take back remarks that do not apply to this cluster."""
         remaining = self.remarks.get(explanation, {})
         for each in subjects:

@@ -8,48 +8,63 @@ from typing import Final
 from streamlog.model.errors import StreamlogError
 from streamlog.model.messaging import names
 from streamlog.model.messaging.arguments import (
-    arguments_text,
     check_new_queue,
     exchange_options,
     parse_arguments,
     queue_options,
+    serialize_arguments,
 )
 from streamlog.model.messaging.entries import EXCHANGE, QUEUE
-from streamlog.model.settings.queue import PRIORITIES
+from streamlog.model.settings.queue import PRIORITY_LEVELS_MAX
 from streamlog.tools.declarations import EXCHANGE_ARGUMENTS
-from streamlog.tools.rabbitmq_import.definitions import SECTIONS, Definitions, Item
-from streamlog.tools.rabbitmq_import.permissions import add_access
-from streamlog.tools.rabbitmq_import.plan import Plan, Step, label_of
-from streamlog.tools.rabbitmq_import.policies import Policies
+from streamlog.tools.rabbitmq_import.definitions import (
+    FIELDS_BY_SECTION,
+    DefinitionItem,
+    Definitions,
+)
+from streamlog.tools.rabbitmq_import.permissions import add_access_steps
+from streamlog.tools.rabbitmq_import.plan import RabbitImportPlan, RabbitImportStep, label_of
+from streamlog.tools.rabbitmq_import.policies import PolicyTranslator
 
-_STREAMS: Final = "Streams are left out. Create a topic for each, and bind it with --to-topic."
-_TEMPORARY: Final = "Temporary queues are left out, because their clients declare them again."
-_RESERVED: Final = "These are left out, because their names are reserved."
-_INVALID: Final = "These are left out, because their definitions are not supported."
-_UNBOUND: Final = "These bindings are left out together with their source or destination."
-_NO_EFFECT: Final = "These arguments are kept, but have no effect."
-_PRIORITIES: Final = f"These queues treat all priorities from {PRIORITIES - 1} upward as equal."
-_DEFAULT_TYPE: Final = (
+_STREAMS_REMARK: Final = (
+    "Streams are left out. Create a topic for each, and bind it with --to-topic."
+)
+_TEMPORARY_REMARK: Final = (
+    "Temporary queues are left out, because their clients declare them again."
+)
+_RESERVED_REMARK: Final = "These are left out, because their names are reserved."
+_UNSUPPORTED_REMARK: Final = "These are left out, because their definitions are not supported."
+_UNBOUND_REMARK: Final = "These bindings are left out together with their source or destination."
+_NO_EFFECT_REMARK: Final = "These arguments are kept, but have no effect."
+_PRIORITIES_REMARK: Final = (
+    f"These queues treat all priorities from {PRIORITY_LEVELS_MAX - 1} upward as equal."
+)
+_DEFAULT_TYPE_REMARK: Final = (
     "These are quorum queues, which was their virtual host's default type. There is no such default"
     " here, so an application must declare them with x-queue-type=quorum, or it gets the error 406"
     " (PRECONDITION_FAILED). If it gives no type, remove that argument from the file."
 )
-_PARAMETERS: Final = "Shovels, federation, limits and other parameters are left out."
-_OWN_PARAMETERS: Final = ("cluster_name", "cluster_tags", "internal_cluster_id")
+_PARAMETERS_REMARK: Final = "Shovels, federation, limits and other parameters are left out."
+_AUTOMATIC_PARAMETERS: Final = ("cluster_name", "cluster_tags", "internal_cluster_id")
 """The global parameters that RabbitMQ sets by itself, and that are therefore not reported."""
 
 
-def plan_of(definitions: Definitions, *, applies_policies: bool, with_users: bool) -> Plan:
+def build_import_plan(
+    definitions: Definitions, *, applies_policies: bool, with_users: bool
+) -> RabbitImportPlan:
     """Return a plan with a step for each definition to import, and remarks about the others."""
-    plan, left_out = Plan(), set[tuple[str, str, str]]()
-    policies = Policies(definitions, plan, applies=applies_policies)
+    plan = RabbitImportPlan()
+    left_out = set[tuple[str, str, str]]()
+    policies = PolicyTranslator(definitions, plan, applies=applies_policies)
     used = (e["vhost"] for n in ("exchanges", "queues", "bindings") for e in definitions[n])
-    vhosts = {name: Item() for name in used}
+    vhosts = {name: DefinitionItem() for name in used}
     vhosts |= {each["name"]: each | each["metadata"] for each in definitions["vhosts"]}
-    plan.steps += [Step("virtual host", f"virtual host {n!r}", {"name": n}) for n in vhosts]
+    plan.steps += [
+        RabbitImportStep("virtual host", f"virtual host {n!r}", {"name": n}) for n in vhosts
+    ]
     for kind in (EXCHANGE, QUEUE):
         for item in definitions[f"{kind}s"]:
-            if kind == EXCHANGE and item["name"] in names.BUILT_IN:
+            if kind == EXCHANGE and item["name"] in names.BUILT_IN_EXCHANGES:
                 continue
             if not _add_declaration(plan, policies, kind, item):
                 left_out.add((item["vhost"], kind, item["name"]))
@@ -57,84 +72,95 @@ def plan_of(definitions: Definitions, *, applies_policies: bool, with_users: boo
                 vhosts[item["vhost"]].get("default_queue_type") == "quorum"
                 and item["arguments"].get("x-queue-type") == "quorum"
             ):
-                plan.remark(_DEFAULT_TYPE, label_of(kind, item))
+                plan.add_remark(_DEFAULT_TYPE_REMARK, label_of(kind, item))
     for item in definitions["bindings"]:
         if item["source"]:  # The default exchange has its bindings anyway.
             _add_binding(plan, item, left_out)
     if with_users:
-        add_access(definitions, plan)
+        add_access_steps(definitions, plan)
     _report_parameters(definitions, plan)
     return plan
 
 
-def _add_declaration(plan: Plan, policies: Policies, kind: str, item: Item) -> bool:
+def _add_declaration(
+    plan: RabbitImportPlan, policies: PolicyTranslator, kind: str, item: DefinitionItem
+) -> bool:
     label = label_of(kind, item)
     if why := _why_left_out(kind, item):
-        plan.remark(why, label)
+        plan.add_remark(why, label)
         return False
     options = {name: item[name] for name in ("name", "vhost", "durable", "auto_delete")}
     options["arguments"] = arguments = policies.arguments_of(kind, item)
     try:
         names.check_name(kind, item["name"])
-        text = arguments_text(parse_arguments(json.dumps(arguments)))
+        text = serialize_arguments(parse_arguments(json.dumps(arguments)))
         if kind == EXCHANGE:
             exchange_options(item["type"], text)
             options |= {"exchange_type": item["type"], "internal": item["internal"]}
             known = list(EXCHANGE_ARGUMENTS)
         else:
             check_new_queue(text, is_transient=False)
-            known = list((meaning := queue_options(text)).by_argument())
-            if meaning.max_priority >= PRIORITIES:
-                plan.remark(_PRIORITIES, label)
+            known = list((meaning := queue_options(text)).by_argument_name())
+            if meaning.max_priority >= PRIORITY_LEVELS_MAX:
+                plan.add_remark(_PRIORITIES_REMARK, label)
     except StreamlogError as error:
-        plan.remark(_INVALID, f"{label}: {error.message}")
+        plan.add_remark(_UNSUPPORTED_REMARK, f"{label}: {error.message}")
         return False
     if others := [name for name in arguments if name not in known]:
-        plan.remark(_NO_EFFECT, f"{label}: {', '.join(others)}")
-    plan.steps.append(Step(kind, label, options))
+        plan.add_remark(_NO_EFFECT_REMARK, f"{label}: {', '.join(others)}")
+    plan.steps.append(RabbitImportStep(kind, label, options))
     return True
 
 
-def _why_left_out(kind: str, item: Item) -> str:
+def _why_left_out(kind: str, item: DefinitionItem) -> str:
     if kind == QUEUE:
         if "stream" in (item["arguments"].get("x-queue-type"), item.get("type")):
-            return _STREAMS
+            return _STREAMS_REMARK
         is_generated = item["name"].startswith(names.GENERATED_PREFIX)
         if is_generated or (item["auto_delete"] and not item["durable"]):
-            return _TEMPORARY
-    return _RESERVED if _is_reserved(kind, item["name"]) else ""
+            return _TEMPORARY_REMARK
+    return _RESERVED_REMARK if _is_reserved(kind, item["name"]) else ""
 
 
 def _is_reserved(kind: str, name: str) -> bool:
-    is_built_in = kind == EXCHANGE and name in names.BUILT_IN
+    is_built_in = kind == EXCHANGE and name in names.BUILT_IN_EXCHANGES
     return not name or (name.startswith(names.RESERVED_PREFIXES) and not is_built_in)
 
 
-def _add_binding(plan: Plan, item: Item, left_out: set[tuple[str, str, str]]) -> None:
-    vhost, source, key = item["vhost"], item["source"], item["routing_key"]
-    kind, destination = item["destination_type"], item["destination"]
+def _add_binding(
+    plan: RabbitImportPlan, item: DefinitionItem, left_out: set[tuple[str, str, str]]
+) -> None:
+    vhost = item["vhost"]
+    source = item["source"]
+    key = item["routing_key"]
+    kind = item["destination_type"]
+    destination = item["destination"]
     label = f"binding from {source!r} to {kind} {destination!r} with the key {key!r} in {vhost!r}"
     ends = (EXCHANGE, source), (kind, destination)
     if kind not in (EXCHANGE, QUEUE):
-        plan.remark(_INVALID, f"{label}: destination_type must be queue or exchange")
+        plan.add_remark(_UNSUPPORTED_REMARK, f"{label}: destination_type must be queue or exchange")
     elif any((vhost, *end) in left_out or _is_reserved(*end) for end in ends):
-        plan.remark(_UNBOUND, label)
+        plan.add_remark(_UNBOUND_REMARK, label)
     else:
         options = {name: item[name] for name in ("vhost", "source", "destination", "arguments")}
-        plan.steps.append(Step("binding", label, options | {"key": key, "destination_kind": kind}))
+        plan.steps.append(
+            RabbitImportStep("binding", label, options | {"key": key, "destination_kind": kind})
+        )
 
 
-def _report_parameters(definitions: Definitions, plan: Plan) -> None:
+def _report_parameters(definitions: Definitions, plan: RabbitImportPlan) -> None:
     for each in definitions["parameters"]:
         if each["component"] != "operator_policy":
-            plan.remark(_PARAMETERS, label_of(each["component"], each))
+            plan.add_remark(_PARAMETERS_REMARK, label_of(each["component"], each))
     for each in definitions["global_parameters"]:
-        if each["name"] not in _OWN_PARAMETERS:
-            plan.remark(_PARAMETERS, f"global parameter {each['name']!r}")
+        if each["name"] not in _AUTOMATIC_PARAMETERS:
+            plan.add_remark(_PARAMETERS_REMARK, f"global parameter {each['name']!r}")
     for section, noun in (("vhosts", "virtual host"), ("users", "user")):
         for each in definitions[section]:
             if each.get("limits"):
-                plan.remark(_PARAMETERS, f"the limits of {noun} {each['name']!r}")
+                plan.add_remark(_PARAMETERS_REMARK, f"the limits of {noun} {each['name']!r}")
     for name in definitions:
-        if name not in SECTIONS and name != "operator_policies":
-            plan.remark("These sections of the file are not known, and are left out.", repr(name))
+        if name not in FIELDS_BY_SECTION and name != "operator_policies":
+            plan.add_remark(
+                "These sections of the file are not known, and are left out.", repr(name)
+            )

@@ -35,34 +35,38 @@ class RowSplitter:
         self._closing_quotes = re.compile(
             rf'(?:^|{escaped}) *"[^"]*(?:""[^"]*)*("?)'.encode()
         ).findall
-        self._cell = re.compile(
+        self._match_cell = re.compile(
             rf'(?: *"([^"]*(?:""[^"]*)*)" *|(?! *")([^{escaped}]*))({escaped}|\Z)'
         ).match
-        self._open: list[bytes] = []
+        self._unclosed_lines: list[bytes] = []
         """The lines of a row whose quote is not closed yet."""
-        self._open_bytes = 0
+        self._unclosed_bytes = 0
 
     def feed(self, lines: Sequence[bytes], *, final: bool) -> list[bytes]:
         """Take lines with their ends, and return the items of the rows that are complete now."""
         items: list[bytes] = []
         for line in lines:
-            if self._open:
+            if self._unclosed_lines:
                 is_open = b"" in self._closing_quotes(b'"' + line)
             else:
                 is_open = b'"' in line and b"" in self._closing_quotes(line)
             if is_open:
-                self._open.append(line)
-                self._open_bytes += len(line)
-            elif self._open:
-                items += [b"".join([*self._open, line.rstrip(b"\r\n")]), *[b""] * len(self._open)]
-                self._open, self._open_bytes = [], 0
+                self._unclosed_lines.append(line)
+                self._unclosed_bytes += len(line)
+            elif self._unclosed_lines:
+                items += [
+                    b"".join([*self._unclosed_lines, line.rstrip(b"\r\n")]),
+                    *[b""] * len(self._unclosed_lines),
+                ]
+                self._unclosed_lines = []
+                self._unclosed_bytes = 0
             else:
                 items.append(line.rstrip(b"\r\n"))
-        if self._open and (final or self._open_bytes > LINE_BYTES_MAX):
+        if self._unclosed_lines and (final or self._unclosed_bytes > LINE_BYTES_MAX):
             self.error = 'a quote (") that opens one of its cells is never closed'
         return items
 
-    def cells(self, row: bytes) -> list[str]:
+    def split_cells(self, row: bytes) -> list[str]:
         """Return the texts of a row's cells, without quotes and padding. Raises LineUnreadable."""
         try:
             # Joined files have a byte-order mark in the middle, and DOS ends a file with Ctrl-Z.
@@ -76,7 +80,7 @@ class RowSplitter:
             return [cell.strip() for cell in text.split(self.delimiter)]
         cells: list[str] = []
         position = 0
-        while match := self._cell(text, position):
+        while match := self._match_cell(text, position):
             quoted, bare, delimiter = match.groups()
             cells.append(bare.strip() if quoted is None else quoted.replace('""', '"'))
             if not delimiter:

@@ -15,10 +15,10 @@ from typing import Final
 from zoneinfo import ZoneInfo
 
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
-from streamlog.model.places import TIME_MS_MAX
-from streamlog.tools.record_formats.parser import LineUnreadable, shown
+from streamlog.model.position_specs import TIME_MS_MAX
+from streamlog.tools.record_formats.parser import LineUnreadable, quote_shortened
 
-_UNITS: Final = {
+_MS_PER_UNIT: Final = {
     "s": Decimal(1_000),
     "ms": Decimal(1),
     "us": Decimal("1e-3"),
@@ -31,7 +31,7 @@ _NUMBER: Final = re.compile(r"([0-9]{1,19})(\.[0-9]{1,9})?")
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 
 
-class FieldTimes:
+class TimestampFieldParser:
     """Converts the text of one field into Unix milliseconds."""
 
     def __init__(
@@ -45,54 +45,56 @@ class FieldTimes:
             zone: The zone of times that are written without one; None is this machine's.
             note: Called, once for each, with the assumptions that were made.
         """
-        if form is not None and form not in _UNITS and not re.search("%[YyG]", form):
+        if form is not None and form not in _MS_PER_UNIT and not re.search("%[YyG]", form):
             raise CommandFailed(
                 f"--timestamp-format {form!r} is neither a unit (s, ms, us, ns) nor a pattern with a"
                 " year, such as '%d.%m.%Y %H:%M'",
                 EXIT_USAGE,
             )
         self.field = field
-        self._form, self._zone, self._note = form, None if zone is None else _zone(zone), note
+        self._format = form
+        self._zone = None if zone is None else _parse_time_zone(zone)
+        self._note = note
         self._noted: set[str] = set()
 
     def read(self, text: str) -> int:
         """Return the time that the text stands for. Raises LineUnreadable."""
         time_ms = None
         with suppress(ValueError, OverflowError, OSError, re.error):
-            time_ms = self._converted(text.strip())
+            time_ms = self._to_unix_ms(text.strip())
         if time_ms is not None and 0 <= time_ms <= TIME_MS_MAX:
             return time_ms
         if time_ms is not None:
             why = "is not between the years 1970 and 9999"
-        elif self._form is not None:
-            why = f"does not match --timestamp-format {self._form!r}"
+        elif self._format is not None:
+            why = f"does not match --timestamp-format {self._format!r}"
         else:
             why = (
                 "is neither ISO 8601 (2026-01-31T12:00Z) nor a recent Unix time; describe it with"
                 " --timestamp-format, such as '%d/%m/%Y %H:%M', '%m/%d/%Y' or s for seconds"
             )
-        raise LineUnreadable(f"its {self.field!r} is {shown(text)}, which {why}")
+        raise LineUnreadable(f"its {self.field!r} is {quote_shortened(text)}, which {why}")
 
-    def _converted(self, text: str) -> int | None:
-        if self._form is not None and self._form not in _UNITS:
-            return self._of_moment(datetime.strptime(text, self._form), text)  # noqa: DTZ007
+    def _to_unix_ms(self, text: str) -> int | None:
+        if self._format is not None and self._format not in _MS_PER_UNIT:
+            return self._datetime_to_ms(datetime.strptime(text, self._format), text)  # noqa: DTZ007
         number = _NUMBER.fullmatch(text)
         if number is None:
             iso = re.sub(r" ?(UTC|GMT|z)$", "Z", text)
-            return None if self._form else self._of_moment(datetime.fromisoformat(iso), text)
-        unit = self._form or _UNIT_BY_DIGITS.get(len(number[1]))
+            return None if self._format else self._datetime_to_ms(datetime.fromisoformat(iso), text)
+        unit = self._format or _UNIT_BY_DIGITS.get(len(number[1]))
         if unit is None:
             return None
-        if self._form is None and unit != "ms":
+        if self._format is None and unit != "ms":
             self._note_once(f"{self.field!r} is read as Unix time in the unit {unit!r}")
-        return int(Decimal(text) * _UNITS[unit])
+        return int(Decimal(text) * _MS_PER_UNIT[unit])
 
-    def _of_moment(self, moment: datetime, text: str) -> int:
+    def _datetime_to_ms(self, moment: datetime, text: str) -> int:
         if moment.tzinfo is None:
-            first, second = (self._zoned(moment.replace(fold=fold)) for fold in (0, 1))
+            first, second = (self._with_time_zone(moment.replace(fold=fold)) for fold in (0, 1))
             if first.timestamp() != second.timestamp():
                 raise LineUnreadable(
-                    f"its {self.field!r} is {shown(text)}, which occurs twice or never because the"
+                    f"its {self.field!r} is {quote_shortened(text)}, which occurs twice or never because the"
                     " clocks change then; add its offset, or give a fixed one, as --time-zone +01:00"
                 )
             if self._zone is None and not self._noted & {"zone"}:
@@ -104,7 +106,7 @@ class FieldTimes:
             moment = first
         return (moment - _EPOCH) // timedelta(milliseconds=1)
 
-    def _zoned(self, moment: datetime) -> datetime:
+    def _with_time_zone(self, moment: datetime) -> datetime:
         return moment.astimezone() if self._zone is None else moment.replace(tzinfo=self._zone)
 
     def _note_once(self, note: str) -> None:
@@ -113,7 +115,7 @@ class FieldTimes:
             self._note(note)
 
 
-def _zone(name: str) -> tzinfo | None:
+def _parse_time_zone(name: str) -> tzinfo | None:
     if name.upper() in {"UTC", "Z"}:
         return UTC
     try:

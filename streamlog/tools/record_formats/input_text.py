@@ -9,22 +9,22 @@ from __future__ import annotations
 import codecs
 from typing import Final
 
-from streamlog.files.small_files import HEAD_BYTES, detect_encoding
+from streamlog.files.small_files import ENCODING_PROBE_BYTES, detect_encoding
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 
-_MARKER: Final = 0xDC00
+_UNDECODABLE_BASE: Final = 0xDC00
 """The first of the lone surrogates that stand for undecodable bytes. No text contains them."""
 
 
-def _mark(error: UnicodeError) -> tuple[str, int]:
+def _mark_undecodable_byte(error: UnicodeError) -> tuple[str, int]:
     assert isinstance(error, UnicodeDecodeError)
-    return chr(_MARKER + error.object[error.start]), error.end
+    return chr(_UNDECODABLE_BASE + error.object[error.start]), error.end
 
 
-codecs.register_error("streamlog.mark", _mark)
+codecs.register_error("streamlog.mark", _mark_undecodable_byte)
 
 
-class Utf8Blocks:
+class Utf8Converter:
     """Converts blocks of input to UTF-8.
 
     Invariant: once `error` is set, `feed` returns nothing more.
@@ -33,7 +33,7 @@ class Utf8Blocks:
     def __init__(self, encoding: str | None = None) -> None:
         """Create a converter for the given encoding, if any. Raises CommandFailed if it is unknown."""
         self._encoding = encoding
-        self._head: bytes | None = b""
+        self._first_bytes: bytes | None = b""
         """The first bytes, until they show whether there is a byte-order mark."""
         self._decoder: codecs.IncrementalDecoder | None = None
         self.error = ""
@@ -41,7 +41,7 @@ class Utf8Blocks:
         if encoding is not None:
             try:
                 newline = "\n".encode(encoding)
-                known = _decoder(encoding).decode(newline, True) == "\n"
+                known = _new_decoder(encoding).decode(newline, True) == "\n"
             except (LookupError, UnicodeError):
                 known = False
             if not known:
@@ -53,26 +53,27 @@ class Utf8Blocks:
 
     def feed(self, block: bytes) -> bytes:
         """Return the next part of the text. An empty block ends the input."""
-        if self._head is not None:
-            head = self._head + block
-            if block and len(head) < HEAD_BYTES and _may_be_marked(head):
-                self._head = head
+        if self._first_bytes is not None:
+            head = self._first_bytes + block
+            if block and len(head) < ENCODING_PROBE_BYTES and _may_begin_with_bom(head):
+                self._first_bytes = head
                 return b""
-            self._head = None
-            head = self._begin(head)
+            self._first_bytes = None
+            head = self._choose_decoder(head)
             if self._decoder is None or self.error:
                 return b"" if self.error else head
-            return self._decoded(head, final=not block)
+            return self._convert(head, final=not block)
         if self.error:
             return b""
-        return block if self._decoder is None else self._decoded(block, final=not block)
+        return block if self._decoder is None else self._convert(block, final=not block)
 
-    def _begin(self, head: bytes) -> bytes:
+    def _choose_decoder(self, head: bytes) -> bytes:
         """Choose the decoder, and return the bytes after the byte-order mark."""
         encoding = self._encoding
         wide, mark_bytes = detect_encoding(head)
         if mark_bytes:
-            head, encoding = head[mark_bytes:], None if wide == "utf-8" else wide
+            head = head[mark_bytes:]
+            encoding = None if wide == "utf-8" else wide
         elif wide is not None and encoding is None:
             self.error = (
                 "it looks like UTF-16 without a byte-order mark: --encoding utf-16 reads it,"
@@ -82,27 +83,27 @@ class Utf8Blocks:
             encoding = wide or f"{codecs.lookup(encoding).name}-le"  # Windows writes little-endian.
         if encoding is not None:
             self._encoding = encoding
-            self._decoder = _decoder(encoding)
+            self._decoder = _new_decoder(encoding)
         return head
 
-    def _decoded(self, block: bytes, *, final: bool) -> bytes:
+    def _convert(self, block: bytes, *, final: bool) -> bytes:
         assert self._decoder is not None
         text = self._decoder.decode(block, final)
         try:
             return text.encode()
         except UnicodeEncodeError as error:
             self.error = (
-                f"its byte 0x{ord(text[error.start]) - _MARKER:02x} is not valid in {self._encoding}:"
+                f"its byte 0x{ord(text[error.start]) - _UNDECODABLE_BASE:02x} is not valid in {self._encoding}:"
                 " --encoding names another one, --raw stores the bytes as they are"
             )
             return text[: error.start].encode()
 
 
-def _decoder(encoding: str) -> codecs.IncrementalDecoder:
+def _new_decoder(encoding: str) -> codecs.IncrementalDecoder:
     return codecs.getincrementaldecoder(encoding)("streamlog.mark")
 
 
-def _may_be_marked(head: bytes) -> bool:
+def _may_begin_with_bom(head: bytes) -> bool:
     return b"\0" in head or any(
         mark.startswith(head)
         for mark in (codecs.BOM_UTF8, codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)

@@ -18,32 +18,32 @@ from functools import partial
 from typing import Any, Final, NoReturn
 
 from streamlog.model.json_problems import json_advice
-from streamlog.tools.record_formats.input_lines import BLOCK_BYTES, Input, LineSplitter
-from streamlog.tools.record_formats.input_text import Utf8Blocks
+from streamlog.tools.record_formats.input_lines import BLOCK_BYTES, InputSplitter, LineSplitter
+from streamlog.tools.record_formats.input_text import Utf8Converter
 from streamlog.tools.record_formats.json_objects import ObjectSplitter
 from streamlog.tools.record_formats.json_records import (
     decoded_parts,
-    foreign_fields,
     has_position,
     lookalike_fields,
     record_of_json,
+    unknown_fields,
 )
-from streamlog.tools.record_formats.parser import LineUnreadable, ParsedRecord, listed
-from streamlog.tools.record_formats.record_fields import RecordFields, field_named
+from streamlog.tools.record_formats.parser import LineUnreadable, ParsedRecord, quote_names
+from streamlog.tools.record_formats.record_fields import RecordFields, find_field_name
 
 _LINE_BREAK: Final = re.compile(rb"[\r\n][ \t\r\n]*")
 DROPPED_NAMES_MAX: Final = 100
 """The most dropped fields that are reported in notes."""
 
 
-def without_repeats(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+def dict_without_duplicates(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     """Build a JSON object from its pairs. Raises LineUnreadable if a name occurs twice."""
     fields = dict(pairs)
     if len(fields) < len(pairs):
         seen: set[str] = set()
         for name, _ in pairs:
             if name in seen:
-                raise LineUnreadable(f"it has the field {listed([name])} twice")
+                raise LineUnreadable(f"it has the field {quote_names([name])} twice")
             seen.add(name)
     return fields
 
@@ -52,9 +52,9 @@ def refuse_constant(name: str) -> NoReturn:
     raise LineUnreadable(f"it holds {name}, which JSON does not allow; write null or a string")
 
 
-_RECORDS: Final = json.JSONDecoder(object_pairs_hook=without_repeats)
-_VALUES: Final = json.JSONDecoder(
-    object_pairs_hook=without_repeats,
+_RECORD_DECODER: Final = json.JSONDecoder(object_pairs_hook=dict_without_duplicates)
+_VALUE_DECODER: Final = json.JSONDecoder(
+    object_pairs_hook=dict_without_duplicates,
     parse_int=str,
     parse_float=str,
     parse_constant=refuse_constant,
@@ -62,7 +62,7 @@ _VALUES: Final = json.JSONDecoder(
 """The decoder for objects that are stored whole. Numbers stay text, so a key keeps its digits."""
 
 
-class JsonInput(Input):
+class JsonInput(InputSplitter):
     """Splits the input into objects, and makes a record of each."""
 
     def __init__(
@@ -80,91 +80,101 @@ class JsonInput(Input):
         Args:
             fields: The fields of a value that give the key and the time.
             note: Called with what the user should know.
-            encoding: As `Utf8Blocks` takes it.
+            encoding: As `Utf8Converter` takes it.
             raw: As `LineSplitter` takes it.
             are_records: Whether the objects are records or values. With None the first object
                 decides for all, so that one topic does not get a mix.
             encoded: Which of "key" and "value" the caller encodes by a schema. It gets their
                 decoded fields, even if a record also has their stored bytes.
         """
-        self._encoded = encoded
-        self._copied: set[str] = set()
+        self._schema_encoded_parts = encoded
+        self._noted_base64_parts: set[str] = set()
         """The parts whose stored bytes have been preferred to their decoded fields."""
-        self._fields, self._note, self._are_records = fields, note, are_records
+        self._fields = fields
+        self._note = note
+        self._are_records = are_records
         self._drops_fields = bool(are_records)
-        self._dropped: set[str] = set()
-        self._text = Utf8Blocks(encoding)
-        self._lines = LineSplitter(self._note_of_lines, encoding=encoding, windows=True, raw=raw)
-        self._objects: ObjectSplitter | None = None
-        self._head: list[bytes] | None = []
+        self._dropped_fields: set[str] = set()
+        self._utf8_converter = Utf8Converter(encoding)
+        self._line_splitter = LineSplitter(
+            self._on_line_note, encoding=encoding, windows=True, raw=raw
+        )
+        self._object_splitter: ObjectSplitter | None = None
+        self._first_blocks: list[bytes] | None = []
         """The first blocks, until they show the layout."""
-        self._head_text = b""
-        self._count = 0
+        self._first_text = b""
+        self._item_count = 0
         """The number of objects that `feed` has returned."""
 
-    def _note_of_lines(self, note: str) -> None:
+    def _on_line_note(self, note: str) -> None:
         if self._are_records:  # A value that is not UTF-8 is refused, and not stored as it is.
             self._note(note)
 
     def feed(self, block: bytes) -> list[bytes]:
         """Return the lines or objects that are complete now. An empty block ends the input."""
-        if self._head is not None:
-            items = self._begin(block)
-        elif self._objects is not None:
-            items = self._split(self._text.feed(block), final=not block)
+        if self._first_blocks is not None:
+            items = self._detect_layout(block)
+        elif self._object_splitter is not None:
+            items = self._split_objects(self._utf8_converter.feed(block), final=not block)
         else:
-            items = self._lines.feed(block)
-        self.error = self._lines.error or self.error
-        self._count += len(items)
+            items = self._line_splitter.feed(block)
+        self.error = self._line_splitter.error or self.error
+        self._item_count += len(items)
         if self._are_records is None:
-            self._decide(items)
+            self._detect_object_kind(items)
         return items
 
-    def _begin(self, block: bytes) -> list[bytes]:
-        assert self._head is not None
-        self._head.append(block)
-        self._head_text += self._text.feed(block)
-        first, newline, _ = self._head_text.lstrip().partition(b"\n")
-        is_known = newline or first.startswith(b"[") or len(self._head_text) > BLOCK_BYTES
-        if block and not is_known and not self._text.error:
+    def _detect_layout(self, block: bytes) -> list[bytes]:
+        assert self._first_blocks is not None
+        self._first_blocks.append(block)
+        self._first_text += self._utf8_converter.feed(block)
+        first, newline, _ = self._first_text.lstrip().partition(b"\n")
+        is_known = newline or first.startswith(b"[") or len(self._first_text) > BLOCK_BYTES
+        if block and not is_known and not self._utf8_converter.error:
             return []
-        blocks, text, self._head, self._head_text = self._head, self._head_text, None, b""
+        blocks = self._first_blocks
+        text = self._first_text
+        self._first_blocks = None
+        self._first_text = b""
         continues = first.startswith(b"{") and first.rstrip().endswith((b"{", b"[", b","))
         if first.startswith(b"[") or (continues and newline):
-            self._objects, self.unit = ObjectSplitter(), "object"
-            return self._split(text, final=not block)
-        return [line for each in blocks for line in self._lines.feed(each)]
+            self._object_splitter = ObjectSplitter()
+            self.unit = "object"
+            return self._split_objects(text, final=not block)
+        return [line for each in blocks for line in self._line_splitter.feed(each)]
 
-    def _split(self, text: bytes, *, final: bool) -> list[bytes]:
-        assert self._objects is not None
-        objects = self._objects.feed(text, final=final and not self._text.error)
-        self.error = self._objects.error or self._text.error
+    def _split_objects(self, text: bytes, *, final: bool) -> list[bytes]:
+        assert self._object_splitter is not None
+        objects = self._object_splitter.feed(text, final=final and not self._utf8_converter.error)
+        self.error = self._object_splitter.error or self._utf8_converter.error
         return objects
 
     def place(self, number: int) -> str:
         """Describe where an item is. It is from the last `feed`, or the next one."""
-        if self._objects is None:
+        if self._object_splitter is None:
             return super().place(number)
-        lines = [*self._objects.lines, self._objects.line]
-        return f"object {number} (line {lines[number - self._count - 2]})"
+        lines = [*self._object_splitter.lines, self._object_splitter.line]
+        return f"object {number} (line {lines[number - self._item_count - 2]})"
 
-    def _decide(self, items: list[bytes]) -> None:
+    def _detect_object_kind(self, items: list[bytes]) -> None:
         """Decide from the first valid object whether objects are records or plain values.
 
         An object counts even if `--from-line` skips it.
         """
         for item in items:
             with suppress(LineUnreadable):
-                content = self._load(_RECORDS, item.decode(errors="surrogateescape"))
+                content = self._decode_object(
+                    _RECORD_DECODER, item.decode(errors="surrogateescape")
+                )
                 has_value = "value" in content or "payload" in content
-                foreign, lookalikes = foreign_fields(content), lookalike_fields(content)
+                foreign, lookalikes = unknown_fields(content), lookalike_fields(content)
                 self._drops_fields = has_value and has_position(content)
                 self._are_records = has_value and (self._drops_fields or not foreign + lookalikes)
                 if has_value and not self._are_records:
                     why = (
-                        f"a record has no field {listed(foreign)}"
+                        f"a record has no field {quote_names(foreign)}"
                         if foreign
-                        else f"{listed(lookalikes)} would be lost otherwise"
+                        else f"{quote_names(lookalikes)} would be lost otherwise"
                     )
                     self._note(
                         f"each object is stored whole, because {why};"
@@ -175,17 +185,19 @@ class JsonInput(Input):
     def parse(self, item: bytes) -> ParsedRecord:
         """Return the record of a line or an object. Raises LineUnreadable."""
         if self._are_records:
-            return self._record(self._load(_RECORDS, item.decode(errors="surrogateescape")))
+            return self._to_record(
+                self._decode_object(_RECORD_DECODER, item.decode(errors="surrogateescape"))
+            )
         try:
-            content = self._load(_VALUES, item.decode())
-            value = item.strip() if self._objects is None else _LINE_BREAK.sub(b"", item)
-            return self._fields.record(value, partial(_text_of, content))
+            content = self._decode_object(_VALUE_DECODER, item.decode())
+            value = item.strip() if self._object_splitter is None else _LINE_BREAK.sub(b"", item)
+            return self._fields.record(value, partial(_field_text, content))
         except UnicodeError:
             raise LineUnreadable(
                 "it is not UTF-8; --encoding names another encoding, such as windows-1252"
             ) from None
 
-    def _load(self, decoder: json.JSONDecoder, text: str) -> dict[str, Any]:
+    def _decode_object(self, decoder: json.JSONDecoder, text: str) -> dict[str, Any]:
         try:
             content = decoder.decode(text)
         except json.JSONDecodeError as error:
@@ -201,20 +213,20 @@ class JsonInput(Input):
             raise LineUnreadable("it is not a JSON object")
         return content
 
-    def _record(self, content: dict[str, Any]) -> ParsedRecord:
+    def _to_record(self, content: dict[str, Any]) -> ParsedRecord:
         whole = "-f json-values stores each object whole"
         if "value" not in content and "payload" not in content:
             raise LineUnreadable(f'its "value" is missing; {whole}')
-        dropped = foreign_fields(content) + lookalike_fields(content)
+        dropped = unknown_fields(content) + lookalike_fields(content)
         if dropped and not self._drops_fields:
             raise LineUnreadable(
-                f"it has {_the_fields(dropped)}, which would be lost, because the objects"
+                f"it has {_fields_phrase(dropped)}, which would be lost, because the objects"
                 f" before it were read as records; {whole}"
             )
-        stored = [part for part in decoded_parts(content) if part not in self._encoded]
+        stored = [part for part in decoded_parts(content) if part not in self._schema_encoded_parts]
         for part in stored:
-            if part not in self._copied:
-                self._copied.add(part)
+            if part not in self._noted_base64_parts:
+                self._noted_base64_parts.add(part)
                 self._note(
                     f'the bytes of "{part}_base64" are stored, so changes to "{part}" have no effect;'
                     f' --{part}-subject encodes "{part}" instead'
@@ -223,27 +235,27 @@ class JsonInput(Input):
             record = record_of_json(content, stored)
         except LineUnreadable as error:
             raise LineUnreadable(f"{error}; {whole}") from None
-        if dropped and (new := [name for name in dropped if name not in self._dropped]):
+        if dropped and (new := [name for name in dropped if name not in self._dropped_fields]):
             self._note_dropped(new, whole)
         return record
 
     def _note_dropped(self, names: list[str], advice: str) -> None:
-        if len(self._dropped) < DROPPED_NAMES_MAX:
-            self._dropped.update(names)
+        if len(self._dropped_fields) < DROPPED_NAMES_MAX:
+            self._dropped_fields.update(names)
             verb = "is" if len(names) == 1 else "are"
-            self._note(f"{_the_fields(names)} {verb} not stored; {advice}")
+            self._note(f"{_fields_phrase(names)} {verb} not stored; {advice}")
 
 
-def _the_fields(names: list[str]) -> str:
-    return f"the {'field' if len(names) == 1 else 'fields'} {listed(names)}"
+def _fields_phrase(names: list[str]) -> str:
+    return f"the {'field' if len(names) == 1 else 'fields'} {quote_names(names)}"
 
 
-def _text_of(content: dict[str, Any], name: str) -> str | None:
+def _field_text(content: dict[str, Any], name: str) -> str | None:
     """Return the text of a field. A name with dots may lead into nested objects."""
     outer, dot, inner = name.partition(".")
     if dot and name not in content and isinstance(content.get(outer), dict):
-        return _text_of(content[outer], inner)
-    value = content[field_named(name, content)]
+        return _field_text(content[outer], inner)
+    value = content[find_field_name(name, content)]
     if isinstance(value, dict | list):
         raise LineUnreadable(f"its {name!r} is an object or an array; name a text or a number")
     return str(value).lower() if isinstance(value, bool) else value

@@ -18,14 +18,14 @@ from streamlog.tools.record_formats.input_lines import LINE_BYTES_MAX
 _SPACE: Final = re.compile(rb"[ \t\r\n]*")
 _TO_BRACKET: Final = re.compile(rb'(?:[^"\[\]{}]+|"[^"\\\n]*(?:\\.[^"\\\n]*)*")*')
 _IN_STRING: Final = re.compile(rb'[^"\\\n]*(?:\\.[^"\\\n]*)*')
-_NEXT: Final = {
+_TRANSITIONS: Final = {
     "outside": {b"[": "opened", b"{": "outside"},
     "opened": {b"{": "after object", b"]": "outside"},
     "after object": {b",": "after comma", b"]": "outside"},
     "after comma": {b"{": "after object", b"]": "outside"},
 }
 """For each state between objects: the characters that may follow, and the state after each."""
-_EXPECTED: Final = {
+_EXPECTED_BY_STATE: Final = {
     "outside": "an object or an array of objects",
     "opened": "an object",
     "after object": "a comma or ]",
@@ -54,8 +54,9 @@ class ObjectSplitter:
     def feed(self, data: bytes, *, final: bool) -> list[bytes]:
         """Return the objects that are complete now. `final` says that the input ends here."""
         self._buffer += data
-        objects, self.lines = [], []
-        while (self._depth or self._find_object()) and self._find_end():
+        objects = []
+        self.lines = []
+        while (self._depth or self._find_object_start()) and self._find_object_end():
             objects.append(bytes(self._buffer[self._start : self._position]))
             self.lines.append(self.line)
             self._advance()
@@ -82,27 +83,27 @@ class ObjectSplitter:
         self._position = match.end()
         return bytes(self._buffer[self._position : self._position + 1])
 
-    def _find_object(self) -> bool:
+    def _find_object_start(self) -> bool:
         """Move behind the next opening brace. Return False if the buffer has none."""
         while True:
             found = self._skip(_SPACE)
             self._advance()
             if not found:
                 return False
-            if found not in _NEXT[self._state]:
+            if found not in _TRANSITIONS[self._state]:
                 rest = self._buffer[self._position : self._position + 20].decode(errors="ignore")
                 self.error = (
-                    f"the input has {rest[:1]!r} where {_EXPECTED[self._state]} must be"
+                    f"the input has {rest[:1]!r} where {_EXPECTED_BY_STATE[self._state]} must be"
                     + json_advice(rest)
                 )
                 return False
-            self._state = _NEXT[self._state][found]
+            self._state = _TRANSITIONS[self._state][found]
             self._position += 1
             if found == b"{":
                 self._depth = 1
                 return True
 
-    def _find_end(self) -> bool:
+    def _find_object_end(self) -> bool:
         """Move behind the end of the object. Return False if the buffer ends first."""
         while self._depth:
             found = self._skip(_IN_STRING if self._in_string else _TO_BRACKET)

@@ -9,8 +9,8 @@ from typing import Any, Final
 
 from streamlog.tools.record_formats.parser import LineUnreadable, ParsedRecord
 
-_PLACE: Final = frozenset({"topic", "partition", "offset"})
-_OURS: Final = _PLACE | {
+_POSITION_FIELDS: Final = frozenset({"topic", "partition", "offset"})
+_STREAMLOG_FIELDS: Final = _POSITION_FIELDS | {
     "timestamp_ms",
     "key",
     "key_encoding",
@@ -18,8 +18,8 @@ _OURS: Final = _PLACE | {
     "value_encoding",
     "headers",
 }
-_KCATS: Final = _PLACE | {"ts", "tstype", "broker", "key", "payload", "headers"}
-_HEADER: Final = frozenset({"name", "value", "value_encoding"})
+_KCAT_FIELDS: Final = _POSITION_FIELDS | {"ts", "tstype", "broker", "key", "payload", "headers"}
+_HEADER_FIELDS: Final = frozenset({"name", "value", "value_encoding"})
 
 
 def has_position(content: dict[str, Any]) -> bool:
@@ -32,16 +32,20 @@ def lookalike_fields(content: dict[str, Any]) -> list[str]:
     """Return the fields such as "topic" that are the user's data, because the object has no position."""
     if has_position(content):
         return []
-    return sorted(content.keys() & _known_fields(content) & (_PLACE | {"broker", "tstype"}))
+    return sorted(
+        content.keys() & _known_fields(content) & (_POSITION_FIELDS | {"broker", "tstype"})
+    )
 
 
 def _known_fields(content: dict[str, Any]) -> frozenset[str]:
     if "payload" in content and "value" not in content:
-        return _KCATS
-    if content.keys() <= _OURS:
-        return _OURS
+        return _KCAT_FIELDS
+    if content.keys() <= _STREAMLOG_FIELDS:
+        return _STREAMLOG_FIELDS
     parts = decoded_parts(content)
-    return _OURS | {f"{part}_{ending}" for part in parts for ending in ("schema_id", "base64")}
+    return _STREAMLOG_FIELDS | {
+        f"{part}_{ending}" for part in parts for ending in ("schema_id", "base64")
+    }
 
 
 def decoded_parts(content: dict[str, Any]) -> list[str]:
@@ -53,7 +57,7 @@ def decoded_parts(content: dict[str, Any]) -> list[str]:
     ]
 
 
-def foreign_fields(content: dict[str, Any]) -> list[str]:
+def unknown_fields(content: dict[str, Any]) -> list[str]:
     """Return the names of the fields that cannot be stored as any part of a record."""
     known = _known_fields(content)
     foreign = [] if content.keys() <= known else [name for name in content if name not in known]
@@ -62,8 +66,8 @@ def foreign_fields(content: dict[str, Any]) -> list[str]:
     headers = content.get("headers")
     if isinstance(headers, list):
         for header in headers:
-            if isinstance(header, dict) and not header.keys() <= _HEADER:
-                foreign += [f"headers.{name}" for name in header if name not in _HEADER]
+            if isinstance(header, dict) and not header.keys() <= _HEADER_FIELDS:
+                foreign += [f"headers.{name}" for name in header if name not in _HEADER_FIELDS]
     elif headers:
         foreign.append("headers")
     return foreign
@@ -76,12 +80,15 @@ def record_of_json(content: dict[str, Any], stored: Collection[str] = ()) -> Par
     taken from their bytes in base64, and not from their decoded fields.
     """
     key, value = (f"{part}_base64" if part in stored else part for part in ("key", "value"))
-    time, errors = "timestamp_ms", "strict"
-    headers = _list_of(content, "headers")
+    time = "timestamp_ms"
+    errors = "strict"
+    headers = _list_field(content, "headers")
     if "payload" in content and "value" not in content:
         # kcat writes bytes as they are, also those that are not UTF-8, and names and values of
         # headers in turn.
-        value, time, errors = "payload", "ts", "surrogateescape"
+        value = "payload"
+        time = "ts"
+        errors = "surrogateescape"
         if len(headers) % 2:
             raise LineUnreadable("a header has no name")
         pairs = zip(headers[::2], headers[1::2], strict=True)
@@ -89,29 +96,29 @@ def record_of_json(content: dict[str, Any], stored: Collection[str] = ()) -> Par
     if not all(isinstance(each, dict) and isinstance(each.get("name"), str) for each in headers):
         raise LineUnreadable("a header has no name")
     return ParsedRecord(
-        _bytes_of(content, key, errors),
-        _bytes_of(content, value, errors),
-        [(header["name"], _bytes_of(header, "value", errors)) for header in headers] or None,
+        _bytes_field(content, key, errors),
+        _bytes_field(content, value, errors),
+        [(header["name"], _bytes_field(header, "value", errors)) for header in headers] or None,
         None,
-        _time_of(content, time),
+        _timestamp_field(content, time),
     )
 
 
-def _list_of(content: dict[str, Any], field: str) -> list[Any]:
-    given = content.get(field) or []
-    if not isinstance(given, list):
+def _list_field(content: dict[str, Any], field: str) -> list[Any]:
+    value = content.get(field) or []
+    if not isinstance(value, list):
         raise LineUnreadable(f'its "{field}" is not a list')
-    return given
+    return value
 
 
-def _time_of(content: dict[str, Any], field: str) -> int | None:
+def _timestamp_field(content: dict[str, Any], field: str) -> int | None:
     time_ms = content.get(field)
     if time_ms is None or (isinstance(time_ms, int) and not isinstance(time_ms, bool)):
         return time_ms
     raise LineUnreadable(f'its "{field}" is not a whole number')
 
 
-def _bytes_of(content: dict[str, Any], field: str, errors: str) -> bytes | None:
+def _bytes_field(content: dict[str, Any], field: str, errors: str) -> bytes | None:
     """Return a field as bytes. Text becomes UTF-8 or is decoded from base64, and other values
     become JSON.
     """

@@ -13,11 +13,16 @@ from itertools import islice
 from typing import Final, NamedTuple
 
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
-from streamlog.tools.record_formats.template import Field, Literal, Piece, parse_template
+from streamlog.tools.record_formats.template import (
+    TemplateField,
+    TemplateLiteral,
+    TemplatePiece,
+    parse_template,
+)
 
 Headers = list[tuple[str, bytes | None]]
 
-LETTERS: Final = {
+TEMPLATE_LETTERS: Final = {
     "k": "key; also %k{hex}, %k{base64}",
     "v": "value; as the key",
     "p": "partition",
@@ -28,7 +33,7 @@ SHOWN_CHARACTERS_MAX: Final = 60
 LISTED_NAMES_MAX: Final = 12
 _OPTION: Final = "--format"
 _NUMBER: Final = rb"([0-9]{1,18})"
-_ENCODED: Final = ("hex", "base64")
+_BINARY_ENCODINGS: Final = ("hex", "base64")
 
 
 class ParsedRecord(NamedTuple):
@@ -49,15 +54,15 @@ Parser = Callable[[bytes], ParsedRecord | None]
 """A function that converts an input item to a record, or returns None if the item has no data."""
 
 
-def shown(text: str) -> str:
+def quote_shortened(text: str) -> str:
     """Quote a piece of the input for a message, and shorten it if it is long."""
     return repr(text if len(text) <= SHOWN_CHARACTERS_MAX else f"{text[:SHOWN_CHARACTERS_MAX]}…")
 
 
-def listed(names: Collection[str]) -> str:
+def quote_names(names: Collection[str]) -> str:
     """Quote the first few names for a message."""
     more = ", …" if len(names) > LISTED_NAMES_MAX else ""
-    return ", ".join(map(shown, islice(names, LISTED_NAMES_MAX))) + more
+    return ", ".join(map(quote_shortened, islice(names, LISTED_NAMES_MAX))) + more
 
 
 def value_parser(key: bytes | None) -> Parser:
@@ -77,7 +82,7 @@ def separator_parser(separator: bytes) -> Parser:
     return parse
 
 
-def with_null(parse: Parser, marker: bytes) -> Parser:
+def with_null_marker(parse: Parser, marker: bytes) -> Parser:
     """Return a parser that turns keys and values that equal the marker into null."""
 
     def parse_nulls(line: bytes) -> ParsedRecord | None:
@@ -109,9 +114,9 @@ def with_defaults(
 
 def template_parser(template: str) -> Parser:
     """Return a parser for a template. Raises CommandFailed, and the parser raises LineUnreadable."""
-    pieces = _checked(template)
-    fields = [piece for piece in pieces if isinstance(piece, Field)]
-    pattern = re.compile(b"".join(map(_pattern, pieces)), re.DOTALL)
+    pieces = _parse_checked_template(template)
+    fields = [piece for piece in pieces if isinstance(piece, TemplateField)]
+    pattern = re.compile(b"".join(map(_piece_pattern, pieces)), re.DOTALL)
 
     def parse(line: bytes) -> ParsedRecord:
         match = pattern.fullmatch(line)
@@ -122,9 +127,9 @@ def template_parser(template: str) -> Parser:
         for field, text in zip(fields, match.groups(), strict=True):
             match field.letter:
                 case "k":
-                    record = record._replace(key=_decode(text, field))
+                    record = record._replace(key=_decode_field(text, field))
                 case "v":
-                    record = record._replace(value=_decode(text, field))
+                    record = record._replace(value=_decode_field(text, field))
                 case "p":
                     record = record._replace(partition=int(text))
                 case "T":
@@ -136,25 +141,25 @@ def template_parser(template: str) -> Parser:
     return parse
 
 
-def _checked(template: str) -> list[Piece]:
+def _parse_checked_template(template: str) -> list[TemplatePiece]:
     """Validate a template, and return its pieces without the final newline. Raises CommandFailed."""
-    pieces = parse_template(_OPTION, template, LETTERS)
-    if pieces and isinstance(pieces[-1], Literal) and pieces[-1].text.endswith(b"\n"):
-        last = Literal(pieces[-1].text[:-1].removesuffix(b"\r"))
+    pieces = parse_template(_OPTION, template, TEMPLATE_LETTERS)
+    if pieces and isinstance(pieces[-1], TemplateLiteral) and pieces[-1].text.endswith(b"\n"):
+        last = TemplateLiteral(pieces[-1].text[:-1].removesuffix(b"\r"))
         pieces = [*pieces[:-1], *([last] if last.text else [])]
     wrong = ""
     for before, piece in zip([None, *pieces], pieces, strict=False):
-        if isinstance(piece, Literal):
+        if isinstance(piece, TemplateLiteral):
             wrong = wrong or (
                 "each line is one record, so \\n may only be at the end" * (b"\n" in piece.text)
             )
-        elif isinstance(before, Field):
+        elif isinstance(before, TemplateField):
             wrong = wrong or f"there must be a separator between {before} and {piece}"
         elif piece.letter == "h" and not piece.argument:
             wrong = wrong or "%h needs the header's name: %h{NAME}"
-        elif piece.letter in "kv" and piece.argument not in {None, *_ENCODED}:
+        elif piece.letter in "kv" and piece.argument not in {None, *_BINARY_ENCODINGS}:
             wrong = wrong or f"{piece} must use hex or base64"
-    named = [str(piece) for piece in pieces if isinstance(piece, Field)]
+    named = [str(piece) for piece in pieces if isinstance(piece, TemplateField)]
     letters = [name[:2] if name[1] in "kv" else name for name in named]
     if not named:
         wrong = (
@@ -168,26 +173,26 @@ def _checked(template: str) -> list[Piece]:
     return pieces
 
 
-def ends_with_bytes(template: str) -> bool:
+def ends_with_raw_field(template: str) -> bool:
     """Return whether a carriage return at the end of a line may belong to the last field."""
-    last = _checked(template)[-1]
-    return isinstance(last, Field) and (
-        last.letter == "h" or (last.letter in "kv" and last.argument not in _ENCODED)
+    last = _parse_checked_template(template)[-1]
+    return isinstance(last, TemplateField) and (
+        last.letter == "h" or (last.letter in "kv" and last.argument not in _BINARY_ENCODINGS)
     )
 
 
-def _pattern(piece: Piece) -> bytes:
-    if isinstance(piece, Literal):
+def _piece_pattern(piece: TemplatePiece) -> bytes:
+    if isinstance(piece, TemplateLiteral):
         return re.escape(piece.text)
     return _NUMBER if piece.letter in "pT" else b"(.*?)"
 
 
-def _decode(text: bytes, field: Field) -> bytes:
+def _decode_field(text: bytes, field: TemplateField) -> bytes:
     try:
         if field.argument == "hex":
             return bytes.fromhex(text.decode())
         return base64.b64decode(text, validate=True) if field.argument == "base64" else text
     except ValueError:
         raise LineUnreadable(
-            f"its {LETTERS[field.letter].partition(';')[0]} is not {field.argument}"
+            f"its {TEMPLATE_LETTERS[field.letter].partition(';')[0]} is not {field.argument}"
         ) from None

@@ -8,14 +8,14 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, Self
 
 from streamlog.client.errors import SchemaMismatch
-from streamlog.tools.record_formats.json_input import refuse_constant, without_repeats
+from streamlog.tools.record_formats.json_input import dict_without_duplicates, refuse_constant
 from streamlog.tools.record_formats.parser import LineUnreadable, ParsedRecord, Parser
 
 if TYPE_CHECKING:
     from streamlog.client import SchemaSerializer
 
 
-class _Number(float):
+class _FloatWithText(float):
     """A number with a fraction. A decimal field reads its text, which has all the digits."""
 
     text: str
@@ -30,36 +30,39 @@ class _Number(float):
 
 
 _DECODER: Final = json.JSONDecoder(
-    object_pairs_hook=without_repeats, parse_float=_Number, parse_constant=refuse_constant
+    object_pairs_hook=dict_without_duplicates,
+    parse_float=_FloatWithText,
+    parse_constant=refuse_constant,
 )
 
 
-def with_schemas(
+def with_schema_encoding(
     parse: Parser,
-    of_key: SchemaSerializer | None,
-    of_value: SchemaSerializer | None,
+    key_serializer: SchemaSerializer | None,
+    value_serializer: SchemaSerializer | None,
     *,
     is_table: bool,
 ) -> Parser:
     """Return a parser that encodes keys and values. `is_table` says that values are CSV rows."""
     encode_value: Callable[[SchemaSerializer, bytes, str], bytes] = (
-        _row if is_table else encoded_text
+        _encode_csv_row if is_table else encode_text
     )
 
     def parse_encoded(line: bytes) -> ParsedRecord | None:
         if (record := parse(line)) is None:
             return None
-        key, value = record.key, record.value
-        if of_key is not None and key is not None:
-            key = encoded_text(of_key, key, "key")
-        if of_value is not None and value is not None:
-            value = encode_value(of_value, value, "value")
+        key = record.key
+        value = record.value
+        if key_serializer is not None and key is not None:
+            key = encode_text(key_serializer, key, "key")
+        if value_serializer is not None and value is not None:
+            value = encode_value(value_serializer, value, "value")
         return record._replace(key=key, value=value)
 
     return parse_encoded
 
 
-def encoded_text(serialize: SchemaSerializer, data: bytes, part: str) -> bytes:
+def encode_text(serialize: SchemaSerializer, data: bytes, part: str) -> bytes:
     """Encode JSON. If that fails, encode the text as a string, such as a key without quotes.
 
     `part` is "key" or "value". Raises LineUnreadable.
@@ -71,7 +74,7 @@ def encoded_text(serialize: SchemaSerializer, data: bytes, part: str) -> bytes:
     try:
         return serialize.encode_json(_DECODER.decode(text))
     except SchemaMismatch as error:
-        problem = _mismatch(part, error)
+        problem = _mismatch_text(part, error)
     except (ValueError, RecursionError, LineUnreadable) as error:
         problem = f"its {part} is not JSON: {error}"
     # A JSON Schema without a `type` accepts any string, and would hide a bad object.
@@ -81,7 +84,7 @@ def encoded_text(serialize: SchemaSerializer, data: bytes, part: str) -> bytes:
     raise LineUnreadable(problem)
 
 
-def _row(serialize: SchemaSerializer, data: bytes, part: str) -> bytes:
+def _encode_csv_row(serialize: SchemaSerializer, data: bytes, part: str) -> bytes:
     """Encode a CSV row without its empty cells, so that those fields get their defaults."""
     cells: dict[str, Any] = _DECODER.decode(data.decode())
     try:
@@ -91,8 +94,8 @@ def _row(serialize: SchemaSerializer, data: bytes, part: str) -> bytes:
     except SchemaMismatch as error:
         is_guessed = isinstance(cells.get(error.field), int | float)
         advice = f"; --column-type '{error.field}=string' reads that column as text"
-        raise LineUnreadable(_mismatch(part, error) + advice * is_guessed) from None
+        raise LineUnreadable(_mismatch_text(part, error) + advice * is_guessed) from None
 
 
-def _mismatch(part: str, error: SchemaMismatch) -> str:
+def _mismatch_text(part: str, error: SchemaMismatch) -> str:
     return f"its {part} does not match the schema. {str(error).removesuffix('.')}"

@@ -14,23 +14,30 @@ from typing import Final
 
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 
-ESCAPES: Final = r"\t tab, \n newline, \r carriage return, \0 null, \\ backslash, \xHH a byte, \uHHHH a character"
+ESCAPES_HELP: Final = r"\t tab, \n newline, \r carriage return, \0 null, \\ backslash, \xHH a byte, \uHHHH a character"
 _ESCAPE: Final = re.compile(
     rb"\\(x[0-9A-Fa-f]{2}|u(?![Dd][89A-Fa-f])[0-9A-Fa-f]{4}|[\x80-\xff]+|.|$)", re.DOTALL
 )
-_ESCAPED: Final = {b"t": b"\t", b"n": b"\n", b"r": b"\r", b"0": b"\0", b"\\": b"\\", b"": b"\\"}
+_SIMPLE_ESCAPES: Final = {
+    b"t": b"\t",
+    b"n": b"\n",
+    b"r": b"\r",
+    b"0": b"\0",
+    b"\\": b"\\",
+    b"": b"\\",
+}
 """The meanings of the simple escapes. A backslash at the end stands for itself."""
 
 
 @dataclass(frozen=True, slots=True)
-class Literal:
+class TemplateLiteral:
     """The fixed text between the fields of a template."""
 
     text: bytes
 
 
 @dataclass(frozen=True, slots=True)
-class Field:
+class TemplateField:
     """A placeholder in a template: a percent sign, a letter, and an optional argument in braces."""
 
     letter: str
@@ -40,10 +47,10 @@ class Field:
         return f"%{self.letter}" + ("" if self.argument is None else f"{{{self.argument}}}")
 
 
-Piece = Literal | Field
+TemplatePiece = TemplateLiteral | TemplateField
 
 
-def parse_template(option: str, template: str, letters: Mapping[str, str]) -> list[Piece]:
+def parse_template(option: str, template: str, letters: Mapping[str, str]) -> list[TemplatePiece]:
     """Return the pieces of a template in order, with adjacent literals joined.
 
     Args:
@@ -53,7 +60,7 @@ def parse_template(option: str, template: str, letters: Mapping[str, str]) -> li
 
     Raises CommandFailed for an unknown letter or escape. The message lists the known ones.
     """
-    pieces: list[Piece] = []
+    pieces: list[TemplatePiece] = []
     text = ""
     position = 0
     while position < len(template):
@@ -74,18 +81,18 @@ def parse_template(option: str, template: str, letters: Mapping[str, str]) -> li
             )
         argument = None
         if template.startswith("{", position):
-            argument = _braces(option, template, position)
+            argument = _text_in_braces(option, template, position)
             position += len(argument) + 2
         if text:
-            pieces.append(Literal(unescape(option, text)))
+            pieces.append(TemplateLiteral(unescape(option, text)))
             text = ""
-        pieces.append(Field(letter, argument))
+        pieces.append(TemplateField(letter, argument))
     if text:
-        pieces.append(Literal(unescape(option, text)))
+        pieces.append(TemplateLiteral(unescape(option, text)))
     return pieces
 
 
-def _braces(option: str, template: str, position: int) -> str:
+def _text_in_braces(option: str, template: str, position: int) -> str:
     """Return the text between the brace at `position` and the one that closes it."""
     depth = 0
     for end in range(position, len(template)):
@@ -102,15 +109,15 @@ def unescape(option: str, text: str) -> bytes:
 
     def replacement(match: re.Match[bytes]) -> bytes:
         code: bytes = match[1]
-        if code in _ESCAPED:
-            return _ESCAPED[code]
+        if code in _SIMPLE_ESCAPES:
+            return _SIMPLE_ESCAPES[code]
         if len(code) == 3 and code.startswith(b"x"):
             return bytes.fromhex(code[1:].decode())
         if len(code) == 5 and code.startswith(b"u"):
             return chr(int(code[1:], 16)).encode()
         raise CommandFailed(
             f"{option} {text!r}: {match[0].decode(errors='replace')} is unknown; known are"
-            f" {ESCAPES}",
+            f" {ESCAPES_HELP}",
             EXIT_USAGE,
         )
 

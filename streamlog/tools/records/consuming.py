@@ -10,16 +10,22 @@ from typing import Final, Protocol
 from streamlog.client import Admin, ClientError, Consumer, ConsumerRecord, TopicPartition
 from streamlog.client.consume.last_records import BoundedReading
 from streamlog.client.operate.places import bounds_of, offsets_at
-from streamlog.model.places import Place, Range, TopicChoice, clipped, refuse_outside
-from streamlog.tools.records.selection import pairs_of
+from streamlog.model.position_specs import (
+    PartitionSelection,
+    PositionRange,
+    PositionSpec,
+    check_offset_in_range,
+    clamp_offset,
+)
+from streamlog.tools.records.selection import selected_partitions
 
 POLL_MS: Final = 500
 RECORDS_AT_ONCE: Final = 5_000
-GROWTH_CHECK_S: Final = 3.0
+PARTITION_CHECK_INTERVAL_S: Final = 3.0
 """How often an unbounded read checks for new partitions."""
 
 
-class Sink(Protocol):
+class RecordSink(Protocol):
     """The output to which `consume` writes records. Its methods raise OSError if it fails."""
 
     async def prepare(self, records: Sequence[ConsumerRecord]) -> None:
@@ -35,7 +41,7 @@ class Sink(Protocol):
         """Return whether nobody reads the output any more."""
 
 
-class Consumption(ABC):
+class ConsumeRun(ABC):
     """One run of `consume`, which copies a consumer's records to a sink. Subclasses decide its end."""
 
     def __init__(self, consumer: Consumer) -> None:
@@ -44,27 +50,29 @@ class Consumption(ABC):
         """Whether every record that the consumer returned has been written."""
 
     @abstractmethod
-    async def _at_end(self) -> bool:
+    async def _is_at_end(self) -> bool:
         """Return whether there is nothing more to write. Raises ClientError."""
 
-    def _wanted(self, _pair: TopicPartition, records: list[ConsumerRecord]) -> list[ConsumerRecord]:
+    def _records_to_write(
+        self, _pair: TopicPartition, records: list[ConsumerRecord]
+    ) -> list[ConsumerRecord]:
         """Return the records of a partition that should be written."""
         return records
 
-    async def copy_to(self, sink: Sink, count: int | None) -> int:
+    async def copy_to(self, sink: RecordSink, count: int | None) -> int:
         """Write records until the end or until `count` is reached, and return their number.
 
         Raises BrokenPipeError if the output is closed, or ClientError.
         """
         written = 0
-        while (count is None or written < count) and not await self._at_end():
+        while (count is None or written < count) and not await self._is_at_end():
             most = RECORDS_AT_ONCE if count is None else min(count - written, RECORDS_AT_ONCE)
             polled = await self._consumer.getmany(max_records=most, timeout_ms=POLL_MS)
             if not polled and sink.is_closed():
                 raise BrokenPipeError
             self._all_written = False
             for pair, handed_out in polled.items():
-                records = self._wanted(pair, handed_out)
+                records = self._records_to_write(pair, handed_out)
                 await sink.prepare(records)
                 sink.write(records)
                 written += len(records)
@@ -73,59 +81,72 @@ class Consumption(ABC):
         return written
 
 
-class RangeConsumption(Consumption):
+class RangeConsumeRun(ConsumeRun):
     """Reads partitions from a start position to an optional end position.
 
     Invariant: no record at or after the end is written, and reading stops when every partition has
     reached its end.
     """
 
-    def __init__(self, consumer: Consumer, admin: Admin, choices: Sequence[TopicChoice]) -> None:
+    def __init__(
+        self, consumer: Consumer, admin: Admin, choices: Sequence[PartitionSelection]
+    ) -> None:
         """Read `choices`. An unbounded read of a whole topic includes partitions added later."""
         super().__init__(consumer)
-        self._admin, self._choices = admin, choices
-        self._reading: BoundedReading | None = None
+        self._admin = admin
+        self._choices = choices
+        self._bounded_read: BoundedReading | None = None
         """The state of a read that has an end, or None for an unbounded read."""
-        self._looked_s = asyncio.get_running_loop().time()
+        self._partitions_checked_at_s = asyncio.get_running_loop().time()
         """When the last check for new partitions happened."""
 
-    async def begin(self, wanted: Range, new_consumer: Callable[[], Consumer]) -> None:
+    async def assign_range(
+        self, wanted: PositionRange, new_consumer: Callable[[], Consumer]
+    ) -> None:
         """Assign the partitions and seek to the start of the range.
 
         A second consumer, from `new_consumer`, counts the last records if the range needs that.
         Raises CommandFailed if a partition or offset does not exist, or ClientError.
         """
-        bounds = await bounds_of(self._admin, await pairs_of(self._admin, self._choices))
-        refuse_outside(wanted.start, bounds)
+        bounds = await bounds_of(self._admin, await selected_partitions(self._admin, self._choices))
+        check_offset_in_range(wanted.start, bounds)
 
-        async def offsets(place: Place) -> dict[TopicPartition, int]:
+        async def offsets(place: PositionSpec) -> dict[TopicPartition, int]:
             found = await offsets_at(self._admin, new_consumer, place, bounds)
-            return {TopicPartition(*pair): clipped(at, bounds[pair]) for pair, at in found.items()}
+            return {
+                TopicPartition(*pair): clamp_offset(at, bounds[pair]) for pair, at in found.items()
+            }
 
         starts = await offsets(wanted.start)
         if wanted.until is not None:
-            self._reading = BoundedReading(self._consumer, await offsets(wanted.until))
+            self._bounded_read = BoundedReading(self._consumer, await offsets(wanted.until))
         self._consumer.assign(list(starts))
         for pair, offset in starts.items():
             await self._consumer.seek(pair, offset)
 
-    def _wanted(self, pair: TopicPartition, records: list[ConsumerRecord]) -> list[ConsumerRecord]:
-        return records if self._reading is None else self._reading.within(pair, records)
+    def _records_to_write(
+        self, pair: TopicPartition, records: list[ConsumerRecord]
+    ) -> list[ConsumerRecord]:
+        return (
+            records
+            if self._bounded_read is None
+            else self._bounded_read.records_before_end(pair, records)
+        )
 
-    async def _at_end(self) -> bool:
-        if self._reading is not None:
-            return await self._reading.is_read()
+    async def _is_at_end(self) -> bool:
+        if self._bounded_read is not None:
+            return await self._bounded_read.check_finished()
         now_s = asyncio.get_running_loop().time()
-        if now_s - self._looked_s > GROWTH_CHECK_S:
-            await self._take_new_partitions()
-            self._looked_s = now_s
+        if now_s - self._partitions_checked_at_s > PARTITION_CHECK_INTERVAL_S:
+            await self._assign_new_partitions()
+            self._partitions_checked_at_s = now_s
         return False
 
-    async def _take_new_partitions(self) -> None:
+    async def _assign_new_partitions(self) -> None:
         """Read partitions that were added, from their beginning. Raises ClientError."""
         try:
             # The consumer itself could take up to a minute to notice them.
-            pairs = await pairs_of(self._admin, self._choices)
+            pairs = await selected_partitions(self._admin, self._choices)
         except ClientError as error:
             if not error.retriable:
                 raise

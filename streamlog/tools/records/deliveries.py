@@ -8,21 +8,21 @@ from typing import Final
 from streamlog.client import ClientError, RecordMetadata, RecordRejected
 from streamlog.model.errors import Reason
 
-Delivery = Callable[[RecordMetadata | None, ClientError | None], None]
+DeliveryCallback = Callable[[RecordMetadata | None, ClientError | None], None]
 """A callback that receives a record's location or its error."""
-Observer = Callable[[int, RecordMetadata | None, ClientError | None], None]
+LineObserver = Callable[[int, RecordMetadata | None, ClientError | None], None]
 """A callback that receives a line's number, and its record's location or error."""
-_GIVE_KEYS: Final = (
+_GIVE_KEYS_HINT: Final = (
     "give every record a key, with --key-field for CSV and JSON, or --key-separator for lines"
 )
 
 
-class Deliveries:
+class LineDeliveryTracker:
     """Creates the delivery callbacks for one run of `produce`, and counts the failed records."""
 
-    def __init__(self, observer: Observer | None) -> None:
-        self.failed = 0
-        self.first_line = 0
+    def __init__(self, observer: LineObserver | None) -> None:
+        self.failed_count = 0
+        self.first_failed_line = 0
         """The number of the first line whose record failed, or 0 if none has."""
         self.first_error: ClientError | None = None
         self.culprit: tuple[int, ClientError] | None = None
@@ -33,11 +33,13 @@ class Deliveries:
         """Whether all failures so far were rejections of single records, so that others can
         succeed.
         """
-        self.stop: Callable[[], None] | None = None
+        self.stop_input: Callable[[], None] | None = None
         """A callback that stops the reading of input. It is called at most once."""
-        self.of_line = self._callbacks(observer)
+        self.callback_for_line = self._make_callback_factory(observer)
 
-    def _callbacks(self, observer: Observer | None) -> Callable[[int], Delivery]:
+    def _make_callback_factory(
+        self, observer: LineObserver | None
+    ) -> Callable[[int], DeliveryCallback]:
         """Return a factory that makes the delivery callback for a line number.
 
         The callback is a callable int, because creating a closure per record would cost a third as
@@ -59,16 +61,17 @@ class Deliveries:
     def _add_failure(self, line: int, error: ClientError) -> ClientError:
         """Count a failure, and return the error to show for the line."""
         if "record_index" in error.metadata:
-            error = self._attribute(line, error)
-        self.failed += 1
-        if not self.first_line or line < self.first_line:
-            self.first_line, self.first_error = line, error
+            error = self._error_for_line(line, error)
+        self.failed_count += 1
+        if not self.first_failed_line or line < self.first_failed_line:
+            self.first_failed_line = line
+            self.first_error = error
         if self.only_rejections and not isinstance(error, RecordRejected):
             self.only_rejections = False
             self.stop_now()
         return error
 
-    def _attribute(self, line: int, error: ClientError) -> ClientError:
+    def _error_for_line(self, line: int, error: ClientError) -> ClientError:
         """Reword the error of a batch for one line, because users know lines, not batch indexes.
 
         The producer reports a batch's records in order, and passes the same error object to each.
@@ -80,7 +83,7 @@ class Deliveries:
         which = "this record" if is_culprit else "another record of its batch"
         message = error.message.replace(f"the record at index {index} of the batch", which)
         if error.reason == Reason.INVALID_BATCH.name and (topic := error.metadata.get("topic")):
-            message = f"{which} has no key, and topic {topic!r} is compacted: {_GIVE_KEYS}"
+            message = f"{which} has no key, and topic {topic!r} is compacted: {_GIVE_KEYS_HINT}"
         if error.reason == Reason.SCHEMA_VIOLATION.name and "schema_id" not in error.metadata:
             subject = error.metadata["subject"]  # Encoded input would have had a schema id.
             message += f", or add --{subject.rpartition('-')[2]}-subject {subject}"
@@ -91,6 +94,7 @@ class Deliveries:
 
     def stop_now(self) -> None:
         """Stop reading input, because further records would be lost or are not wanted."""
-        stop, self.stop = self.stop, None
+        stop = self.stop_input
+        self.stop_input = None
         if stop is not None:
             stop()

@@ -12,12 +12,12 @@ from typing import Final
 
 from streamlog.client import ClientError, Consumer, TopicPartition
 from streamlog.client.consume.consumer import prepare_bounded_read
-from streamlog.tools.records.consuming import Consumption, Sink
-from streamlog.tools.reporting import Note
+from streamlog.tools.records.consuming import ConsumeRun, RecordSink
+from streamlog.tools.reporting import NoteCallback
 
 NOTHING_ASSIGNED_S: Final = 10.0
 """With `--exit`, a member stops if it is assigned no partitions for this long."""
-NOTHING_ASSIGNED: Final = (
+NOTHING_ASSIGNED_NOTE: Final = (
     "the consumer group has given this member no partition: other members have them all, or an open"
     " transaction has offsets for them"
 )
@@ -25,22 +25,22 @@ COMMIT_TIMEOUT_S: Final = 5.0
 """How long the final commit may take."""
 
 
-class GroupConsumption(Consumption):
+class GroupConsumeRun(ConsumeRun):
     """Reads and prints records as a member of a consumer group.
 
     Invariant: a record that was not printed is never committed.
     """
 
-    def __init__(self, consumer: Consumer, note: Note, *, exit_at_end: bool) -> None:
+    def __init__(self, consumer: Consumer, note: NoteCallback, *, exit_at_end: bool) -> None:
         super().__init__(consumer)
         self._note = note
-        self._held = prepare_bounded_read(consumer) if exit_at_end else None
+        self._transaction_watch = prepare_bounded_read(consumer) if exit_at_end else None
         """Reports open transactions that delay a bounded read. It is None for an unbounded read."""
-        self._ends: dict[TopicPartition, int] = {}
+        self._end_offsets: dict[TopicPartition, int] = {}
         """The end offset of each partition at the time when it was assigned to this member."""
         self._idle_since_s: float | None = None
 
-    async def copy_to(self, sink: Sink, count: int | None) -> int:
+    async def copy_to(self, sink: RecordSink, count: int | None) -> int:
         """Write records like the base class, and then commit them."""
         try:
             return await super().copy_to(sink, count)
@@ -57,9 +57,9 @@ class GroupConsumption(Consumption):
             why = f"not within {COMMIT_TIMEOUT_S:.0f} s" if not str(error) else str(error)
             self._note(f"the last records were not committed, and will be printed again: {why}")
 
-    async def _at_end(self) -> bool:
+    async def _is_at_end(self) -> bool:
         """Return whether `exit_at_end` is set and each partition has reached its recorded end."""
-        if self._held is None:
+        if self._transaction_watch is None:
             return False
         member = self._consumer.membership
         now_s = asyncio.get_running_loop().time()
@@ -68,14 +68,14 @@ class GroupConsumption(Consumption):
                 self._idle_since_s = now_s
             is_over = member.phase == "stable" and now_s - self._idle_since_s >= NOTHING_ASSIGNED_S
             if is_over:
-                self._note(NOTHING_ASSIGNED)
+                self._note(NOTHING_ASSIGNED_NOTE)
             return is_over
         self._idle_since_s = None
-        new = [pair for pair in member.assigned if pair not in self._ends]
+        new = [pair for pair in member.assigned if pair not in self._end_offsets]
         if new:
-            self._ends |= await self._consumer.end_offsets(new)
-        behind = [p for p in member.assigned if await self._position(p) < self._ends[p]]
-        await self._held.waits_for(behind)
+            self._end_offsets |= await self._consumer.end_offsets(new)
+        behind = [p for p in member.assigned if await self._position(p) < self._end_offsets[p]]
+        await self._transaction_watch.note_unfinished(behind)
         return not behind
 
     async def _position(self, pair: TopicPartition) -> int:

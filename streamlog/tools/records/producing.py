@@ -19,24 +19,24 @@ from streamlog.model.command_failure import (
     EXIT_USAGE,
     CommandFailed,
 )
-from streamlog.model.text import counted
+from streamlog.model.text import format_count
 from streamlog.tools.pacing import Pacer
-from streamlog.tools.record_formats.input_lines import Input
+from streamlog.tools.record_formats.input_lines import InputSplitter
 from streamlog.tools.record_formats.parser import LineUnreadable, Parser
-from streamlog.tools.records.deliveries import Deliveries
-from streamlog.tools.reporting import Meter, Note
+from streamlog.tools.records.deliveries import LineDeliveryTracker
+from streamlog.tools.reporting import NoteCallback, ProgressMeter
 
-QUIET_S: Final = 1.0
+WAITING_NOTE_AFTER_S: Final = 1.0
 """How long the command waits after Ctrl-C before it prints why it has not exited yet."""
-BLANKS_KEPT: Final = 1_000_000
+BLANK_LINES_KEPT: Final = 1_000_000
 """How many numbers of blank lines are remembered, to count the records after a failure."""
 
 
-class Interrupted(CommandFailed):
+class ProduceInterrupted(CommandFailed):
     """A signal or a closed pipe ended the run. The message says which records are stored."""
 
 
-class Report(Protocol):
+class ProduceReporter(Protocol):
     """The output of `produce`, which shows the user whether and where records were stored."""
 
     wants_deliveries: bool
@@ -55,7 +55,7 @@ class Report(Protocol):
         """End the report after the last acknowledgement."""
 
 
-class Production:
+class ProduceRun:
     """One run of `produce`, which sends an input to a topic and accounts for every line.
 
     Invariant: `progress` counts the records that the producer accepted, in the order of the lines.
@@ -65,15 +65,15 @@ class Production:
         self,
         producer: Producer,
         writer: TopicWriter,
-        splitter: Input,
+        splitter: InputSplitter,
         parse: Parser,
-        progress: Meter,
+        progress: ProgressMeter,
         *,
         separator: bytes | None,
         start: tuple[str, int],
         pacer: Pacer | None,
-        report: Report,
-        note: Note,
+        report: ProduceReporter,
+        note: NoteCallback,
     ) -> None:
         """Prepare the run.
 
@@ -87,16 +87,17 @@ class Production:
         self._progress = progress
         self._separator = separator
         self._from_unit, self._from_line = start
-        self._blanks: deque[int] = deque(maxlen=BLANKS_KEPT)
+        self._blank_line_numbers: deque[int] = deque(maxlen=BLANK_LINES_KEPT)
         self._pacer = pacer
-        self._report, self._note = report, note
-        self._deliveries = Deliveries(report.add if report.wants_deliveries else None)
-        self._number = 0
+        self._report = report
+        self._note = note
+        self._deliveries = LineDeliveryTracker(report.add if report.wants_deliveries else None)
+        self._last_line_number = 0
         """The number of the last line that was sent or skipped."""
         self._interrupted = False
         self._exit_code = EXIT_INTERRUPTED
-        self._gives_up = asyncio.Event()
-        self._at_end = False
+        self._stop_waiting = asyncio.Event()
+        self._is_input_finished = False
         """Whether the whole input has been read."""
 
     async def send_all(self, source: AsyncIterator[list[bytes]]) -> None:
@@ -114,43 +115,45 @@ class Production:
         gc.set_threshold(50_000, 20, 100)
         # Without a handler, KeyboardInterrupt could be raised anywhere, even inside the producer.
         for number in (signal.SIGINT, signal.SIGTERM):
-            asyncio.get_running_loop().add_signal_handler(number, self._interrupt, number)
+            asyncio.get_running_loop().add_signal_handler(number, self._on_signal, number)
         why = ""
         closed_pipe = False
         try:
-            await self._send_lines(source)
+            await self._send_input(source)
         except LineUnreadable as error:
-            why = f"{self._input.place(self._number + 1)} is not a valid record: {error}; "
+            why = (
+                f"{self._input.place(self._last_line_number + 1)} is not a valid record: {error}; "
+            )
         except BrokenPipeError:
             self._interrupted = closed_pipe = True
-        await self._settle()
+        await self._wait_for_acknowledgements()
         if self._interrupted:
             code = EXIT_CLOSED_PIPE if closed_pipe else self._exit_code
-            raise Interrupted(f"interrupted: {self.outcome()}", code)
+            raise ProduceInterrupted(f"interrupted: {self.describe_outcome()}", code)
         self._report.finish(self._progress.size_bytes, self._progress.seconds)
-        if self._number < self._from_line - 1 and not why:
-            lines = counted(self._number, self._input.unit)
+        if self._last_line_number < self._from_line - 1 and not why:
+            lines = format_count(self._last_line_number, self._input.unit)
             why = f"--from-{self._from_unit} {self._from_line}: the input has {lines}; "
-        if why or self._deliveries.failed:
-            raise CommandFailed(why + self.outcome())
+        if why or self._deliveries.failed_count:
+            raise CommandFailed(why + self.describe_outcome())
 
-    async def _send_lines(self, source: AsyncIterator[list[bytes]]) -> None:
+    async def _send_input(self, source: AsyncIterator[list[bytes]]) -> None:
         """Send lines until the input ends or `_deliveries.stop` is called."""
         loop = asyncio.get_running_loop()
         try:
             async with asyncio.timeout(None) as reading:
-                self._deliveries.stop = lambda: reading.reschedule(loop.time())
+                self._deliveries.stop_input = lambda: reading.reschedule(loop.time())
                 async for lines in source:
                     self._check_unit()
-                    passed = min(max(0, self._from_line - 1 - self._number), len(lines))
-                    self._number += passed
-                    await self._send(lines[passed:] if passed else lines)
+                    passed = min(max(0, self._from_line - 1 - self._last_line_number), len(lines))
+                    self._last_line_number += passed
+                    await self._send_paced(lines[passed:] if passed else lines)
                     self._report.check()
-                self._at_end = True
+                self._is_input_finished = True
         except TimeoutError:
             pass
         finally:
-            self._deliveries.stop = None
+            self._deliveries.stop_input = None
 
     def _check_unit(self) -> None:
         if self._from_line > 1 and self._from_unit != (unit := self._input.unit):
@@ -160,89 +163,103 @@ class Production:
                 EXIT_USAGE,
             )
 
-    def _interrupt(self, number: signal.Signals) -> None:
+    def _on_signal(self, number: signal.Signals) -> None:
         """Stop reading. On a second signal, also stop waiting for acknowledgements."""
         self._exit_code = 128 + number
         if self._interrupted:
-            self._gives_up.set()
+            self._stop_waiting.set()
         self._interrupted = True
         self._deliveries.stop_now()
 
-    async def _settle(self) -> None:
+    async def _wait_for_acknowledgements(self) -> None:
         """Wait until the sent records are acknowledged.
 
         Raises Interrupted if a second signal ends the wait, or ClientError.
         """
         waits = [
             asyncio.ensure_future(self._producer.flush()),
-            asyncio.ensure_future(self._gives_up.wait()),
+            asyncio.ensure_future(self._stop_waiting.wait()),
         ]
-        done, notified = False, False
+        done = False
+        notified = False
         while not done:
             done = bool(
-                (await asyncio.wait(waits, timeout=QUIET_S, return_when=asyncio.FIRST_COMPLETED))[0]
+                (
+                    await asyncio.wait(
+                        waits, timeout=WAITING_NOTE_AFTER_S, return_when=asyncio.FIRST_COMPLETED
+                    )
+                )[0]
             )
             if self._interrupted and not done and not notified:
                 self._report.waiting()
                 notified = True
         if not waits[0].done():
             waits[0].cancel()
-            sent = counted(self._progress.records, "record")
-            raise Interrupted(
+            sent = format_count(self._progress.records, "record")
+            raise ProduceInterrupted(
                 f"gave up after sending {sent}; the last ones may not be stored", self._exit_code
             )
         waits[1].cancel()
         waits[0].result()
 
-    def outcome(self) -> str:
+    def describe_outcome(self) -> str:
         """Describe how many records are stored or failed, and where to resume. Flush first."""
         sent = self._deliveries
-        records = self._progress.records - sent.failed
-        text = f"{counted(records, 'record')} {'is' if records == 1 else 'are'} stored"
-        if sent.failed:
-            text = f"{self._failures()}; {text}"
-        next_line = self._number + 1 if sent.only_rejections else sent.first_line
-        if next_line <= self._from_line or (self._at_end and sent.only_rejections):
+        records = self._progress.records - sent.failed_count
+        text = f"{format_count(records, 'record')} {'is' if records == 1 else 'are'} stored"
+        if sent.failed_count:
+            text = f"{self._describe_failures()}; {text}"
+        next_line = self._last_line_number + 1 if sent.only_rejections else sent.first_failed_line
+        if next_line <= self._from_line or (self._is_input_finished and sent.only_rejections):
             return text
         text += f"; resume with --from-{self._input.unit} {next_line}"
-        blanks = sum(number >= next_line for number in self._blanks)
-        again = 0 if sent.only_rejections else self._number + 1 - next_line - blanks - sent.failed
+        blanks = sum(number >= next_line for number in self._blank_line_numbers)
+        again = (
+            0
+            if sent.only_rejections
+            else self._last_line_number + 1 - next_line - blanks - sent.failed_count
+        )
         return text + (f", which stores {again} of them again" if again > 0 else "")
 
-    def _failures(self) -> str:
+    def _describe_failures(self) -> str:
         """Describe how many records failed, and name the line that the user should look at."""
-        sent, unit = self._deliveries, self._input.unit
+        sent = self._deliveries
+        unit = self._input.unit
         assert sent.first_error is not None
-        text = f"{counted(sent.failed, 'record')} not acknowledged"
+        text = f"{format_count(sent.failed_count, 'record')} not acknowledged"
         if sent.culprit is not None and "record_index" in sent.first_error.metadata:
             line, error = sent.culprit
             text += f"; {unit} {line}: {error}"
-            if sent.failed > 1:
+            if sent.failed_count > 1:
                 text += (
                     f"; the other records of its batch were refused with it, from {unit}"
-                    f" {sent.first_line} on"
+                    f" {sent.first_failed_line} on"
                 )
             return text
         perhaps = ", but perhaps stored" if sent.first_error.indefinite else ""
-        return f"{text}{perhaps}; the first, of {unit} {sent.first_line}: {sent.first_error}"
+        return f"{text}{perhaps}; the first, of {unit} {sent.first_failed_line}: {sent.first_error}"
 
-    async def _send(self, lines: list[bytes]) -> None:
-        """Send the lines. If this raises LineUnreadable, `_number` is the line before the bad one."""
+    async def _send_paced(self, lines: list[bytes]) -> None:
+        """Send the lines. If this raises LineUnreadable, `_last_line_number` is the line before the bad one."""
         sent = 0
         while sent < len(lines):
             upto = len(lines)
             if self._pacer is not None:
-                await self._pacer.turn()
+                await self._pacer.wait_for_turn()
                 upto = sent + 1
-            sent += self._send_some(islice(lines, sent, upto))
+            sent += self._send_while_room(islice(lines, sent, upto))
             if sent < upto:
                 await self._producer.room()
 
-    def _send_some(self, lines: Iterator[bytes]) -> int:
+    def _send_while_room(self, lines: Iterator[bytes]) -> int:
         """Send lines while the producer has room, and return how many. Raises LineUnreadable."""
-        send, parse, delivery = self._writer.send_nowait, self._parse, self._deliveries.of_line
-        first = self._number + 1
-        number, blank, size_bytes = self._number, 0, 0
+        send = self._writer.send_nowait
+        parse = self._parse
+        delivery = self._deliveries.callback_for_line
+        first = self._last_line_number + 1
+        number = self._last_line_number
+        blank = 0
+        size_bytes = 0
         try:
             for line in lines:
                 try:
@@ -254,7 +271,7 @@ class Production:
                 if record is None:
                     number += 1
                     blank += 1
-                    self._blanks.append(number)
+                    self._blank_line_numbers.append(number)
                     continue
                 key, value, headers, partition, timestamp_ms = record
                 if key is None and self._separator is not None:
@@ -274,7 +291,7 @@ class Production:
         except (ValueError, RecordRejected) as error:
             raise LineUnreadable(str(error)) from None
         finally:
-            self._number = number
+            self._last_line_number = number
             self._progress.records += number + 1 - first - blank
             self._progress.size_bytes += size_bytes
         return number + 1 - first

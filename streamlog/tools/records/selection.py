@@ -6,13 +6,15 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
-from streamlog.model.places import TopicChoice
+from streamlog.model.position_specs import PartitionSelection
 
 if TYPE_CHECKING:
     from streamlog.client import Admin
 
 
-async def pairs_of(admin: Admin, choices: Iterable[TopicChoice]) -> list[tuple[str, int]]:
+async def selected_partitions(
+    admin: Admin, choices: Iterable[PartitionSelection]
+) -> list[tuple[str, int]]:
     """Return the selected partitions, with the topics in the given order.
 
     Raises CommandFailed if a partition does not exist, or ClientError.

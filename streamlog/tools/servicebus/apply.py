@@ -13,32 +13,32 @@ from itertools import groupby
 from typing import Any, Final, NamedTuple
 
 from streamlog.client import Admin, MessagingQueue, PermissionDenied
-from streamlog.model.access.entries import USER
-from streamlog.model.access.policy import Policy
-from streamlog.model.access.rules import MESSAGING_RIGHTS
+from streamlog.model.access.entries import USER_PREFIX
+from streamlog.model.access.policy import AccessPolicy
+from streamlog.model.access.rules import MESSAGING_PERMISSIONS
 from streamlog.model.command_failure import CommandFailed
-from streamlog.model.messaging.arguments import arguments_text
-from streamlog.model.messaging.entities import is_dead_letter_queue, topic_of
+from streamlog.model.messaging.arguments import serialize_arguments
+from streamlog.model.messaging.entities import is_dead_letter_queue, topic_of_subscription
 from streamlog.model.messaging.names import DEFAULT_VHOST, exchange_resource, stored_name
 from streamlog.tools.declarations import apply_in_stages, find_mismatches, options_of
-from streamlog.tools.servicebus.config import Config, refusal_text
+from streamlog.tools.servicebus.config import ServiceBusConfig, refusal_text
 
-_DEAD_LETTERS: Final = "dead-letter queue"
-_ORDER: Final = (_DEAD_LETTERS, "queue", "topic", "subscription", "rule")
-_SETTINGS: Final = {
+_DEAD_LETTER_KIND: Final = "dead-letter queue"
+_CREATION_ORDER: Final = (_DEAD_LETTER_KIND, "queue", "topic", "subscription", "rule")
+_PROPERTY_BY_ARGUMENT: Final = {
     "x-lock-duration": "LockDuration",
     "x-message-ttl": "DefaultMessageTimeToLive",
     "x-delivery-limit": "MaxDeliveryCount",
     "x-requires-session": "RequiresSession",
     "x-dead-letter-expired": "DeadLetteringOnMessageExpiration",
 }
-_UNCHANGEABLE: Final = (
+_UNCHANGEABLE_ADVICE: Final = (
     "The settings of an existing entity cannot be changed. Restore them in the file, use a new name,"
     " or first delete the entity and its messages with 'streamlog messaging queue delete NAME'."
 )
 
 
-class Change(NamedTuple):
+class ServiceBusChange(NamedTuple):
     """An entity or rule to "create", or a rule to "remove". A rule's `entity` is its subscription."""
 
     verb: str
@@ -55,88 +55,94 @@ class Change(NamedTuple):
         return f"{'old ' * (self.verb == 'remove')}rule {self.rule!r} of {self.entity!r}"
 
 
-async def apply(admin: Admin, config: Config) -> None:
+async def apply(admin: Admin, config: ServiceBusConfig) -> None:
     """Make the cluster match a file. Raises CommandFailed and ClientError."""
     await carry_out(admin, await changes_for(admin, config))
 
 
-async def changes_for(admin: Admin, config: Config) -> list[Change]:
+async def changes_for(admin: Admin, config: ServiceBusConfig) -> list[ServiceBusChange]:
     """Return the changes in a safe order. Raises CommandFailed if any of them is impossible."""
     queues = {each.name: each for each in await admin.list_messaging_queues(vhost=DEFAULT_VHOST)}
     exchanges = {each.name: each for each in await admin.list_exchanges(vhost=DEFAULT_VHOST)}
-    changes, problems = await _rule_changes(admin, config), list[str]()
+    changes = await _rule_changes(admin, config)
+    problems = list[str]()
     for name, arguments in config.queues.items():
         kind = "subscription" if name in config.rules else "queue"
         if name not in queues:
-            kind = _DEAD_LETTERS if is_dead_letter_queue(name) else kind
-            changes.append(Change("create", kind, name, arguments))
+            kind = _DEAD_LETTER_KIND if is_dead_letter_queue(name) else kind
+            changes.append(ServiceBusChange("create", kind, name, arguments))
         elif not is_dead_letter_queue(name):  # Dead letters outlive a queue that is recreated.
-            problems += [f"{kind} {name!r}: {e}" for e in _differences(queues[name], arguments)]
-    problems += [_UNCHANGEABLE] * bool(problems)
+            problems += [
+                f"{kind} {name!r}: {e}" for e in _queue_differences(queues[name], arguments)
+            ]
+    problems += [_UNCHANGEABLE_ADVICE] * bool(problems)
     for name in sorted(config.queues.keys() & exchanges.keys() - queues.keys()):
         problems.append(f"queue {name!r}: the cluster has a topic or an exchange of that name")
     for name in config.topics:
         if name in queues:
             problems.append(f"topic {name!r}: the cluster has a queue of that name")
         elif (found := exchanges.get(name)) is None:
-            changes.append(Change("create", "topic", name, {}))
+            changes.append(ServiceBusChange("create", "topic", name, {}))
         elif found.type != "fanout" or found.internal or found.auto_delete:
             problems.append(f"topic {name!r}: the exchange of that name is not a plain fanout")
     if problems := problems or await _missing_permissions(admin, changes):
         raise CommandFailed(refusal_text(problems))
-    return sorted(changes, key=_stage)
+    return sorted(changes, key=_stage_of)
 
 
-async def carry_out(admin: Admin, changes: Sequence[Change]) -> None:
+async def carry_out(admin: Admin, changes: Sequence[ServiceBusChange]) -> None:
     """Make the changes that `changes_for` has returned. Raises ClientError."""
-    stages = [list(stage) for _, stage in groupby(changes, _stage)]
-    await apply_in_stages(stages, partial(_make, admin))
+    stages = [list(stage) for _, stage in groupby(changes, _stage_of)]
+    await apply_in_stages(stages, partial(_apply_change, admin))
 
 
-def _stage(change: Change) -> tuple[bool, int]:
-    return change.verb == "remove", _ORDER.index(change.kind)
+def _stage_of(change: ServiceBusChange) -> tuple[bool, int]:
+    return change.verb == "remove", _CREATION_ORDER.index(change.kind)
 
 
-async def _make(admin: Admin, change: Change) -> None:
+async def _apply_change(admin: Admin, change: ServiceBusChange) -> None:
     verb, kind, entity, arguments, rule = change
     if rule is not None:
         method = admin.declare_binding if verb == "create" else admin.delete_binding
-        await method(topic_of(entity) or "", entity, key=rule, arguments=arguments)
+        await method(topic_of_subscription(entity) or "", entity, key=rule, arguments=arguments)
     elif kind == "topic":
         await admin.declare_exchange(entity, "fanout")
     else:
         await admin.declare_messaging_queue(entity, arguments=arguments)
 
 
-async def _rule_changes(admin: Admin, config: Config) -> list[Change]:
+async def _rule_changes(admin: Admin, config: ServiceBusConfig) -> list[ServiceBusChange]:
     existing = {
-        (each.destination, each.key, arguments_text(dict(each.arguments)))
+        (each.destination, each.key, serialize_arguments(dict(each.arguments)))
         for each in await admin.list_bindings(vhost=DEFAULT_VHOST, kind="queue")
-        if each.destination in config.rules and each.source == topic_of(each.destination)
+        if each.destination in config.rules
+        and each.source == topic_of_subscription(each.destination)
     }
     wanted = {
-        (queue, name, arguments_text(arguments))
+        (queue, name, serialize_arguments(arguments))
         for queue, rules in config.rules.items()
         for name, arguments in rules.items()
     }
     return [
-        Change(verb, "rule", queue, json.loads(text), name)
+        ServiceBusChange(verb, "rule", queue, json.loads(text), name)
         for verb, rules in (("create", wanted - existing), ("remove", existing - wanted))
         for queue, name, text in sorted(rules)
     ]
 
 
-async def _missing_permissions(admin: Admin, changes: list[Change]) -> list[str]:
+async def _missing_permissions(admin: Admin, changes: list[ServiceBusChange]) -> list[str]:
     """Return a sentence for each ACL that the user lacks, if the user may read the ACLs."""
-    if not (me := await admin.who_am_i()).principal.startswith(USER):
+    if not (me := await admin.who_am_i()).principal.startswith(USER_PREFIX):
         return []
     try:
-        policy = Policy(await admin.describe_access())
+        policy = AccessPolicy(await admin.describe_access())
     except PermissionDenied:
         return []
-    principals, missing = policy.principals_of(me.principal.removeprefix(USER), me.roles), []
-    for use, name in dict.fromkeys(use for each in changes for use in _uses(each)):
-        right, is_queue = MESSAGING_RIGHTS[use], use.endswith("queue")
+    principals = policy.principals_of(me.principal.removeprefix(USER_PREFIX), me.roles)
+    missing = []
+    for use, name in dict.fromkeys(use for each in changes for use in _required_actions(each)):
+        right = MESSAGING_PERMISSIONS[use]
+        is_queue = use.endswith("queue")
         resource = (stored_name if is_queue else exchange_resource)(DEFAULT_VHOST, name)
         if not policy.decide(principals, right.operation, right.resource_type, resource).allowed:
             on = f"--servicebus-{'queue' if is_queue else 'topic'} {name!r}"
@@ -144,30 +150,34 @@ async def _missing_permissions(admin: Admin, changes: list[Change]) -> list[str]
     return missing
 
 
-def _uses(change: Change) -> list[tuple[str, str]]:
+def _required_actions(change: ServiceBusChange) -> list[tuple[str, str]]:
     """Return the actions that a change needs permission for, each with its queue or exchange.
 
     A queue moves its dead letters with its creator's permissions.
     """
     name = change.entity
     if change.kind == "rule":
-        return [("take from an exchange", topic_of(name) or ""), ("send to a queue", name)]
+        return [
+            ("take from an exchange", topic_of_subscription(name) or ""),
+            ("send to a queue", name),
+        ]
     if change.kind == "topic":
         return [("declare an exchange", name)]
-    verb = "send to" if change.kind == _DEAD_LETTERS else "take from"
+    verb = "send to" if change.kind == _DEAD_LETTER_KIND else "take from"
     return [("declare a queue", name), (f"{verb} a queue", name)]
 
 
-def _differences(queue: MessagingQueue, arguments: Mapping[str, Any]) -> Iterator[str]:
+def _queue_differences(queue: MessagingQueue, arguments: Mapping[str, Any]) -> Iterator[str]:
     if queue.auto_delete or queue.exclusive_to:
         yield "it exists as a temporary queue"
     options = {"arguments": arguments}
     for name, existing, wanted in find_mismatches("queue", options_of(queue), options):
-        old, new = _shown(name, existing), _shown(name, wanted)
-        yield f"{_SETTINGS.get(name, name)} is {old} in the cluster, but {new} in the file"
+        old = _property_text(name, existing)
+        new = _property_text(name, wanted)
+        yield f"{_PROPERTY_BY_ARGUMENT.get(name, name)} is {old} in the cluster, but {new} in the file"
 
 
-def _shown(name: str, value: Any) -> str:
+def _property_text(name: str, value: Any) -> str:
     if value in (None, -1):
         return "not set"
     if name in ("x-lock-duration", "x-message-ttl"):

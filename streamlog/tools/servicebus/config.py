@@ -14,19 +14,23 @@ from streamlog.model.messaging.arguments import (
     LOCK_DURATION_MS,
     LOCK_DURATION_MS_MAX,
     TTL_MS_MAX,
-    arguments_text,
+    serialize_arguments,
 )
-from streamlog.model.messaging.conditions import CORRELATION_FILTER, SQL_FILTER, binding_condition
+from streamlog.model.messaging.conditions import (
+    CORRELATION_FILTER,
+    SQL_FILTER,
+    compile_binding_filter,
+)
 from streamlog.model.messaging.names import NAME_BYTES_MAX, RESERVED_PREFIXES
 from streamlog.model.messaging.sql_filters import SYSTEM_PROPERTIES
 from streamlog.model.messaging.values import Table
 from streamlog.model.text import printable
-from streamlog.tools.servicebus.document import Section
+from streamlog.tools.servicebus.document import ConfigSection
 
 PROBLEMS_SHOWN_MAX: Final = 50
-_PATH_CHARACTERS_MAX: Final = NAME_BYTES_MAX - len(entities.DEAD_LETTERS)
-_TTL: Final = "DefaultMessageTimeToLive"
-_UNSUPPORTED: Final = {
+_PATH_CHARACTERS_MAX: Final = NAME_BYTES_MAX - len(entities.DEAD_LETTER_SUFFIX)
+_TTL_PROPERTY: Final = "DefaultMessageTimeToLive"
+_UNSUPPORTED_PROPERTIES: Final = {
     "RequiresDuplicateDetection": bool,
     "ForwardTo": str,
     "ForwardDeadLetteredMessagesTo": str,
@@ -34,15 +38,19 @@ _UNSUPPORTED: Final = {
     "EnablePartitioning": bool,
     "MaxSizeInMegabytes": int,
 }
-_OF_TOPIC: Final = (_TTL, "DuplicateDetectionHistoryTimeWindow", *_UNSUPPORTED)
-_OF_QUEUE: Final = (
+_TOPIC_PROPERTIES: Final = (
+    _TTL_PROPERTY,
+    "DuplicateDetectionHistoryTimeWindow",
+    *_UNSUPPORTED_PROPERTIES,
+)
+_QUEUE_PROPERTIES: Final = (
     "LockDuration", "MaxDeliveryCount", "RequiresSession", "DeadLetteringOnMessageExpiration",
-    *_OF_TOPIC,
+    *_TOPIC_PROPERTIES,
 )  # fmt: skip
 
 
 @dataclass
-class Config:
+class ServiceBusConfig:
     """The Service Bus entities of a file, under their names in the messaging core."""
 
     topics: list[str] = field(default_factory=list)
@@ -54,7 +62,7 @@ class Config:
     """A sentence for each setting that was left out."""
 
 
-def parse_config(document: object, *, ignore_unsupported: bool = False) -> Config:
+def parse_config(document: object, *, ignore_unsupported: bool = False) -> ServiceBusConfig:
     """Return the entities in a file's JSON value. Raises CommandFailed with all its problems."""
     reader = _Reader()
     reader.read(document)
@@ -75,108 +83,135 @@ def refusal_text(problems: list[str]) -> str:
 
 
 class _Reader:
-    """Builds a `Config` from the file's JSON value, and collects all of the file's problems."""
+    """Builds a `ServiceBusConfig` from the file's JSON value, and collects all of the file's problems."""
 
     def __init__(self) -> None:
-        self.config, self.problems = Config(), list[str]()
+        self.config = ServiceBusConfig()
+        self.problems = list[str]()
 
     def read(self, document: object) -> None:
-        file = Section("the file", document, ["UserConfig"], self.problems)
+        file = ConfigSection("the file", document, ["UserConfig"], self.problems)
         spaces = file.section("UserConfig", ["Namespaces", "Logging"]).get("Namespaces", list, [])
         if len(spaces) != 1:
-            file.refuse(f"UserConfig.Namespaces must list one namespace, but lists {len(spaces)}")
+            file.add_problem(
+                f"UserConfig.Namespaces must list one namespace, but lists {len(spaces)}"
+            )
             return
-        space = Section("the namespace", spaces[0], ["Name", "Queues", "Topics"], self.problems)
-        for name, queue in self._named(space, "queue"):
-            self._queue(name.lower(), queue, TTL_MS_MAX)
-        for name, topic in self._named(space, "topic", "Subscriptions"):
+        space = ConfigSection(
+            "the namespace", spaces[0], ["Name", "Queues", "Topics"], self.problems
+        )
+        for name, queue in self._named_items(space, "queue"):
+            self._read_queue(name.lower(), queue, TTL_MS_MAX)
+        for name, topic in self._named_items(space, "topic", "Subscriptions"):
             if name.lower() in self.config.queues:
-                topic.refuse("a queue has the same name")
+                topic.add_problem("a queue has the same name")
             self.config.topics.append(name.lower())
-            ttl_ms = self._properties(topic, _OF_TOPIC).duration_ms(_TTL, TTL_MS_MAX)
-            for inner, subscription in self._named(topic, "subscription", "Rules"):
-                self._queue(path := entities.subscription_queue(name, inner), subscription, ttl_ms)
-                rules = {key: self._rule(each) for key, each in self._named(subscription, "rule")}
+            ttl_ms = self._read_properties(topic, _TOPIC_PROPERTIES).duration_ms(
+                _TTL_PROPERTY, TTL_MS_MAX
+            )
+            for inner, subscription in self._named_items(topic, "subscription", "Rules"):
+                self._read_queue(
+                    path := entities.subscription_queue_name(name, inner), subscription, ttl_ms
+                )
+                rules = {
+                    key: self._read_rule(each)
+                    for key, each in self._named_items(subscription, "rule")
+                }
                 if len(rules) > entities.RULES_MAX:
-                    subscription.refuse(f"it has more than {entities.RULES_MAX:,} rules")
+                    subscription.add_problem(f"it has more than {entities.RULES_MAX:,} rules")
                 self.config.rules[path] = rules or {entities.DEFAULT_RULE: {}}
 
-    def _named(self, parent: Section, kind: str, *keys: str) -> Iterator[tuple[str, Section]]:
+    def _named_items(
+        self, parent: ConfigSection, kind: str, *keys: str
+    ) -> Iterator[tuple[str, ConfigSection]]:
         """Yield the items of a list such as Queues, and check their names."""
-        within, seen = "" if kind in ("queue", "topic") else f" of {parent.label}", set()
-        for number, given in enumerate(parent.get(f"{kind.title()}s", list, []), 1):
-            name = Section("", given, ["Name"], []).get("Name", str, "")
+        within = "" if kind in ("queue", "topic") else f" of {parent.label}"
+        seen = set()
+        for number, raw_item in enumerate(parent.get(f"{kind.title()}s", list, []), 1):
+            name = ConfigSection("", raw_item, ["Name"], []).get("Name", str, "")
             label = f"{kind} {name or number!r:.80}{within}"
-            item = Section(label, given, ["Name", "Properties", *keys], self.problems)
-            if why := _why_invalid(kind, name):
-                item.refuse(why)
+            item = ConfigSection(label, raw_item, ["Name", "Properties", *keys], self.problems)
+            if why := _name_problem(kind, name):
+                item.add_problem(why)
             elif name.lower() in seen:
-                item.refuse("it is listed twice, and names ignore case")
+                item.add_problem("it is listed twice, and names ignore case")
             seen.add(name.lower())
             yield name, item
 
-    def _properties(self, entity: Section, keys: tuple[str, ...]) -> Section:
-        given = entity.section("Properties", keys)
-        for key, kind in _UNSUPPORTED.items():
-            if given.get(key, kind):
+    def _read_properties(self, entity: ConfigSection, keys: tuple[str, ...]) -> ConfigSection:
+        properties = entity.section("Properties", keys)
+        for key, kind in _UNSUPPORTED_PROPERTIES.items():
+            if properties.get(key, kind):
                 self.config.unsupported.append(f"{entity.label}: {key} is not supported")
-        return given
+        return properties
 
-    def _queue(self, name: str, entity: Section, topic_ttl_ms: int) -> None:
-        given = self._properties(entity, _OF_QUEUE)
+    def _read_queue(self, name: str, entity: ConfigSection, topic_ttl_ms: int) -> None:
+        properties = self._read_properties(entity, _QUEUE_PROPERTIES)
         if len(name) > _PATH_CHARACTERS_MAX:
-            given.refuse(f"its path has more than {_PATH_CHARACTERS_MAX} characters")
-        if (lock_ms := given.duration_ms("LockDuration", LOCK_DURATION_MS)) > LOCK_DURATION_MS_MAX:
-            given.refuse(f"LockDuration is {given.get('LockDuration', str)}, and the limit is PT5M")
-        count = given.get("MaxDeliveryCount", int, entities.MAX_DELIVERY_COUNT)
+            properties.add_problem(f"its path has more than {_PATH_CHARACTERS_MAX} characters")
+        if (
+            lock_ms := properties.duration_ms("LockDuration", LOCK_DURATION_MS)
+        ) > LOCK_DURATION_MS_MAX:
+            properties.add_problem(
+                f"LockDuration is {properties.get('LockDuration', str)}, and the limit is PT5M"
+            )
+        count = properties.get("MaxDeliveryCount", int, entities.MAX_DELIVERY_COUNT)
         if not 0 < count < 1 << 31:
-            given.refuse(f"MaxDeliveryCount is {count}, but must be from 1 to {(1 << 31) - 1:,}")
-        arguments = entities.entity_arguments(name, count) | {
+            properties.add_problem(
+                f"MaxDeliveryCount is {count}, but must be from 1 to {(1 << 31) - 1:,}"
+            )
+        arguments = entities.default_entity_arguments(name, count) | {
             "x-lock-duration": lock_ms,
-            "x-requires-session": given.get("RequiresSession", bool, False),
-            "x-dead-letter-expired": given.get("DeadLetteringOnMessageExpiration", bool, False),
+            "x-requires-session": properties.get("RequiresSession", bool, False),
+            "x-dead-letter-expired": properties.get(
+                "DeadLetteringOnMessageExpiration", bool, False
+            ),
         }
         # Azure writes "never" as thousands of years.
-        if (ttl_ms := min(given.duration_ms(_TTL, TTL_MS_MAX), topic_ttl_ms)) < TTL_MS_MAX:
+        if (
+            ttl_ms := min(properties.duration_ms(_TTL_PROPERTY, TTL_MS_MAX), topic_ttl_ms)
+        ) < TTL_MS_MAX:
             arguments["x-message-ttl"] = ttl_ms
-        self.config.queues[entities.dead_letter_queue(name)] = {"x-lock-duration": lock_ms}
+        self.config.queues[entities.dead_letter_queue_name(name)] = {"x-lock-duration": lock_ms}
         self.config.queues[name] = arguments
 
-    def _rule(self, rule: Section) -> Table:
-        given = rule.section(
+    def _read_rule(self, rule: ConfigSection) -> Table:
+        properties = rule.section(
             "Properties", ["FilterType", "SqlFilter", "CorrelationFilter", "Action"]
         )
-        if given.section("Action", ["SqlExpression"]).get("SqlExpression", str):
+        if properties.section("Action", ["SqlExpression"]).get("SqlExpression", str):
             self.config.unsupported.append(f"{rule.label}: Action is not supported")
         filters = {
-            "sql": given.section("SqlFilter", ["SqlExpression"]).get("SqlExpression", str),
-            "correlation": _correlation(given),
+            "sql": properties.section("SqlFilter", ["SqlExpression"]).get("SqlExpression", str),
+            "correlation": _read_correlation_filter(properties),
         }
         present = [name for name, each in filters.items() if each]
-        kind = given.get("FilterType", str, "".join(present)).lower().removesuffix("filter")
+        kind = properties.get("FilterType", str, "".join(present)).lower().removesuffix("filter")
         if present != [kind]:
-            rule.refuse(
+            rule.add_problem(
                 'it needs either the FilterType "Sql" and a SqlFilter with a SqlExpression, or the'
                 ' FilterType "Correlation" and a CorrelationFilter with at least one property'
             )
             return {}
         arguments: Table = {SQL_FILTER if kind == "sql" else CORRELATION_FILTER: filters[kind]}
         try:
-            binding_condition(arguments_text(arguments))
+            compile_binding_filter(serialize_arguments(arguments))
         except StreamlogError as error:
-            rule.refuse(error.message)
+            rule.add_problem(error.message)
         return arguments
 
 
-def _correlation(rule: Section) -> Table:
-    given = rule.section("CorrelationFilter", [*SYSTEM_PROPERTIES, "Subject", "Properties"])
-    fields = {name: given.get(name, str) for name in SYSTEM_PROPERTIES}
-    fields["Label"] = fields["Label"] or given.get("Subject", str)
-    fields["Properties"] = given.get("Properties", dict)
+def _read_correlation_filter(rule: ConfigSection) -> Table:
+    filter_section = rule.section(
+        "CorrelationFilter", [*SYSTEM_PROPERTIES, "Subject", "Properties"]
+    )
+    fields = {name: filter_section.get(name, str) for name in SYSTEM_PROPERTIES}
+    fields["Label"] = fields["Label"] or filter_section.get("Subject", str)
+    fields["Properties"] = filter_section.get("Properties", dict)
     return {name: value for name, value in fields.items() if value}
 
 
-def _why_invalid(kind: str, name: str) -> str:
+def _name_problem(kind: str, name: str) -> str:
     is_path = kind in ("queue", "topic")
     limit = _PATH_CHARACTERS_MAX if is_path else entities.NAME_CHARACTERS_MAX
     if not 0 < len(name) <= limit:
@@ -189,8 +224,8 @@ def _why_invalid(kind: str, name: str) -> str:
             "its name may have only ASCII letters, digits, . _ ~ -" + " and inner slashes" * is_path
         )
     if is_path and (
-        name.lower().startswith(RESERVED_PREFIXES) or entities.SUBSCRIPTIONS in name.lower()
+        name.lower().startswith(RESERVED_PREFIXES) or entities.SUBSCRIPTIONS_INFIX in name.lower()
     ):
         prefixes = ", ".join(RESERVED_PREFIXES)
-        return f"its name cannot contain {entities.SUBSCRIPTIONS} or begin with {prefixes}"
+        return f"its name cannot contain {entities.SUBSCRIPTIONS_INFIX} or begin with {prefixes}"
     return ""

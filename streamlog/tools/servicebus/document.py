@@ -14,20 +14,23 @@ from typing import Any, Final
 
 from streamlog.files.small_files import UnusableFile, decode_text, read_bytes, read_stream
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
-from streamlog.model.text import nearest
+from streamlog.model.text import similar_names
 
 FILE_BYTES_MAX: Final = 8 << 20
 _STRING: Final = r'("(?:[^"\\\n]|\\.)*+"?)'
 _COMMENT: Final = re.compile(_STRING + r"|//.*|/\*(?s:.*?)(?:\*/|\Z)|[\xa0\u200b]")
-_LAST_COMMA: Final = re.compile(_STRING + r"|,(?=\s*+[]}])")
-_N: Final = r"([0-9]{1,15}(?:\.[0-9]+)?)"
-_DURATIONS: Final = (
-    re.compile(rf"P(?=.)(?:{_N}D)?(?:T(?=.)(?:{_N}H)?(?:{_N}M)?(?:{_N}S)?)?", re.IGNORECASE),
-    re.compile(rf"(?:([0-9]{{1,8}})\.)?([0-9][0-9]?):([0-9][0-9]):{_N}"),
+_TRAILING_COMMA: Final = re.compile(_STRING + r"|,(?=\s*+[]}])")
+_DECIMAL: Final = r"([0-9]{1,15}(?:\.[0-9]+)?)"
+_DURATION_PATTERNS: Final = (
+    re.compile(
+        rf"P(?=.)(?:{_DECIMAL}D)?(?:T(?=.)(?:{_DECIMAL}H)?(?:{_DECIMAL}M)?(?:{_DECIMAL}S)?)?",
+        re.IGNORECASE,
+    ),
+    re.compile(rf"(?:([0-9]{{1,8}})\.)?([0-9][0-9]?):([0-9][0-9]):{_DECIMAL}"),
 )
 """The patterns for ISO 8601 and .NET's TimeSpan. Both capture days, hours, minutes and seconds."""
 _UNITS_MS: Final = (86_400_000, 3_600_000, 60_000, 1_000)
-_TYPES: Final = {
+_TYPE_NAMES: Final = {
     str: "text", bool: "true or false", int: "a whole number", dict: "an object", list: "a list",
 }  # fmt: skip
 
@@ -45,12 +48,12 @@ def load_document(file: Path) -> Any:
 def read_document(content: bytes) -> Any:
     """Return the value in a file's content. Raises UnusableFile."""
     text = decode_text(content)
-    for pattern in (_COMMENT, _LAST_COMMA):  # Spaces keep the positions of errors right.
+    for pattern in (_COMMENT, _TRAILING_COMMA):  # Spaces keep the positions of errors right.
         text = pattern.sub(lambda found: found[1] or re.sub(".", " ", found[0]), text)
     if not text.strip():
         raise UnusableFile("is empty")
     try:
-        return json.loads(text, object_pairs_hook=_without_repeats)
+        return json.loads(text, object_pairs_hook=_dict_without_duplicates)
     except json.JSONDecodeError as error:
         where = f"line {error.lineno}, column {error.colno}"
         raise UnusableFile(f"is not valid JSON at {where}: {error.msg}") from None
@@ -60,7 +63,7 @@ def read_document(content: bytes) -> Any:
         raise UnusableFile("has a value that is too long or too deep") from None
 
 
-def _without_repeats(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+def _dict_without_duplicates(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     seen = set()
     for key, _ in pairs:
         if key.lower() in seen:
@@ -69,24 +72,28 @@ def _without_repeats(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     return dict(pairs)
 
 
-class Section:
+class ConfigSection:
     """An object in the file. A wrong value is added to `problems` and then counts as absent."""
 
-    def __init__(self, label: str, given: object, keys: Iterable[str], problems: list[str]) -> None:
-        self.label, self._problems, self._values = label, problems, dict[str, Any]()
+    def __init__(
+        self, label: str, raw_value: object, keys: Iterable[str], problems: list[str]
+    ) -> None:
+        self.label = label
+        self._problems = problems
+        self._values = dict[str, Any]()
         known = {key.lower(): key for key in keys}
-        if not isinstance(given, dict):
-            self.refuse(f"it is {json.dumps(given):.60}, but must be an object")
+        if not isinstance(raw_value, dict):
+            self.add_problem(f"it is {json.dumps(raw_value):.60}, but must be an object")
             return
-        for key, value in given.items():
+        for key, value in raw_value.items():
             if key.lower() in known:
                 self._values[known[key.lower()]] = value
             elif not key.startswith(("$", "_", "//")):  # These name schemas or hold comments.
-                near = nearest(key, list(known.values()))
+                near = similar_names(key, list(known.values()))
                 advice = f"did you mean {near[0]}?" if near else f"use {', '.join(known.values())}"
-                self.refuse(f"{key!r} is not known here; {advice}")
+                self.add_problem(f"{key!r} is not known here; {advice}")
 
-    def refuse(self, why: str) -> None:
+    def add_problem(self, why: str) -> None:
         """Record a problem of this object."""
         self._problems.append(f"{self.label}: {why}")
 
@@ -100,22 +107,22 @@ class Section:
             value = json.loads(found[1])
         if type(value) is kind:
             return value
-        self.refuse(f"{key} is {json.dumps(value):.60}, but must be {_TYPES[kind]}")
+        self.add_problem(f"{key} is {json.dumps(value):.60}, but must be {_TYPE_NAMES[kind]}")
         return default
 
-    def section(self, key: str, keys: Iterable[str]) -> Section:
+    def section(self, key: str, keys: Iterable[str]) -> ConfigSection:
         """Return an inner object, which may have these keys."""
-        return Section(self.label, self.get(key, dict, {}), keys, self._problems)
+        return ConfigSection(self.label, self.get(key, dict, {}), keys, self._problems)
 
     def duration_ms(self, key: str, default: int) -> int:
         """Return a positive duration."""
         if (value := self._values.get(key)) in (None, ""):
             return default
-        for pattern in _DURATIONS:
+        for pattern in _DURATION_PATTERNS:
             if found := pattern.fullmatch(str(value).strip()):
                 parts = zip(found.groups("0"), _UNITS_MS, strict=True)
                 if total := round(sum(float(count) * unit for count, unit in parts)):
                     return total
         allowed = 'a positive duration such as "PT30S", "PT5M" or "P14D"'
-        self.refuse(f"{key} is {json.dumps(value):.60}, but must be {allowed}")
+        self.add_problem(f"{key} is {json.dumps(value):.60}, but must be {allowed}")
         return default

@@ -26,7 +26,7 @@ from streamlog.client import CallPolicy, ClientError, QueueUnknown, Security, To
 from streamlog.client.sync import Admin
 from streamlog.model.access.client_options import SECURITY_KEYS
 from streamlog.model.command_failure import CommandFailed
-from streamlog.model.internal_topics import MESSAGING, is_internal
+from streamlog.model.internal_topics import MESSAGING_TOPIC, is_internal
 from streamlog.model.settings.address import (
     AMQP,
     MQTT,
@@ -56,10 +56,10 @@ NODE_DEFAULTS = {
     "STREAMLOG_GROUPS_PARTITIONS": "1",
     "STREAMLOG_JOURNAL_FILE_BYTES": str(4 << 20),
 }
-NODE = 1
-LOG_PORTS = 3
+NODE_ID = 1
+BASE_PORT_COUNT = 3
 """The number of ports before the messaging ports: for gRPC, health checks and Kafka's clients."""
-PORTS_PER_NODE = LOG_PORTS + len(MESSAGING_PORTS) + 1
+PORTS_PER_NODE = BASE_PORT_COUNT + len(MESSAGING_PORTS) + 1
 """The size of a node's block of ports. The last port is bound to reserve the block."""
 RESERVATIONS_MAX = 100
 """How many earlier nodes keep their ports reserved, because clients may still be calling them."""
@@ -90,16 +90,16 @@ class StreamlogCluster:
         self._node = node
         self.bootstrap = node.bootstrap
         self.kafka_bootstrap = node.kafka_bootstrap
-        self.amqp_url = node.urls(AMQP)[NODE]
-        self.mqtt_url = node.urls(MQTT)[NODE]
+        self.amqp_url = node.urls(AMQP)[NODE_ID]
+        self.mqtt_url = node.urls(MQTT)[NODE_ID]
         self.mqtt_address = (HOST, port_of(self.mqtt_url))
-        self.mqtt_websocket_url = node.urls(MQTT_WS)[NODE]
-        self.stomp_address = (HOST, port_of(node.urls(STOMP)[NODE]))
-        self.stomp_websocket_url = node.urls(STOMP_WS)[NODE]
-        self.redis_url = node.urls(REDIS)[NODE]
-        self.nats_url = node.urls(NATS)[NODE]
+        self.mqtt_websocket_url = node.urls(MQTT_WS)[NODE_ID]
+        self.stomp_address = (HOST, port_of(node.urls(STOMP)[NODE_ID]))
+        self.stomp_websocket_url = node.urls(STOMP_WS)[NODE_ID]
+        self.redis_url = node.urls(REDIS)[NODE_ID]
+        self.nats_url = node.urls(NATS)[NODE_ID]
         self.servicebus_connection_string = node.servicebus_connection_string
-        self.log_file = node.log_of(NODE)
+        self.log_file = node.log_of(NODE_ID)
 
     def apply_servicebus(self, config: str | os.PathLike[str] | dict[str, Any]) -> None:
         """Create Service Bus entities, as `streamlog servicebus apply` does.
@@ -140,11 +140,11 @@ class StreamlogCluster:
         If the node is running, it is killed first.
         """
         self._node.kill_all()
-        self._node.spawn(NODE)
+        self._node.spawn(NODE_ID)
         deadline = time.monotonic() + START_TIMEOUT_S
         while not self._is_ready():
-            if self._node.exit_code(NODE) is not None:
-                raise CommandFailed(self._node.how_it_ended(NODE))
+            if self._node.exit_code(NODE_ID) is not None:
+                raise CommandFailed(self._node.how_it_ended(NODE_ID))
             if time.monotonic() > deadline:
                 raise CommandFailed(
                     f"the node is not ready after {START_TIMEOUT_S:.0f} s. See {self.log_file}."
@@ -153,7 +153,7 @@ class StreamlogCluster:
 
     def _is_ready(self) -> bool:
         try:
-            with closing(HTTPConnection(self._node.operations[NODE], timeout=1)) as connection:
+            with closing(HTTPConnection(self._node.operations[NODE_ID], timeout=1)) as connection:
                 connection.request("GET", "/readyz")
                 with connection.getresponse() as response:
                     return response.status == 200
@@ -167,35 +167,35 @@ class StreamlogCluster:
         return f"<StreamlogCluster at {self.bootstrap}, for Kafka at {self.kafka_bootstrap}>"
 
 
-class ClusterSupply:
+class ClusterPool:
     """Starts, reuses and ends the clusters of one pytest process."""
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
-        self._started = 0
+        self._started_count = 0
         self._nodes: dict[StreamlogCluster, LocalCluster] = {}
         self._reservations: deque[socket.socket] = deque()
-        self._reused: StreamlogCluster | None = None
-        self._started_as: object = None
+        self._reused_cluster: StreamlogCluster | None = None
+        self._reused_fingerprint: object = None
         """The process and the settings with which the reused cluster was started."""
 
     def empty_cluster(self) -> StreamlogCluster:
         """Return the previous test's cluster after emptying it, or else a new one."""
-        if self._reused is not None and not self._try_to_empty(self._reused):
-            self._discard(self._reused)
-            self._reused = None
-        if self._reused is None:
-            self._reused = self.new_cluster()
-            self._started_as = (self._nodes[self._reused].pids(), _node_variables())
-        return self._reused
+        if self._reused_cluster is not None and not self._try_to_empty(self._reused_cluster):
+            self._discard(self._reused_cluster)
+            self._reused_cluster = None
+        if self._reused_cluster is None:
+            self._reused_cluster = self.new_cluster()
+            self._reused_fingerprint = (self._nodes[self._reused_cluster].pids(), _node_variables())
+        return self._reused_cluster
 
     def new_cluster(self) -> StreamlogCluster:
         """Start a cluster at new addresses. Raise CommandFailed if its node does not start."""
-        self._started += 1
-        directory = self._directory / f"cluster-{self._started}"
+        self._started_count += 1
+        directory = self._directory / f"cluster-{self._started_count}"
         directory.mkdir()
-        first = self._reserve()
-        ports = {name: port for port, name in enumerate(MESSAGING_PORTS, first + LOG_PORTS)}
+        first = self._reserve_ports()
+        ports = {name: port for port, name in enumerate(MESSAGING_PORTS, first + BASE_PORT_COUNT)}
         node = LocalCluster(
             directory,
             1,
@@ -224,7 +224,7 @@ class ClusterSupply:
     def _try_to_empty(self, cluster: StreamlogCluster) -> bool:
         """Delete the cluster's data, and return whether it is now as good as a new cluster."""
         node = self._nodes[cluster]
-        if (node.pids(), _node_variables()) != self._started_as:
+        if (node.pids(), _node_variables()) != self._reused_fingerprint:
             return False
         try:
             deadline = time.monotonic() + DISCONNECT_WAIT_S
@@ -245,7 +245,7 @@ class ClusterSupply:
         node.kill_all()
         shutil.rmtree(node.data_directories[0], ignore_errors=True)
 
-    def _reserve(self) -> int:
+    def _reserve_ports(self) -> int:
         """Return the first port of a block that no other pytest process will choose.
 
         A node binds its ports only a second later. Meanwhile another process, such as a worker of
@@ -269,7 +269,7 @@ class ClusterSupply:
 
 
 def _has_used_messaging(admin: Admin) -> bool:
-    return any(topic.name == MESSAGING for topic in admin.list_topics())
+    return any(topic.name == MESSAGING_TOPIC for topic in admin.list_topics())
 
 
 def _delete_data(admin: Admin) -> None:
@@ -299,7 +299,7 @@ def _has_clients(node: LocalCluster) -> bool:
     addresses = (
         node.bootstrap,
         node.kafka_bootstrap,
-        *(each[NODE] for each in node.listeners.values()),
+        *(each[NODE_ID] for each in node.listeners.values()),
     )
     ports = tuple(f":{int(address.rpartition(':')[2]):04X}" for address in addresses)
     lines = Path("/proc/net/tcp").read_text().splitlines()

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 if TYPE_CHECKING:
-    from streamlog.tools.testing.cluster import ClusterSupply, StreamlogCluster
+    from streamlog.tools.testing.cluster import ClusterPool, StreamlogCluster
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -26,39 +26,39 @@ def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
 
 
 @pytest.fixture(scope="session")
-def _streamlog_supply(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterSupply]:
-    from streamlog.tools.testing.cluster import ClusterSupply
+def _streamlog_supply(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterPool]:
+    from streamlog.tools.testing.cluster import ClusterPool
 
-    supply = ClusterSupply(tmp_path_factory.mktemp("streamlog"))
+    supply = ClusterPool(tmp_path_factory.mktemp("streamlog"))
     yield supply
     supply.close()
 
 
 @pytest.fixture
 def streamlog_cluster(
-    _streamlog_supply: ClusterSupply, request: pytest.FixtureRequest
+    _streamlog_supply: ClusterPool, request: pytest.FixtureRequest
 ) -> Iterator[StreamlogCluster]:
     """Provide a running cluster that has no topics, groups, queues or scheduled messages.
 
     Its addresses include `bootstrap`, `kafka_bootstrap`, `amqp_url` and `mqtt_url`. They may
     differ from test to test.
     """
-    yield from _use(_streamlog_supply, request, is_isolated=True)
+    yield from _provide_cluster(_streamlog_supply, request, is_isolated=True)
 
 
 @pytest.fixture(scope="session")
 def streamlog_session_cluster(
-    _streamlog_supply: ClusterSupply, request: pytest.FixtureRequest
+    _streamlog_supply: ClusterPool, request: pytest.FixtureRequest
 ) -> Iterator[StreamlogCluster]:
     """Provide a running cluster that keeps its addresses and its data for the whole session.
 
     Call its `reset()` to delete the data.
     """
-    yield from _use(_streamlog_supply, request, is_isolated=False)
+    yield from _provide_cluster(_streamlog_supply, request, is_isolated=False)
 
 
-def _use(
-    supply: ClusterSupply, request: pytest.FixtureRequest, *, is_isolated: bool
+def _provide_cluster(
+    supply: ClusterPool, request: pytest.FixtureRequest, *, is_isolated: bool
 ) -> Iterator[StreamlogCluster]:
     """Yield a cluster, and point the environment at it instead of at the developer's own one."""
     from streamlog.model.command_failure import CommandFailed

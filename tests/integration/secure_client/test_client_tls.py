@@ -23,7 +23,7 @@ from streamlog.client.connections import credentials, grpc_transport
 from streamlog.client.connections.real_environment import real_environment
 from streamlog.model.access import scram
 from streamlog.tools.certs import authority
-from streamlog.tools.certs.directory import load_ca, write_pair
+from streamlog.tools.certs.directory import load_ca, write_key_and_certificate
 from tests.integration.secure_client.conftest import ClosedNode
 
 FOR_EVER = CallPolicy(total_timeout_ms=3_600_000)
@@ -32,11 +32,11 @@ EXPIRED = timedelta(days=-1)
 
 def issued(node: ClosedNode, user: str, usages: Any, *, foreign: bool = False, **how: Any) -> Any:
     ca = authority.make_ca() if foreign else load_ca(node.cluster.certs, "ca")
-    return authority.issue(ca, user, usages, **how)
+    return authority.issue_certificate(ca, user, usages, **how)
 
 
 def certified(node: ClosedNode, folder: Path, user: str, **how: Any) -> Security:
-    write_pair(folder / "own", issued(node, user, authority.CLIENT, **how))
+    write_key_and_certificate(folder / "own", issued(node, user, authority.CLIENT_USAGES, **how))
     return Security(
         ca_file=node.cluster.ca_file, cert_file=folder / "own.crt", key_file=folder / "own.key"
     )
@@ -44,7 +44,7 @@ def certified(node: ClosedNode, folder: Path, user: str, **how: Any) -> Security
 
 @asynccontextmanager
 async def server_with(node: ClosedNode, **how: Any) -> AsyncIterator[str]:
-    pair = issued(node, "node", authority.SERVER, **{"hosts": ["127.0.0.1"], **how})
+    pair = issued(node, "node", authority.SERVER_USAGES, **{"hosts": ["127.0.0.1"], **how})
     server = grpc.aio.server()
     keys = grpc.ssl_server_credentials([(pair.key_pem, pair.certificate_pem)])
     port = server.add_secure_port("127.0.0.1:0", keys)
@@ -122,7 +122,7 @@ async def test_a_replaced_certificate_is_used_once_its_key_fits(
         admin, producer = client.admin(), client.producer()
         await admin.create_user(name, None, roles=["admin"])
         await producer.send(name, b"2")
-        pair = issued(node, name, authority.CLIENT)
+        pair = issued(node, name, authority.CLIENT_USAGES)
         (tmp_path / "own.crt").write_bytes(pair.certificate_pem)
         await asyncio.sleep(1.1)
         assert (await admin.who_am_i()).principal == "User:admin"

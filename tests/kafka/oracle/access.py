@@ -32,8 +32,10 @@ def log_in(c, what, password=PASSWORD):
     c.connection = c.broker.connect(admin=False)
     client = ScramClient(SHA_256, f"{c.prefix}ann", bytes(18))
     c.ask("SaslHandshake", mechanism=SHA_256)
-    challenge = client.challenge(c.ask("SaslAuthenticate", auth_bytes=client.first).auth_bytes)
-    proof = client.final(salted(SHA_256, password, *challenge))
+    challenge = client.read_challenge(
+        c.ask("SaslAuthenticate", auth_bytes=client.first_message).auth_bytes
+    )
+    proof = client.final_message(salted(SHA_256, password, *challenge))
     c.ask(f"SaslAuthenticate: {what}", auth_bytes=proof)
 
 

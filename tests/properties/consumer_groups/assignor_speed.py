@@ -117,7 +117,7 @@ def decisions() -> None:
     for members, topics, partitions in ((10, 10, 100), (100, 10, 100), (500, 100, 100)):
         views = [TopicView(TopicId(t), f"t{t}", partitions) for t in range(topics)]
         catalog = TopicCatalog.of(1, views)
-        wanted = Subscription.to(*(view.name for view in views))
+        wanted = Subscription.of(*(view.name for view in views))
         coordinator = Coordinator()
         for number in range(members):
             info = MemberInfo(MemberId(f"m{number:04}"), wanted)
@@ -133,7 +133,7 @@ def decisions() -> None:
         )
         stored = coordinator.run(StoreOffsets(GroupName("other"), everything, catalog, 1))
         beat = partial(
-            queries.heartbeat,
+            queries.check_heartbeat,
             coordinator.state,
             GROUP,
             member_id,

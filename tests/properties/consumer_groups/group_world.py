@@ -35,13 +35,13 @@ from consumer_groups.commands import (
     TopicsChanged,
 )
 from consumer_groups.coordinator import queries
-from consumer_groups.errors import GroupError, Reason
+from consumer_groups.errors import GroupError, GroupErrorReason
 from consumer_groups.responses import (
-    Acknowledged,
-    Changed,
-    Expired,
-    Joined,
+    AcknowledgementResult,
+    JoinResult,
     MemberAssignment,
+    MemberExpiryResult,
+    MemberNotifications,
     OffsetsRemoved,
     OffsetsStored,
     Response,
@@ -68,10 +68,10 @@ T = TypeVar("T")
 GROUPS: Final = (GroupName("readers"), GroupName("others"))
 TOPIC_NAMES: Final = ("orders", "orders-eu", "clicks")
 SUBSCRIPTIONS: Final = (
-    Subscription.to("orders"),
-    Subscription.to("orders", "clicks"),
-    Subscription.to(pattern="orders.*"),
-    Subscription.to("clicks", pattern="orders-(eu|us)"),
+    Subscription.of("orders"),
+    Subscription.of("orders", "clicks"),
+    Subscription.of(pattern="orders.*"),
+    Subscription.of("clicks", pattern="orders-(eu|us)"),
 )
 ASSIGNORS: Final = ("", "", "sticky", "range")
 MEMBERS_MAX: Final = 5
@@ -174,17 +174,17 @@ class World:
         )
         command = Join(name, info, self.catalog, self._tick())
         if any(topic not in self._topics for topic in info.subscription.topics):
-            self._refused(command, Reason.UNKNOWN_TOPIC)
+            self._refused(command, GroupErrorReason.UNKNOWN_TOPIC)
             return
         response = self._do(command)
-        assert isinstance(response, Joined)
+        assert isinstance(response, JoinResult)
         assert not response.resumed
         ledger = self.ledgers.setdefault(name, Ledger(began=len(self._made)))
         assert response.replaced == (holder.member_id if holder is not None else "")
         if holder is not None:
             self._bury(ledger, holder)
         client = ledger.clients[info.member_id] = Client(name, info)
-        self._heard(client, response.assignment, response.changed)
+        self._heard(client, response.assignment, response.notifications)
 
     def join_beside(self, which: int) -> None:
         """A second process with the instance id of one that is connected."""
@@ -195,7 +195,7 @@ class World:
             MemberId(f"m{self._next()}"), client.info.subscription, client.info.instance_id
         )
         command = Join(client.group, info, self.catalog, self._tick(), holder_connected=True)
-        self._refused(command, Reason.INSTANCE_ID_IN_USE, Reason.UNKNOWN_TOPIC)
+        self._refused(command, GroupErrorReason.INSTANCE_ID_IN_USE, GroupErrorReason.UNKNOWN_TOPIC)
 
     def reconnect(self, which: int, subscription: int) -> None:
         """A broken stream: what was on its way is lost; maybe it wants something else now."""
@@ -212,13 +212,13 @@ class World:
         )
         command = Join(client.group, info, self.catalog, self._tick(), client.epoch)
         if any(t not in self._topics and t not in before.topics for t in wanted.topics):
-            self._refused(command, Reason.UNKNOWN_TOPIC)
+            self._refused(command, GroupErrorReason.UNKNOWN_TOPIC)
             return
         response = self._do(command)
-        assert isinstance(response, Joined)
+        assert isinstance(response, JoinResult)
         assert response.resumed
         client.info = info
-        self._heard(client, response.assignment, response.changed)
+        self._heard(client, response.assignment, response.notifications)
 
     def deliver(self, which: int) -> None:
         """The oldest push arrives."""
@@ -241,14 +241,14 @@ class World:
     def _heartbeat(self, client: Client) -> None:
         state, name = self.log.state, client.group
         count = len(client.held) - len(client.revoking)
-        answer = queries.heartbeat(state, name, client.member_id, client.epoch, count)
+        answer = queries.check_heartbeat(state, name, client.member_id, client.epoch, count)
         told = self.ledgers[name].told[client.member_id]
         assert answer.member_epoch == told.member_epoch
-        if answer.current:
+        if answer.is_up_to_date:
             seen = sorted(client.held.items())
             assert seen == [(g.partition, g.epoch) for g in told.assigned], "missed unnoticed"
         else:
-            client.take(queries.assignment(state, name, client.member_id))
+            client.take(queries.current_assignment(state, name, client.member_id))
 
     def acknowledge(self, which: int, count: int) -> None:
         """It gives up the first `count` of what it was asked for."""
@@ -286,13 +286,13 @@ class World:
         command = AcknowledgeRevocation(client.group, client.member_id, epoch, revoked)
         told = ledger.told[client.member_id]
         response = self._do(command)
-        assert isinstance(response, Acknowledged)
+        assert isinstance(response, AcknowledgementResult)
         if epoch == told.member_epoch:
             for partition in revoked:
                 if partition in told.revoking:
                     self._end(ledger, partition)
                     client.held.pop(partition, None)
-        self._heard(client, response.assignment, response.changed)
+        self._heard(client, response.assignment, response.notifications)
 
     def leave(self, which: int) -> None:
         """For good."""
@@ -300,7 +300,7 @@ class World:
         if client is None:
             return
         response = self._do(Leave(client.group, client.member_id, self._tick()))
-        assert isinstance(response, Changed)
+        assert isinstance(response, MemberNotifications)
         self._bury(self.ledgers[client.group], client)
         self._push(client.group, response)
 
@@ -315,7 +315,7 @@ class World:
         why = one_of(tuple(ExpiryCause), cause)
         command = ExpireMember(client.group, client.member_id, epoch, why, self._tick())
         response = self._do(command)
-        assert isinstance(response, Expired)
+        assert isinstance(response, MemberExpiryResult)
         if why is ExpiryCause.REBALANCE:
             due = bool(told.revoking) and epoch == told.member_epoch
             assert response.expired == due
@@ -323,7 +323,7 @@ class World:
             assert response.expired
         if response.expired:
             self._bury(ledger, client)
-        self._push(client.group, response.changed)
+        self._push(client.group, response.notifications)
 
     # Commits.
 
@@ -366,7 +366,7 @@ class World:
             self._tick(),
         )
         if client.member_id not in ledger.clients:
-            self._refused(command, Reason.UNKNOWN_MEMBER)
+            self._refused(command, GroupErrorReason.UNKNOWN_MEMBER)
             return
         allowed = epoch <= ledger.told[client.member_id].member_epoch and all(
             (owner := ledger.owners.get(p)) is not None
@@ -375,7 +375,9 @@ class World:
             for p in partitions
         )
         if not allowed:
-            self._refused(command, Reason.STALE_MEMBER_EPOCH, Reason.UNKNOWN_TOPIC)
+            self._refused(
+                command, GroupErrorReason.STALE_MEMBER_EPOCH, GroupErrorReason.UNKNOWN_TOPIC
+            )
             return
         assert isinstance(self._do(command), OffsetsStored)
         for partition in partitions:
@@ -393,10 +395,10 @@ class World:
         command = ResetOffsets(name, offsets, self.catalog, self._tick())
         ledger = self.ledgers.get(name)
         if ledger is None:
-            self._refused(command, Reason.UNKNOWN_GROUP)
+            self._refused(command, GroupErrorReason.UNKNOWN_GROUP)
             return
         response = self._do(command)
-        assert isinstance(response, Changed)
+        assert isinstance(response, MemberNotifications)
         if ledger.clients:
             self._model_catalog(ledger)
         for partition in partitions:
@@ -414,7 +416,7 @@ class World:
         command = StoreOffsets(name, offsets, self.catalog, self._tick())
         ledger = self.ledgers.get(name)
         if ledger is not None and ledger.clients:
-            self._refused(command, Reason.GROUP_NOT_EMPTY)
+            self._refused(command, GroupErrorReason.GROUP_NOT_EMPTY)
             return
         assert isinstance(self._do(command), OffsetsStored)
         if ledger is None:
@@ -432,7 +434,7 @@ class World:
         topics = self.log.state.groups[name].topics
         if any(p.topic_id in topics or p in ledger.owners for p in partitions):
             assert ledger.clients
-            self._refused(command, Reason.GROUP_SUBSCRIBED)
+            self._refused(command, GroupErrorReason.GROUP_SUBSCRIBED)
             return
         response = self._do(command)
         assert isinstance(response, OffsetsRemoved)
@@ -464,9 +466,9 @@ class World:
         name = GROUPS[group % len(GROUPS)]
         ledger = self.ledgers.get(name)
         if ledger is None:
-            self._refused(DeleteGroup(name), Reason.UNKNOWN_GROUP)
+            self._refused(DeleteGroup(name), GroupErrorReason.UNKNOWN_GROUP)
         elif ledger.clients:
-            self._refused(DeleteGroup(name), Reason.GROUP_NOT_EMPTY)
+            self._refused(DeleteGroup(name), GroupErrorReason.GROUP_NOT_EMPTY)
         else:
             self._do(DeleteGroup(name))
             self._forget_group(name)
@@ -488,7 +490,7 @@ class World:
         """The coordinator's caller goes through the groups that may be concerned."""
         for name in queries.groups_to_refresh(self.log.state, self.catalog, self.told_catalog):
             response = self._do(TopicsChanged(name, self.catalog, self._tick()))
-            assert isinstance(response, Changed)
+            assert isinstance(response, MemberNotifications)
             self._model_catalog(self.ledgers[name])
             self._push(name, response)
         self.told_catalog = self.catalog
@@ -540,7 +542,7 @@ class World:
         infos = [client.info for client in ledger.clients.values()]
         if len({i.subscription for i in infos}) == 1 and all(i.assignor != "range" for i in infos):
             assert max(loads) - min(loads) <= 1
-        description = queries.describe(self.log.state, name)
+        description = queries.describe_group(self.log.state, name)
         assert description.unowned == ()
         assert description.phase in {queries.GroupPhase.STABLE, queries.GroupPhase.EMPTY}
 
@@ -554,12 +556,12 @@ class World:
         for name, ledger in self.ledgers.items():
             group = state.groups[name]
             assert set(group.members) == set(ledger.clients)
-            found = queries.committed(state, name)
+            found = queries.committed_offsets(state, name)
             assert {
                 p: (c.offset, c.metadata, c.committed_at_ms) for p, c in found.items()
             } == ledger.commits
             for member_id, told in ledger.told.items():
-                now = queries.assignment(state, name, member_id)
+                now = queries.current_assignment(state, name, member_id)
                 assert now.member_epoch == told.member_epoch, "an epoch moved unheard"
                 assert [g[:2] for g in now.assigned] == [g[:2] for g in told.assigned]
                 assert now.revoking == told.revoking
@@ -567,7 +569,9 @@ class World:
 
     # The model's own rules.
 
-    def _heard(self, client: Client, assignment: MemberAssignment, changed: Changed) -> None:
+    def _heard(
+        self, client: Client, assignment: MemberAssignment, changed: MemberNotifications
+    ) -> None:
         """The answer of a member's own request."""
         self._tell(self.ledgers[client.group], assignment)
         client.inbox.clear()
@@ -575,7 +579,7 @@ class World:
         assert all(push.member_id != client.member_id for push in changed.pushes)
         self._push(client.group, changed)
 
-    def _push(self, name: GroupName, changed: Changed) -> None:
+    def _push(self, name: GroupName, changed: MemberNotifications) -> None:
         ledger = self.ledgers[name]
         assert all(member_id not in ledger.clients for member_id in changed.removed)
         for assignment in changed.pushes:
@@ -650,7 +654,7 @@ class World:
         self.sound = False
         return self.log.execute(command)
 
-    def _refused(self, command: Command, *reasons: Reason) -> None:
+    def _refused(self, command: Command, *reasons: GroupErrorReason) -> None:
         size = len(self.log.log)
         with pytest.raises(GroupError) as refusal:
             self._do(command)

@@ -12,7 +12,7 @@ from hypothesis.stateful import run_state_machine_as_test
 from consumer_groups.assignors import ASSIGNORS, Assignment, StickyAssignor, Subscriber
 from consumer_groups.commands import AcknowledgeRevocation
 from consumer_groups.coordinator import codec, membership, offsets, replay, topics
-from consumer_groups.coordinator.draft import Draft, known_member
+from consumer_groups.coordinator.draft import GroupDecisionDraft, require_member
 from consumer_groups.coordinator.state import CoordinatorState, Group, Member
 from consumer_groups.errors import GroupError
 from consumer_groups.records import (
@@ -22,11 +22,11 @@ from consumer_groups.records import (
     PartitionsFenced,
     Record,
 )
-from consumer_groups.responses import Acknowledged
+from consumer_groups.responses import AcknowledgementResult
 from consumer_groups.types import (
     NO_EPOCH,
+    NO_MEMBER,
     NO_SERIAL,
-    NOBODY,
     Epoch,
     MemberId,
     TopicCatalog,
@@ -53,13 +53,13 @@ HUNT = settings(
 
 
 def hand_over_before_the_revocation_is_acknowledged(patch: pytest.MonkeyPatch) -> None:
-    original = Draft._step
+    original = GroupDecisionDraft._next_member_change
 
-    def step(self: Draft, group: Group, member: Member) -> MemberReconciled | None:
+    def step(self: GroupDecisionDraft, group: Group, member: Member) -> MemberReconciled | None:
         others = {p: owner for p, owner in group.owners.items() if owner == member.info.member_id}
         return original(self, replace(group, owners=others), member)
 
-    patch.setattr(Draft, "_step", step)
+    patch.setattr(GroupDecisionDraft, "_next_member_change", step)
 
 
 def accept_the_commit_of_who_owns_whatever_its_epoch(patch: pytest.MonkeyPatch) -> None:
@@ -74,34 +74,38 @@ def accept_the_commit_of_a_former_owner(patch: pytest.MonkeyPatch) -> None:
 
 
 def keep_the_epoch_on_a_reset(patch: pytest.MonkeyPatch) -> None:
-    original = Draft.bump
+    original = GroupDecisionDraft.bump_epoch
 
     def bump(
-        self: Draft, cause: Cause, at_ms: int, member_id: MemberId = NOBODY, detail: str = ""
+        self: GroupDecisionDraft,
+        cause: Cause,
+        at_ms: int,
+        member_id: MemberId = NO_MEMBER,
+        detail: str = "",
     ) -> None:
         if cause is not Cause.OFFSETS_RESET:
             original(self, cause, at_ms, member_id, detail)
 
-    patch.setattr(Draft, "bump", bump)
+    patch.setattr(GroupDecisionDraft, "bump_epoch", bump)
 
 
 def reset_without_fencing(patch: pytest.MonkeyPatch) -> None:
-    original = Draft.emit
+    original = GroupDecisionDraft.emit
 
-    def emit(self: Draft, record: Record) -> None:
+    def emit(self: GroupDecisionDraft, record: Record) -> None:
         if not isinstance(record, PartitionsFenced):
             original(self, record)
 
-    patch.setattr(Draft, "emit", emit)
+    patch.setattr(GroupDecisionDraft, "emit", emit)
 
 
 def let_an_expired_member_keep_what_it_owns(patch: pytest.MonkeyPatch) -> None:
-    original = replay._without
+    original = replay._without_member
 
     def without(group: Group, member_id: MemberId, at_ms: int) -> Group:
         return replace(original(group, member_id, at_ms), owners=group.owners)
 
-    patch.setattr(replay, "_without", without)
+    patch.setattr(replay, "_without_member", without)
 
 
 def forget_pending_revocations_in_the_snapshot(patch: pytest.MonkeyPatch) -> None:
@@ -113,34 +117,34 @@ def forget_pending_revocations_in_the_snapshot(patch: pytest.MonkeyPatch) -> Non
 
 
 def believe_old_acknowledgements(patch: pytest.MonkeyPatch) -> None:
-    original = membership.acknowledge
+    original = membership.decide_acknowledgement
 
     def acknowledge(
         state: CoordinatorState, command: AcknowledgeRevocation
-    ) -> tuple[list[Record], Acknowledged]:
-        epoch = known_member(state, command.group, command.member_id).epoch
+    ) -> tuple[list[Record], AcknowledgementResult]:
+        epoch = require_member(state, command.group, command.member_id).epoch
         return original(state, replace(command, member_epoch=epoch))
 
-    patch.setattr(membership, "acknowledge", acknowledge)
+    patch.setattr(membership, "decide_acknowledgement", acknowledge)
 
 
 def give_to_members_that_have_yet_to_give_up(patch: pytest.MonkeyPatch) -> None:
-    original = Draft._step
+    original = GroupDecisionDraft._next_member_change
 
-    def step(self: Draft, group: Group, member: Member) -> MemberReconciled | None:
+    def step(self: GroupDecisionDraft, group: Group, member: Member) -> MemberReconciled | None:
         return original(self, group, replace(member, revoking={}))
 
-    patch.setattr(Draft, "_step", step)
+    patch.setattr(GroupDecisionDraft, "_next_member_change", step)
 
 
 def tell_nobody_who_waits_that_a_partition_is_free(patch: pytest.MonkeyPatch) -> None:
-    original = Draft.reconcile
+    original = GroupDecisionDraft.reconcile
 
-    def reconcile(self: Draft) -> None:
-        self._freed.clear()
+    def reconcile(self: GroupDecisionDraft) -> None:
+        self._freed_partitions.clear()
         original(self)
 
-    patch.setattr(Draft, "reconcile", reconcile)
+    patch.setattr(GroupDecisionDraft, "reconcile", reconcile)
 
 
 def begin_a_group_that_is_made_again_at_epoch_0(patch: pytest.MonkeyPatch) -> None:
@@ -154,15 +158,15 @@ def begin_a_group_that_is_made_again_at_epoch_0(patch: pytest.MonkeyPatch) -> No
 
 
 def keep_positions_of_deleted_topics(patch: pytest.MonkeyPatch) -> None:
-    original = topics.take_catalog
+    original = topics.apply_catalog
 
-    def take_catalog(draft: Draft, catalog: TopicCatalog) -> bool:
+    def take_catalog(draft: GroupDecisionDraft, catalog: TopicCatalog) -> bool:
         kept, draft.group = draft.group, replace(draft.group, commits={})
         changed = original(draft, catalog)
         draft.group = replace(draft.group, commits=kept.commits)
         return changed
 
-    patch.setattr(membership, "take_catalog", take_catalog)
+    patch.setattr(membership, "apply_catalog", take_catalog)
 
 
 def assign_all_partitions_but_the_last(patch: pytest.MonkeyPatch) -> None:
@@ -182,7 +186,7 @@ def assign_all_partitions_but_the_last(patch: pytest.MonkeyPatch) -> None:
 
 
 def take_new_partitions_for_old_ones(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(Group, "is_younger", lambda *_: False)
+    patch.setattr(Group, "is_newer_than_group", lambda *_: False)
 
 
 def forget_in_the_snapshot_when_a_group_began(patch: pytest.MonkeyPatch) -> None:

@@ -14,11 +14,11 @@ from replication.raft.effects import CommitAdvanced, ReadReady, Role, RoleChange
 from replication.raft.events import (
     ChangeMembership,
     CommitFlush,
-    CopyWanted,
     ElectionTimeout,
     HigherTermSeen,
     InstallFailed,
-    LeaderHeard,
+    InstallRequested,
+    LeaderHeartbeatReceived,
     LivePeersChanged,
     ProposeLogStart,
     ReadRequested,
@@ -278,7 +278,7 @@ class Life:
         if other.core.term > core.term:
             leader.step(HigherTermSeen(other.core.term))
         else:
-            other.step(LeaderHeard(leader.replica_id, core.term))
+            other.step(LeaderHeartbeatReceived(leader.replica_id, core.term))
 
     def _flush(self, node: Node) -> None:
         if node.flush_wanted:
@@ -317,7 +317,7 @@ class Life:
                 node.step(InstallFailed(peer))
 
     def _want_copy(self, node: Node) -> None:
-        node.step(CopyWanted())
+        node.step(InstallRequested())
 
     def _transfer(self, node: Node) -> None:
         if node.core.transfer_target is not None:
@@ -358,14 +358,14 @@ class Life:
                 node.step(TransferExpired())
         for _ in range(12):
             self._settle()
-            leaders = [n for n in self._leaders() if n.core.established]
+            leaders = [n for n in self._leaders() if n.core.is_established_leader]
             if leaders and self._serves(max(leaders, key=lambda n: n.core.term)):
                 return
             if not leaders:
                 for node in nodes.values():
                     node.step(ElectionTimeout())
                     self._settle()
-                    if any(n.core.established for n in self._leaders()):
+                    if any(n.core.is_established_leader for n in self._leaders()):
                         break
         require(False, "no leader serves after healing")
 

@@ -16,7 +16,7 @@ from replication.raft import elections, leadership
 from replication.raft.effects import AppendProposal, Effect, Send, SendEntries
 from replication.raft.events import EntriesSent, Event, Propose
 from replication.raft.messages import VoteResponse
-from replication.raft.pending_writes import SENT_AT_ONCE, PendingWrites
+from replication.raft.pending_writes import NO_WRITE, PendingWrites
 from replication.raft.quorum import majority_end
 from replication.raft.replica import RaftReplica
 from replication.types import Membership, Position, WriteSequence
@@ -68,8 +68,8 @@ class CountsItsCopyBeforeFsync(RaftReplica):
     def step(self, event: Event) -> list[Effect]:
         effects = super().step(event)
         if self._leadership is not None:
-            self._leadership.own.match = self.end.end
-            self._leadership.commit()
+            self._leadership.own_progress.match = self.end.end
+            self._leadership.commit_if_quorum()
         return effects
 
 
@@ -78,7 +78,7 @@ class VotesBeforePersisting(RaftReplica):
 
     def step(self, event: Event) -> list[Effect]:
         return [
-            Send(effect.message, SENT_AT_ONCE)
+            Send(effect.message, NO_WRITE)
             if isinstance(effect, Send) and isinstance(effect.message, VoteResponse)
             else effect
             for effect in super().step(event)
@@ -90,9 +90,9 @@ class CommitsEarlierTermsByCounting(RaftReplica):
 
     def step(self, event: Event) -> list[Effect]:
         effects = super().step(event)
-        if self._leadership is not None and self._leadership.first:
-            self._leadership.first = Position(0)
-            self._leadership.commit()
+        if self._leadership is not None and self._leadership.first_position:
+            self._leadership.first_position = Position(0)
+            self._leadership.commit_if_quorum()
         return effects
 
 
@@ -106,7 +106,7 @@ def _one_majority_for_entries(monkeypatch: pytest.MonkeyPatch) -> None:
     def newest_end(ends: list[Position], _: list[Position]) -> Position:
         return majority_end(ends)
 
-    monkeypatch.setattr(leadership, "joint_end", newest_end)
+    monkeypatch.setattr(leadership, "joint_majority_end", newest_end)
     monkeypatch.setattr(elections, "has_quorum", newest)
 
 
@@ -115,7 +115,7 @@ def _completions_by_offset(monkeypatch: pytest.MonkeyPatch) -> None:
 
     def truncate(self: PendingWrites, cut: Position) -> WriteSequence:
         self.durable_end = min(self.durable_end, cut)
-        return self.issue()
+        return self.next_write_number()
 
     monkeypatch.setattr(PendingWrites, "truncate", truncate)
 
@@ -124,9 +124,9 @@ def _replies_before_fsync(monkeypatch: pytest.MonkeyPatch) -> None:
     """Reliability rule 2 broken: answers to entries do not wait for their fsync."""
 
     def covering(_self: PendingWrites, _end: Position) -> WriteSequence:
-        return SENT_AT_ONCE
+        return NO_WRITE
 
-    monkeypatch.setattr(PendingWrites, "covering", covering)
+    monkeypatch.setattr(PendingWrites, "write_covering", covering)
 
 
 def _live(make: type[RaftReplica], seeds: range) -> None:

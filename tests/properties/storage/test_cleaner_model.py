@@ -25,10 +25,10 @@ from streamlog.model.batch import iterate_frames
 from streamlog.model.kafka_records import records_of
 from streamlog.model.record_set import encode_payload, new_compressor
 from streamlog.model.settings.topic import TopicConfig
-from streamlog.partitions.kafka_validation import validated
-from streamlog.protocols.kafka.records.batches import draft_of
-from streamlog.storage.entry_codec import BatchEntryCodec, order_draft
-from streamlog.storage.group.cleaning import CleaningSettings, drop_deleted, is_due
+from streamlog.partitions.kafka_validation import validate_kafka_batch
+from streamlog.protocols.kafka.records.batches import parse_produced_batch
+from streamlog.storage.entry_codec import BatchEntryCodec, cleaning_order_draft
+from streamlog.storage.group.cleaning import CleaningSettings, drop_deleted_files, is_cleaning_due
 from streamlog.storage.history import rewriter
 from streamlog.storage.segments.orders import Erasure
 from streamlog.storage.segments.segment_resources import SegmentSettings
@@ -156,11 +156,11 @@ class Replica:
         entries, frames = CODEC.split(self.creation, frame)
         self.writes += 1
         self.log.append(WriteSequence(self.writes), frames, entries)
-        await self.log.settled()
+        await self.log.wait_until_durable()
 
     async def order(self, **changes):
         order = replace(self.log.records.last_order, position=self.log.end.end, erasure=None)
-        await self.append(order_draft(self.creation, replace(order, **changes), BASE_MS))
+        await self.append(cleaning_order_draft(self.creation, replace(order, **changes), BASE_MS))
 
     async def clean(self):
         async def pace(_, *, is_read=True):
@@ -169,12 +169,12 @@ class Replica:
         records, shape = self.log.records, self.shape
         order = records.last_order
         sizes = CleaningSettings(shape.file_bytes, None, 1, shape.map_bytes, bytes(16))
-        await drop_deleted(records, order)
-        while is_due(records, order):
+        await drop_deleted_files(records, order)
+        while is_cleaning_due(records, order):
             await (await self.log.begin_cleaning(order, sizes, pace)).run()
         self.log.release_cleaned()
-        await self.log.settled()
-        await self.log.resume_start()
+        await self.log.wait_until_durable()
+        await self.log.resume_start_move()
 
     async def install(self):
         """Replace the log by a copy of itself, as its leader would send it."""
@@ -193,7 +193,7 @@ class Replica:
 
     async def read(self):
         records, end = self.log.records, self.log.end.end
-        records.check_whole()
+        records.check_no_gap()
         found, (offset, _) = {}, records.start(self.log.start.end, end)
         start = offset
         while offset < self.creation.offset_at(end):
@@ -201,7 +201,7 @@ class Replica:
             for at, header in iterate_frames(frames):
                 assert header.base_offset <= offset < header.end_offset
                 payload, offset = header.payload(frames, at), Offset(header.end_offset)
-                assert format_.check_payload(header, payload)
+                assert format_.is_payload_intact(header, payload)
                 found |= {} if header.control else events_of(header, payload)
         return {at: each for at, each in found.items() if at >= start}
 
@@ -216,7 +216,7 @@ def events_of(header, payload):
             field(each, "key"),
             tuple((h.name, field(h, "value")) for h in each.headers),
             header.max_timestamp_ms
-            if header.append_time
+            if header.has_append_time
             else header.first_timestamp_ms + each.timestamp_delta_ms,
         )
         for each in records_of(header, payload)
@@ -289,14 +289,16 @@ class Program:
         if kind == "native":
             draft = native_draft(events, creation)
         elif kind == "stamped":
-            draft = native_draft(events, creation).stamped(time_ms := BASE_MS + self.end_offset)
+            draft = native_draft(events, creation).with_append_time(
+                time_ms := BASE_MS + self.end_offset
+            )
             events = [each._replace(timestamp_ms=time_ms) for each in events]
         else:
-            draft = draft_of(
+            draft = parse_produced_batch(
                 kafka_batches.batch(events, kind), creation.topic_id, creation.partition
             )
             worker = self.replica.store.segment_logs.resources.worker
-            draft = await validated(draft, TopicConfig(), worker)
+            draft = await validate_kafka_batch(draft, TopicConfig(), worker)
         self.model.written |= dict(enumerate(events, self.end_offset))
         await self.replica.append(draft)
 
@@ -323,7 +325,7 @@ class Program:
 
     async def erase(self, key):
         self.model.erased_below[key], position = self.end_offset, self.replica.log.end.end
-        await self.replica.order(rewrite_below=position, erasure=Erasure.of([key], b"salt"))
+        await self.replica.order(rewrite_below=position, erasure=Erasure.from_keys([key], b"salt"))
 
     async def clean(self):
         with self.crashing():
@@ -377,7 +379,9 @@ async def reopen(disk, shape, model):
 
 def check(steps, shape, *, crashes):
     program = Program(shape, len(steps), crashes)
-    with patch.multiple(rewriter, MERGED_BYTES=shape.merged_bytes, SPAN_MAX=shape.span_max):
+    with patch.multiple(
+        rewriter, MERGED_BYTES=shape.merged_bytes, BATCH_OFFSETS_MAX=shape.span_max
+    ):
         run(program.run(steps))
         for disk, model in program.crashes:
             for again in run(recover(disk, shape, model, program.rng))[-2:]:

@@ -15,7 +15,7 @@ from hypothesis.stateful import (
 )
 
 from replication.types import Position
-from streamlog.storage.segments.retention import UNLIMITED, RetentionPolicy, retained_from
+from streamlog.storage.segments.retention import UNLIMITED, RetentionPolicy, first_retained_offset
 from streamlog.storage.segments.segment_file import SegmentCheckpoint
 from streamlog.storage.segments.time_lookup import find_record, find_timestamp
 from tests.support.simulated.segment_harness import Batch, ModelLog, SegmentHarness, turns
@@ -149,7 +149,7 @@ class SegmentLogMachine(RuleBasedStateMachine):
                 )
             else:
                 work = asyncio.ensure_future(
-                    log.write_pending() if what == 1 else log.write_through()
+                    log.write_pending() if what == 1 else log.write_and_sync()
                 )
             await asyncio.sleep(0)  # it has begun
             await turns(after)
@@ -204,7 +204,7 @@ class SegmentLogMachine(RuleBasedStateMachine):
         policy = RetentionPolicy(age_ms, size_bytes)
         now_ms = 1_800_000_000_000
         extents = self.h.run(self.h.log.extents(policy, now_ms))
-        kept_from = retained_from(extents, self.h.model.start, policy, now_ms)
+        kept_from = first_retained_offset(extents, self.h.model.start, policy, now_ms)
         assert kept_from in self.h.model.boundaries()
         if policy == RetentionPolicy(UNLIMITED, UNLIMITED):
             assert kept_from == self.h.model.start

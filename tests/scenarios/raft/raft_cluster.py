@@ -371,7 +371,7 @@ class Node:
         leader.installs.pop(self.replica_id, None)
         if self.core.role is Role.LEADER:
             return False
-        if not leader.core.established and (
+        if not leader.core.is_established_leader and (
             self.core.needs_install
             or (self.log.end.end > end and not self.log.parts_from(copy.start))
         ):

@@ -17,7 +17,7 @@ A file is prose (`#` lines) and blocks: command lines, `----`, what happens, an 
 | `change 1 1,2,4 [learners=3]` | ChangeMembership |
 | `force 3 3` / `announce 1 by=3` | ForceMembership; LeaderAnnounced, in the other's term |
 | `disconnect 1 2` / `crash 1` / `damage 1` | faults; a crash keeps what is fsynced |
-| `want-copy 2` | CopyWanted |
+| `want-copy 2` | InstallRequested |
 | `released 1 4` | LogReleased |
 | `install 1 2` / `install-fails 1 2` | carry out BeginInstall |
 | `settle [without=3,4]` | everything, quietly, until nothing is left to do |
@@ -53,13 +53,13 @@ from replication.raft.effects import (
 from replication.raft.events import (
     ChangeMembership,
     CommitFlush,
-    CopyWanted,
     ElectionTimeout,
     ForceMembership,
     HigherTermSeen,
     InstallFailed,
+    InstallRequested,
     LeaderAnnounced,
-    LeaderHeard,
+    LeaderHeartbeatReceived,
     LivePeersChanged,
     LogReleased,
     ProposeLogStart,
@@ -269,7 +269,7 @@ class Script:
         self._cluster.nodes[int(plain[0])].step(ElectionTimeout())
 
     def _do_hear(self, plain: list[str], named: dict[str, str]) -> None:
-        event = LeaderHeard(ReplicaId(int(named["leader"])), Term(int(named["term"])))
+        event = LeaderHeartbeatReceived(ReplicaId(int(named["leader"])), Term(int(named["term"])))
         self._cluster.nodes[int(plain[0])].step(event)
 
     def _do_higher(self, plain: list[str], named: dict[str, str]) -> None:
@@ -358,7 +358,7 @@ class Script:
         node.step(LogReleased(LogPosition(term, end)))
 
     def _do_want_copy(self, plain: list[str], _: dict[str, str]) -> None:
-        self._cluster.nodes[int(plain[0])].step(CopyWanted())
+        self._cluster.nodes[int(plain[0])].step(InstallRequested())
 
     def _do_install(self, plain: list[str], _: dict[str, str]) -> list[str] | None:
         leader, target = self._cluster.nodes[int(plain[0])], self._cluster.nodes[int(plain[1])]

@@ -100,6 +100,6 @@ def test_every_event_and_message_has_a_handler() -> None:
     core = RaftReplica(
         ReplicaId(1), HardState(Term(0), None), start, start, (), [(Position(0), members([1]))]
     )
-    assert set(core._on_event) == set(get_args(Event))
-    assert {*core._on_message, VoteRequest} == set(get_args(Message))
+    assert set(core._event_handlers) == set(get_args(Event))
+    assert {*core._message_handlers, VoteRequest} == set(get_args(Message))
     assert len(get_args(Effect)) == 17

@@ -7,7 +7,7 @@ import tempfile
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from streamlog.tools.certs.authority import SERVER, issue, make_ca
+from streamlog.tools.certs.authority import SERVER_USAGES, issue_certificate, make_ca
 from tests.support.conda import program
 from tests.support.deployment.containers import ROOT, attempt, output_of
 from tests.support.processes.node_processes import free_addresses, until
@@ -65,7 +65,7 @@ class Namespace:
 
 def _write_credentials(folder: Path, address: str) -> Path:
     ca, token = make_ca(), secrets.token_hex()
-    server = issue(ca, "kube-apiserver", SERVER, hosts=["127.0.0.1"])
+    server = issue_certificate(ca, "kube-apiserver", SERVER_USAGES, hosts=["127.0.0.1"])
     (folder / "ca.crt").write_bytes(ca.certificate_pem)
     (folder / "server.crt").write_bytes(server.certificate_pem)
     (folder / "server.key").write_bytes(server.key_pem)

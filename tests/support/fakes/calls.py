@@ -1,5 +1,5 @@
 """A call for handlers that do not look at it."""
 
-from replication.ports import ANONYMOUS, Call
+from replication.ports import ANONYMOUS, IncomingCall
 
-CALL = Call("/test.Test/Test", ANONYMOUS, "tests", "test")
+CALL = IncomingCall("/test.Test/Test", ANONYMOUS, "tests", "test")

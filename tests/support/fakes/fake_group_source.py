@@ -6,9 +6,9 @@ import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
-from streamlog.client.errors import ClientError, closed
-from streamlog.client.groups.member import Lease
-from streamlog.client.groups.rebalance import Listener
+from streamlog.client.errors import ClientError, closed_error
+from streamlog.client.groups.member import SessionLease
+from streamlog.client.groups.rebalance import RebalanceListener
 from streamlog.client.produce.producer import Producer
 from streamlog.client.records import ConsumerRecord, TopicPartition
 
@@ -19,7 +19,7 @@ def record(partition: int, offset: int, key: Any = None, value: Any = b"") -> Co
 
 
 class FakeGroupSource:
-    """Implements `streamlog.client.groups.worker.Source`."""
+    """Implements `streamlog.client.groups.worker.WorkerConsumer`."""
 
     def __init__(self) -> None:
         self.waiting: list[ConsumerRecord] = []
@@ -33,8 +33,8 @@ class FakeGroupSource:
         self.sought: dict[TopicPartition, int] = {}
         self.taken_at_once: list[int] = []
         self.is_closed = False
-        self.listener: Listener | None = None
-        self.lease: Lease | None = None
+        self.listener: RebalanceListener | None = None
+        self.lease: SessionLease | None = None
         self._arrived = asyncio.Event()
 
     def put(self, *records: ConsumerRecord) -> None:
@@ -59,7 +59,7 @@ class FakeGroupSource:
         assert timeout_ms > 0
         while True:
             if self.is_closed:
-                raise closed("consumer")
+                raise closed_error("consumer")
             if self.failure is not None:
                 raise self.failure
             found: dict[TopicPartition, list[ConsumerRecord]] = {}
@@ -112,7 +112,7 @@ class FakeGroupSource:
     async def seek(self, partition: tuple[str, int], offset: int) -> None:
         self.sought[TopicPartition(*partition)] = offset
 
-    def listen(self, listener: Listener | None) -> None:
+    def listen(self, listener: RebalanceListener | None) -> None:
         self.listener = listener
 
     def hand_out_as_stored(self, as_stored: bool) -> None:

@@ -8,10 +8,10 @@ import time
 from collections.abc import Callable
 
 from streamlog.client.transport import (
-    Channel,
-    ClientStream,
     Environment,
+    TransportChannel,
     TransportError,
+    TransportStream,
 )
 from streamlog.v1 import log_service_pb2 as pb
 from streamlog.v1.error_pb2 import Error
@@ -49,7 +49,7 @@ class FakeCluster:
         """For a client; its clock is the real one."""
         return Environment(self, Clock(), random.Random(1))
 
-    def connect(self, address: str) -> Channel:
+    def connect(self, address: str) -> TransportChannel:
         return FakeChannel(self.nodes[address])
 
 
@@ -157,7 +157,7 @@ class FakeChannel:
         except TimeoutError:
             raise TransportError(4, f"{self._node.address} does not answer") from None
 
-    def stream(self, method: str) -> ClientStream:
+    def stream(self, method: str) -> TransportStream:
         self._node.streams_opened += 1
         return FakeStream(self._node)
 

@@ -17,11 +17,11 @@ from replication.group import ForcedRecovery, KnownLeader
 from replication.ports import Service
 from replication.raft.effects import Role
 from replication.types import (
-    NOTHING_HEARD,
+    NO_JOURNAL_POSITION,
     GroupCreation,
     GroupId,
-    HeardJournal,
     NodeId,
+    PeerJournalPosition,
     ReplicaId,
     Term,
 )
@@ -43,7 +43,7 @@ class MemoryFabric:
         self.wishes: dict[GroupId, NodeId] = {}
         self.stopped: set[GroupId] = set()
         """Groups in which nothing is copied or committed for now."""
-        self.heard: dict[NodeId, HeardJournal] = {}
+        self.heard: dict[NodeId, PeerJournalPosition] = {}
         """What everybody heard of a node's journal."""
         self.boots: dict[NodeId, int] = {}
         """Boot ids that every node hears; of those that are not here none is heard."""
@@ -186,7 +186,7 @@ class MemoryHost:
         self.groups.pop(group_id, None)
         self.fabric.logs[self.node_id].pop(group_id, None)
 
-    def forced_recovery(
+    def plan_forced_recovery(
         self,
         group_id: GroupId,
         survivors: Sequence[ReplicaId],
@@ -200,16 +200,16 @@ class MemoryHost:
         survivors: Sequence[ReplicaId],
         lost: Sequence[ReplicaId] = (),
     ) -> ForcedRecovery:
-        return self.forced_recovery(group_id, survivors, lost)
+        return self.plan_forced_recovery(group_id, survivors, lost)
 
     def leader_of(self, group_id: GroupId) -> KnownLeader | None:
         known = self.fabric.leaders.get(group_id)
         return known if known is not None and known.node_id in self.fabric.hosts else None
 
-    def heard_of(self, node_id: NodeId) -> HeardJournal:
-        return self.fabric.heard.get(node_id, NOTHING_HEARD)
+    def journal_position_of(self, node_id: NodeId) -> PeerJournalPosition:
+        return self.fabric.heard.get(node_id, NO_JOURNAL_POSITION)
 
-    def boot_of(self, node_id: NodeId) -> int:
+    def boot_id_of(self, node_id: NodeId) -> int:
         return self.fabric.boots.get(node_id, 0)
 
     def live_nodes(self) -> frozenset[NodeId]:

@@ -35,7 +35,7 @@ class MemoryGroup:
         self.role = Role.FOLLOWER
         self.term = Term(0)
         self.leader: NodeId | None = None
-        self.established = False
+        self.is_established_leader = False
         self.commit_end = Position(0)
         self.membership = creation.membership
         self.membership_committed = True
@@ -43,7 +43,7 @@ class MemoryGroup:
         self.proposals: list[Proposal] = []
         self.copies_asked = 0
         self.snapshots: SnapshotSource | None = None
-        self.installing = False
+        self.is_installing = False
         self.barriers: list[asyncio.Future[Position]] = []
         self.confirm_reads = True
         """Read barriers end at once; else they wait for `confirm` or the end of leadership."""
@@ -96,20 +96,20 @@ class MemoryGroup:
         self.membership = target
         self.proposed()
         for observer in self.observers:
-            observer.membership_changed(target, committed=True)
+            observer.on_membership_changed(target, committed=True)
 
     @property
     def start(self) -> Position:
         return self.log.start.end
 
-    def ask_for_copy(self) -> None:
+    def request_install(self) -> None:
         """Noted."""
         self.copies_asked += 1
 
-    def use_snapshots_of(self, source: SnapshotSource) -> None:
+    def set_snapshot_source(self, source: SnapshotSource) -> None:
         self.snapshots = source
 
-    def ask_for_snapshot(self, through: Position) -> bool:
+    def request_snapshot(self, through: Position) -> bool:
         return self.snapshots is not None and self.snapshots.save_snapshot_soon(through)
 
     def propose_control(self, draft: EntryDraft, *, gather: bool = False) -> Proposal:
@@ -122,7 +122,7 @@ class MemoryGroup:
         return {}
 
     @property
-    def copied(self) -> Mapping[ReplicaId, Position]:
+    def install_progress(self) -> Mapping[ReplicaId, Position]:
         return {}
 
     def _not_leader(self) -> NotLeader:
@@ -133,10 +133,10 @@ class MemoryGroup:
     def lead(self, term: int, *, establish: bool = True) -> None:
         """Win an election: append the first entry of the term, and commit it at once or not."""
         self.role, self.term, self.leader = Role.LEADER, Term(term), self.node_id
-        self.established = False
+        self.is_established_leader = False
         self._append(MemoryDraft((), control=True), self.term)
         for observer in self.observers:
-            observer.role_changed(self.role, self.term, self.leader)
+            observer.on_role_changed(self.role, self.term, self.leader)
         if establish:
             self.commit()
 
@@ -146,13 +146,13 @@ class MemoryGroup:
         done = [p for p in self.proposals if p.end <= self.commit_end]
         self.proposals = [p for p in self.proposals if p.end > self.commit_end]
         for observer in self.observers:
-            observer.committed(self.commit_end)
-        if self.role is Role.LEADER and not self.established:
+            observer.on_commit_advanced(self.commit_end)
+        if self.role is Role.LEADER and not self.is_established_leader:
             first = next(m for m, _ in self.log.entries if m.term == self.term)
             if first.end <= self.commit_end:
-                self.established = True
+                self.is_established_leader = True
                 for observer in self.observers:
-                    observer.leadership_established(self.term)
+                    observer.on_leadership_established(self.term)
         for proposal in done:
             proposal.committed.set_result(None)
 
@@ -168,13 +168,13 @@ class MemoryGroup:
         barriers, self.barriers = self.barriers, []
         old = self.term
         self.role, self.term, self.leader = Role.FOLLOWER, Term(term), leader
-        self.established = False
+        self.is_established_leader = False
         for proposal in lost:
             proposal.committed.set_exception(LeadershipLost(self.creation.group_id, old))
         for barrier in barriers:
             barrier.set_exception(self._not_leader())
         for observer in self.observers:
-            observer.role_changed(self.role, self.term, self.leader)
+            observer.on_role_changed(self.role, self.term, self.leader)
 
     def receive(self, term: int, *entries: Sequence[bytes], keep: int | None = None) -> None:
         """As a follower, take entries of a leader, after cutting the log back to `keep`."""
@@ -190,4 +190,4 @@ class MemoryGroup:
         self.log.start, self.log.snapshot = through, (through, snapshot)
         self.commit_end = through.end
         for observer in self.observers:
-            observer.log_replaced()
+            observer.on_log_replaced()

@@ -14,11 +14,11 @@ from replication.types import (
     GroupCreation,
     GroupId,
     HardState,
-    HeardJournal,
     LogPosition,
     Membership,
     NodeId,
     Offset,
+    PeerJournalPosition,
     Position,
     Term,
     WriteSequence,
@@ -270,7 +270,7 @@ class _Installer:
 
 
 class MemoryStore:
-    """Implements replication.log.LogStore; a flush takes `fsync_ms` and takes all that waits."""
+    """Implements replication.log.ReplicaLogStore; a flush takes `fsync_ms` and takes all that waits."""
 
     def __init__(self, disk: MemoryDisk, codec: EntryCodec, fsync_ms: float = 1.0) -> None:
         self.disk = disk
@@ -279,7 +279,7 @@ class MemoryStore:
         self.full = False
         self.stalled = False
         self.durable_lsn = 0
-        self.heard: dict[NodeId, HeardJournal] = {}
+        self.peer_journals: dict[NodeId, PeerJournalPosition] = {}
         self.logs: dict[GroupId, ReplicaLog] = {}
         self._waiting: list[
             tuple[MemoryReplicaLog, int, WriteSequence, Callable[[Contents], None]]
@@ -294,7 +294,7 @@ class MemoryStore:
         for group_id, contents in self.disk.logs.items():
             self.logs[group_id] = MemoryReplicaLog(self, contents)
 
-    def outdated(self, heard_lsn: int) -> None:
+    def mark_directory_outdated(self, heard_lsn: int) -> None:
         raise AssertionError("it counts nothing")
 
     async def create(self, creation: GroupCreation) -> ReplicaLog:

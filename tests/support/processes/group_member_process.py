@@ -49,7 +49,7 @@ class DiaryConsumer(Consumer):
     def grant(self, pair: TopicPartition) -> int | None:
         """The epoch under which it has the partition."""
         assert self._group is not None
-        hold = self._group._member.by_pair.get(pair)
+        hold = self._group._member.owned_by_name.get(pair)
         return None if hold is None else hold.grant_epoch
 
     async def getmany(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from replication.ports import CallFailed, StatusCode
 from streamlog.client.connections.grpc_transport import GrpcConnector
-from streamlog.client.transport import ClientStream, TransportError
+from streamlog.client.transport import TransportError, TransportStream
 
 
 def _failure(error: TransportError) -> CallFailed:
@@ -12,7 +12,7 @@ def _failure(error: TransportError) -> CallFailed:
 
 
 class GrpcChannel:
-    """`replication.ports.Channel`."""
+    """`replication.ports.NetworkChannel`."""
 
     def __init__(self, address: str) -> None:
         self._channel = GrpcConnector("orders, Öl").connect(address)
@@ -36,7 +36,7 @@ class GrpcChannel:
 class GrpcStream:
     """`replication.ports.ClientStream`."""
 
-    def __init__(self, stream: ClientStream) -> None:
+    def __init__(self, stream: TransportStream) -> None:
         self._stream = stream
 
     async def send(self, message: bytes) -> None:

@@ -9,29 +9,39 @@ from streamlog.protocols.amqp1.errors import Amqp1Error
 from streamlog.protocols.amqp1.frames import (
     AMQP_HEADER,
     SASL_HEADER,
-    compose,
+    build_composite,
     decode_frame,
     encode_frame,
 )
-from streamlog.protocols.amqp1.sections import ANNOTATIONS, APPLICATION, DATA, VALUE, Sections
-from streamlog.protocols.amqp1.values import Described, Reader, encode
+from streamlog.protocols.amqp1.sections import (
+    ANNOTATIONS,
+    APPLICATION_PROPERTIES,
+    DATA,
+    VALUE,
+    MessageSections,
+)
+from streamlog.protocols.amqp1.values import Amqp1ValueReader, DescribedValue, encode
 from tests.support.simulated.mqtt_world import MqttWorld
 from tests.support.simulated.stomp_world import StompWorld
 
 
 def message(body="m", own=None, notes=None, header=None, **properties):
     parts = (
-        compose("header", **header or {}),
-        Described(ANNOTATIONS, notes),
-        compose("properties", **properties),
-        Described(APPLICATION, own),
+        build_composite("header", **header or {}),
+        DescribedValue(ANNOTATIONS, notes),
+        build_composite("properties", **properties),
+        DescribedValue(APPLICATION_PROPERTIES, own),
     )
-    last = Described(DATA if isinstance(body, bytes) else VALUE, body)
+    last = DescribedValue(DATA if isinstance(body, bytes) else VALUE, body)
     return b"".join(encode(each) for each in parts if each.value) + encode(last)
 
 
 def within(txn_id, outcome=None):
-    return compose("transactional-state", txn_id=txn_id, outcome=outcome) if txn_id else outcome
+    return (
+        build_composite("transactional-state", txn_id=txn_id, outcome=outcome)
+        if txn_id
+        else outcome
+    )
 
 
 def summary(got):
@@ -89,9 +99,12 @@ class Peer:
             self._pieces += payload
             if not got.more:
                 data, self._pieces = self._pieces, b""
-                got.parts = Sections(data)
+                got.parts = MessageSections(data)
                 with suppress(Amqp1Error):  # A node passes a body on without decoding it.
-                    got.body = got.parts.body and Reader(data, got.parts.body[0].value_at).value()
+                    got.body = (
+                        got.parts.body
+                        and Amqp1ValueReader(data, got.parts.body[0].value_at).read_value()
+                    )
                 self.counts[got.handle] = self.counts.get(got.handle, 0) + 1
                 self.messages.append(got)
 
@@ -132,10 +145,12 @@ class Peer:
         return handle if self.terminus else summary(self.next())
 
     def sender(self, address="q", **target):
-        return self.attach(target=compose("target", address=address, **target))
+        return self.attach(target=build_composite("target", address=address, **target))
 
     def receiver(self, address="q", credit=100, link=None, **source):
-        handle = self.attach(source=compose("source", address=address, **source), **link or {})
+        handle = self.attach(
+            source=build_composite("source", address=address, **source), **link or {}
+        )
         if credit and isinstance(handle, int):
             self.flow(handle, credit)
         return handle
@@ -170,15 +185,17 @@ class Peer:
 
     def settle(self, messages, outcome="accepted", *, txn=None, settled=True, **fields):
         ids = {"first": messages[0].delivery_id, "last": messages[-1].delivery_id}
-        state = within(txn, compose(outcome, **fields))
+        state = within(txn, build_composite(outcome, **fields))
         return self.tell("disposition", is_receiver=True, settled=settled, state=state, **ids)
 
     def declare(self):
-        self.coordinator = self.attach(target=compose("coordinator"))
-        return self.transfer(self.coordinator, message(compose("declare"))).next().state.txn_id
+        self.coordinator = self.attach(target=build_composite("coordinator"))
+        return (
+            self.transfer(self.coordinator, message(build_composite("declare"))).next().state.txn_id
+        )
 
     def discharge(self, txn, *, fail=False):
-        return self.send(self.coordinator, compose("discharge", txn_id=txn, fail=fail))
+        return self.send(self.coordinator, build_composite("discharge", txn_id=txn, fail=fail))
 
     def take(self, seconds=0.5):
         self._world.run(seconds)

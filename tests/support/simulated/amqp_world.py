@@ -9,7 +9,11 @@ from replication.ports import CallFailed
 from streamlog.model.messaging.envelope import Envelope
 from streamlog.model.settings.address import AMQP, ListenerConfig, host_of
 from streamlog.protocols.amqp import methods
-from streamlog.protocols.amqp.content import content_frames, decode_envelope, encode_properties
+from streamlog.protocols.amqp.content import (
+    decode_envelope,
+    encode_content_frames,
+    encode_properties,
+)
 from tests.support.simulated.closed_world import ClosedWorld
 from tests.support.simulated.node_world import NodeWorld
 
@@ -24,7 +28,7 @@ def method(name, channel=1, **given):
         if field != "_"
     ]
     assert not given
-    return methods.method_frame(channel, name, *values)
+    return methods.encode_method_frame(channel, name, *values)
 
 
 def message(key="q", body=b"m", channel=1, exchange="", mandatory=False, **properties):
@@ -32,7 +36,7 @@ def message(key="q", body=b"m", channel=1, exchange="", mandatory=False, **prope
         "basic.publish", channel, exchange=exchange, routing_key=key, mandatory=mandatory
     )
     encoded = encode_properties(Envelope("", "", properties, properties.pop("headers", None)))
-    return start + content_frames(channel, encoded, body, 100_000)
+    return start + encode_content_frames(channel, encoded, body, 100_000)
 
 
 class AmqpConnection:

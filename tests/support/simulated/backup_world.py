@@ -11,12 +11,12 @@ from jepsen_like.sim.ports.object_store import SimObjectStore
 from streamlog.client import Client, Security
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
 from streamlog.model.object_store import ObjectExists, ObjectMissing, StoredObject
-from streamlog.tools.backup.calls import Calls
-from streamlog.tools.backup.plan import Choice
-from streamlog.tools.backup.repository import Repository
+from streamlog.tools.backup.calls import BackupClient
+from streamlog.tools.backup.plan import RestoreOptions
+from streamlog.tools.backup.progress import BackupProgress
+from streamlog.tools.backup.repository import BackupRepository
 from streamlog.tools.backup.restoring import Restorer
-from streamlog.tools.backup.saving import Saver
-from streamlog.tools.backup.tally import Tally
+from streamlog.tools.backup.saving import BackupSaver
 from tests.support.simulated.client_world import _Clock
 from tests.support.simulated.transaction_world import TransactionWorld
 
@@ -50,7 +50,7 @@ class MemoryStore:
         await self.before("delete", name)
         self.content.pop(name, None)
 
-    async def objects(self, folder):
+    async def list_objects(self, folder):
         await self.before("list", folder)
         return [
             StoredObject(each, len(self.content[each]), self.times_ms[each])
@@ -69,7 +69,11 @@ class BackupWorld(TransactionWorld):
         super().__init__(config, **options)
         self.store = source.store if source else MemoryStore()
         self.store.now_ms = self.now_ms
-        self.repository, self.notes, self._copies = Repository(self.store), list[str](), count()
+        self.repository, self.notes, self._copies = (
+            BackupRepository(self.store),
+            list[str](),
+            count(),
+        )
         clock: Any = _Clock()
         self.client = Client(
             self.cluster.addresses,
@@ -77,7 +81,7 @@ class BackupWorld(TransactionWorld):
             environment=client_environment(self.network, clock, random.Random(1)),
         )
         self.metadata = ClusterMetadata(**self.client.settings)
-        self.calls = Calls(self.metadata)
+        self.calls = BackupClient(self.metadata)
         if source:
             self.delete("c", "t", "dlq")
 
@@ -110,14 +114,16 @@ class BackupWorld(TransactionWorld):
         return {each.name: dict(each.overrides) for each in known if not each.name.startswith("__")}
 
     def saver(self, *excluded):
-        return Saver(self.calls, self.repository, excluded, Tally(), self.notes.append)
+        return BackupSaver(
+            self.calls, self.repository, excluded, BackupProgress(), self.notes.append
+        )
 
     def save(self, **options):
         return self.complete(self.saver().save(**options))
 
     def save_around(self, meanwhile, reads=0):
         """Make a backup, and call `meanwhile` after its cut and this many reads."""
-        at_leader, gate, asked = self.calls.at_leader, asyncio.Event(), list[object]()
+        at_leader, gate, asked = self.calls.call_leader, asyncio.Event(), list[object]()
 
         async def gated(*arguments):
             asked.append(arguments)
@@ -125,7 +131,7 @@ class BackupWorld(TransactionWorld):
                 await gate.wait()
             return await at_leader(*arguments)
 
-        vars(self.calls)["at_leader"] = gated
+        vars(self.calls)["call_leader"] = gated
         saving = self.loop.create_task(self.saver().save())
         self.wait(lambda: len(asked) > reads)
         meanwhile()
@@ -133,8 +139,10 @@ class BackupWorld(TransactionWorld):
         return self.scheduler.complete(saving, 120)
 
     async def restoring(self, number=None, **choice):
-        restorer = Restorer(self.calls, self.repository, Tally())
-        plan = await restorer.prepare(await self.repository.choose(number), Choice(**choice))
+        restorer = Restorer(self.calls, self.repository, BackupProgress())
+        plan = await restorer.prepare(
+            await self.repository.choose_manifest(number), RestoreOptions(**choice)
+        )
         await restorer.run(plan)
         return plan
 

@@ -11,7 +11,7 @@ from typing import Any
 
 from jepsen_like.sim.clients.client_adapter import client_environment
 from jepsen_like.sim.ports.network import SimNetwork
-from streamlog.access.ports import AccessPorts, Claims, TokenRefused
+from streamlog.access.ports import AccessPorts, JwtClaims, TokenRefused
 from streamlog.client import Acl, Client, Operation, ResourceType, Security
 from streamlog.client.connections.real_environment import SystemClock
 from streamlog.model.access import scram
@@ -32,7 +32,7 @@ class ClientWorld(NodeWorld):
     def __init__(self, nodes: int = 1, **settings: Any) -> None:
         self._expiries: dict[str, int] = {}
         self.audit: list[Any] = []
-        credential = scram.derive(scram.SHA_256, PASSWORD, bytes(32))
+        credential = scram.derive_credential(scram.SHA_256, PASSWORD, bytes(32))
         super().__init__(
             nodes=nodes,
             access=AccessPorts(self.audit.append, self._verify, (credential,)),
@@ -50,11 +50,11 @@ class ClientWorld(NodeWorld):
         self.admin = self.root.admin()
         self.complete(self._furnish())
 
-    async def _verify(self, token: str, now_ms: int) -> Claims:
+    async def _verify(self, token: str, now_ms: int) -> JwtClaims:
         """A token "jwt-…" is an administrator's for 20 s from its first use."""
         if not token.startswith("jwt-"):
             raise TokenRefused("not signed")
-        return Claims(
+        return JwtClaims(
             "jo", ("admin",), self._expiries.setdefault(token, now_ms + 20_000), lambda: True
         )
 

@@ -10,7 +10,7 @@ from google.protobuf import descriptor_pool, message_factory
 
 from replication.ports import CallFailed
 from streamlog.access.ports import AccessPorts
-from streamlog.cluster.calls import reason_of
+from streamlog.cluster.calls import failure_reason_of
 from streamlog.cluster.metadata.stored_access import entries_to_proto
 from streamlog.model.access import scram
 from streamlog.model.access.entries import Acl, Operation, ResourceType, User, new_api_key
@@ -25,7 +25,7 @@ salted = cache(scram.salted_password)
 @cache
 def credentials(password=PASSWORD):
     return tuple(
-        scram.derive(each, password, Random(each).randbytes(scram.SALT_BYTES))
+        scram.derive_credential(each, password, Random(each).randbytes(scram.SALT_BYTES))
         for each in scram.MECHANISMS
     )
 
@@ -71,7 +71,7 @@ class OpenStream:
                 self.responses.append(self._method.response.FromString(data))
             self.end = "OK"
         except CallFailed as failure:
-            self.end = reason_of(failure)
+            self.end = failure_reason_of(failure)
 
     def send(self, **fields):
         self._world.complete(self._stream.send(self._method.request(**fields).SerializeToString()))
@@ -112,7 +112,7 @@ class ClosedWorld(NodeWorld):
         try:
             self.call(*arguments, **fields)
         except CallFailed as failure:
-            return reason_of(failure)
+            return failure_reason_of(failure)
         return "OK"
 
     def open(self, method, token, node=1):
@@ -134,8 +134,8 @@ class ClosedWorld(NodeWorld):
                 await stream.send(request.SerializeToString())
                 return LoginResponse.FromString(await stream.receive() or b"")
 
-            challenge = client.challenge((await ask(client.first)).message)
-            final = await ask(client.final(salted(mechanism, password, *challenge)))
+            challenge = client.read_challenge((await ask(client.first_message)).message)
+            final = await ask(client.final_message(salted(mechanism, password, *challenge)))
             client.verify(final.message)
             return final.session_token
 

@@ -95,7 +95,7 @@ class Node:
             on_failure=self.failures.append,
         )
         if not blank and self.world.asks:
-            self.store.heard_lsn = await self.cluster.refuse_duplicate()
+            self.store.lsn_known_to_peers = await self.cluster.refuse_duplicate_identity()
         await self.host.start()
         self.listener = await self.network.listen(
             f"n{self.node_id}:1", [*self.host.services(), *self.cluster.services()]
@@ -173,7 +173,7 @@ def leaders(world: World, topic: Topic) -> dict[int, NodeId | None]:
                 for node in world.nodes.values()
                 if (group := node.host.groups.get(partition.group_id)) is not None
                 and group.role is Role.LEADER
-                and group.established
+                and group.is_established_leader
             ),
             None,
         )

@@ -36,7 +36,9 @@ class CompactedWorld(QueueWorld):
         """Return the number of the node that leads the partition."""
 
         def leaders():
-            return [number for number in self.up() if self.replica(number).group.established]
+            return [
+                number for number in self.up() if self.replica(number).group.is_established_leader
+            ]
 
         self.wait(lambda: bool(leaders()))
         return leaders()[0]

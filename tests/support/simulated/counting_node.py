@@ -14,7 +14,7 @@ from jepsen_like.sim.ports.scheduler import Scheduler
 from jepsen_like.sim.trace import Trace
 from replication.errors import StorageFailed
 from replication.group import ReplicatedGroup
-from replication.ports import Call, Listener, Ports, Service
+from replication.ports import IncomingCall, NetworkListener, Ports, Service
 from replication.types import GroupId, NodeId
 from streamlog.model.settings.node import NodeConfig
 from streamlog.node.metrics.counters import NodeCounters
@@ -28,7 +28,7 @@ class CountingNode:
         self.config, self.ports = config, ports
         self.starts = 0
         self.unsynced = 0
-        self.listener: Listener | None = None
+        self.listener: NetworkListener | None = None
         self.counters = NodeCounters()
 
     @property
@@ -65,14 +65,14 @@ class CountingNode:
             self.config.bind, [Service("t.T", {"Echo": self.echo}, {})]
         )
 
-    async def echo(self, _: Call, request: bytes) -> bytes:
+    async def echo(self, _: IncomingCall, request: bytes) -> bytes:
         return request
 
     async def stop(self) -> None:
         assert self.listener is not None
         await self.listener.close(100)
 
-    async def failed(self) -> Exception:
+    async def wait_for_failure(self) -> Exception:
         await asyncio.Event().wait()
         raise AssertionError
 

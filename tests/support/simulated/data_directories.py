@@ -22,7 +22,7 @@ from streamlog.cluster.local_state import LocalStateFile
 from streamlog.cluster.metadata.state import BootstrapRecord
 from streamlog.storage import identity
 from streamlog.storage.group.group_log import GroupLog
-from streamlog.storage.identity import NodeIdentity
+from streamlog.storage.identity import DataDirectoryIdentity
 from tests.support.simulated.store_harness import (
     IDENTITY,
     Recorder,
@@ -35,7 +35,7 @@ LONE = GroupId(3)
 """A partition with one replica; the others have three."""
 
 
-async def name_node(disk: SimDisk, node: NodeIdentity = IDENTITY) -> None:
+async def name_node(disk: SimDisk, node: DataDirectoryIdentity = IDENTITY) -> None:
     """Write who the directory is, and that it belongs to a cluster."""
     await identity.write_identity(disk, node)
     state = LocalStateFile(disk)
@@ -78,7 +78,7 @@ async def lived_node(*, stop: bool, batches: int = 90, snapshot_at: int = 60) ->
         for log in logs:
             append_values(log, number + 2, 1 + number // 30, [[rng.randbytes(600)]])
         if number % 10 == 9:
-            await logs[1].settled()
+            await logs[1].wait_until_durable()
             await store.checkpoint_now()
         if number == snapshot_at:
             await logs[0].save_snapshot(logs[0].end, b"the state")
@@ -86,9 +86,9 @@ async def lived_node(*, stop: bool, batches: int = 90, snapshot_at: int = 60) ->
         await store.stop()
         return disk
     for log in logs:
-        await log.settled()
+        await log.wait_until_durable()
         log.save_hard_state(WriteSequence(batches + 2), HardState(Term(9), None))
-        await log.settled()
+        await log.wait_until_durable()
     return disk.process_killed()
 
 

@@ -2,7 +2,7 @@
 
 from functools import partial
 
-from streamlog.messaging.session import Filter, Terms, Will
+from streamlog.messaging.session import ConnectOptions, LastWill, SubscribeOptions
 from streamlog.model.messaging.envelope import Envelope
 
 
@@ -11,7 +11,7 @@ def envelope(key, qos=1, **properties):
 
 
 def will(key="status", delay_s=0, **properties):
-    return Will(envelope(key, **properties), b"gone", delay_s)
+    return LastWill(envelope(key, **properties), b"gone", delay_s)
 
 
 def hub_node(world, hub=0):
@@ -19,7 +19,7 @@ def hub_node(world, hub=0):
 
     def leading():
         alive = [n for n in range(1, len(world.cluster.addresses) + 1) if world.node(n).life]
-        return [n for n in alive if hub in world.parts(n).messaging.core.seat.hubs]
+        return [n for n in alive if hub in world.parts(n).messaging.core.hub_runner.hubs]
 
     world.wait(lambda: len(leading()) == 1)
     return leading()[0]
@@ -27,14 +27,14 @@ def hub_node(world, hub=0):
 
 def home_of(world, name="d", user="admin"):
     """Return the hub of a session. A first client makes the cluster spread its sessions."""
-    directory = world.parts(1).messaging.core.uplinks.directory
-    if len(directory.hubs) == 1:
+    directory = world.parts(1).messaging.core.hub_clients.directory
+    if len(directory.hub_numbers) == 1:
         Device(world, "first", expiry_s=0).drop()
-    return directory.home_of("/", user, name)
+    return directory.home_hub_of("/", user, name)
 
 
 def hub_state(world, hub=0):
-    return world.parts(hub_node(world, hub)).messaging.core.seat.hubs[hub].state
+    return world.parts(hub_node(world, hub)).messaging.core.hub_runner.hubs[hub].state
 
 
 class Device:
@@ -44,13 +44,13 @@ class Device:
         self.world, self.do, self.outcomes, self.ended = world, partial(world.on, node), [], []
         core, call = world.parts(node).messaging, world.caller(node, user)
         self.session = self.do(
-            core.open, call, vhost, {}, lambda e: self.ended.append(e.reason.name)
+            core.open_session, call, vhost, {}, lambda e: self.ended.append(e.reason.name)
         )
-        wishes = Terms(clean_start=False, expiry_s=1_000)._replace(**terms)
-        self.client = self.do(self.session.connect, name, self, wishes)
+        wishes = ConnectOptions(clean_start=False, expiry_s=1_000)._replace(**terms)
+        self.client = self.do(self.session.connect_to_hub, name, self, wishes)
 
     def subscribe(self, pattern="a", qos=1, **options):
-        (refusal,) = self.do(self.client.subscribe, [Filter(pattern, qos=qos, **options)])
+        (refusal,) = self.do(self.client.subscribe, [SubscribeOptions(pattern, qos=qos, **options)])
         return refusal.reason.name if refusal else "OK"
 
     def send(self, *bodies, key="a", qos=1, first_id=1, **properties):
@@ -58,10 +58,12 @@ class Device:
         sent = envelope(key, qos, **properties)
 
         async def work():
-            await self.session.flow.until_may_publish()
+            await self.session.flow.wait_until_may_publish()
             for packet_id, body in enumerate(bodies, first_id):
                 if qos == 2:
-                    self.client.publish_once(packet_id, sent, body, partial(self.confirmed, [0]))
+                    self.client.publish_exactly_once(
+                        packet_id, sent, body, partial(self.on_confirmed, [0])
+                    )
                 else:
                     self.client.publisher.publish(sent, body)
 
@@ -75,7 +77,7 @@ class Device:
         return self.outcomes
 
     def step(self, method, packet_id):
-        """Call `release` or `received`, and return its answer."""
+        """Call `release` or `mark_received`, and return its answer."""
         answers = list[bool]()
         self.do(getattr(self.client, method), packet_id, answers.append)
         self.world.wait(lambda: bool(answers))
@@ -84,7 +86,7 @@ class Device:
     def take(self, seconds=0.2):
         """Let time pass, and return the deliveries without acknowledging them."""
         self.world.run(seconds)
-        return self.do(lambda: list(iter(self.client.take, None)))
+        return self.do(lambda: list(iter(self.client.take_delivery, None)))
 
     def drain(self, seconds=0.2):
         """Acknowledge all deliveries, and return their bodies."""
@@ -93,7 +95,7 @@ class Device:
             for each in taken:
                 bodies += [each.message.body] if each.message else []
                 if each.qos == 2:
-                    self.step("received", each.packet_id)
+                    self.step("mark_received", each.packet_id)
                 self.do(self.client.acknowledge, each.packet_id, each.qos)
         return bodies
 
@@ -101,11 +103,11 @@ class Device:
         self.do(self.session.close)
         self.world.run(0.1)
 
-    def confirmed(self, numbers, refusal):
+    def on_confirmed(self, numbers, refusal):
         self.outcomes += [refusal.reason.name if refusal else "OK"] * len(numbers)
 
-    def ready(self):
+    def on_deliveries_ready(self):
         pass
 
-    def ending(self):
+    def on_ending(self):
         pass

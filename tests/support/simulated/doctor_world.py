@@ -13,7 +13,7 @@ from typer.testing import CliRunner
 from jepsen_like.sim.clients.client_adapter import client_environment
 from jepsen_like.sim.ports.clock import SimClock
 from streamlog.cli import main, remote
-from streamlog.cli.target import Target
+from streamlog.cli.target import TargetCluster
 from streamlog.client import Client
 from streamlog.tools.doctor import Finding, diagnose
 from tests.support.simulated.node_world import NodeWorld
@@ -68,9 +68,9 @@ class DoctorWorld(NodeWorld):
         program, *words = shlex.split(line)
         assert program == "streamlog"
         with (
-            mock.patch.object(remote, "_run", lambda work, *_: self.complete(work)),
-            mock.patch.object(remote, "_reach", mock.AsyncMock()),
-            mock.patch.object(Target, "connection", return_value=self.connection),
+            mock.patch.object(remote, "_run_event_loop", lambda work, *_: self.complete(work)),
+            mock.patch.object(remote, "_check_reachable", mock.AsyncMock()),
+            mock.patch.object(TargetCluster, "client_arguments", return_value=self.connection),
         ):
             done = CliRunner().invoke(main.build(words[:1]), words, catch_exceptions=False)
         assert done.exit_code == exit_code, done.output

@@ -157,12 +157,12 @@ class GroupWorld(NodeWorld):
                 if not self.node(number).is_serving:
                     continue
                 groups = self.parts(number).consumer_groups
-                topic = groups.topic.known
+                topic = groups.topic.known_topic
                 if topic is None:
                     return False
                 place = topic.partitions[partition_of(group, len(topic.partitions))]
                 coordinator = groups.coordinator(place.group_id)
-                if coordinator is not None and coordinator.leads:
+                if coordinator is not None and coordinator.is_leading:
                     found.append(number)
             return len(found) == 1
 

@@ -39,7 +39,9 @@ class KafkaGroupWorld(ClosedKafkaWorld):
 
         def leaders():
             up = [n for n, node in self.cluster.nodes.items() if node.is_serving]
-            return [n for n in up for c in self.parts(n).consumer_groups.coordinators() if c.leads]
+            return [
+                n for n in up for c in self.parts(n).consumer_groups.coordinators() if c.is_leading
+            ]
 
         self.wait(lambda: len(leaders()) == 1)
         return leaders()[0]

@@ -2,19 +2,19 @@
 
 from typing import NamedTuple
 
-from streamlog.messaging.session import Position, Schedules, browse
+from streamlog.messaging.session import MessageScheduler, QueuePosition, browse
 from streamlog.model.messaging.addresses import Address
-from streamlog.model.messaging.entities import dead_letter_queue, entity_arguments
+from streamlog.model.messaging.entities import dead_letter_queue_name, default_entity_arguments
 from streamlog.model.messaging.envelope import Envelope
 from tests.support.simulated.messaging_world import Client
 
-DEAD = dead_letter_queue("q")
+DEAD = dead_letter_queue_name("q")
 
 
 class Locked(NamedTuple):
     body: bytes
     failures: int
-    position: Position
+    position: QueuePosition
     token: bytes
     until_ms: int
 
@@ -24,19 +24,21 @@ class LockingClient(Client):
 
     def __init__(self, world, node=1, user="admin"):
         super().__init__(world, node, user, "/")
-        self.schedules = self.do(Schedules, self.session, self.session.flow)
+        self.schedules = self.do(MessageScheduler, self.session, self.session.flow)
 
     def entity(self, **arguments):
-        defaults = {name[2:].replace("-", "_"): v for name, v in entity_arguments("q").items()}
+        defaults = {
+            name[2:].replace("-", "_"): v for name, v in default_entity_arguments("q").items()
+        }
         self.queue(DEAD)
         self.queue(**defaults | arguments)
         return self
 
     def receive(self, count=1):
         consumer = self.do(self.channel.consume, "q", "", has_positions=True)
-        self.do(consumer.allow, count)
+        self.do(consumer.grant_credit, count)
         taken = self.take()
-        self.do(self.channel.forget, consumer)
+        self.do(self.channel.remove_consumer, consumer)
         return taken
 
     def begin(self, message, outcome="acknowledged", headers=None):

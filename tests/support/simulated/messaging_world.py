@@ -4,12 +4,12 @@ from functools import partial
 from inspect import isawaitable
 from typing import NamedTuple
 
-from replication.ports import ANONYMOUS, Call
-from streamlog.access.authenticator import Identity
-from streamlog.messaging.definitions import Definitions
-from streamlog.messaging.endpoints import Endpoints, Interest
-from streamlog.messaging.held_session import HeldSession
-from streamlog.model.access.rules import Rule
+from replication.ports import ANONYMOUS, IncomingCall
+from streamlog.access.authenticator import AuthenticatedUser
+from streamlog.messaging.definitions import VirtualHostOperations
+from streamlog.messaging.endpoints import ImplicitDestinations, SubscriptionOptions
+from streamlog.messaging.locked_session import LockedSession
+from streamlog.model.access.rules import AccessRule
 from streamlog.model.errors import StreamlogError
 from streamlog.model.messaging.addresses import Address
 from streamlog.model.messaging.envelope import Envelope
@@ -44,13 +44,13 @@ class MessagingWorld(QueueWorld):
         return Client(self, node, user, vhost)
 
     def caller(self, node, user):
-        call = Call("/Test/Connection", ANONYMOUS, "clients", "ipv4:127.0.0.1:1")
-        login = self.parts(node).access.session(call)
-        login.logged_in(call, Identity(user, "certificate"))
-        return login.call(call.method, Rule(), "")
+        call = IncomingCall("/Test/Connection", ANONYMOUS, "clients", "ipv4:127.0.0.1:1")
+        login = self.parts(node).access.create_session(call)
+        login.record_login(call, AuthenticatedUser(user, "certificate"))
+        return login.call_for_method(call.method, AccessRule(), "")
 
     def definitions(self, vhost):
-        return Definitions(self.parts(1).messaging.core, self.caller(1, "admin"), vhost)
+        return VirtualHostOperations(self.parts(1).messaging.core, self.caller(1, "admin"), vhost)
 
     def kill(self, node):
         self.cluster.kill(self.node(node), power_cut=True)
@@ -66,8 +66,8 @@ class Client:
         self.world, self.do = world, partial(world.on, node)
         self.received, self.outcomes, self.ended = [], {}, []
         core, call = world.parts(node).messaging, world.caller(node, user)
-        self.session = self.do(core.open, call, vhost, {"protocol": "test"}, self.failed)
-        self.channel = self.do(self.session.channel, self)
+        self.session = self.do(core.open_session, call, vhost, {"protocol": "test"}, self.on_failed)
+        self.channel = self.do(self.session.open_channel, self)
 
     def __getattr__(self, name):
         return partial(self.do, getattr(self.session, name))
@@ -84,16 +84,16 @@ class Client:
         envelope = Envelope(exchange, key, properties, headers)
 
         async def work():
-            await self.session.flow.until_may_publish()
+            await self.session.flow.wait_until_may_publish()
             return [self.channel.publisher.publish(envelope, body) for body in bodies]
 
         return all(self.do(work))
 
     def publish(self, *bodies, **options):
         """Publish, and return "OK" or the reason of the refusal for each message."""
-        first = self.channel.publisher.published + 1
+        first = self.channel.publisher.published_count + 1
         self.send(*bodies, **options)
-        self.do(self.channel.publisher.until_stored)
+        self.do(self.channel.publisher.wait_until_stored)
         return [self.outcomes[first + index] for index in range(len(bodies))]
 
     def consume(self, queue="q", prefetch=0, tag="", **options):
@@ -103,14 +103,16 @@ class Client:
 
     def accept(self, session=None, prefetch=0, timeout_s=20, queue="q"):
         """Lock a message session, and start its consumer."""
-        held = self.do(HeldSession.accept, self.channel, queue, "", session, timeout_s, self.failed)
+        held = self.do(
+            LockedSession.accept, self.channel, queue, "", session, timeout_s, self.on_failed
+        )
         self.do(held.consumer.start, prefetch)
         return held
 
     def get(self, queue="q", **options):
         got = self.do(self.channel.get, queue, **options)
         return got and Received(
-            got.number, got.record.value, Envelope.of(got.record), got.redelivered
+            got.number, got.record.value, Envelope.from_record(got.record), got.redelivered
         )
 
     def drain(self, queue="q"):
@@ -130,29 +132,29 @@ class Client:
 
     # The channel's listener.
 
-    def confirmed(self, numbers, refusal):
+    def on_confirmed(self, numbers, refusal):
         assert self.outcomes.keys().isdisjoint(numbers)
         self.outcomes |= dict.fromkeys(numbers, refusal.reason.name if refusal else "OK")
 
     def deliver(self, consumer, first, records, *, redelivered, failures):
         for number, each in enumerate(records, first):
-            envelope = Envelope.of(each)
+            envelope = Envelope.from_record(each)
             self.received.append(
                 Received(number, each.value, envelope, redelivered, consumer.tag, failures)
             )
 
-    def cancelled(self, consumer):
+    def on_cancelled(self, consumer):
         self.ended.append("cancelled")
 
-    def failed(self, error):
+    def on_failed(self, error):
         self.ended.append(error.reason.name)
 
 
 def subscribe_durably(client):
     """Give the client's user a durable subscription and a queue for delayed messages, as JMS does."""
-    endpoints, address = Endpoints(client.session), Address("amq.topic", "a")
+    endpoints, address = ImplicitDestinations(client.session), Address("amq.topic", "a")
     consumer = client.do(
-        endpoints.consume, client.channel, address, "", Interest("s", is_durable=True)
+        endpoints.consume, client.channel, address, "", SubscriptionOptions("s", is_durable=True)
     )
     client.do(consumer.start, 0)
     client.do(endpoints.prepare, address, is_delayed=True)

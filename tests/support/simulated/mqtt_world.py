@@ -13,11 +13,17 @@ from paho.mqtt.reasoncodes import ReasonCode
 from replication.ports import CallFailed
 from streamlog.model.settings.address import MQTT, MQTT_TLS, ListenerConfig, host_of
 from streamlog.protocols.mqtt import packets
-from streamlog.protocols.mqtt.packets import Reader, encode_field, encode_properties, packet, sized
+from streamlog.protocols.mqtt.packets import (
+    MqttPacketReader,
+    encode_field,
+    encode_packet,
+    encode_properties,
+    with_size_prefix,
+)
 from tests.support.simulated.amqp_world import AmqpWorld
 from tests.support.simulated.closed_world import ClosedWorld
 
-PING, GOODBYE = packet(packets.PINGREQ, b""), packet(packets.DISCONNECT, b"")
+PING, GOODBYE = encode_packet(packets.PINGREQ, b""), encode_packet(packets.DISCONNECT, b"")
 
 
 def text(value):
@@ -25,7 +31,7 @@ def text(value):
 
 
 def _properties(version, values):
-    return sized(encode_properties(values)) * (version == 5)
+    return with_size_prefix(encode_properties(values)) * (version == 5)
 
 
 def connect(
@@ -38,36 +44,49 @@ def connect(
     )
     last_words = _properties(version, {}) + text(will) + text("gone") if will else b""
     rest = text(name) + last_words + text(user) + text(secret)
-    return packet(packets.CONNECT, start + _properties(version, properties) + rest)
+    return encode_packet(packets.CONNECT, start + _properties(version, properties) + rest)
 
 
 def publish(topic="t", body=b"m", qos=1, packet_id=1, version=5, retain=False, **properties):
     start = text(topic) + packet_id.to_bytes(2) * bool(qos) + _properties(version, properties)
-    return bytes([0x30 | qos << 1 | retain]) + sized(start + body)
+    return bytes([0x30 | qos << 1 | retain]) + with_size_prefix(start + body)
 
 
 def subscribe(*filters, options=1, version=5, **properties):
     rest = b"".join(text(each) + bytes([options]) for each in filters)
-    return packet(packets.SUBSCRIBE, b"\0\1" + _properties(version, properties) + rest)
+    return encode_packet(packets.SUBSCRIBE, b"\0\1" + _properties(version, properties) + rest)
 
 
 class Packet:
     """A packet from the node. `body` is its payload, or the codes of a SUBACK."""
 
     def __init__(self, first, fields, version):
-        reader, kind = Reader(fields), first >> 4
+        reader, kind = MqttPacketReader(fields), first >> 4
         self.type, self.qos, self.code, self.properties = kind, first >> 1 & 3, 0, {}
         self.retain = first & 1
-        self.topic = reader.field("text") if kind == packets.PUBLISH else None
-        self.is_resumed = kind == packets.CONNACK and reader.field(1)
-        self.id = reader.field(2) if self.qos or packets.PUBACK <= kind <= packets.UNSUBACK else 0
-        if reader.left and kind not in (packets.PUBLISH, packets.SUBACK, packets.UNSUBACK):
-            self.code = reader.field(1)
+        self.topic = reader.read_field("text") if kind == packets.PUBLISH else None
+        self.is_resumed = kind == packets.CONNACK and reader.read_field(1)
+        self.id = (
+            reader.read_field(2) if self.qos or packets.PUBACK <= kind <= packets.UNSUBACK else 0
+        )
+        if reader.remaining_bytes and kind not in (
+            packets.PUBLISH,
+            packets.SUBACK,
+            packets.UNSUBACK,
+        ):
+            self.code = reader.read_field(1)
             if version == 5 and self.code != 1:
                 ReasonCode(kind, identifier=self.code)  # It raises unless this type may have it.
-        if version == 5 and reader.left and (data := reader.take(reader.field("varint"))):
-            self.properties = Properties(kind).unpack(sized(data))[0].json()
-        self.body, self.why = reader.take(reader.left), self.properties.get("ReasonString", "")
+        if (
+            version == 5
+            and reader.remaining_bytes
+            and (data := reader.read_bytes(reader.read_field("varint")))
+        ):
+            self.properties = Properties(kind).unpack(with_size_prefix(data))[0].json()
+        self.body, self.why = (
+            reader.read_bytes(reader.remaining_bytes),
+            self.properties.get("ReasonString", ""),
+        )
 
     def __repr__(self):
         return repr(vars(self))[:500]
@@ -88,7 +107,7 @@ class MqttConnection:
         with suppress(CallFailed):
             while await self.may_read.wait() and (piece := await self._stream.receive()):
                 rest += piece
-                while (stop := sum(length := packets.varint_at(rest, 1))) <= len(rest):
+                while (stop := sum(length := packets.decode_varint(rest, 1))) <= len(rest):
                     self.received.append(Packet(rest[0], bytes(rest[length[1] : stop]), version))
                     del rest[:stop]
 

@@ -13,7 +13,7 @@ from jepsen_like.sim.ports.scheduler import Scheduler
 from replication.cluster_clock import ClusterClock
 from replication.log import EntryDraft
 from replication.multiraft import MultiRaft, NodeIdentity, ReplicationSettings
-from replication.multiraft.group import Group
+from replication.multiraft.group import RaftGroup
 from replication.raft.effects import Role
 from replication.raft.events import Event
 from replication.types import (
@@ -41,19 +41,19 @@ class Recorder:
     def __init__(self) -> None:
         self.heard: list[tuple[object, ...]] = []
 
-    def role_changed(self, role: Role, term: Term, leader: NodeId | None) -> None:
+    def on_role_changed(self, role: Role, term: Term, leader: NodeId | None) -> None:
         self.heard.append(("role", role, term, leader))
 
-    def leadership_established(self, term: Term) -> None:
+    def on_leadership_established(self, term: Term) -> None:
         self.heard.append(("established", term))
 
-    def committed(self, end: Position) -> None:
+    def on_commit_advanced(self, end: Position) -> None:
         self.heard.append(("committed", end))
 
-    def log_replaced(self) -> None:
+    def on_log_replaced(self) -> None:
         self.heard.append(("replaced",))
 
-    def membership_changed(self, membership: Membership, committed: bool) -> None:
+    def on_membership_changed(self, membership: Membership, committed: bool) -> None:
         self.heard.append(("membership", membership, committed))
 
 
@@ -88,15 +88,15 @@ class Node:
         if self.count_events:
             self.events.append(event)
 
-    def fallback_of(self, node_id: NodeId) -> str | None:
+    def fallback_address_of(self, node_id: NodeId) -> str | None:
         del node_id
         return None
 
-    def founded_alone(self, node_id: NodeId) -> bool:
+    def is_sole_founder(self, node_id: NodeId) -> bool:
         del node_id
         return False
 
-    def registered(self, node_id: NodeId) -> bool:
+    def is_self_registered(self, node_id: NodeId) -> bool:
         del node_id
         return True
 
@@ -110,7 +110,7 @@ class Node:
         await self.network.listen(f"{host_of(self.node_id)}:{PORT}", self.host.services())
         await self.host.start()
 
-    def group(self, group_id: int) -> Group:
+    def group(self, group_id: int) -> RaftGroup:
         return self.host.groups[GroupId(group_id)]
 
 
@@ -216,7 +216,7 @@ class Cluster:
         led = [
             (node.group(group_id).term, node_id)
             for node_id, node in self.nodes.items()
-            if GroupId(group_id) in node.host.groups and node.group(group_id).established
+            if GroupId(group_id) in node.host.groups and node.group(group_id).is_established_leader
         ]
         return max(led)[1] if led else None
 

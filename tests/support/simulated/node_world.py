@@ -17,7 +17,7 @@ from jepsen_like.sim.trace import Trace
 from replication.types import NodeId
 from streamlog.access.ports import AccessPorts
 from streamlog.model.settings.node import NodeConfig
-from streamlog.node.node import Node, build_node
+from streamlog.node.node import StreamlogNode, build_node
 from streamlog.node.parts import NodeParts
 
 T = TypeVar("T")
@@ -85,7 +85,7 @@ class NodeWorld:
     def parts(self, number: int) -> NodeParts:
         life = self.node(number).life
         assert life is not None
-        assert isinstance(life.node, Node)
+        assert isinstance(life.node, StreamlogNode)
         assert life.node.parts is not None
         return life.node.parts
 

@@ -2,15 +2,15 @@
 
 from uuid import UUID
 
-from streamlog.model.messaging.entities import dead_letter_queue, entity_arguments
-from streamlog.protocols.amqp1.sections import APPLICATION, DATA
-from streamlog.protocols.amqp1.values import Described, array_of, encode
+from streamlog.model.messaging.entities import dead_letter_queue_name, default_entity_arguments
+from streamlog.protocols.amqp1.sections import APPLICATION_PROPERTIES, DATA
+from streamlog.protocols.amqp1.values import DescribedValue, array_of, encode
 from streamlog.protocols.servicebus.messages import BATCH_FORMAT
 from tests.support.simulated.amqp1_world import Amqp1World, Peer, message, summary
 
 
 def batch(messages):
-    return b"".join(encode(Described(DATA, each)) for each in messages)
+    return b"".join(encode(DescribedValue(DATA, each)) for each in messages)
 
 
 def tokens(*received):
@@ -36,7 +36,7 @@ class BusPeer(Peer):
             self.messages.remove(response)
             assert response.parts.properties.correlation_id == "7"
             self.result = response.body
-            return " ".join(map(str, response.parts.maps[APPLICATION].values()))
+            return " ".join(map(str, response.parts.map_sections[APPLICATION_PROPERTIES].values()))
         return summary(self.next())
 
     def put_token(self, token):
@@ -60,8 +60,8 @@ class ServiceBusWorld(Amqp1World):
 
     def entity(self, name="q", **arguments):
         given = {"x-" + key.replace("_", "-"): each for key, each in arguments.items()}
-        (client := self.connect()).declare_queue(dead_letter_queue(name))
-        client.declare_queue(name, arguments=entity_arguments(name) | given)
+        (client := self.connect()).declare_queue(dead_letter_queue_name(name))
+        client.declare_queue(name, arguments=default_entity_arguments(name) | given)
         return self
 
     def stranger(self, node=1, **fields):

@@ -33,7 +33,7 @@ from replication.types import (
 from streamlog.storage.disk_space import DiskSpace, SpaceRetryingDisk
 from streamlog.storage.entry_codec import BatchEntryCodec
 from streamlog.storage.group.group_log import GroupLog
-from streamlog.storage.identity import NodeIdentity
+from streamlog.storage.identity import DataDirectoryIdentity
 from streamlog.storage.journal.journal import JournalSettings
 from streamlog.storage.segments.segment_resources import SegmentSettings
 from streamlog.storage.store import NodeStore
@@ -41,7 +41,7 @@ from streamlog.storage.store_settings import StoreSettings
 
 Result = TypeVar("Result")
 
-IDENTITY = NodeIdentity(0xC1, NodeId(1), DirectoryId(0xD1), 0)
+IDENTITY = DataDirectoryIdentity(0xC1, NodeId(1), DirectoryId(0xD1), 0)
 SMALL = StoreSettings(
     journal=JournalSettings(file_bytes=64 << 10, files_max=4),
     direct_bytes=4 << 10,
@@ -157,7 +157,7 @@ def new_store(
     disk: SimDisk,
     settings: StoreSettings = SMALL,
     segments: SegmentSettings = SMALL_SEGMENTS,
-    identity: NodeIdentity = IDENTITY,
+    identity: DataDirectoryIdentity = IDENTITY,
 ) -> NodeStore:
     space = DiskSpace(disk, settings.disk_reserve_bytes)
     return NodeStore(
@@ -360,8 +360,8 @@ class StoreLife:
             group.completed = group.base_index = 0
 
     def _damage(self, log: GroupLog) -> str | None:
-        assert self.store.recovered is not None
-        found = self.store.recovered.groups
+        assert self.store.recovery_result is not None
+        found = self.store.recovery_result.groups
         return next(g.damage for g in found if g.replay.creation == log.creation)
 
     async def _step(self) -> None:
@@ -460,7 +460,7 @@ class StoreLife:
 
     async def _install(self, group: ModelGroup, log: GroupLog) -> None:
         """Replace the log by a longer copy of its own beginning, as a leader would send it."""
-        await log.settled()
+        await log.wait_until_durable()
         before = group.now
         start = log.start
         kept = [e for e in before.entries if e[0] >= start.end]

@@ -71,8 +71,8 @@ class TieredWorld(DoctorWorld, KafkaWorld):
         return [number for number, node in self.cluster.nodes.items() if node.is_serving]
 
     def leader(self):
-        self.wait(lambda: any(self.replica(n).group.established for n in self.up()))
-        return next(n for n in self.up() if self.replica(n).group.established)
+        self.wait(lambda: any(self.replica(n).group.is_established_leader for n in self.up()))
+        return next(n for n in self.up() if self.replica(n).group.is_established_leader)
 
     def follower(self):
         return next(number for number in self.up() if number != self.leader())
@@ -82,7 +82,7 @@ class TieredWorld(DoctorWorld, KafkaWorld):
         assert life is not None
         work = life.loop.create_task(self.replica(leader).group.transfer_leadership(to))
         self.scheduler.complete(work, 60)
-        self.wait(lambda: self.replica(to).group.established)
+        self.wait(lambda: self.replica(to).group.is_established_leader)
 
     def kill(self, *numbers):
         for number in numbers:

@@ -43,7 +43,7 @@ class TransactionWorld(KafkaWorld, CompactedWorld):
             known = self.parts(self.up()[0]).cluster.view.topic(topic)
             assert known is not None
             found = {n: self.parts(n).data.partitions.find(known.topic_id, 0) for n in self.up()}
-            return [n for n, partition in found.items() if partition.group.established]
+            return [n for n, partition in found.items() if partition.group.is_established_leader]
 
         self.wait(lambda: len(leaders()) == 1)
         self.run(0.2)  # A coordinator loads its state.
@@ -62,7 +62,7 @@ class TransactionWorld(KafkaWorld, CompactedWorld):
         number, values = number or self.leader(), []
         partition = self.replica(number)
         offset = partition.start
-        while partition.has_more(offset):
+        while partition.has_data_at(offset):
             frames = self.at(number, partition.read(offset, 1 << 20))
             for at, header in iterate_frames(frames):
                 if not header.control:

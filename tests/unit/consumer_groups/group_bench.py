@@ -16,11 +16,11 @@ from consumer_groups.commands import (
 )
 from consumer_groups.coordinator.state import Group
 from consumer_groups.responses import (
-    Acknowledged,
-    Changed,
-    Expired,
-    Joined,
+    AcknowledgementResult,
+    JoinResult,
     MemberAssignment,
+    MemberExpiryResult,
+    MemberNotifications,
 )
 from consumer_groups.types import (
     NO_EPOCH,
@@ -91,12 +91,12 @@ class GroupBench:
         assignor: str = "",
         epoch: Epoch = NO_EPOCH,
         holder_connected: bool = False,
-    ) -> Joined:
+    ) -> JoinResult:
         """Subscribes to orders when nothing else is said."""
         wanted = topics if topics or pattern else ("orders",)
         info = MemberInfo(
             member_id,
-            Subscription.to(*wanted, pattern=pattern),
+            Subscription.of(*wanted, pattern=pattern),
             InstanceId(instance),
             client_id=f"client {member_id}",
             assignor=assignor,
@@ -104,7 +104,7 @@ class GroupBench:
         response = self.log.execute(
             Join(NAME, info, self.catalog, self.now_ms, epoch, holder_connected)
         )
-        assert isinstance(response, Joined)
+        assert isinstance(response, JoinResult)
         return response
 
     def settled(self, *member_ids: MemberId) -> GroupBench:
@@ -126,17 +126,17 @@ class GroupBench:
 
     def acknowledge(
         self, member_id: MemberId, *revoked: TopicPartition, epoch: Epoch | None = None
-    ) -> Acknowledged:
+    ) -> AcknowledgementResult:
         """At its present epoch when no other is given."""
         at = self.epoch(member_id) if epoch is None else epoch
         response = self.log.execute(AcknowledgeRevocation(NAME, member_id, at, revoked))
-        assert isinstance(response, Acknowledged)
+        assert isinstance(response, AcknowledgementResult)
         return response
 
-    def leave(self, member_id: MemberId) -> Changed:
+    def leave(self, member_id: MemberId) -> MemberNotifications:
         """For good."""
         response = self.log.execute(Leave(NAME, member_id, self.now_ms))
-        assert isinstance(response, Changed)
+        assert isinstance(response, MemberNotifications)
         return response
 
     def expire(
@@ -144,11 +144,11 @@ class GroupBench:
         member_id: MemberId,
         cause: ExpiryCause = ExpiryCause.SESSION,
         epoch: Epoch | None = None,
-    ) -> Expired:
+    ) -> MemberExpiryResult:
         """With a timer that was started at its present epoch when no other is given."""
         at = self.epoch(member_id) if epoch is None else epoch
         response = self.log.execute(ExpireMember(NAME, member_id, at, cause, self.now_ms))
-        assert isinstance(response, Expired)
+        assert isinstance(response, MemberExpiryResult)
         return response
 
     def commit(
@@ -162,17 +162,17 @@ class GroupBench:
         """Without membership."""
         self.log.execute(StoreOffsets(NAME, offsets, self.catalog, self.now_ms))
 
-    def reset(self, offsets: tuple[OffsetToCommit, ...]) -> Changed:
+    def reset(self, offsets: tuple[OffsetToCommit, ...]) -> MemberNotifications:
         """By an operator."""
         response = self.log.execute(ResetOffsets(NAME, offsets, self.catalog, self.now_ms))
-        assert isinstance(response, Changed)
+        assert isinstance(response, MemberNotifications)
         return response
 
-    def topics(self, changed: TopicCatalog) -> Changed:
+    def topics(self, changed: TopicCatalog) -> MemberNotifications:
         """The catalog is another, and the group is told."""
         self.catalog = changed
         response = self.log.execute(TopicsChanged(NAME, changed, self.now_ms))
-        assert isinstance(response, Changed)
+        assert isinstance(response, MemberNotifications)
         return response
 
 

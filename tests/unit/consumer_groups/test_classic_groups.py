@@ -89,7 +89,7 @@ def test_repeated_requests_change_nothing(bench):
     bench.join(B)
     bench.sync(A, {A: b"again"})
     assert bench.state == before
-    assert [each.assignment for each in bench.group.in_order()] == [b"a", b""]
+    assert [each.assignment for each in bench.group.members_in_join_order()] == [b"a", b""]
     bench.execute(TopicsChanged(NAME, catalog(2, orders=5), 1))
     assert bench.at == ("STABLE", 2)
 
@@ -137,7 +137,7 @@ def test_commits_keep_to_the_catalog_and_the_bound(bench, monkeypatch):
         bench.commit(B, of=catalog(0))
     with refused("UNKNOWN_TOPIC"):
         bench.commit(B, of=catalog(2, clicks=0))
-    monkeypatch.setattr(offsets, "COMMITS_MAX", 1)
+    monkeypatch.setattr(offsets, "COMMITTED_OFFSETS_MAX", 1)
     with refused("TOO_MANY_COMMITS"):
         bench.commit(B)
 
@@ -166,7 +166,7 @@ def test_a_late_rebalance_timer_spares_who_has_joined(bench):
 def test_offsets_stay_under_members_and_through_changes_of_protocol(bench):
     bench.commit(A)
     native, moved = (
-        Join(NAME, MemberInfo(C, Subscription.to("orders")), catalog(), 1),
+        Join(NAME, MemberInfo(C, Subscription.of("orders")), catalog(), 1),
         positions(orders(0), 9),
     )
     for reason, command in (
@@ -258,10 +258,10 @@ def test_no_order_of_requests_strands_a_group_or_revives_a_generation(bench, see
                     bench.join(
                         known, *offer, instance_id=bench.group.members[known].info.instance_id
                     )
-        members, phase = bench.group.in_order(), bench.at[0]
+        members, phase = bench.group.members_in_join_order(), bench.at[0]
         assert any(each.awaited for each in members) == (phase in ("JOINING", "SYNCING"))
         assert not members or classic_checks.common_protocols(members)
-        assert not queries.unowned(bench.group)
+        assert not queries.unowned_partitions(bench.group)
         if phase in ("SYNCING", "STABLE"):
             newest = max(newest, bench.group.epoch)
             assert all(m.epoch == newest and bench.group.assignor in m.protocols for m in members)

@@ -12,7 +12,7 @@ from consumer_groups.commands import (
     ResetOffsets,
 )
 from consumer_groups.coordinator import queries
-from consumer_groups.errors import GroupError, Reason
+from consumer_groups.errors import GroupError, GroupErrorReason
 from consumer_groups.records import Cause, OffsetsCommitted
 from consumer_groups.responses import OffsetsRemoved
 from consumer_groups.types import Commit, CommittedOffset, Epoch
@@ -42,7 +42,7 @@ def test_a_commit_is_kept_with_all_that_was_said() -> None:
     """Offset, term, metadata, time."""
     bench = GroupBench().settled(A)
     bench.commit(A, (OffsetToCommit(orders(2)[0], CommittedOffset(7), 3, "märz"),))
-    found = queries.committed(bench.log.state, NAME, orders(1, 2))
+    found = queries.committed_offsets(bench.log.state, NAME, orders(1, 2))
     assert found == {orders(2)[0]: Commit(CommittedOffset(7), 3, "märz", 1_000)}
 
 
@@ -64,7 +64,7 @@ def test_the_next_owner_is_told_where_the_last_one_stopped() -> None:
     bench.join(B)
     bench.commit(A, positions(orders(2, 3), 42))
     done = bench.acknowledge(A, *orders(2, 3))
-    (push,) = done.changed.pushes
+    (push,) = done.notifications.pushes
     assert [g.commit.offset if g.commit else None for g in push.assigned] == [42, 42]
 
 
@@ -73,9 +73,9 @@ def test_a_commit_after_the_hand_over_is_refused_whole() -> None:
     bench = GroupBench().settled(A, B)
     with pytest.raises(GroupError) as refusal:
         bench.commit(A, positions(orders(0, 1, 2, 3)))
-    assert refusal.value.reason is Reason.STALE_MEMBER_EPOCH
+    assert refusal.value.reason is GroupErrorReason.STALE_MEMBER_EPOCH
     assert refusal.value.partitions == orders(2, 3)
-    assert queries.committed(bench.log.state, NAME) == {}
+    assert queries.committed_offsets(bench.log.state, NAME) == {}
 
 
 def test_a_commit_with_an_earlier_epoch_of_the_same_ownership_counts() -> None:
@@ -83,7 +83,7 @@ def test_a_commit_with_an_earlier_epoch_of_the_same_ownership_counts() -> None:
     bench = GroupBench().settled(A, B)
     assert bench.epoch(A) == 2
     bench.commit(A, positions(orders(0)), Epoch(1))
-    assert orders(0)[0] in queries.committed(bench.log.state, NAME)
+    assert orders(0)[0] in queries.committed_offsets(bench.log.state, NAME)
 
 
 def test_a_reset_of_a_live_group_fences_moves_and_tells() -> None:
@@ -131,10 +131,10 @@ def test_a_revocation_does_not_undo_the_reset_before_it() -> None:
     assert tuple(bench.group.members[A].revoking) == orders(2, 3)
     with pytest.raises(GroupError) as refusal:
         bench.commit(A, positions(orders(2, 3), 101), taken)
-    assert refusal.value.reason is Reason.STALE_MEMBER_EPOCH
+    assert refusal.value.reason is GroupErrorReason.STALE_MEMBER_EPOCH
     assert refusal.value.partitions == orders(2)
     bench.commit(A, positions(orders(3), 101), taken)
-    (push,) = bench.acknowledge(A, *orders(2, 3)).changed.pushes
+    (push,) = bench.acknowledge(A, *orders(2, 3)).notifications.pushes
     assert [g.commit.offset if g.commit else None for g in push.assigned] == [10, 101]
 
 
@@ -143,7 +143,7 @@ def test_a_reset_of_an_empty_group_moves_only() -> None:
     bench = GroupBench()
     bench.store(positions(orders(0)))
     assert bench.reset(positions(orders(0, 1), 9)).pushes == ()
-    found = queries.committed(bench.log.state, NAME)
+    found = queries.committed_offsets(bench.log.state, NAME)
     assert {p: c.offset for p, c in found.items()} == {orders(0)[0]: 9, orders(1)[0]: 9}
 
 
@@ -153,7 +153,7 @@ def test_a_reset_of_what_nobody_owns_is_no_rebalance() -> None:
     epoch = bench.group.epoch
     assert bench.reset(positions(clicks(0), 9)).pushes == ()
     assert bench.group.epoch == epoch
-    assert clicks(0)[0] in queries.committed(bench.log.state, NAME)
+    assert clicks(0)[0] in queries.committed_offsets(bench.log.state, NAME)
 
 
 def test_a_reset_needs_a_group() -> None:
@@ -201,7 +201,7 @@ def test_positions_stored_by_hand_expire_one_by_one() -> None:
     bench.store(positions(orders(1)))
     bench.now_ms += HOUR_MS // 2
     assert removed(bench) == OffsetsRemoved(NAME, 1)
-    assert set(queries.committed(bench.log.state, NAME)) == set(orders(1))
+    assert set(queries.committed_offsets(bench.log.state, NAME)) == set(orders(1))
 
 
 def test_positions_are_deleted_where_nobody_subscribes() -> None:

@@ -9,8 +9,8 @@ import pytest
 
 from consumer_groups.commands import AcknowledgeRevocation, Command, CommitOffsets, Join
 from consumer_groups.coordinator import queries
-from consumer_groups.errors import GroupError, Reason
-from consumer_groups.responses import Acknowledged, Joined
+from consumer_groups.errors import GroupError, GroupErrorReason
+from consumer_groups.responses import AcknowledgementResult, JoinResult
 from consumer_groups.types import MemberId, MemberInfo, Subscription
 from replication.runtime.runtime import StateMachineRuntime
 from replication.types import (
@@ -52,7 +52,7 @@ async def started() -> tuple[MemoryGroup, StateMachineRuntime[Any, Any, Any]]:
 
 
 def joining(member_id: MemberId) -> Join:
-    return Join(NAME, MemberInfo(member_id, Subscription.to("orders")), catalog(), 1)
+    return Join(NAME, MemberInfo(member_id, Subscription.of("orders")), catalog(), 1)
 
 
 async def answered(
@@ -78,13 +78,13 @@ async def test_commands_sent_together_see_each_other() -> None:
     assert not any(task.done() for task in tasks)
     group.commit()
     first, second = await asyncio.gather(*tasks)
-    assert isinstance(first, Joined)
-    assert isinstance(second, Joined)
+    assert isinstance(first, JoinResult)
+    assert isinstance(second, JoinResult)
     assert owned(first.assignment) == orders(0, 1, 2, 3)
     assert owned(second.assignment) == ()
-    (push,) = second.changed.pushes
+    (push,) = second.notifications.pushes
     assert push.revoking == orders(2, 3)
-    assert queries.describe(runtime.state, NAME).members[1].target == orders(2, 3)
+    assert queries.describe_group(runtime.state, NAME).members[1].target == orders(2, 3)
     await runtime.stop()
 
 
@@ -92,12 +92,12 @@ async def test_a_refusal_reaches_the_caller() -> None:
     """As the machine's own error, once what it was judged on is certain."""
     group, runtime = await started()
     joined = await answered(group, runtime, joining(A))
-    assert isinstance(joined, Joined)
+    assert isinstance(joined, JoinResult)
     epoch = joined.assignment.member_epoch
     command = CommitOffsets(NAME, B, epoch, positions(orders(0)), 1)
     with pytest.raises(GroupError) as refusal:
         await answered(group, runtime, command)
-    assert refusal.value.reason is Reason.UNKNOWN_MEMBER
+    assert refusal.value.reason is GroupErrorReason.UNKNOWN_MEMBER
     again = AcknowledgeRevocation(NAME, A, epoch, ())
-    assert isinstance(await answered(group, runtime, again), Acknowledged)
+    assert isinstance(await answered(group, runtime, again), AcknowledgementResult)
     await runtime.stop()

@@ -6,13 +6,13 @@ from typing import Any
 
 import pytest
 
-from consumer_groups.commands import ClassicCommit, CommitOffsets, GatheredCommits, TopicsChanged
+from consumer_groups.commands import BatchedCommits, ClassicCommit, CommitOffsets, TopicsChanged
 from consumer_groups.coordinator import offsets
 from consumer_groups.coordinator.machine import CoordinatorMachine
 from consumer_groups.coordinator.replay import replay_all
 from consumer_groups.errors import GroupError
-from consumer_groups.limits import COMMITS_MAX
-from consumer_groups.responses import CommitsDecided
+from consumer_groups.limits import COMMITTED_OFFSETS_MAX
+from consumer_groups.responses import BatchedCommitsResult
 from consumer_groups.types import ClassicCaller, Epoch, GroupName, InstanceId
 from tests.unit.consumer_groups.group_bench import (
     NAME,
@@ -54,9 +54,9 @@ def drawn(rng, state):
     return CommitOffsets(NAME, rng.choice([A, A, B, B, C]), Epoch(rng.randrange(4)), wanted, 7)
 
 
-@pytest.mark.parametrize("limit", [3, COMMITS_MAX])
+@pytest.mark.parametrize("limit", [3, COMMITTED_OFFSETS_MAX])
 def test_outcomes_and_state_are_those_of_single_commits(monkeypatch, limit):
-    monkeypatch.setattr(offsets, "COMMITS_MAX", limit)
+    monkeypatch.setattr(offsets, "COMMITTED_OFFSETS_MAX", limit)
     start, seen = two_groups(), set()
     for seed in range(30):
         rng = Random(seed)
@@ -70,10 +70,10 @@ def test_outcomes_and_state_are_those_of_single_commits(monkeypatch, limit):
                 accepted.append(len(commit.offsets))
             except GroupError as refusal:
                 expected.append(refusal.reason.name)
-        decision = MACHINE.decide(start, GatheredCommits(commits, catalog()))
+        decision = MACHINE.decide(start, BatchedCommits(commits, catalog()))
         records: list[Any] = [MACHINE.decode(MACHINE.encode(each)) for each in decision.records]
         decided = decision.response
-        assert isinstance(decided, CommitsDecided)
+        assert isinstance(decided, BatchedCommitsResult)
         assert [each and each.reason.name for each in decided.refusals] == expected, seed
         assert replay_all(start, records) == state, seed
         assert len(records) == len({each.group for each in records})
@@ -90,4 +90,4 @@ def test_a_classic_commit_does_not_become_stale_while_it_waits():
     newer = catalog(2, orders=8)
     bench.execute(TopicsChanged(NAME, newer, 1))
     assert bench.group.catalog_version == 2
-    assert bench.execute(GatheredCommits((waiting,), newer)).refusals == (None,)
+    assert bench.execute(BatchedCommits((waiting,), newer)).refusals == (None,)

@@ -16,7 +16,7 @@ from consumer_groups.commands import (
     StoreOffsets,
 )
 from consumer_groups.coordinator import draft, offsets, topics
-from consumer_groups.errors import GroupError, Reason
+from consumer_groups.errors import GroupError, GroupErrorReason
 from consumer_groups.limits import MEMBERS_PER_GROUP_MAX, METADATA_BYTES_MAX
 from consumer_groups.types import (
     Epoch,
@@ -45,7 +45,7 @@ class Bad:
     """Something that must be refused in a group of A and B, both static, with A's commit."""
 
     name: str
-    reason: Reason
+    reason: GroupErrorReason
     text: str
     act: Callable[[GroupBench], object]
 
@@ -55,7 +55,7 @@ def join_as(info: MemberInfo, group: str = NAME) -> Callable[[GroupBench], objec
 
 
 def subscribing(*names: str, pattern: str = "", **fields: object) -> MemberInfo:
-    return MemberInfo(C, Subscription.to(*names, pattern=pattern), **fields)  # type: ignore[arg-type]
+    return MemberInfo(C, Subscription.of(*names, pattern=pattern), **fields)  # type: ignore[arg-type]
 
 
 def unordered() -> MemberInfo:
@@ -69,118 +69,118 @@ def committing(
 
 
 BAD = [
-    Bad("empty name", Reason.INVALID_GROUP_NAME, "1 to 249", join_as(subscribing("orders"), "")),
-    Bad("long name", Reason.INVALID_GROUP_NAME, "(250 char", join_as(subscribing("orders"), "x" * 250)),
-    Bad("tab", Reason.INVALID_GROUP_NAME, r"'a\tb'", join_as(subscribing("orders"), "a\tb")),
-    Bad("dots", Reason.INVALID_GROUP_NAME, "not '.'", join_as(subscribing("orders"), "..")),
+    Bad("empty name", GroupErrorReason.INVALID_GROUP_NAME, "1 to 249", join_as(subscribing("orders"), "")),
+    Bad("long name", GroupErrorReason.INVALID_GROUP_NAME, "(250 char", join_as(subscribing("orders"), "x" * 250)),
+    Bad("tab", GroupErrorReason.INVALID_GROUP_NAME, r"'a\tb'", join_as(subscribing("orders"), "a\tb")),
+    Bad("dots", GroupErrorReason.INVALID_GROUP_NAME, "not '.'", join_as(subscribing("orders"), "..")),
     Bad(
         "store under a bad name",
-        Reason.INVALID_GROUP_NAME,
+        GroupErrorReason.INVALID_GROUP_NAME,
         "'.'",
         lambda b: b.log.execute(StoreOffsets(GroupName("."), positions(orders(0)), b.catalog, 1)),
     ),
     Bad(
         "member id",
-        Reason.INVALID_REQUEST,
+        GroupErrorReason.INVALID_REQUEST,
         "1 to 64",
-        join_as(MemberInfo(MemberId("x" * 65), Subscription.to("orders"))),
+        join_as(MemberInfo(MemberId("x" * 65), Subscription.of("orders"))),
     ),
     Bad(
         "instance id",
-        Reason.INVALID_REQUEST,
+        GroupErrorReason.INVALID_REQUEST,
         "instance id 'a b'",
         join_as(subscribing("orders", instance_id=InstanceId("a b"))),
     ),
     Bad(
         "client id",
-        Reason.INVALID_REQUEST,
+        GroupErrorReason.INVALID_REQUEST,
         "client id",
         join_as(subscribing("orders", client_id="\x07")),
     ),
     Bad(
         "session timeout",
-        Reason.INVALID_REQUEST,
+        GroupErrorReason.INVALID_REQUEST,
         "session_timeout_ms 999 is out of range: 1000 to 1800000",
         join_as(subscribing("orders", session_timeout_ms=999)),
     ),
     Bad(
         "rebalance timeout",
-        Reason.INVALID_REQUEST,
+        GroupErrorReason.INVALID_REQUEST,
         "rebalance_timeout_ms 3600001 is out of range",
         join_as(subscribing("orders", rebalance_timeout_ms=3_600_001)),
     ),
-    Bad("no topic", Reason.INVALID_REQUEST, "neither", join_as(subscribing())),
-    Bad("unordered topics", Reason.INVALID_REQUEST, "sorted and distinct", join_as(unordered())),
+    Bad("no topic", GroupErrorReason.INVALID_REQUEST, "neither", join_as(subscribing())),
+    Bad("unordered topics", GroupErrorReason.INVALID_REQUEST, "sorted and distinct", join_as(unordered())),
     Bad(
         "instance id that changes",
-        Reason.INVALID_REQUEST,
+        GroupErrorReason.INVALID_REQUEST,
         "cannot change it to 'other'",
         lambda b: b.join(A, instance="other"),
     ),
-    Bad("no partition", Reason.INVALID_REQUEST, "no partition", committing(())),
-    Bad("twice", Reason.INVALID_REQUEST, "named twice", committing(orders(0), orders(0))),
-    Bad("negative offset", Reason.OFFSET_OUT_OF_RANGE, "offset -1 ", committing(orders(0), offset=-1)),
-    Bad("offset", Reason.OFFSET_OUT_OF_RANGE, "9223372036854775808", committing(orders(0), offset=2**63)),
+    Bad("no partition", GroupErrorReason.INVALID_REQUEST, "no partition", committing(())),
+    Bad("twice", GroupErrorReason.INVALID_REQUEST, "named twice", committing(orders(0), orders(0))),
+    Bad("negative offset", GroupErrorReason.OFFSET_OUT_OF_RANGE, "offset -1 ", committing(orders(0), offset=-1)),
+    Bad("offset", GroupErrorReason.OFFSET_OUT_OF_RANGE, "9223372036854775808", committing(orders(0), offset=2**63)),
     Bad(
         "metadata",
-        Reason.METADATA_TOO_LARGE,
+        GroupErrorReason.METADATA_TOO_LARGE,
         "4098 bytes: 0 to 4096",
         lambda b: b.commit(A, positions(orders(0), 1, "ü" * 2_049)),
     ),
     Bad(
         "metadata of all",
-        Reason.METADATA_TOO_LARGE,
+        GroupErrorReason.METADATA_TOO_LARGE,
         "266240 bytes: 0 to 262144",
         lambda b: b.commit(A, positions(orders(*range(65)), 1, "x" * METADATA_BYTES_MAX)),
     ),
     Bad(
         "too many partitions",
-        Reason.TOO_MANY_PARTITIONS,
+        GroupErrorReason.TOO_MANY_PARTITIONS,
         "20001 partitions",
         committing(orders(*range(20_001))),
     ),
-    Bad("assignor", Reason.UNKNOWN_ASSIGNOR, "not one of sticky, range", lambda b: b.join(C, assignor="x")),
-    Bad("pattern", Reason.INVALID_PATTERN, "at character 2", lambda b: b.join(C, pattern="a(")),
-    Bad("topic", Reason.UNKNOWN_TOPIC, "'nowhere' does not exist: check its name", lambda b: b.join(C, "nowhere")),
-    Bad("topic of a commit", Reason.UNKNOWN_TOPIC, "does not read", committing(clicks(0))),
+    Bad("assignor", GroupErrorReason.UNKNOWN_ASSIGNOR, "not one of sticky, range", lambda b: b.join(C, assignor="x")),
+    Bad("pattern", GroupErrorReason.INVALID_PATTERN, "at character 2", lambda b: b.join(C, pattern="a(")),
+    Bad("topic", GroupErrorReason.UNKNOWN_TOPIC, "'nowhere' does not exist: check its name", lambda b: b.join(C, "nowhere")),
+    Bad("topic of a commit", GroupErrorReason.UNKNOWN_TOPIC, "does not read", committing(clicks(0))),
     Bad(
         "topic of a reset",
-        Reason.UNKNOWN_TOPIC,
+        GroupErrorReason.UNKNOWN_TOPIC,
         "topic 77 does not exist: it was deleted, or was created only",
         lambda b: b.reset(positions((TopicPartition(77, 0),))),  # type: ignore[arg-type]
     ),
     Bad(
         "partition of a reset",
-        Reason.UNKNOWN_PARTITION,
+        GroupErrorReason.UNKNOWN_PARTITION,
         "partition 4 of topic orders is out of range: 0 to 3",
         lambda b: b.reset(positions(orders(4))),
     ),
     Bad(
         "many topics",
-        Reason.TOO_MANY_TOPICS,
+        GroupErrorReason.TOO_MANY_TOPICS,
         "1001 topics",
         join_as(subscribing(*(f"t{n}" for n in range(1_001)))),
     ),
-    Bad("connected twin", Reason.INSTANCE_ID_IN_USE, "is held by member a, which is connected", lambda b: b.join(C, instance="one", holder_connected=True)),
-    Bad("unknown member commits", Reason.UNKNOWN_MEMBER, "'c' is not a member", lambda b: b.commit(C, positions(orders(0)), Epoch(1))),
-    Bad("unknown member leaves", Reason.UNKNOWN_MEMBER, "join again", lambda b: b.leave(C)),
-    Bad("unknown member acknowledges", Reason.UNKNOWN_MEMBER, "must join again", lambda b: b.acknowledge(C, epoch=Epoch(1))),
-    Bad("unknown member returns", Reason.UNKNOWN_MEMBER, "it left, expired", lambda b: b.join(C, epoch=Epoch(1))),
+    Bad("connected twin", GroupErrorReason.INSTANCE_ID_IN_USE, "is held by member a, which is connected", lambda b: b.join(C, instance="one", holder_connected=True)),
+    Bad("unknown member commits", GroupErrorReason.UNKNOWN_MEMBER, "'c' is not a member", lambda b: b.commit(C, positions(orders(0)), Epoch(1))),
+    Bad("unknown member leaves", GroupErrorReason.UNKNOWN_MEMBER, "join again", lambda b: b.leave(C)),
+    Bad("unknown member acknowledges", GroupErrorReason.UNKNOWN_MEMBER, "must join again", lambda b: b.acknowledge(C, epoch=Epoch(1))),
+    Bad("unknown member returns", GroupErrorReason.UNKNOWN_MEMBER, "it left, expired", lambda b: b.join(C, epoch=Epoch(1))),
     Bad(
         "member of an unknown group",
-        Reason.UNKNOWN_MEMBER,
+        GroupErrorReason.UNKNOWN_MEMBER,
         "'nobody'",
         lambda b: b.log.execute(Leave(GroupName("nobody"), A, 1)),
     ),
-    Bad("epoch of a commit", Reason.STALE_MEMBER_EPOCH, "epoch 99", lambda b: b.commit(A, positions(orders(0)), Epoch(99))),
-    Bad("epoch of a join", Reason.STALE_MEMBER_EPOCH, "its epoch is", lambda b: b.join(A, instance="one", epoch=Epoch(99))),
-    Bad("epoch of an acknowledgement", Reason.STALE_MEMBER_EPOCH, "epoch 99", lambda b: b.acknowledge(A, epoch=Epoch(99))),
-    Bad("not owned", Reason.STALE_MEMBER_EPOCH, "partition 3 of topic 1", committing(orders(3))),
-    Bad("live group is deleted", Reason.GROUP_NOT_EMPTY, "2 members", lambda b: b.log.execute(DeleteGroup(NAME))),
-    Bad("store in a live group", Reason.GROUP_NOT_EMPTY, "must be empty", lambda b: b.store(positions(orders(0)))),
-    Bad("delete positions in use", Reason.GROUP_SUBSCRIBED, "partition 0 of topic 1", lambda b: b.log.execute(DeleteOffsets(NAME, orders(0)))),
-    Bad("unknown group", Reason.UNKNOWN_GROUP, "'nobody'", lambda b: b.log.execute(DeleteGroup(GroupName("nobody")))),
-    Bad("old metadata", Reason.STALE_CATALOG, "version 0", lambda b: b.topics(catalog(0))),
+    Bad("epoch of a commit", GroupErrorReason.STALE_MEMBER_EPOCH, "epoch 99", lambda b: b.commit(A, positions(orders(0)), Epoch(99))),
+    Bad("epoch of a join", GroupErrorReason.STALE_MEMBER_EPOCH, "its epoch is", lambda b: b.join(A, instance="one", epoch=Epoch(99))),
+    Bad("epoch of an acknowledgement", GroupErrorReason.STALE_MEMBER_EPOCH, "epoch 99", lambda b: b.acknowledge(A, epoch=Epoch(99))),
+    Bad("not owned", GroupErrorReason.STALE_MEMBER_EPOCH, "partition 3 of topic 1", committing(orders(3))),
+    Bad("live group is deleted", GroupErrorReason.GROUP_NOT_EMPTY, "2 members", lambda b: b.log.execute(DeleteGroup(NAME))),
+    Bad("store in a live group", GroupErrorReason.GROUP_NOT_EMPTY, "must be empty", lambda b: b.store(positions(orders(0)))),
+    Bad("delete positions in use", GroupErrorReason.GROUP_SUBSCRIBED, "partition 0 of topic 1", lambda b: b.log.execute(DeleteOffsets(NAME, orders(0)))),
+    Bad("unknown group", GroupErrorReason.UNKNOWN_GROUP, "'nobody'", lambda b: b.log.execute(DeleteGroup(GroupName("nobody")))),
+    Bad("old metadata", GroupErrorReason.STALE_CATALOG, "version 0", lambda b: b.topics(catalog(0))),
 ]  # fmt: skip
 
 
@@ -221,7 +221,7 @@ def many_groups(patch: pytest.MonkeyPatch, bench: GroupBench) -> Act:
 
 
 def many_commits(patch: pytest.MonkeyPatch, bench: GroupBench) -> Act:
-    patch.setattr(offsets, "COMMITS_MAX", 3)
+    patch.setattr(offsets, "COMMITTED_OFFSETS_MAX", 3)
     bench.join(A)
     bench.commit(A, positions(orders(0, 1, 2)))
     bench.commit(A, positions(orders(0, 1, 2)))  # The same again are no more.
@@ -251,18 +251,18 @@ def many_partitions(_: pytest.MonkeyPatch, bench: GroupBench) -> Act:
 
 
 LIMITS = {
-    Reason.GROUP_FULL: full_group,
-    Reason.TOO_MANY_GROUPS: many_groups,
-    Reason.TOO_MANY_COMMITS: many_commits,
-    Reason.TOO_MANY_PATTERNS: many_patterns,
-    Reason.TOO_MANY_TOPICS: many_topics,
-    Reason.TOO_MANY_PARTITIONS: many_partitions,
+    GroupErrorReason.GROUP_FULL: full_group,
+    GroupErrorReason.TOO_MANY_GROUPS: many_groups,
+    GroupErrorReason.TOO_MANY_COMMITS: many_commits,
+    GroupErrorReason.TOO_MANY_PATTERNS: many_patterns,
+    GroupErrorReason.TOO_MANY_TOPICS: many_topics,
+    GroupErrorReason.TOO_MANY_PARTITIONS: many_partitions,
 }
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("reason", LIMITS, ids=lambda reason: reason.name)
-def test_limits_are_kept(reason: Reason, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_limits_are_kept(reason: GroupErrorReason, monkeypatch: pytest.MonkeyPatch) -> None:
     """One too many is refused by name."""
     act = LIMITS[reason](monkeypatch, GroupBench())
     with pytest.raises(GroupError) as refusal:
@@ -272,5 +272,8 @@ def test_limits_are_kept(reason: Reason, monkeypatch: pytest.MonkeyPatch) -> Non
 
 def test_every_reason_is_tried() -> None:
     """A new reason needs a case here."""
-    with_classic_groups = {Reason.INCONSISTENT_GROUP_PROTOCOL, Reason.REBALANCE_IN_PROGRESS}
-    assert {bad.reason for bad in BAD} | set(LIMITS) | with_classic_groups == set(Reason)
+    with_classic_groups = {
+        GroupErrorReason.INCONSISTENT_GROUP_PROTOCOL,
+        GroupErrorReason.REBALANCE_IN_PROGRESS,
+    }
+    assert {bad.reason for bad in BAD} | set(LIMITS) | with_classic_groups == set(GroupErrorReason)

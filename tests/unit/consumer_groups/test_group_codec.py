@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from consumer_groups.commands import OffsetToCommit
 from consumer_groups.coordinator.codec import (
-    UnreadableGroups,
+    UnreadableGroupState,
     decode_record,
     decode_snapshot,
     encode_record,
@@ -16,7 +16,7 @@ from consumer_groups.coordinator.codec import (
 )
 from consumer_groups.coordinator.machine import CoordinatorMachine
 from consumer_groups.coordinator.replay import replay
-from consumer_groups.coordinator.state import CoordinatorState, Group, Groups
+from consumer_groups.coordinator.state import CoordinatorState, Group, GroupsByName
 from consumer_groups.records import (
     Cause,
     EpochBumped,
@@ -181,7 +181,7 @@ def test_the_order_in_which_groups_came_does_not_show() -> None:
     """Equal states are equal bytes whatever their history."""
     three = [Group(GroupName(name), Epoch(1), Epoch(1)) for name in "abc"]
     orders_of_three = (three, three[::-1], [three[1], three[0], three[2]])
-    states = [CoordinatorState(Groups.of(groups)) for groups in orders_of_three]
+    states = [CoordinatorState(GroupsByName.of(groups)) for groups in orders_of_three]
     assert states[0] == states[1] == states[2]
     assert len({encode_snapshot(state) for state in states}) == 1
 
@@ -199,16 +199,16 @@ def test_what_is_no_record_is_refused() -> None:
         unknown_cause.SerializeToString(),
         uneven.SerializeToString(),
     ):
-        with pytest.raises(UnreadableGroups):
+        with pytest.raises(UnreadableGroupState):
             decode_record(data)
 
 
 def test_a_snapshot_of_a_newer_format_is_refused() -> None:
     """With both versions in the text; rubbish too."""
     newer = pb.CoordinatorSnapshot(format_version=2).SerializeToString()
-    with pytest.raises(UnreadableGroups, match="version 2, this version reads 1"):
+    with pytest.raises(UnreadableGroupState, match="version 2, this version reads 1"):
         CoordinatorMachine().restore(newer)
-    with pytest.raises(UnreadableGroups):
+    with pytest.raises(UnreadableGroupState):
         CoordinatorMachine().restore(b"\xff\xff")
 
 

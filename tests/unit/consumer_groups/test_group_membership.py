@@ -33,7 +33,7 @@ def test_the_first_member_gets_everything_at_once() -> None:
     joined = GroupBench().join(A)
     assert owned(joined.assignment) == orders(0, 1, 2, 3)
     assert joined.assignment.member_epoch == joined.assignment.group_epoch == 1
-    assert joined.changed.pushes == ()
+    assert joined.notifications.pushes == ()
     assert not joined.resumed
 
 
@@ -43,13 +43,13 @@ def test_a_partition_is_handed_over_only_after_it_was_given_up() -> None:
     joined = bench.join(B)
     assert owned(joined.assignment) == ()
     assert joined.assignment.member_epoch == 2
-    (push,) = joined.changed.pushes
+    (push,) = joined.notifications.pushes
     assert push.member_id == A
     assert (owned(push), push.revoking) == (orders(0, 1), orders(2, 3))
     assert push.member_epoch == 1, "it keeps its epoch until it has given them up"
     done = bench.acknowledge(A, *orders(2, 3))
     assert done.assignment.member_epoch == 2
-    (push,) = done.changed.pushes
+    (push,) = done.notifications.pushes
     assert [(g.partition, g.epoch) for g in push.assigned] == [(p, 2) for p in orders(2, 3)]
 
 
@@ -60,7 +60,7 @@ def test_a_part_of_a_revocation_may_be_acknowledged() -> None:
     done = bench.acknowledge(A, *orders(2))
     assert done.assignment.revoking == orders(3)
     assert done.assignment.member_epoch == 1
-    assert owned(done.changed.pushes[0]) == orders(2)
+    assert owned(done.notifications.pushes[0]) == orders(2)
 
 
 def test_an_old_acknowledgement_frees_nothing() -> None:
@@ -73,7 +73,7 @@ def test_an_old_acknowledgement_frees_nothing() -> None:
     stale = Epoch(bench.epoch(A) - 1)
     done = bench.acknowledge(A, *revoking, epoch=stale)
     assert done.assignment.revoking == tuple(revoking)
-    assert done.changed.pushes == ()
+    assert done.notifications.pushes == ()
 
 
 def test_acknowledging_twice_is_answered_twice_and_done_once() -> None:
@@ -124,7 +124,7 @@ def test_members_whose_partitions_stay_are_told_nothing() -> None:
     bench.catalog = catalog(orders=12)
     bench.settled(*(MemberId(f"m{n:02}") for n in range(10)))
     joined = bench.join(MemberId("new"))
-    assert len(joined.changed.pushes) == 1
+    assert len(joined.notifications.pushes) == 1
 
 
 def test_leaving_is_immediate() -> None:
@@ -169,8 +169,8 @@ def test_a_member_that_does_not_give_up_is_expired_by_its_rebalance_timer() -> N
     bench.join(B)
     expired = bench.expire(A, ExpiryCause.REBALANCE)
     assert expired.expired
-    assert expired.changed.removed == (A,)
-    (push,) = expired.changed.pushes
+    assert expired.notifications.removed == (A,)
+    (push,) = expired.notifications.pushes
     assert {grant.epoch for grant in push.assigned} == {3}
 
 
@@ -231,7 +231,7 @@ def test_another_timeout_moves_nothing() -> None:
     epoch = bench.group.epoch
     joined = bench.join(A, epoch=Epoch(1))
     assert bench.group.epoch == epoch
-    assert joined.changed.pushes == ()
+    assert joined.notifications.pushes == ()
 
 
 def test_a_static_member_that_returns_keeps_its_partitions() -> None:
@@ -243,8 +243,8 @@ def test_a_static_member_that_returns_keeps_its_partitions() -> None:
     before = bench.group.members[B].owned
     joined = bench.join(C, instance="two")
     assert joined.replaced == B
-    assert joined.changed.removed == (B,)
-    assert joined.changed.pushes == ()
+    assert joined.notifications.removed == (B,)
+    assert joined.notifications.pushes == ()
     assert set(owned(joined.assignment)) == set(before)
     assert min(grant.epoch for grant in joined.assignment.assigned) > max(before.values())
     assert bench.group.rebalances[-1].cause is Cause.MEMBER_RETURNED
@@ -256,7 +256,7 @@ def test_a_static_member_returns_amid_a_revocation() -> None:
     bench.join(A, instance="one")
     bench.join(B)
     joined = bench.join(C, instance="one")
-    (push,) = joined.changed.pushes
+    (push,) = joined.notifications.pushes
     assert owned(joined.assignment) == orders(0, 1)
     assert owned(push) == orders(2, 3)
 
@@ -274,7 +274,7 @@ def test_more_members_than_partitions() -> None:
     bench = GroupBench()
     bench.catalog = catalog(orders=1)
     bench.settled(A, B)
-    description = queries.describe(bench.log.state, NAME)
+    description = queries.describe_group(bench.log.state, NAME)
     assert [len(m.assigned) for m in description.members] == [1, 0]
     assert description.members[1].phase is MemberPhase.STABLE
     assert description.members[1].epoch == 2

@@ -18,7 +18,7 @@ class Client:
     """As Java's: it reads what it is taking over, and reports it once, when it has finished."""
 
     def __init__(self, bench, member_id):
-        self.bench, self.member_id, self.wanted = bench, member_id, Subscription.to("orders")
+        self.bench, self.member_id, self.wanted = bench, member_id, Subscription.of("orders")
         self.drop()
 
     def drop(self):
@@ -82,7 +82,7 @@ def test_no_partition_has_two_readers_and_all_have_one_in_the_end(seed):
             with suppress(GroupError):
                 bench.log.execute(rng.choice(late[-8:]))
         elif dice < 90:
-            client.wanted = Subscription.to(*rng.sample(["orders", "clicks"], rng.randrange(3)))
+            client.wanted = Subscription.of(*rng.sample(["orders", "clicks"], rng.randrange(3)))
         elif dice < 92 and client.member_id in bench.group.members:
             client.drop()
             bench.leave(client.member_id)
@@ -99,7 +99,7 @@ def test_no_partition_has_two_readers_and_all_have_one_in_the_end(seed):
     for client in clients * 8:
         client.step()
     assert reading() == set(bench.group.wanted_by)
-    assert all(client.bench.log.execute(client.request()).settled for client in clients)
+    assert all(client.bench.log.execute(client.request()).is_reconciled for client in clients)
 
 
 def test_a_report_from_before_the_take_over_frees_nothing():
@@ -142,8 +142,8 @@ def test_what_a_member_was_never_told_needs_no_report():
 def test_a_heartbeat_that_was_overtaken_does_not_undo_a_subscription():
     bench = GroupBench()
     client = Client(bench, A).step(2)
-    late = replace(client.request(), completed_at=client.epoch)
-    client.wanted = Subscription.to("clicks")
+    late = replace(client.request(), filled_in_at_epoch=client.epoch)
+    client.wanted = Subscription.of("clicks")
     client.beat()
     with pytest.raises(GroupError, match="was processed first"):
         bench.log.execute(late)
@@ -154,7 +154,7 @@ def test_a_member_that_can_not_report_an_offer_joins_again():
     client = Client(bench, A).step(2)
     client.finished, client.reported = frozenset(), False
     client.beat()
-    client.wanted = Subscription.to("clicks")
+    client.wanted = Subscription.of("clicks")
     client.beat()
     assert client.epoch == 0
     assert len(client.step(2).reads) == 2

@@ -73,7 +73,7 @@ def test_a_deleted_topic_is_taken_away_at_once() -> None:
     changed = bench.topics(catalog(2, clicks=0))
     (push,) = changed.pushes
     assert (owned(push), push.revoking) == (orders(0, 1, 2, 3), ())
-    assert set(queries.committed(bench.log.state, NAME)) == set(orders(0))
+    assert set(queries.committed_offsets(bench.log.state, NAME)) == set(orders(0))
     with pytest.raises(GroupError, match="UNKNOWN_TOPIC"):
         bench.commit(A, positions(clicks(0)))
 
@@ -111,7 +111,7 @@ def test_positions_of_deleted_topics_leave_empty_groups_too() -> None:
     after = catalog(2, clicks=0)
     assert queries.groups_to_refresh(bench.log.state, after, bench.catalog) == (NAME,)
     bench.topics(after)
-    assert set(queries.committed(bench.log.state, NAME)) == set(orders(0))
+    assert set(queries.committed_offsets(bench.log.state, NAME)) == set(orders(0))
 
 
 def test_a_member_whose_topic_is_gone_stays() -> None:
@@ -120,10 +120,10 @@ def test_a_member_whose_topic_is_gone_stays() -> None:
     bench.topics(catalog(2, orders=0))
     epoch = bench.epoch(A)
     assert bench.join(A, epoch=epoch).assignment.assigned == ()
-    description = queries.describe(bench.log.state, NAME)
+    description = queries.describe_group(bench.log.state, NAME)
     assert description.members[0].missing_topics == ("orders",)
     bench.join(A, "clicks", "orders", epoch=epoch)
-    description = queries.describe(bench.log.state, NAME)
+    description = queries.describe_group(bench.log.state, NAME)
     assert description.members[0].missing_topics == ("orders",)
     with pytest.raises(GroupError, match="UNKNOWN_TOPIC"):
         bench.join(B)

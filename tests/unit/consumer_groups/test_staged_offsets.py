@@ -6,10 +6,10 @@ from typing import Any
 import pytest
 
 from consumer_groups.commands import (
+    BatchedCommits,
     ClassicCommit,
     CommitOffsets,
     EndStaging,
-    GatheredCommits,
     StageOffsets,
     StoreOffsets,
 )
@@ -35,7 +35,7 @@ def plain_commits(kind):
 
     def commit(offsets):
         one = CommitOffsets(NAME, A, state.groups[NAME].epoch, offsets, 7)
-        return GatheredCommits((one,), catalog()) if kind == "gathered" else one
+        return BatchedCommits((one,), catalog()) if kind == "gathered" else one
 
     return state, commit
 

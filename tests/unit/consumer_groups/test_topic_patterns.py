@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from consumer_groups.errors import GroupError, Reason
+from consumer_groups.errors import GroupError, GroupErrorReason
 from consumer_groups.limits import PATTERN_CACHE_MAX, PATTERN_STATES_MAX
 from consumer_groups.patterns import compile_pattern
 
@@ -69,7 +69,7 @@ def test_what_is_no_pattern(pattern: str, why: str) -> None:
     """Refused, with the place or the bound."""
     with pytest.raises(GroupError) as refusal:
         compile_pattern(pattern)
-    assert refusal.value.reason is Reason.INVALID_PATTERN
+    assert refusal.value.reason is GroupErrorReason.INVALID_PATTERN
     assert why in str(refusal.value)
 
 
@@ -93,4 +93,4 @@ def test_the_memory_of_a_matcher_is_bounded() -> None:
     for number in range(2**12):
         name = format(number, "012b").replace("1", "a")
         assert compiled.matches(name) == (name[0] == "a")
-        assert len(compiled._sets) <= PATTERN_CACHE_MAX
+        assert len(compiled._state_sets) <= PATTERN_CACHE_MAX

@@ -70,11 +70,11 @@ def from_start(assignment: MemberAssignment) -> list[TopicPartition]:
 
 def test_added_partitions_are_read_from_their_start(bench: GroupBench, cluster: Cluster) -> None:
     """Until a position is committed; those that were there are the policy's business."""
-    assert from_start(queries.assignment(bench.log.state, NAME, A)) == []
+    assert from_start(queries.current_assignment(bench.log.state, NAME, A)) == []
     (push,) = bench.topics(cluster.add(*orders(2, 3))).pushes
     assert from_start(push) == list(orders(2, 3))
     bench.commit(A, positions(orders(2)))
-    assert from_start(queries.assignment(bench.log.state, NAME, A)) == list(orders(3))
+    assert from_start(queries.current_assignment(bench.log.state, NAME, A)) == list(orders(3))
 
 
 def test_partitions_that_were_added_while_nobody_read(bench: GroupBench, cluster: Cluster) -> None:
@@ -122,7 +122,7 @@ def test_a_group_begins_with_its_first_commit(cluster: Cluster) -> None:
     bench.store(positions(orders(0)))
     catalog = cluster.add(*orders(2))
     asked = orders(0, 1, 2, 3)
-    due = queries.due_from_start(bench.log.state, NAME, asked, catalog)
+    due = queries.partitions_to_read_from_start(bench.log.state, NAME, asked, catalog)
     assert due == orders(2, 3), "3 is newer than what this node knows"
     bench.catalog = catalog
     assert from_start(bench.join(A).assignment) == list(orders(2))

@@ -23,11 +23,11 @@ from streamlog.model.settings.address import host_of, port_of
 from streamlog.model.settings.node import NODE_SETTINGS
 from streamlog.node.process.resolved_settings import (
     check_settings,
-    read_file,
-    resolve,
-    unknown_variables,
+    read_settings_file,
+    resolve_settings,
+    unknown_variable_notes,
 )
-from streamlog.node.process.setting_names import flag_of
+from streamlog.node.process.setting_names import setting_flag
 from tests.support.processes.containerfile import Stage, read_stages
 
 ROOT = Path(__file__).parents[3]
@@ -37,7 +37,7 @@ UNIT = DEPLOY / "systemd" / "streamlog.service"
 DESCRIPTORS_BESIDE = OTHER_DESCRIPTORS_MIN + CONNECTIONS_MIN
 """Segment files."""
 SERVER_OPTIONS = {"--config", "--data-dir", "--log-format", "--log-level"} | {
-    flag_of(key) for key in NODE_SETTINGS
+    setting_flag(key) for key in NODE_SETTINGS
 }
 
 
@@ -47,10 +47,10 @@ SERVER_OPTIONS = {"--config", "--data-dir", "--log-format", "--log-level"} | {
 def test_the_shared_settings_are_right() -> None:
     """The check that operators run finds nothing; nothing in it says who a node is."""
     assert check_settings({}, {}, NODE_TOML).problems == []
-    texts = read_file(NODE_TOML)
+    texts = read_settings_file(NODE_TOML)
     own = {"node.id", "advertised", "controllers", "bootstrap", "rack", "insecure"}
     assert not own & set(texts)
-    assert resolve({}, {}, NODE_TOML).config.operations_bind.startswith("127.0.0.1:")
+    assert resolve_settings({}, {}, NODE_TOML).config.operations_bind.startswith("127.0.0.1:")
 
 
 # systemd.
@@ -85,7 +85,7 @@ def test_the_unit_starts_what_the_command_line_has() -> None:
 def test_the_unit_waits_for_a_stop_and_does_not_repeat_what_can_not_work() -> None:
     """Longer than the hand-over; settings that are wrong do not start again and again; enough
     descriptors for what the settings ask."""
-    service, config = unit()["Service"], resolve({}, {}, NODE_TOML).config
+    service, config = unit()["Service"], resolve_settings({}, {}, NODE_TOML).config
     assert int(service["TimeoutStopSec"]) * 1_000 >= 2 * config.shutdown_handover_ms
     assert service["RestartPreventExitStatus"] == str(EXIT_USAGE)
     assert int(service["LimitNOFILE"]) >= config.open_files + DESCRIPTORS_BESIDE
@@ -115,8 +115,8 @@ def test_the_variables_of_a_node_are_settings() -> None:
     variables = dict(
         line.split("=", 1) for line in lines if line.strip() and not line.startswith("#")
     )
-    assert unknown_variables(variables) == []
-    config = resolve({}, variables, NODE_TOML).config
+    assert unknown_variable_notes(variables) == []
+    config = resolve_settings({}, variables, NODE_TOML).config
     assert (config.insecure, config.authentication) == (False, "required")
     assert Path(config.audit_file).parent == Path("/var/log", unit()["Service"]["LogsDirectory"])
     assert config.is_controller
@@ -161,16 +161,16 @@ def test_the_image_runs_a_node_and_no_root(image: Stage) -> None:
 def test_the_image_names_ports_and_variables_that_exist(image: Stage) -> None:
     """Exposed are the ports of the shared file, and Kafka's; what it sets, and what its comments
     and the README tell of, are variables that are read."""
-    config = resolve({}, {}, NODE_TOML).config
+    config = resolve_settings({}, {}, NODE_TOML).config
     bound = {config.bind, config.operations_bind}
     ports = {address.rpartition(":")[2] for address in bound} | {str(config.peer_port)}
     messaging = {"5672", "5671", "1883", "8883", "8083", "8084", "61613", "61614", "15674", "15673"}
     messaging |= {"6379", "6380", "4222", "5682"}
     assert set(image.one("EXPOSE").words()) == ports | {"9094"} | messaging
-    assert unknown_variables(image.environment()) == []
+    assert unknown_variable_notes(image.environment()) == []
     for page in (DEPLOY / "image" / "Containerfile", DEPLOY / "README.md"):
         named = set(re.findall(r"STREAMLOG_[A-Z_]+[A-Z]", page.read_text()))
-        assert unknown_variables(dict.fromkeys(named, "x")) == [], page.name
+        assert unknown_variable_notes(dict.fromkeys(named, "x")) == [], page.name
 
 
 def test_everything_that_the_image_copies_is_here_and_not_ignored() -> None:
@@ -301,8 +301,8 @@ def test_the_composition_is_a_cluster(compose: Any, image: Stage) -> None:
     nodes = {name: s for name, s in compose["services"].items() if name.startswith("node-")}
     configs = {}
     for name, service in nodes.items():
-        assert unknown_variables(service["environment"]) == []
-        configs[name] = resolve({}, service["environment"], NODE_TOML).config
+        assert unknown_variable_notes(service["environment"]) == []
+        configs[name] = resolve_settings({}, service["environment"], NODE_TOML).config
     assert [config.node_id for config in configs.values()] == [1, 2, 3]
     controllers = tuple((n, f"node-{n}:9092") for n in (1, 2, 3))
     for name, service in nodes.items():

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from replication.cluster_clock import (
-    HOLD_MS,
+    DISTRUST_PERIOD_MS,
     READING_KEPT_MS,
     READING_MAX_AGE_MS,
     STEP_PAUSE_MS,
@@ -63,18 +63,18 @@ class Node:
         """Heartbeats go out and are answered, until so much time has passed."""
         end = self.machine.elapsed + milliseconds
         while self.machine.elapsed < end:
-            self.clock.compare([NodeId(n) for n in self.others])
+            self.clock.compare_clocks([NodeId(n) for n in self.others])
             sent = int(self.machine.elapsed)
             self.machine.elapsed += ROUND_TRIP / 2
             answers = {n: (self.truth, ahead) for n, ahead in self.others.items()}
             self.machine.elapsed += ROUND_TRIP / 2
             for node_id, (wall, ahead) in answers.items():
                 if isinstance(ahead, str):
-                    self.clock.heard(NodeId(node_id), 0, 0)
+                    self.clock.record_peer_clock(NodeId(node_id), 0, 0)
                 elif ahead is not None:
-                    self.clock.heard(NodeId(node_id), sent, int(wall + ahead))
+                    self.clock.record_peer_clock(NodeId(node_id), sent, int(wall + ahead))
             self.machine.elapsed += BEAT - ROUND_TRIP
-        self.clock.compare([NodeId(n) for n in self.others])
+        self.clock.compare_clocks([NodeId(n) for n in self.others])
 
     def off(self) -> float:
         """Of a stamp, from the truth."""
@@ -139,7 +139,7 @@ def test_a_clock_that_jumps_is_not_believed_for_a_moment() -> None:
     assert node.clock.own_ahead_ms == pytest.approx(30 * DAY, abs=ROUND_TRIP)
     node.machine.ahead = 0
     assert abs(node.off()) <= ROUND_TRIP
-    node.beat(HOLD_MS - 2 * BEAT)
+    node.beat(DISTRUST_PERIOD_MS - 2 * BEAT)
     assert not node.deletes()
     node.beat(3 * BEAT)
     assert node.deletes()
@@ -181,12 +181,12 @@ def test_a_step_that_all_make_deletes_nothing_at_first(
     assert node.deletes()
     node.machine.ahead = 30 * DAY
     node.others = dict.fromkeys(others, 30 * DAY)
-    node.beat(HOLD_MS + 2 * BEAT)
+    node.beat(DISTRUST_PERIOD_MS + 2 * BEAT)
     assert node.clock.state is ClockState.AGREES
     assert node.off() == 30 * DAY
     assert node.clock.deletion_time_ms() is None
     node.machine.ahead, node.others = 0, dict.fromkeys(others, 0)
-    node.beat(HOLD_MS + 2 * BEAT)
+    node.beat(DISTRUST_PERIOD_MS + 2 * BEAT)
     assert node.off() == 0
     assert not node.deletes()
     node.machine.elapsed += STEP_PAUSE_MS
@@ -217,11 +217,11 @@ def test_slow_answers_tell_less() -> None:
     nothing."""
     machine = Machine()
     clock = ClusterClock(machine, LIMIT)
-    clock.compare([NodeId(2)])
+    clock.compare_clocks([NodeId(2)])
     for round_trip, offset in ((LIMIT + 1, None), (8_000, 4_000), (100, 50), (4_000, 50)):
         sent, wall = int(machine.elapsed), machine.wall_ms()
         machine.elapsed += round_trip
-        clock.heard(NodeId(2), sent, wall + round_trip)  # all of it on the way there
+        clock.record_peer_clock(NodeId(2), sent, wall + round_trip)  # all of it on the way there
         if offset is None:
             assert not clock.others_ahead_ms()
         else:

@@ -7,11 +7,11 @@ from itertools import product
 
 import pytest
 
-from replication.ports import ANONYMOUS, Call
-from replication.streams import Outbox, receive_each
+from replication.ports import ANONYMOUS, IncomingCall
+from replication.streams import StreamOutbox, receive_each
 
 
-class Numbers(Outbox):
+class Numbers(StreamOutbox):
     def __init__(self):
         super().__init__()
         self.unsent, self.count = deque(), 0
@@ -19,16 +19,16 @@ class Numbers(Outbox):
     def put(self, *, at_once=False):
         self.unsent.append(b"%d" % self.count)
         self.count += 1
-        self._queued(at_once=at_once)
+        self._schedule_send(at_once=at_once)
 
-    def take(self):
+    def take_next_message(self):
         return self.unsent.popleft() if self.unsent else None
 
 
 class PlainStream:
     """A stream whose flow control the test opens and closes."""
 
-    call = Call("/test.Nodes/Numbers", ANONYMOUS, "nodes", "peer")
+    call = IncomingCall("/test.Nodes/Numbers", ANONYMOUS, "nodes", "peer")
 
     def __init__(self, *incoming):
         self.sent, self.incoming, self.window = [], deque(incoming), asyncio.Event()

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from streamlog.adapters.secret_file import read_password_file
-from streamlog.adapters.tls.certificates import Certificates
+from streamlog.adapters.tls.certificates import NodeCertificates
 from streamlog.cli import profiles
 from streamlog.cli.operators.assignments import read_assignments
 from streamlog.client.connections.credential_files import read_password, read_token
@@ -18,7 +18,11 @@ from streamlog.gateways.sqs.keys import read_keys
 from streamlog.model.command_failure import CommandFailed
 from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.node import NodeConfig
-from streamlog.node.process.resolved_settings import check_settings, read_file, resolve
+from streamlog.node.process.resolved_settings import (
+    check_settings,
+    read_settings_file,
+    resolve_settings,
+)
 from streamlog.tools.certs import directory
 from streamlog.tools.kafka_import.properties import security_settings
 
@@ -35,8 +39,8 @@ SAVED = {
 }
 KEY = "slk_0123456789abcdef_" + "a" * 64
 READERS = {
-    "settings": (read_file, 'rack = "Köln"\n[election]\ntimeout.ms = 900\n'),
-    "profiles": (profiles.load, 'current = "a"\n[profiles.a]\nbootstrap = "h:1"\n'),
+    "settings": (read_settings_file, 'rack = "Köln"\n[election]\ntimeout.ms = 900\n'),
+    "profiles": (profiles.load_profiles, 'current = "a"\n[profiles.a]\nbootstrap = "h:1"\n'),
     "client password": (lambda path: read_password("file", path), "pass wört\n"),
     "node password": (lambda path: read_password_file("file", str(path)), "pass wört\n"),
     "token": (lambda path: read_token("file", path), f"{KEY}\n"),
@@ -90,12 +94,12 @@ def test_a_token_loses_the_quotes_that_the_windows_shell_leaves(saved):
     ],
 )
 def test_slips_with_one_meaning_are_repaired_in_toml(saved, text):
-    assert read_file(saved(text)) == {"bind": "127.0.0.1:1", "bind.protocol": "grpc"}
+    assert read_settings_file(saved(text)) == {"bind": "127.0.0.1:1", "bind.protocol": "grpc"}
 
 
 def test_a_repair_leaves_the_inside_of_strings_alone(saved):
     text = 'rack = "\u201ca\u00a0b\u201d"\nbind = \u201ch:1\u201d\n'
-    assert read_file(saved(text)) == {"rack": "\u201ca\u00a0b\u201d", "bind": "h:1"}
+    assert read_settings_file(saved(text)) == {"rack": "\u201ca\u00a0b\u201d", "bind": "h:1"}
 
 
 @pytest.mark.parametrize(
@@ -129,7 +133,10 @@ def test_properties_may_be_in_the_encoding_of_java(saved):
 
 
 def test_variables_may_come_from_a_file_that_was_saved_on_windows():
-    assert resolve({}, {"STREAMLOG_RACK": "a\r", "STREAMLOG_BIND": "\r"}, None).config.rack == "a"
+    assert (
+        resolve_settings({}, {"STREAMLOG_RACK": "a\r", "STREAMLOG_BIND": "\r"}, None).config.rack
+        == "a"
+    )
 
 
 PASTED = {
@@ -161,7 +168,7 @@ def test_pem_files(certs, how):
 
     def load():
         client = TlsFiles("ca.crt", "server.crt", "server.key")
-        return Certificates(certs).listener, client.pem
+        return NodeCertificates(certs).listener, client.pem
 
     expected = load()
     Path("ca.crt").write_bytes(PASTED[how](Path("ca.crt").read_text()))
@@ -173,7 +180,7 @@ def test_pem_files(certs, how):
             with pytest.raises(ValueError, match=f"{path}.*{REFUSED[how]}"):
                 load()
             with pytest.raises(StreamlogError, match=f"{path}.*{REFUSED[how]}"):
-                Certificates(replace(certs))
+                NodeCertificates(replace(certs))
         else:
             assert load() == expected
         path.write_text(before)

@@ -10,15 +10,15 @@ from jepsen_like.sim.protocols import evidence as seen
 from jepsen_like.sim.protocols.load import Load
 from jepsen_like.sim.protocols.wire.client import GivenUp, QueueClient
 from streamlog.model.messaging.names import TOPIC_EXCHANGE
-from streamlog.protocols.amqp.content import content_frames
-from streamlog.protocols.amqp.errors import Code
+from streamlog.protocols.amqp.content import encode_content_frames
+from streamlog.protocols.amqp.errors import AmqpReplyCode
 from streamlog.protocols.amqp.methods import (
     FRAME_BYTES_MAX,
     FRAME_OVERHEAD,
     METHODS,
     PROTOCOL_HEADER,
     decode_method,
-    method_frame,
+    encode_method_frame,
 )
 
 _EMPTY: Final[dict[str, object]] = {"s": "", "S": b"", "F": {}}
@@ -126,10 +126,10 @@ class AmqpClient(QueueClient[Method]):
             self._inbox.append(self.arrived(self._queue, body, tag, is_marked))
         elif name.endswith(".close"):
             code, why = arguments["reply_code"], arguments["reply_text"]
-            if self._committing and code == Code.PRECONDITION_FAILED:
+            if self._committing and code == AmqpReplyCode.PRECONDITION_FAILED:
                 self._committing.answer = "refused"
                 raise GivenUp(why)
-            self.refused(why, is_temporary=code == Code.CONNECTION_FORCED)
+            self.refused(why, is_temporary=code == AmqpReplyCode.CONNECTION_FORCED)
         return method
 
     def _take(self, buffer: bytearray) -> Method | None:
@@ -148,11 +148,11 @@ def _method(name: str, **given: object) -> bytes:
     """Return the frame of a method, with empty values for the arguments that are not given."""
     fields = [each for each in METHODS[name].fields if each[0] != "_"]
     values = [given.get(field, _EMPTY.get(kind, 0)) for field, kind in fields]
-    return method_frame(0 if name.startswith("connection.") else 1, name, *values)
+    return encode_method_frame(0 if name.startswith("connection.") else 1, name, *values)
 
 
 def _publish(message: seen.Message) -> bytes:
     exchange = TOPIC_EXCHANGE if message.address == seen.NEWS else ""
     key = TO_LOG if message.address == LOG else message.address
     start = _method("basic.publish", exchange=exchange, routing_key=key)
-    return start + content_frames(1, _NO_PROPERTIES, message.body, FRAME_BYTES_MAX)
+    return start + encode_content_frames(1, _NO_PROPERTIES, message.body, FRAME_BYTES_MAX)

@@ -11,25 +11,25 @@ from jepsen_like.sim.messaging.evidence import LOG, TO_LOG
 from jepsen_like.sim.protocols import evidence as seen
 from jepsen_like.sim.protocols.load import Load
 from jepsen_like.sim.protocols.wire.client import GivenUp, QueueClient
-from streamlog.protocols.amqp1.errors import Condition
+from streamlog.protocols.amqp1.errors import Amqp1Condition
 from streamlog.protocols.amqp1.frames import (
     AMQP_HEADER,
     SASL_HEADER,
     Composite,
-    compose,
+    build_composite,
     decode_frame,
     encode_frame,
 )
-from streamlog.protocols.amqp1.sections import DATA, VALUE, Sections
-from streamlog.protocols.amqp1.values import Described, Reader, encode
+from streamlog.protocols.amqp1.sections import DATA, VALUE, MessageSections
+from streamlog.protocols.amqp1.values import Amqp1ValueReader, DescribedValue, encode
 
 _TEMPORARY_SASL_CODE: Final = 4
 _WINDOWS: Final = {"next_outgoing_id": 0, "incoming_window": 1 << 30, "outgoing_window": 1 << 30}
 _ADDRESSES: Final = {seen.NEWS: f"topic://{seen.NEWS}", LOG: f"/queues/{TO_LOG}"}
 _STATES: Final = {
-    "acknowledged": compose("accepted"),
-    "returned": compose("modified", delivery_failed=True),
-    "released": compose("released"),
+    "acknowledged": build_composite("accepted"),
+    "returned": build_composite("modified", delivery_failed=True),
+    "released": build_composite("released"),
 }
 
 
@@ -47,7 +47,7 @@ class Amqp1Client(QueueClient[Composite]):
     outcomes: ClassVar[tuple[seen.Outcome, ...]] = ("returned", "released")
     keeps_after_rollback = False
     _mechanism = "PLAIN"
-    _harmless: ClassVar[tuple[Condition, ...]] = ()
+    _harmless: ClassVar[tuple[Amqp1Condition, ...]] = ()
     """The conditions that a client may get even without a fault."""
 
     def __init__(self, load: Load, role: str) -> None:
@@ -80,7 +80,9 @@ class Amqp1Client(QueueClient[Composite]):
 
     async def consume(self, queue: str, prefetch: int) -> None:
         self._queue, self._prefetch = queue, prefetch
-        self._consumer = (await self._attach(source=compose("source", address=queue))).handle
+        self._consumer = (
+            await self._attach(source=build_composite("source", address=queue))
+        ).handle
 
     async def receive(self) -> seen.Delivery:
         if not self._inbox:
@@ -103,27 +105,31 @@ class Amqp1Client(QueueClient[Composite]):
 
     async def prepare(self, delivery: seen.Delivery, results: Sequence[seen.Message]) -> None:
         handles = [await self._sender(each.address) for each in results]
-        self._transaction = txn_id = (await self._coordinate(compose("declare"))).txn_id
-        state = compose("transactional-state", txn_id=txn_id)
+        self._transaction = txn_id = (await self._coordinate(build_composite("declare"))).txn_id
+        state = build_composite("transactional-state", txn_id=txn_id)
         for handle, each in zip(handles, results, strict=True):
             await self._write(transfer(handle, next(self._ids), encoded(each), state=state))
-        state = compose("transactional-state", txn_id=txn_id, outcome=_STATES["acknowledged"])
+        state = build_composite(
+            "transactional-state", txn_id=txn_id, outcome=_STATES["acknowledged"]
+        )
         await self._write(_disposition(delivery, settled=True, state=state))
 
     async def commit(self, transaction: seen.Transaction) -> None:
-        state = await self._coordinate(compose("discharge", txn_id=self._transaction, fail=False))
+        state = await self._coordinate(
+            build_composite("discharge", txn_id=self._transaction, fail=False)
+        )
         transaction.answer = "committed" if state.kind == "accepted" else "refused"
         if state.kind != "accepted":
             raise GivenUp(state.error.description)
 
     async def roll_back(self) -> None:
-        discharge = compose("discharge", txn_id=self._transaction, fail=True)
+        discharge = build_composite("discharge", txn_id=self._transaction, fail=True)
         self._check_accepted(await self._coordinate(discharge))
 
-    async def _coordinate(self, command: Described) -> Any:
+    async def _coordinate(self, command: DescribedValue) -> Any:
         if "" not in self._senders:
-            self._senders[""] = (await self._attach(target=compose("coordinator"))).handle
-        return await self._deliver(self._senders[""], encode(Described(VALUE, command)))
+            self._senders[""] = (await self._attach(target=build_composite("coordinator"))).handle
+        return await self._deliver(self._senders[""], encode(DescribedValue(VALUE, command)))
 
     # Links.
 
@@ -138,7 +144,7 @@ class Amqp1Client(QueueClient[Composite]):
 
     async def _sender(self, address: str) -> int:
         if address not in self._senders:
-            target = compose("target", address=_ADDRESSES.get(address, address))
+            target = build_composite("target", address=_ADDRESSES.get(address, address))
             self._senders[address] = (await self._attach(target=target)).handle
         return self._senders[address]
 
@@ -163,11 +169,11 @@ class Amqp1Client(QueueClient[Composite]):
             self.refused(f"the outcome is {state.kind}", is_temporary=False)
 
     def _failed(self, error: Composite) -> None:
-        condition, why = Condition(error.condition), f"{error.condition}: {error.description}"
+        condition, why = Amqp1Condition(error.condition), f"{error.condition}: {error.description}"
         if condition in self._harmless:
             self.load.counts[condition.name.lower().replace("_", " ")] += 1
             raise GivenUp(why)
-        is_temporary = condition in (Condition.CONNECTION_FORCED, Condition.SERVER_BUSY)
+        is_temporary = condition in (Amqp1Condition.CONNECTION_FORCED, Amqp1Condition.SERVER_BUSY)
         self.refused(why, is_temporary=is_temporary)
 
     async def _expect(self, kind: str) -> Composite:
@@ -195,16 +201,20 @@ class Amqp1Client(QueueClient[Composite]):
         _, frame, payload = decode_frame(bytes(buffer[:size]))
         del buffer[:size]
         if frame and frame.kind == "transfer":  # Each message fits into one frame.
-            frame.sections = Sections(payload)
-            frame.body = Reader(payload, frame.sections.body[0].value_at).value()
+            frame.sections = MessageSections(payload)
+            frame.body = Amqp1ValueReader(payload, frame.sections.body[0].value_at).read_value()
         return frame
 
 
 def encoded(message: seen.Message) -> bytes:
     """Return a message whose body is text or bytes, depending on its number."""
     is_text = message.number % 2
-    body = Described(VALUE, message.body.decode()) if is_text else Described(DATA, message.body)
-    return encode(compose("properties", group_id=message.session or None)) + encode(body)
+    body = (
+        DescribedValue(VALUE, message.body.decode())
+        if is_text
+        else DescribedValue(DATA, message.body)
+    )
+    return encode(build_composite("properties", group_id=message.session or None)) + encode(body)
 
 
 def transfer(handle: int, delivery_id: int, data: bytes, **fields: Any) -> bytes:

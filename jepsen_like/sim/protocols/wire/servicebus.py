@@ -7,13 +7,13 @@ from typing import Any
 
 from jepsen_like.sim.protocols import evidence as seen
 from jepsen_like.sim.protocols.wire.amqp1 import Amqp1Client, encoded, transfer
-from streamlog.protocols.amqp1.errors import Condition
-from streamlog.protocols.amqp1.frames import Composite, compose, encode_frame
-from streamlog.protocols.amqp1.sections import APPLICATION, DATA, VALUE
-from streamlog.protocols.amqp1.values import Described, encode
+from streamlog.protocols.amqp1.errors import Amqp1Condition
+from streamlog.protocols.amqp1.frames import Composite, build_composite, encode_frame
+from streamlog.protocols.amqp1.sections import APPLICATION_PROPERTIES, DATA, VALUE
+from streamlog.protocols.amqp1.values import DescribedValue, encode
 from streamlog.protocols.servicebus.messages import BATCH_FORMAT
-from streamlog.protocols.servicebus.requests import CBS, MANAGEMENT
-from streamlog.protocols.servicebus.sessions import FILTER
+from streamlog.protocols.servicebus.requests import CBS_ADDRESS, MANAGEMENT_SUFFIX
+from streamlog.protocols.servicebus.sessions import SESSION_FILTER
 
 
 class ServiceBusClient(Amqp1Client):
@@ -24,15 +24,15 @@ class ServiceBusClient(Amqp1Client):
     outcomes = ("returned",)
     _mechanism = "MSSBCBS"
     _harmless = (
-        Condition.MESSAGE_LOCK_LOST,
-        Condition.SESSION_LOCK_LOST,
-        Condition.SESSION_CANNOT_BE_LOCKED,
-        Condition.TIMEOUT,
+        Amqp1Condition.MESSAGE_LOCK_LOST,
+        Amqp1Condition.SESSION_LOCK_LOST,
+        Amqp1Condition.SESSION_CANNOT_BE_LOCKED,
+        Amqp1Condition.TIMEOUT,
     )
 
     async def open(self) -> None:
         await super().open()
-        await self._request(CBS, "put-token", self.load.secret)
+        await self._request(CBS_ADDRESS, "put-token", self.load.secret)
 
     async def send(self, messages: Sequence[seen.Message]) -> None:
         if len(messages) == 1 or self.rng.random() < 0.3:
@@ -41,7 +41,7 @@ class ServiceBusClient(Amqp1Client):
         handle = await self._sender(messages[0].address)
         batch = seen.Transaction(list(messages), asked=self.note("sends them as a batch"))
         self.evidence.transactions.append(batch)
-        data = b"".join(encode(Described(DATA, encoded(each))) for each in messages)
+        data = b"".join(encode(DescribedValue(DATA, encoded(each))) for each in messages)
         self._check_accepted(await self._deliver(handle, data, message_format=BATCH_FORMAT))
         batch.answer = "committed"
         for each in messages:
@@ -54,10 +54,10 @@ class ServiceBusClient(Amqp1Client):
     async def accept(self, session: str | None, prefetch: int) -> str:
         """Lock a session of CARTS, or wait for the next available one. Return its id."""
         self._queue, self._prefetch = seen.CARTS, prefetch
-        source = compose("source", address=seen.CARTS, filter={FILTER: session})
+        source = build_composite("source", address=seen.CARTS, filter={SESSION_FILTER: session})
         answer = await self._attach(source=source)
         self._consumer = answer.handle
-        return str(answer.source.filter[FILTER])
+        return str(answer.source.filter[SESSION_FILTER])
 
     async def leave(self) -> None:
         """Close the receiver, which releases its session and its unsettled messages."""
@@ -72,19 +72,24 @@ class ServiceBusClient(Amqp1Client):
 
     async def manage(self, operation: str, arguments: dict[str, object]) -> Any:
         """Send a request about CARTS, and return the body of its response."""
-        return await self._request(seen.CARTS + MANAGEMENT, f"com.microsoft:{operation}", arguments)
+        return await self._request(
+            seen.CARTS + MANAGEMENT_SUFFIX, f"com.microsoft:{operation}", arguments
+        )
 
     async def _request(self, address: str, operation: str, body: object) -> Any:
         if address not in self._senders:
-            answer = await self._attach(source=compose("source", address=address))
+            answer = await self._attach(source=build_composite("source", address=address))
             await self._allow(answer.handle, 10_000)
         handle = await self._sender(address)
-        parts = Described(APPLICATION, {"operation": operation}), Described(VALUE, body)
+        parts = (
+            DescribedValue(APPLICATION_PROPERTIES, {"operation": operation}),
+            DescribedValue(VALUE, body),
+        )
         data = b"".join(map(encode, parts))
         await self._write(transfer(handle, next(self._ids), data, settled=True))
         while (response := await self._expect("transfer")).handle == self._consumer:
             pass
-        status = response.sections.maps[APPLICATION]
+        status = response.sections.map_sections[APPLICATION_PROPERTIES]
         if condition := status.get("errorCondition"):
             self._failed(Composite(condition=condition, description=status))
         return response.body

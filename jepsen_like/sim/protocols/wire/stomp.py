@@ -10,14 +10,14 @@ from jepsen_like.sim.protocols import evidence as seen
 from jepsen_like.sim.protocols.load import Load
 from jepsen_like.sim.protocols.wire.client import GivenUp, QueueClient
 from streamlog.model.errors import Reason
-from streamlog.protocols.stomp.frames import Decoder, Frame, encode
+from streamlog.protocols.stomp.frames import StompDecoder, StompFrame, encode
 
 VERSION: Final = "1.2"
 _DESTINATIONS: Final = {seen.NEWS: f"/topic/{seen.NEWS}", LOG: f"/amq/queue/{TO_LOG}"}
 _TRANSACTION: Final = {"transaction": "t"}
 
 
-class StompClient(QueueClient[Frame]):
+class StompClient(QueueClient[StompFrame]):
     """A receipt confirms its own frame and all earlier ones."""
 
     protocol, listener, service = "STOMP", "stomp", "STOMP"
@@ -25,7 +25,7 @@ class StompClient(QueueClient[Frame]):
 
     def __init__(self, load: Load, role: str) -> None:
         super().__init__(load, role)
-        self._decoder = Decoder()
+        self._decoder = StompDecoder()
         self._decoder.version = VERSION
         self._acknowledged: list[seen.Delivery] = []
         self._committing: seen.Transaction | None = None
@@ -90,10 +90,10 @@ class StompClient(QueueClient[Frame]):
         if frame.headers.get("receipt-id") != name:
             self.refused(f"expected the receipt {name}, but got {frame}", is_temporary=False)
 
-    async def _next(self) -> Frame:
+    async def _next(self) -> StompFrame:
         headers = (frame := await self._read()).headers
         if frame.command == "MESSAGE":
-            is_marked = frame.flag("redelivered")
+            is_marked = frame.bool_header("redelivered")
             self._inbox.append(self.arrived(self._queue, frame.body, headers["ack"], is_marked))
         elif frame.command == "ERROR":
             info, why = Reason[headers["reason"]].info, f"{headers['reason']}: {headers['message']}"
@@ -103,8 +103,8 @@ class StompClient(QueueClient[Frame]):
             self.refused(why, is_temporary=info.retriable or info.indefinite)
         return frame
 
-    def _take(self, buffer: bytearray) -> Frame | None:
-        return self._decoder.take(buffer)
+    def _take(self, buffer: bytearray) -> StompFrame | None:
+        return self._decoder.take_frame(buffer)
 
 
 def _send(message: seen.Message, headers: dict[str, str]) -> bytes:

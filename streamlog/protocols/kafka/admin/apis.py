@@ -3,7 +3,7 @@
 from functools import partial
 
 from streamlog.access.access import Access
-from streamlog.model.log_limit import LogLimit
+from streamlog.model.log_limit import LogRateLimiter
 from streamlog.protocols.kafka.admin import (
     acls,
     configs,
@@ -15,8 +15,8 @@ from streamlog.protocols.kafka.admin import (
     topics,
     users,
 )
-from streamlog.protocols.kafka.admin.entries import as_a_whole
-from streamlog.protocols.kafka.api import AnyApi, Api, Parts
+from streamlog.protocols.kafka.admin.entries import top_level_error_builder
+from streamlog.protocols.kafka.api import AnyApi, KafkaApi, KafkaNodeServices
 from streamlog.protocols.kafka.messages.alter_configs import AlterConfigsRequest
 from streamlog.protocols.kafka.messages.alter_partition_reassignments import (
     AlterPartitionReassignmentsRequest,
@@ -72,56 +72,62 @@ from streamlog.protocols.kafka.messages.list_partition_reassignments import (
 from streamlog.protocols.kafka.messages.metadata import MetadataRequest
 
 
-def apis(parts: Parts, access: Access) -> list[AnyApi]:
-    log_limit = LogLimit(lambda: parts.clock.monotonic_ms() / 1_000)
+def apis(parts: KafkaNodeServices, access: Access) -> list[AnyApi]:
+    log_limit = LogRateLimiter(lambda: parts.clock.monotonic_ms() / 1_000)
     return [
-        Api(MetadataRequest, partial(metadata.metadata, parts, log_limit)),
-        Api(DescribeClusterRequest, partial(metadata.describe_cluster, parts)),
-        Api(
+        KafkaApi(MetadataRequest, partial(metadata.handle_metadata, parts, log_limit)),
+        KafkaApi(DescribeClusterRequest, partial(metadata.describe_cluster, parts)),
+        KafkaApi(
             DescribeTopicPartitionsRequest,
             partial(topic_partitions.describe_topic_partitions, parts),
-            topic_partitions.refused,
+            topic_partitions.error_response,
         ),
-        Api(
+        KafkaApi(
             DescribeQuorumRequest,
             partial(quorum.describe_quorum, parts),
-            as_a_whole(DescribeQuorumResponse),
+            top_level_error_builder(DescribeQuorumResponse),
         ),
-        Api(ElectLeadersRequest, elections.Elections(parts, access).elect, elections.refused),
-        Api(CreateTopicsRequest, partial(topics.create_topics, parts)),
-        Api(CreatePartitionsRequest, partial(topics.create_partitions, parts)),
-        Api(DeleteTopicsRequest, partial(topics.delete_topics, parts)),
-        Api(DeleteRecordsRequest, partial(topics.delete_records, parts)),
-        Api(DescribeConfigsRequest, partial(configs.describe_configs, parts)),
-        Api(AlterConfigsRequest, partial(configs.alter_configs, parts)),
-        Api(IncrementalAlterConfigsRequest, partial(configs.incremental_alter_configs, parts)),
-        Api(DescribeLogDirsRequest, replicas.describe_log_dirs),
-        Api(
+        KafkaApi(
+            ElectLeadersRequest,
+            elections.LeaderElectionHandler(parts, access).elect_leaders,
+            elections.error_response,
+        ),
+        KafkaApi(CreateTopicsRequest, partial(topics.create_topics, parts)),
+        KafkaApi(CreatePartitionsRequest, partial(topics.create_partitions, parts)),
+        KafkaApi(DeleteTopicsRequest, partial(topics.delete_topics, parts)),
+        KafkaApi(DeleteRecordsRequest, partial(topics.delete_records, parts)),
+        KafkaApi(DescribeConfigsRequest, partial(configs.describe_configs, parts)),
+        KafkaApi(AlterConfigsRequest, partial(configs.alter_configs, parts)),
+        KafkaApi(IncrementalAlterConfigsRequest, partial(configs.incremental_alter_configs, parts)),
+        KafkaApi(DescribeLogDirsRequest, replicas.describe_log_dirs),
+        KafkaApi(
             ListPartitionReassignmentsRequest,
             partial(replicas.list_reassignments, parts),
-            as_a_whole(ListPartitionReassignmentsResponse),
+            top_level_error_builder(ListPartitionReassignmentsResponse),
         ),
-        Api(
+        KafkaApi(
             AlterPartitionReassignmentsRequest,
             partial(replicas.alter_reassignments, parts),
-            as_a_whole(AlterPartitionReassignmentsResponse),
+            top_level_error_builder(AlterPartitionReassignmentsResponse),
         ),
-        Api(
+        KafkaApi(
             DescribeAclsRequest,
             partial(acls.describe_acls, parts),
-            as_a_whole(DescribeAclsResponse),
+            top_level_error_builder(DescribeAclsResponse),
         ),
-        Api(CreateAclsRequest, acls.create_acls, acls.none_created),
-        Api(DeleteAclsRequest, partial(acls.delete_acls, parts), acls.none_deleted),
-        Api(
+        KafkaApi(CreateAclsRequest, acls.create_acls, acls.create_acls_error_response),
+        KafkaApi(
+            DeleteAclsRequest, partial(acls.delete_acls, parts), acls.delete_acls_error_response
+        ),
+        KafkaApi(
             DescribeUserScramCredentialsRequest,
             partial(users.describe_credentials, parts),
-            as_a_whole(DescribeUserScramCredentialsResponse),
+            top_level_error_builder(DescribeUserScramCredentialsResponse),
         ),
-        Api(AlterUserScramCredentialsRequest, users.alter_credentials),
-        Api(
+        KafkaApi(AlterUserScramCredentialsRequest, users.alter_credentials),
+        KafkaApi(
             DescribeClientQuotasRequest,
             partial(users.describe_quotas, parts),
-            as_a_whole(DescribeClientQuotasResponse),
+            top_level_error_builder(DescribeClientQuotasResponse),
         ),
     ]

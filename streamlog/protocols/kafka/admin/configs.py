@@ -8,22 +8,27 @@ from typing import Any, Final
 from streamlog.cluster.metadata.checks import check_topic_name
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.kafka_topic import (
-    DECLARED,
-    KEYS,
-    NAMES,
-    declarations,
+    DECLARED_KEY_PREFIX,
+    KAFKA_SETTING_NAMES,
+    NATIVE_KEY_BY_KAFKA_NAME,
+    declaration_overrides,
     declared_values,
     from_kafka,
     is_declaration,
-    keys_of,
-    policy_words,
+    native_keys_of,
+    split_cleanup_policy,
     to_kafka,
 )
 from streamlog.model.settings.node import NODE_SETTINGS, NodeConfig
-from streamlog.model.settings.setting import field_of, refusal
-from streamlog.model.settings.topic import POLICY, TopicConfig
-from streamlog.protocols.kafka.admin.entries import grouped, invalid, only, refusing
-from streamlog.protocols.kafka.api import Parts, Request
+from streamlog.model.settings.setting import field_name_of, invalid_value_error
+from streamlog.model.settings.topic import CLEANUP_POLICY, TopicConfig
+from streamlog.protocols.kafka.admin.entries import (
+    capture_error_in,
+    group_by,
+    invalid_request_error,
+    single_entry,
+)
+from streamlog.protocols.kafka.api import KafkaNodeServices, KafkaRequest
 from streamlog.protocols.kafka.messages import alter_configs as whole
 from streamlog.protocols.kafka.messages import describe_configs as describe
 from streamlog.protocols.kafka.messages import incremental_alter_configs as incremental
@@ -33,12 +38,13 @@ from streamlog.protocols.kafka.messages.describe_configs import (
 from streamlog.protocols.kafka.records.leaders import find_topic
 from streamlog.v1 import admin_service_pb2 as pb
 
-TOPIC, BROKER = 2, 4
+TOPIC = 2
+BROKER = 4
 SET, DELETE, APPEND, SUBTRACT = range(4)
-_OF_TOPIC, _OF_BROKER, _DEFAULT = 1, 4, 5
+_SOURCE_TOPIC, _SOURCE_BROKER, _SOURCE_DEFAULT = 1, 4, 5
 """Kafka's codes for the source of a setting's value: the topic, the broker, or the default."""
-_LONG: Final = 5
-_TYPES: Final = {
+_TYPE_LONG: Final = 5
+_NAME_SUFFIXES_BY_TYPE: Final = {
     1: (".enable", ".disable", "preallocate"),  # Boolean.
     2: (".type", ".rack", ".version"),  # String.
     3: (".level", "insync.replicas", "segment.bytes", "message.bytes", "index.bytes"),  # Int.
@@ -59,7 +65,7 @@ _NODE_KEYS: Final = {
     "socket.request.max.bytes": "message.bytes",
 }
 _TOPIC_DEFAULTS: Final = {
-    "log.cleanup.policy": POLICY,
+    "log.cleanup.policy": CLEANUP_POLICY,
     "log.retention.bytes": "retention.bytes",
     "log.retention.ms": "retention.ms",
     "log.segment.bytes": "segment.bytes",
@@ -73,10 +79,12 @@ def topic_configs(overrides: Mapping[str, str], replication_factor: int) -> list
     declared = declared_values(overrides.items(), config, replication_factor)
     native = config.overrides()
     return [
-        _config(
+        _config_entry(
             name,
             value,
-            _OF_TOPIC if name in declared or KEYS.get(name, name) in native else _DEFAULT,
+            _SOURCE_TOPIC
+            if name in declared or NATIVE_KEY_BY_KAFKA_NAME.get(name, name) in native
+            else _SOURCE_DEFAULT,
         )
         for name, value in sorted((to_kafka(config, replication_factor) | declared).items())
     ]
@@ -92,39 +100,44 @@ def is_from_older_node(error: StreamlogError) -> bool:
 
 def _node_configs(config: NodeConfig) -> list[Config]:
     configs = [
-        _config(name, TopicConfig().value_text(key), _DEFAULT, read_only=True)
+        _config_entry(name, TopicConfig().value_text(key), _SOURCE_DEFAULT, read_only=True)
         for name, key in _TOPIC_DEFAULTS.items()
     ]
     for name, key in _NODE_KEYS.items():
-        setting, value = NODE_SETTINGS[key], getattr(config, field_of(key))
-        source = _DEFAULT if value == setting.default else _OF_BROKER
-        configs.append(_config(name, setting.format(value), source, read_only=True))
+        setting = NODE_SETTINGS[key]
+        value = getattr(config, field_name_of(key))
+        source = _SOURCE_DEFAULT if value == setting.default else _SOURCE_BROKER
+        configs.append(_config_entry(name, setting.format(value), source, read_only=True))
     return configs
 
 
-def _config(name: str, value: str, source: int, *, read_only: bool = False) -> Config:
-    kind = next((kind for kind, ends in _TYPES.items() if name.endswith(ends)), _LONG)
-    return Config(name, value, read_only, source, config_type=kind, is_default=source == _DEFAULT)
+def _config_entry(name: str, value: str, source: int, *, read_only: bool = False) -> Config:
+    kind = next(
+        (kind for kind, ends in _NAME_SUFFIXES_BY_TYPE.items() if name.endswith(ends)), _TYPE_LONG
+    )
+    return Config(
+        name, value, read_only, source, config_type=kind, is_default=source == _SOURCE_DEFAULT
+    )
 
 
 async def describe_configs(
-    parts: Parts, request: Request[describe.DescribeConfigsRequest]
+    parts: KafkaNodeServices, request: KafkaRequest[describe.DescribeConfigsRequest]
 ) -> describe.DescribeConfigsResponse:
     """Describe the settings of topics and of this node.
 
     The broker name "" asks for Kafka's dynamic cluster-wide defaults, of which there are none.
     """
     results = []
-    for (kind, name), (wanted, *_) in grouped(request.body.resources, _resource).items():
+    for (kind, name), (wanted, *_) in group_by(request.body.resources, _resource_key).items():
         results.append(result := describe.DescribeConfigsResult(0, None, kind, name))
-        async with refusing(result):
+        async with capture_error_in(result):
             if kind == TOPIC:
                 check_topic_name(name)
                 topic = find_topic(parts, request.call, name)
                 configs = topic_configs(dict(topic.overrides), len(topic.partitions[0].replicas))
             else:
-                await _check_broker(request, kind, name, [parts.settings.now.node_id])
-                configs = _node_configs(parts.settings.now) if name else []
+                await _check_broker_resource(request, kind, name, [parts.settings.current.node_id])
+                configs = _node_configs(parts.settings.current) if name else []
             keys = wanted.configuration_keys
             result.configs = [each for each in configs if not keys or each.name in keys]
             for each in result.configs if request.body.include_synonyms else ():
@@ -134,106 +147,123 @@ async def describe_configs(
 
 
 async def alter_configs(
-    parts: Parts, request: Request[whole.AlterConfigsRequest]
+    parts: KafkaNodeServices, request: KafkaRequest[whole.AlterConfigsRequest]
 ) -> whole.AlterConfigsResponse:
     """Replace each resource's settings. Settings that are not named return to their defaults."""
     results = []
-    for (kind, name), entries in grouped(request.body.resources, _resource).items():
+    for (kind, name), entries in group_by(request.body.resources, _resource_key).items():
         results.append(result := whole.AlterConfigsResourceResponse(0, None, kind, name))
-        async with refusing(result):
-            named = only(name, entries).configs
+        async with capture_error_in(result):
+            named = single_entry(name, entries).configs
             changes = [incremental.AlterableConfig(each.name, SET, each.value) for each in named]
-            rest = sorted({*NAMES} - {each.name for each in named})
+            rest = sorted({*KAFKA_SETTING_NAMES} - {each.name for each in named})
             changes += [incremental.AlterableConfig(each, DELETE) for each in rest]
-            await _alter(parts, request, kind, name, changes)
+            await _alter_resource(parts, request, kind, name, changes)
     return whole.AlterConfigsResponse(responses=results)
 
 
 async def incremental_alter_configs(
-    parts: Parts, request: Request[incremental.IncrementalAlterConfigsRequest]
+    parts: KafkaNodeServices, request: KafkaRequest[incremental.IncrementalAlterConfigsRequest]
 ) -> incremental.IncrementalAlterConfigsResponse:
     """Apply the changes of each resource atomically."""
     results = []
-    for (kind, name), entries in grouped(request.body.resources, _resource).items():
+    for (kind, name), entries in group_by(request.body.resources, _resource_key).items():
         results.append(result := incremental.AlterConfigsResourceResponse(0, None, kind, name))
-        async with refusing(result):
-            await _alter(parts, request, kind, name, only(name, entries).configs)
+        async with capture_error_in(result):
+            await _alter_resource(parts, request, kind, name, single_entry(name, entries).configs)
     return incremental.IncrementalAlterConfigsResponse(responses=results)
 
 
-async def _alter(
-    parts: Parts,
-    request: Request[Any],
+async def _alter_resource(
+    parts: KafkaNodeServices,
+    request: KafkaRequest[Any],
     kind: int,
     name: str,
     changes: Sequence[incremental.AlterableConfig],
 ) -> None:
     if kind != TOPIC:
-        await _check_broker(request, kind, name, [n.node_id for n in parts.cluster.view.nodes()])
+        await _check_broker_resource(
+            request, kind, name, [n.node_id for n in parts.cluster.view.nodes()]
+        )
         # After each reassignment Kafka's tool deletes throttles, whether there are any or not.
         for each in changes:
             if each.config_operation != DELETE:
                 how = "change a node's settings in its file, and send it SIGHUP"
-                raise refusal(each.name[:255], each.value and "…", how)
+                raise invalid_value_error(each.name[:255], each.value and "…", how)
         return
     topic = find_topic(parts, request.call, name)
     factor = len(topic.partitions[0].replicas)
     declared = declared_values(topic.overrides, topic.config, factor)
-    policy = declared.get(POLICY, topic.config.cleanup_policy)
+    policy = declared.get(CLEANUP_POLICY, topic.config.cleanup_policy)
     values, deleted = _values_and_deletions(changes, policy)
     native = from_kafka(values, factor)
     stored = dict(topic.overrides)
     # A setting of Kafka 3.x shares its native keys with two others, which may be declared themselves.
-    kept = {key for each, key in KEYS.items() if DECLARED + each in stored and each not in deleted}
-    unset = {key for each in deleted for key in keys_of(each)} - kept - native.keys()
+    kept = {
+        key
+        for each, key in NATIVE_KEY_BY_KAFKA_NAME.items()
+        if DECLARED_KEY_PREFIX + each in stored and each not in deleted
+    }
+    unset = {key for each in deleted for key in native_keys_of(each)} - kept - native.keys()
     plain = pb.AlterTopicRequest(
         name=name, set=native, unset=sorted(unset), validate_only=request.body.validate_only
     )
-    remembering = pb.AlterTopicRequest(
-        set=declarations(values), unset=[DECLARED + each for each in deleted]
+    with_declared_values = pb.AlterTopicRequest(
+        set=declaration_overrides(values), unset=[DECLARED_KEY_PREFIX + each for each in deleted]
     )
-    remembering.MergeFrom(plain)
+    with_declared_values.MergeFrom(plain)
     try:
-        await request.native("AlterTopic", remembering, pb.AlterTopicResponse)
+        await request.call_native("AlterTopic", with_declared_values, pb.AlterTopicResponse)
     except StreamlogError as error:
         if not is_from_older_node(error):
             raise
-        await request.native("AlterTopic", plain, pb.AlterTopicResponse)
+        await request.call_native("AlterTopic", plain, pb.AlterTopicResponse)
 
 
 def _values_and_deletions(
     changes: Sequence[incremental.AlterableConfig], policy: str
 ) -> tuple[dict[str, str], list[str]]:
     """Return the settings to set and to delete. APPEND and SUBTRACT change the present `policy`."""
-    values, deleted = {}, []
-    for setting, entries in grouped(changes, lambda each: each.name).items():
-        keys_of(setting)  # Raises for an unknown name.
-        change = only(setting, entries)
+    values = {}
+    deleted = []
+    for setting, entries in group_by(changes, lambda each: each.name).items():
+        native_keys_of(setting)  # Raises for an unknown name.
+        change = single_entry(setting, entries)
         operation = change.config_operation
         if operation == DELETE:
             deleted.append(setting)
         elif change.value is None:
-            raise invalid(f"{setting} has no value: give one, or delete the setting")
+            raise invalid_request_error(f"{setting} has no value: give one, or delete the setting")
         elif operation == SET:
             values[setting] = change.value
-        elif (operation, setting) == (APPEND, POLICY):
+        elif (operation, setting) == (APPEND, CLEANUP_POLICY):
             values[setting] = f"{policy},{change.value}"
-        elif (operation, setting) == (SUBTRACT, POLICY):
-            removed = policy_words(change.value)
-            values[setting] = ",".join(w for w in policy_words(policy) if w not in removed)
+        elif (operation, setting) == (SUBTRACT, CLEANUP_POLICY):
+            removed = split_cleanup_policy(change.value)
+            values[setting] = ",".join(w for w in split_cleanup_policy(policy) if w not in removed)
         else:
-            raise refusal(setting, change.value, f"use SET or DELETE, not operation {operation}")
+            raise invalid_value_error(
+                setting, change.value, f"use SET or DELETE, not operation {operation}"
+            )
     return values, deleted
 
 
-def _resource(entry: Any) -> tuple[int, str]:
+def _resource_key(entry: Any) -> tuple[int, str]:
     return entry.resource_type, entry.resource_name
 
 
-async def _check_broker(request: Request[Any], kind: int, name: str, ids: Sequence[int]) -> None:
+async def _check_broker_resource(
+    request: KafkaRequest[Any], kind: int, name: str, ids: Sequence[int]
+) -> None:
     """Check that the resource is a broker with one of these ids, and that the user may describe it."""
     if kind != BROKER:
-        raise invalid(f"resource type {kind} has no settings: only topics and brokers do")
+        raise invalid_request_error(
+            f"resource type {kind} has no settings: only topics and brokers do"
+        )
     if name not in ("", *map(str, ids)):
-        raise invalid(f"the broker is {name[:255]!r}, at this node it must be one of {ids}")
-    await request.native("DescribeCluster", pb.DescribeClusterRequest(), pb.DescribeClusterResponse)
+        raise invalid_request_error(
+            f"the broker is {name[:255]!r}, at this node it must be one of {ids}"
+        )
+    await request.call_native(
+        "DescribeCluster", pb.DescribeClusterRequest(), pb.DescribeClusterResponse
+    )

@@ -15,15 +15,15 @@ from google.protobuf.empty_pb2 import Empty
 from replication.intervals import gather_bounded
 from streamlog.access.access import Access
 from streamlog.access.permit import UserPermit
-from streamlog.cluster.leadership import RETURNS_CONCURRENT
+from streamlog.cluster.leadership import ROUTINE_TRANSFERS_MAX
 from streamlog.cluster.metadata.state import Partition
-from streamlog.model.access.rules import Usage
+from streamlog.model.access.rules import QuotaKind
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.partitions.partition import Partition as Replica
-from streamlog.protocols.kafka.admin.entries import failed, grouped, invalid
-from streamlog.protocols.kafka.admin.leaders import ELECTION_WAIT_MS, ENTRIES_AT_ONCE, POLL_S
-from streamlog.protocols.kafka.api import Parts, Request
-from streamlog.protocols.kafka.errors import ErrorCode, code_of
+from streamlog.partitions.partition import LocalPartition as Replica
+from streamlog.protocols.kafka.admin.entries import group_by, invalid_request_error, with_error
+from streamlog.protocols.kafka.admin.leaders import ELECTION_WAIT_MS, ENTRIES_PER_TURN, POLL_S
+from streamlog.protocols.kafka.api import KafkaNodeServices, KafkaRequest
+from streamlog.protocols.kafka.errors import ErrorCode, kafka_error_code
 from streamlog.protocols.kafka.messages.elect_leaders import (
     ElectLeadersRequest,
     ElectLeadersResponse,
@@ -35,8 +35,8 @@ from streamlog.v1.admin_service_pb2 import MovePartitionsRequest
 PREFERRED, UNCLEAN = 0, 1
 """The types of elections."""
 TIMEOUT_MS_MAX: Final = 300_000
-_METHOD: Final = "ElectPreferredLeader"
-_NOT_UNCLEAN: Final = (
+_LEADER_METHOD: Final = "ElectPreferredLeader"
+_NO_UNCLEAN_ELECTION_MESSAGE: Final = (
     "a replica that may lack acknowledged records is never elected; if a majority of the replicas is"
     " lost forever, use `streamlog partition force-recover`"
 )
@@ -45,25 +45,30 @@ _Election = tuple[str, Partition, PartitionResult]
 """A topic's name, one of its partitions, and that partition's part of the response."""
 
 
-class Elections:
+class LeaderElectionHandler:
     """Serves ElectLeaders, and hands over this node's partitions when another node asks."""
 
-    def __init__(self, parts: Parts, access: Access) -> None:
-        self._parts, self._access = parts, access
+    def __init__(self, parts: KafkaNodeServices, access: Access) -> None:
+        self._parts = parts
+        self._access = access
         self._leader_calls = parts.data.leader_calls
-        self._leader_calls.register(_METHOD, Empty, self._hand_over)
+        self._leader_calls.register(_LEADER_METHOD, Empty, self._transfer_leadership)
 
-    async def elect(self, request: Request[ElectLeadersRequest]) -> ElectLeadersResponse:
+    async def elect_leaders(
+        self, request: KafkaRequest[ElectLeadersRequest]
+    ) -> ElectLeadersResponse:
         """Answer ElectLeaders.
 
         As in Kafka, the response to a request for all partitions omits the ones that need no election.
         """
         body = request.body
         if body.election_type not in (PREFERRED, UNCLEAN):
-            raise invalid(f"the election type is {body.election_type}; use 0 (preferred) or 1")
+            raise invalid_request_error(
+                f"the election type is {body.election_type}; use 0 (preferred) or 1"
+            )
         results: list[tuple[str, PartitionResult]] = []
         due: list[_Election] = []
-        for count, (name, number) in enumerate(self._wanted(body), start=1):
+        for count, (name, number) in enumerate(self._requested_partitions(body), start=1):
             topic = self._parts.cluster.view.topic(name)
             partition = (
                 self._parts.cluster.view.partition(topic.topic_id, number) if topic else None
@@ -73,17 +78,17 @@ class Elections:
                 due.append((name, partition, result))
             if body.topic_partitions or result.error_code != ErrorCode.ELECTION_NOT_NEEDED:
                 results.append((name, result))
-            if count % ENTRIES_AT_ONCE == 0:
+            if count % ENTRIES_PER_TURN == 0:
                 await asyncio.sleep(0)
         if due:
-            await self._hold(request, due)
+            await self._run_elections(request, due)
         topics = [
             ReplicaElectionResult(name, [result for _, result in run])
-            for name, run in grouped(results, lambda each: each[0]).items()
+            for name, run in group_by(results, lambda each: each[0]).items()
         ]
         return ElectLeadersResponse(replica_election_results=topics)
 
-    def _wanted(self, body: ElectLeadersRequest) -> dict[tuple[str, int], None]:
+    def _requested_partitions(self, body: ElectLeadersRequest) -> dict[tuple[str, int], None]:
         if body.topic_partitions is None:
             topics = self._parts.cluster.view.topics()
             return {(each.name, p.number): None for each in topics for p in each.partitions}
@@ -99,44 +104,50 @@ class Elections:
         if leader == partition.preferred_leader or (leader and election_type == UNCLEAN):
             return ErrorCode.ELECTION_NOT_NEEDED, f"node {leader} leads the partition"
         if election_type == UNCLEAN:
-            return ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE, _NOT_UNCLEAN
+            return ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE, _NO_UNCLEAN_ELECTION_MESSAGE
         return ErrorCode.REQUEST_TIMED_OUT, "the election did not end in time"
 
-    async def _hold(self, request: Request[ElectLeadersRequest], due: list[_Election]) -> None:
+    async def _run_elections(
+        self, request: KafkaRequest[ElectLeadersRequest], due: list[_Election]
+    ) -> None:
         """Run the elections. Together they count as one change for the user's quota and the audit log."""
         if isinstance(permit := request.call.permit, UserPermit):
-            await self._access.quotas.take_soon(permit.identity.user, Usage.CHANGE, 1)
+            await self._access.quotas.take_or_refuse(permit.identity.user, QuotaKind.CHANGE, 1)
         timeout_ms = min(max(request.body.timeout_ms, ELECTION_WAIT_MS), TIMEOUT_MS_MAX)
         try:
             with suppress(TimeoutError):
                 async with asyncio.timeout(timeout_ms / 1_000):
                     elections = [
-                        partial(self._elect, partition, result) for _, partition, result in due
+                        partial(self._elect_preferred_leader, partition, result)
+                        for _, partition, result in due
                     ]
-                    await gather_bounded(elections, RETURNS_CONCURRENT)
+                    await gather_bounded(elections, ROUTINE_TRANSFERS_MAX)
         finally:
-            asked = MovePartitionsRequest()
+            audited_request = MovePartitionsRequest()
             for name, partition, _ in due:
                 nodes = [partition.preferred_leader]
-                asked.assignments.add(topic=name, partition=partition.number, node_ids=nodes)
+                audited_request.assignments.add(
+                    topic=name, partition=partition.number, node_ids=nodes
+                )
             codes = (ErrorCode(each.error_code).name for _, _, each in due if each.error_code)
-            self._access.audit.change(request.call, asked, next(codes, "OK"))
+            self._access.audit.record_change(request.call, audited_request, next(codes, "OK"))
 
-    async def _elect(self, partition: Partition, result: PartitionResult) -> None:
+    async def _elect_preferred_leader(self, partition: Partition, result: PartitionResult) -> None:
         await asyncio.sleep(0)
         try:
             to = partition.topic_id, partition.number
-            await self._leader_calls.call(to, _METHOD, Empty(), Empty)
+            await self._leader_calls.call(to, _LEADER_METHOD, Empty(), Empty)
         except StreamlogError as error:
-            failed(result, error).error_code = ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE
+            with_error(result, error).error_code = ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE
             return
-        result.error_code, result.error_message = ErrorCode.NONE, None
+        result.error_code = ErrorCode.NONE
+        result.error_message = None
         with suppress(TimeoutError):  # The client may describe the partition next.
             async with asyncio.timeout(ELECTION_WAIT_MS / 1_000):
                 while self._leader_calls.leader_of(to) != partition.preferred_leader:
                     await asyncio.sleep(POLL_S)
 
-    async def _hand_over(self, replica: Replica, _: Empty) -> Empty:
+    async def _transfer_leadership(self, replica: Replica, _: Empty) -> Empty:
         """Transfer leadership to the preferred leader. This runs on the current leader."""
         if not await self._parts.cluster.leadership.elect_preferred_leader(replica.group):
             why = "the preferred leader is down, out of service, or has not caught up"
@@ -144,12 +155,14 @@ class Elections:
         return Empty()
 
 
-def refused(request: Request[ElectLeadersRequest], error: StreamlogError) -> ElectLeadersResponse:
+def error_response(
+    request: KafkaRequest[ElectLeadersRequest], error: StreamlogError
+) -> ElectLeadersResponse:
     """Return the error for each partition, because version 0 has no field for the whole request."""
     topics = [
         ReplicaElectionResult(
-            each.topic, [failed(PartitionResult(n), error) for n in each.partitions]
+            each.topic, [with_error(PartitionResult(n), error) for n in each.partitions]
         )
         for each in request.body.topic_partitions or ()
     ]
-    return ElectLeadersResponse(0, code_of(error), topics)
+    return ElectLeadersResponse(0, kafka_error_code(error), topics)

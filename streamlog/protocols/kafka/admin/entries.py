@@ -8,10 +8,10 @@ from contextlib import asynccontextmanager
 from typing import Any, Protocol, TypeVar
 
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.protocols.kafka.errors import ErrorCode, code_of
+from streamlog.protocols.kafka.errors import ErrorCode, kafka_error_code
 
 
-class Result(Protocol):
+class ResultWithError(Protocol):
     """The error fields of an entry's result, or of a whole response."""
 
     error_code: int
@@ -20,39 +20,42 @@ class Result(Protocol):
 
 EntryT = TypeVar("EntryT")
 KeyT = TypeVar("KeyT", bound=Hashable)
-ResultT = TypeVar("ResultT", bound=Result)
+ResultT = TypeVar("ResultT", bound=ResultWithError)
 
 
-def invalid(text: str) -> StreamlogError:
+def invalid_request_error(text: str) -> StreamlogError:
     """Return an INVALID_REQUEST error, for a request that has no native equivalent."""
     return StreamlogError(Reason.INVALID_REQUEST, text)
 
 
-def failed(result: ResultT, error: StreamlogError) -> ResultT:
+def with_error(result: ResultT, error: StreamlogError) -> ResultT:
     """Put the error into the result, and return the result."""
-    result.error_code, result.error_message = code_of(error), error.message
+    result.error_code = kafka_error_code(error)
+    result.error_message = error.message
     return result
 
 
-def as_a_whole(response: Callable[[], ResultT]) -> Callable[[Any, StreamlogError], ResultT]:
-    """Return an `Api.refused` function for a response that has its own error fields."""
-    return lambda _, error: failed(response(), error)
+def top_level_error_builder(
+    response: Callable[[], ResultT],
+) -> Callable[[Any, StreamlogError], ResultT]:
+    """Return an `Api.error_response` function for a response that has its own error fields."""
+    return lambda _, error: with_error(response(), error)
 
 
 @asynccontextmanager
-async def refusing(
-    result: Result, if_invalid: ErrorCode = ErrorCode.INVALID_REQUEST
+async def capture_error_in(
+    result: ResultWithError, if_invalid: ErrorCode = ErrorCode.INVALID_REQUEST
 ) -> AsyncIterator[None]:
     """Yield to the event loop, run the block, and put its StreamlogError into the result."""
     await asyncio.sleep(0)
     try:
         yield
     except StreamlogError as error:
-        if failed(result, error).error_code == ErrorCode.INVALID_REQUEST:
+        if with_error(result, error).error_code == ErrorCode.INVALID_REQUEST:
             result.error_code = if_invalid
 
 
-def grouped(entries: Iterable[EntryT], key: Callable[[EntryT], KeyT]) -> dict[KeyT, list[EntryT]]:
+def group_by(entries: Iterable[EntryT], key: Callable[[EntryT], KeyT]) -> dict[KeyT, list[EntryT]]:
     """Group entries by key, with the keys in the order of their first appearance."""
     groups: dict[KeyT, list[EntryT]] = {}
     for entry in entries:
@@ -60,8 +63,10 @@ def grouped(entries: Iterable[EntryT], key: Callable[[EntryT], KeyT]) -> dict[Ke
     return groups
 
 
-def only(name: str, entries: list[EntryT]) -> EntryT:
+def single_entry(name: str, entries: list[EntryT]) -> EntryT:
     """Return the only entry for a name. Raises INVALID_REQUEST if there are several."""
     if len(entries) > 1:
-        raise invalid(f"{name[:255]!r} is named {len(entries)} times in the request: name it once")
+        raise invalid_request_error(
+            f"{name[:255]!r} is named {len(entries)} times in the request: name it once"
+        )
     return entries[0]

@@ -13,33 +13,38 @@ from typing import Final
 
 from streamlog.cluster.metadata.state import Partition, Topic
 from streamlog.partitions.leaders import known_leader
-from streamlog.protocols.kafka.api import Parts
+from streamlog.protocols.kafka.api import KafkaNodeServices
 
 ELECTION_WAIT_MS: Final = 1_000
 """How long a request that only describes topics waits for their elections."""
-ENTRIES_AT_ONCE: Final = 500
+ENTRIES_PER_TURN: Final = 500
 """A handler yields to the event loop after this many topics and partitions."""
 POLL_S: Final = 0.01
 
 
-async def await_elections(parts: Parts, topics: Iterable[Topic], wait_ms: float) -> None:
+async def await_elections(
+    parts: KafkaNodeServices, topics: Iterable[Topic], wait_ms: float
+) -> None:
     """Wait until each partition has a leader or lacks the majority to elect one, at most `wait_ms`."""
-    host, node_id = parts.raft, parts.settings.now.node_id
+    host = parts.raft
+    node_id = parts.settings.current.node_id
     live = host.live_nodes()
     with suppress(TimeoutError):
         async with asyncio.timeout(wait_ms / 1_000):
             partitions = (each for topic in topics for each in topic.partitions)
             for count, partition in enumerate(partitions, start=1):
                 while not known_leader(host, node_id, partition.group_id, live):
-                    if not _can_elect(parts, partition):
+                    if not _has_live_majority(parts, partition):
                         break
                     await asyncio.sleep(POLL_S)
                     live = host.live_nodes()
-                if count % ENTRIES_AT_ONCE == 0:
+                if count % ENTRIES_PER_TURN == 0:
                     await asyncio.sleep(0)
 
 
-def is_starting(parts: Parts, topic: Topic, leaderless: list[Partition]) -> bool:
+def is_electing_first_leaders(
+    parts: KafkaNodeServices, topic: Topic, leaderless: list[Partition]
+) -> bool:
     """Return whether the whole topic must be reported as LEADER_NOT_AVAILABLE.
 
     That is so while a partition of a new topic is electing its first leader. A partition that was
@@ -48,24 +53,24 @@ def is_starting(parts: Parts, topic: Topic, leaderless: list[Partition]) -> bool
     """
     has_grown = topic.routing_epoch > 1
     return not has_grown and any(
-        _was_never_led(parts, each) and _can_elect(parts, each) for each in leaderless
+        _was_never_led(parts, each) and _has_live_majority(parts, each) for each in leaderless
     )
 
 
-def _was_never_led(parts: Parts, partition: Partition) -> bool:
+def _was_never_led(parts: KafkaNodeServices, partition: Partition) -> bool:
     """Return whether this node has known the partition since its creation, and never with a leader.
 
     Announcements of leaders are kept only in memory, so the node cannot tell for an older partition.
     Every leader appends a first entry.
     """
-    if not parts.cluster.saw_creation(partition):
+    if not parts.cluster.is_created_since_start(partition):
         return False
     replica = parts.raft.groups.get(partition.group_id)
     is_empty = replica is None or replica.log.end.end == 0
     return is_empty and parts.raft.leader_of(partition.group_id) is None
 
 
-def _can_elect(parts: Parts, partition: Partition) -> bool:
+def _has_live_majority(parts: KafkaNodeServices, partition: Partition) -> bool:
     """Return whether the partition exists and has a majority of its replicas on live nodes."""
     if parts.cluster.view.topic_by_id(partition.topic_id) is None:
         return False

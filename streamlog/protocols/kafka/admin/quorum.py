@@ -6,50 +6,54 @@ from typing import Final
 
 from replication.types import METADATA_GROUP, NodeId, Replica
 from streamlog.partitions.leaders import known_leader
-from streamlog.protocols.kafka.admin.metadata import brokers
-from streamlog.protocols.kafka.api import Parts, Request
+from streamlog.protocols.kafka.admin.metadata import list_brokers
+from streamlog.protocols.kafka.api import KafkaNodeServices, KafkaRequest
 from streamlog.protocols.kafka.errors import ErrorCode
 from streamlog.protocols.kafka.messages import describe_quorum as quorum
 
 METADATA_TOPIC: Final = "__cluster_metadata"
-_EPOCHS: Final = 2**31
+_EPOCH_MODULUS: Final = 2**31
 """A Raft term is reported modulo this. Its upper half counts forced recoveries, and fits no epoch."""
 
 
 async def describe_quorum(
-    parts: Parts, request: Request[quorum.DescribeQuorumRequest]
+    parts: KafkaNodeServices, request: KafkaRequest[quorum.DescribeQuorumRequest]
 ) -> quorum.DescribeQuorumResponse:
     """Describe the quorum, on any node. Only partition 0 of the metadata topic has one."""
-    asked = [(t.topic_name, p.partition_index) for t in request.body.topics for p in t.partitions]
-    if asked != [(METADATA_TOPIC, 0)]:
+    requested = [
+        (t.topic_name, p.partition_index) for t in request.body.topics for p in t.partitions
+    ]
+    if requested != [(METADATA_TOPIC, 0)]:
         why = f"ask for partition 0 of {METADATA_TOPIC}, and for nothing else"
         unknown = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
         return quorum.DescribeQuorumResponse(
             topics=[
                 quorum.TopicData(name, [quorum.PartitionData(number, unknown, why)])
-                for name, number in asked
+                for name, number in requested
             ]
         )
-    partition, listener = await _metadata_partition(parts), request.call.listener
+    partition = await _describe_metadata_partition(parts)
+    listener = request.call.listener
     voters = {each.replica_id for each in partition.current_voters}
     nodes = [
         quorum.Node(broker.node_id, [quorum.Listener(listener.upper(), broker.host, broker.port)])
-        for broker in brokers(parts, listener, with_dead=True)
+        for broker in list_brokers(parts, listener, with_dead=True)
         if broker.node_id in voters
     ]
     topics = [quorum.TopicData(METADATA_TOPIC, [partition])]
     return quorum.DescribeQuorumResponse(topics=topics, nodes=nodes)
 
 
-async def _metadata_partition(parts: Parts) -> quorum.PartitionData:
+async def _describe_metadata_partition(parts: KafkaNodeServices) -> quorum.PartitionData:
     """Describe the replicas of the metadata's Raft group.
 
     Only the leader knows each replica's position, so this node asks all replicas whether they have
     reached its own committed offset. A replica that does not confirm this has an unknown position.
     """
-    host, offset = parts.raft, parts.cluster.view.metadata_offset
+    host = parts.raft
+    offset = parts.cluster.view.metadata_offset
     group = host.groups.get(METADATA_GROUP)
-    leader = known_leader(host, parts.settings.now.node_id, METADATA_GROUP)
+    leader = known_leader(host, parts.settings.current.node_id, METADATA_GROUP)
     if group is None or leader is None:
         why = "this node knows no leader of the metadata"
         return quorum.PartitionData(0, ErrorCode.NOT_LEADER_OR_FOLLOWER, why, -1)
@@ -69,7 +73,7 @@ async def _metadata_partition(parts: Parts) -> quorum.PartitionData:
     voters = {*members.voters, *members.old_voters}
     return quorum.PartitionData(
         leader_id=leader.node_id,
-        leader_epoch=leader.term % _EPOCHS,
+        leader_epoch=leader.term % _EPOCH_MODULUS,
         high_watermark=offset,
         current_voters=[state(each) for each in members.replicas() if each in voters],
         observers=[state(each) for each in members.replicas() if each not in voters],

@@ -8,9 +8,13 @@ from typing import Final
 from replication.types import NodeId
 from streamlog.cluster.metadata.state import Partition
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.protocols.kafka.admin.entries import grouped, invalid, refusing
-from streamlog.protocols.kafka.api import Parts, Request
-from streamlog.protocols.kafka.errors import ErrorCode, code_of
+from streamlog.protocols.kafka.admin.entries import (
+    capture_error_in,
+    group_by,
+    invalid_request_error,
+)
+from streamlog.protocols.kafka.api import KafkaNodeServices, KafkaRequest
+from streamlog.protocols.kafka.errors import ErrorCode, kafka_error_code
 from streamlog.protocols.kafka.messages import alter_partition_reassignments as alter
 from streamlog.protocols.kafka.messages import describe_log_dirs as dirs
 from streamlog.protocols.kafka.messages import list_partition_reassignments as moves
@@ -20,7 +24,7 @@ LOG_DIR: Final = "/data"
 """A placeholder for the data directory, whose path node code does not know."""
 
 
-def all_nodes(partition: Partition) -> list[NodeId]:
+def target_and_leaving_nodes(partition: Partition) -> list[NodeId]:
     """Return the partition's target nodes, followed by the nodes that it is leaving."""
     return list({each.node_id: None for each in partition.replicas + partition.leaving})
 
@@ -36,60 +40,70 @@ def adding_nodes(partition: Partition) -> list[NodeId]:
     return [node for node, at in zip(partition.node_ids, placed, strict=False) if at == max(placed)]
 
 
-def assignment(topic: str, partition: int, nodes: Sequence[int]) -> pb.PartitionAssignment:
+def native_assignment(topic: str, partition: int, nodes: Sequence[int]) -> pb.PartitionAssignment:
     """Build a native assignment. Raises INVALID_REQUEST for a negative number."""
     if (lowest := min([partition, *nodes])) < 0:
-        raise invalid(f"an assignment names {lowest}; partitions and nodes are not negative")
+        raise invalid_request_error(
+            f"an assignment names {lowest}; partitions and nodes are not negative"
+        )
     return pb.PartitionAssignment(topic=topic, partition=partition, node_ids=nodes)
 
 
 async def describe_log_dirs(
-    request: Request[dirs.DescribeLogDirsRequest],
+    request: KafkaRequest[dirs.DescribeLogDirsRequest],
 ) -> dirs.DescribeLogDirsResponse:
     """Describe the replicas on this node."""
-    call, named = pb.DescribeReplicasRequest(), request.body.topics
+    call = pb.DescribeReplicasRequest()
+    named = request.body.topics
     try:
-        held = await request.native("DescribeReplicas", call, pb.DescribeReplicasResponse)
+        response = await request.call_native("DescribeReplicas", call, pb.DescribeReplicasResponse)
     except StreamlogError as error:
-        return dirs.DescribeLogDirsResponse(error_code=code_of(error))
+        return dirs.DescribeLogDirsResponse(error_code=kafka_error_code(error))
     wanted = {(each.topic, number) for each in named or () for number in each.partitions}
-    shown = (r for r in held.replicas if named is None or (r.topic, r.partition) in wanted)
+    shown = (r for r in response.replicas if named is None or (r.topic, r.partition) in wanted)
     topics = [
         dirs.DescribeLogDirsTopic(
             name, [dirs.DescribeLogDirsPartition(each.partition, each.size_bytes) for each in group]
         )
-        for name, group in grouped(shown, lambda each: each.topic).items()
+        for name, group in group_by(shown, lambda each: each.topic).items()
     ]
-    result = dirs.DescribeLogDirsResult(0, LOG_DIR, topics, usable_bytes=held.disk_free_bytes)
+    result = dirs.DescribeLogDirsResult(0, LOG_DIR, topics, usable_bytes=response.disk_free_bytes)
     return dirs.DescribeLogDirsResponse(results=[result])
 
 
 async def list_reassignments(
-    parts: Parts, request: Request[moves.ListPartitionReassignmentsRequest]
+    parts: KafkaNodeServices, request: KafkaRequest[moves.ListPartitionReassignmentsRequest]
 ) -> moves.ListPartitionReassignmentsResponse:
     """List the moves in progress, including those that no Kafka client started."""
-    state, named = parts.cluster.view.state, request.body.topics
+    state = parts.cluster.view.state
+    named = request.body.topics
     assert state is not None
     wanted = {(each.name, number) for each in named or () for number in each.partition_indexes}
-    by_topic = grouped(state.moving.values(), lambda each: state.topics[each.topic_id].name)
+    by_topic = group_by(state.moving.values(), lambda each: state.topics[each.topic_id].name)
     topics = [
         moves.OngoingTopicReassignment(name, shown)
         for name, group in by_topic.items()
-        if (shown := [_move(p) for p in group if named is None or (name, p.number) in wanted])
+        if (
+            shown := [
+                _describe_reassignment(p)
+                for p in group
+                if named is None or (name, p.number) in wanted
+            ]
+        )
     ]
     return moves.ListPartitionReassignmentsResponse(topics=topics)
 
 
-def _move(partition: Partition) -> moves.OngoingPartitionReassignment:
-    nodes = all_nodes(partition)
+def _describe_reassignment(partition: Partition) -> moves.OngoingPartitionReassignment:
+    nodes = target_and_leaving_nodes(partition)
     return moves.OngoingPartitionReassignment(
         partition.number, nodes, adding_nodes(partition), nodes[len(partition.replicas) :]
     )
 
 
 async def alter_reassignments(
-    parts: Parts,
-    request: Request[alter.AlterPartitionReassignmentsRequest],
+    parts: KafkaNodeServices,
+    request: KafkaRequest[alter.AlterPartitionReassignmentsRequest],
 ) -> alter.AlterPartitionReassignmentsResponse:
     """Start the moves, and return when they are committed. The data is copied afterwards."""
     topics = []
@@ -97,14 +111,16 @@ async def alter_reassignments(
         results = []
         for each in topic.partitions:
             results.append(result := alter.ReassignablePartitionResponse(each.partition_index))
-            async with refusing(result, ErrorCode.INVALID_REPLICA_ASSIGNMENT):
+            async with capture_error_in(result, ErrorCode.INVALID_REPLICA_ASSIGNMENT):
                 if each.replicas is None:
-                    raise invalid("a move cannot be cancelled: assign the former nodes again")
-                wanted = assignment(topic.name, each.partition_index, each.replicas)
+                    raise invalid_request_error(
+                        "a move cannot be cancelled: assign the former nodes again"
+                    )
+                wanted = native_assignment(topic.name, each.partition_index, each.replicas)
                 if not request.body.allow_replication_factor_change:
-                    _check_same_factor(parts, wanted)
+                    _check_same_replication_factor(parts, wanted)
                 call = pb.MovePartitionsRequest(assignments=[wanted])
-                await request.native("MovePartitions", call, pb.MovePartitionsResponse)
+                await request.call_native("MovePartitions", call, pb.MovePartitionsResponse)
         topics.append(alter.ReassignableTopicResponse(topic.name, results))
     return alter.AlterPartitionReassignmentsResponse(
         allow_replication_factor_change=request.body.allow_replication_factor_change,
@@ -112,7 +128,9 @@ async def alter_reassignments(
     )
 
 
-def _check_same_factor(parts: Parts, wanted: pb.PartitionAssignment) -> None:
+def _check_same_replication_factor(
+    parts: KafkaNodeServices, wanted: pb.PartitionAssignment
+) -> None:
     topic = parts.cluster.view.topic(wanted.topic)
     partition = parts.cluster.view.partition(topic.topic_id, wanted.partition) if topic else None
     if partition and len(wanted.node_ids) != len(partition.replicas):

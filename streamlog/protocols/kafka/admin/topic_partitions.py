@@ -11,12 +11,12 @@ from streamlog.cluster.metadata.state import Topic
 from streamlog.model.access.entries import ResourceType
 from streamlog.model.errors import StreamlogError
 from streamlog.model.internal_topics import is_internal
-from streamlog.protocols.kafka.admin.entries import invalid
+from streamlog.protocols.kafka.admin.entries import invalid_request_error
 from streamlog.protocols.kafka.admin.leaders import ELECTION_WAIT_MS, await_elections
-from streamlog.protocols.kafka.admin.metadata import Describer, listed_topics
-from streamlog.protocols.kafka.api import Parts, Request
+from streamlog.protocols.kafka.admin.metadata import PartitionDescriber, listed_topics
+from streamlog.protocols.kafka.api import KafkaNodeServices, KafkaRequest
 from streamlog.protocols.kafka.authorized_operations import authorized_operations
-from streamlog.protocols.kafka.errors import code_of
+from streamlog.protocols.kafka.errors import kafka_error_code
 from streamlog.protocols.kafka.messages.describe_topic_partitions import (
     Cursor,
     DescribeTopicPartitionsRequest,
@@ -25,28 +25,32 @@ from streamlog.protocols.kafka.messages.describe_topic_partitions import (
     DescribeTopicPartitionsResponseTopic,
 )
 from streamlog.protocols.kafka.records.leaders import find_topic
-from streamlog.protocols.kafka.topic_ids import uuid_of
+from streamlog.protocols.kafka.topic_ids import kafka_topic_uuid
 
 PARTITIONS_MAX: Final = 2_000
 """The largest page, as in Kafka."""
 
-_Request = Request[DescribeTopicPartitionsRequest]
-_Described = DescribeTopicPartitionsResponseTopic
+_Request = KafkaRequest[DescribeTopicPartitionsRequest]
+_DescribedTopic = DescribeTopicPartitionsResponseTopic
 
 
 async def describe_topic_partitions(
-    parts: Parts, request: _Request
+    parts: KafkaNodeServices, request: _Request
 ) -> DescribeTopicPartitionsResponse:
     """Return a page of topics, sorted by name. A request that names none asks for all."""
-    body, call, view = request.body, request.call, parts.cluster.view
+    body = request.body
+    call = request.call
+    view = parts.cluster.view
     names = {each.name for each in body.topics or listed_topics(view, call.permit)}
     cursor = body.cursor or Cursor()
     if cursor.partition_index < 0 or (
         body.cursor and body.topics and cursor.topic_name not in names
     ):
-        raise invalid("the cursor must name a topic of the request, and a partition from 0 on")
+        raise invalid_request_error(
+            "the cursor must name a topic of the request, and a partition from 0 on"
+        )
     room = max(1, min(body.response_partition_limit, PARTITIONS_MAX))
-    response = DescribeTopicPartitionsResponse(topics=(described := list[_Described]()))
+    response = DescribeTopicPartitionsResponse(topics=(described := list[_DescribedTopic]()))
     pages: list[Topic] = []
     for name in sorted(each for each in names if each >= cursor.topic_name):
         await asyncio.sleep(0)
@@ -55,7 +59,7 @@ async def describe_topic_partitions(
             check_topic_name(name)
             topic = find_topic(parts, call, name)
         except StreamlogError as error:
-            described.append(_Described(code_of(error), name))
+            described.append(_DescribedTopic(kafka_error_code(error), name))
             continue
         first = cursor.partition_index if name == cursor.topic_name else 0
         page = topic.partitions[first : first + room]
@@ -66,18 +70,19 @@ async def describe_topic_partitions(
             response.next_cursor = Cursor(name, first + len(page))
             break
     await await_elections(parts, pages, ELECTION_WAIT_MS)
-    describer = Describer(parts, request.call.listener)
-    described += [await _described(parts, request, describer, each) for each in pages]
+    describer = PartitionDescriber(parts, request.call.listener)
+    described += [await _describe_topic_page(parts, request, describer, each) for each in pages]
     return response
 
 
-async def _described(
-    parts: Parts, request: _Request, describer: Describer, page: Topic
-) -> _Described:
-    view, partitions = parts.cluster.view, []
-    error_code, leaders = await describer.leaders(page)
+async def _describe_topic_page(
+    parts: KafkaNodeServices, request: _Request, describer: PartitionDescriber, page: Topic
+) -> _DescribedTopic:
+    view = parts.cluster.view
+    partitions = []
+    error_code, leaders = await describer.find_leaders(page)
     for partition, leader_id in leaders:
-        described = describer.partition(partition, leader_id)
+        described = describer.describe_partition(partition, leader_id)
         partitions.append(
             DescribeTopicPartitionsResponsePartition(
                 partition_index=partition.number,
@@ -90,11 +95,11 @@ async def _described(
             )
         )
     allowed = authorized_operations(view, request.call, ResourceType.TOPIC, page.name)
-    uuid = uuid_of(view, page.topic_id)
-    return _Described(error_code, page.name, uuid, is_internal(page.name), partitions, allowed)
+    uuid = kafka_topic_uuid(view, page.topic_id)
+    return _DescribedTopic(error_code, page.name, uuid, is_internal(page.name), partitions, allowed)
 
 
-def refused(request: _Request, error: StreamlogError) -> DescribeTopicPartitionsResponse:
+def error_response(request: _Request, error: StreamlogError) -> DescribeTopicPartitionsResponse:
     """Return a response in which every named topic has the error."""
-    topics = [_Described(code_of(error), each.name) for each in request.body.topics]
+    topics = [_DescribedTopic(kafka_error_code(error), each.name) for each in request.body.topics]
     return DescribeTopicPartitionsResponse(topics=topics)

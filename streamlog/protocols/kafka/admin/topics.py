@@ -8,19 +8,24 @@ from contextlib import suppress
 from typing import Final
 
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.model.settings.kafka_topic import declarations, from_kafka, is_declaration
+from streamlog.model.settings.kafka_topic import declaration_overrides, from_kafka, is_declaration
 from streamlog.protocols.kafka.admin.configs import is_from_older_node, topic_configs
-from streamlog.protocols.kafka.admin.entries import grouped, invalid, only, refusing
+from streamlog.protocols.kafka.admin.entries import (
+    capture_error_in,
+    group_by,
+    invalid_request_error,
+    single_entry,
+)
 from streamlog.protocols.kafka.admin.leaders import ELECTION_WAIT_MS, await_elections
-from streamlog.protocols.kafka.admin.replicas import assignment
-from streamlog.protocols.kafka.api import Parts, Request
-from streamlog.protocols.kafka.errors import ErrorCode, code_of
+from streamlog.protocols.kafka.admin.replicas import native_assignment
+from streamlog.protocols.kafka.api import KafkaNodeServices, KafkaRequest
+from streamlog.protocols.kafka.errors import ErrorCode, kafka_error_code
 from streamlog.protocols.kafka.messages import create_partitions as grow
 from streamlog.protocols.kafka.messages import create_topics as create
 from streamlog.protocols.kafka.messages import delete_records as trim
 from streamlog.protocols.kafka.messages import delete_topics as delete
-from streamlog.protocols.kafka.records.leaders import find_leader, find_topic
-from streamlog.protocols.kafka.topic_ids import NO_UUID, topic_of, uuid_of
+from streamlog.protocols.kafka.records.leaders import find_led_partition, find_topic
+from streamlog.protocols.kafka.topic_ids import NO_UUID, kafka_topic_uuid, topic_by_uuid
 from streamlog.v1 import admin_service_pb2 as pb
 from streamlog.v1.log_service_pb2 import (
     TopicMetadata,
@@ -28,31 +33,33 @@ from streamlog.v1.log_service_pb2 import (
     TrimPartitionsResponse,
 )
 
-DEFAULT: Final = -1
+USE_DEFAULT: Final = -1
 """The partition count or replication factor that asks for the default."""
-END: Final = -1
+END_OFFSET: Final = -1
 """The offset that stands for the end of a partition."""
 PROPAGATION_WAIT_MS: Final = 1_000
 FIRST_ELECTION_WAIT_MS_MAX: Final = 10_000
 
 
 async def create_topics(
-    parts: Parts, request: Request[create.CreateTopicsRequest]
+    parts: KafkaNodeServices, request: KafkaRequest[create.CreateTopicsRequest]
 ) -> create.CreateTopicsResponse:
     """Create the topics, and return the size and settings of each."""
     results = []
-    for name, entries in grouped(request.body.topics, lambda each: each.name).items():
+    for name, entries in group_by(request.body.topics, lambda each: each.name).items():
         results.append(result := create.CreatableTopicResult(name))
-        async with refusing(result):
-            wanted = only(name, entries)
-            call = _creation(parts, wanted)
+        async with capture_error_in(result):
+            wanted = single_entry(name, entries)
+            call = _native_create_request(parts, wanted)
             call.validate_only = request.body.validate_only
-            async with refusing(result, _if_invalid(wanted.assignments)):
+            async with capture_error_in(result, _code_for_invalid_request(wanted.assignments)):
                 for each in sorted(wanted.assignments, key=lambda each: each.partition_index):
-                    call.assignments.append(assignment(name, each.partition_index, each.broker_ids))
-                topic = await _create(request, call)
+                    call.assignments.append(
+                        native_assignment(name, each.partition_index, each.broker_ids)
+                    )
+                topic = await _create_topic(request, call)
                 if not call.validate_only:
-                    result.topic_id = uuid_of(parts.cluster.view, topic.topic_id)
+                    result.topic_id = kafka_topic_uuid(parts.cluster.view, topic.topic_id)
                 result.num_partitions = len(topic.partitions)
                 result.replication_factor = factor = call.replication_factor
                 result.configs = [
@@ -64,99 +71,111 @@ async def create_topics(
     return create.CreateTopicsResponse(topics=results)
 
 
-async def _create(
-    request: Request[create.CreateTopicsRequest], call: pb.CreateTopicRequest
+async def _create_topic(
+    request: KafkaRequest[create.CreateTopicsRequest], call: pb.CreateTopicRequest
 ) -> TopicMetadata:
     """Create one topic, and leave in `call.config` the overrides that it stores."""
     try:
-        return (await request.native("CreateTopic", call, pb.CreateTopicResponse)).topic
+        return (await request.call_native("CreateTopic", call, pb.CreateTopicResponse)).topic
     except StreamlogError as error:
         if not is_from_older_node(error):
             raise
     for key in list(filter(is_declaration, call.config)):
         del call.config[key]
-    return (await request.native("CreateTopic", call, pb.CreateTopicResponse)).topic
+    return (await request.call_native("CreateTopic", call, pb.CreateTopicResponse)).topic
 
 
-def _creation(parts: Parts, wanted: create.CreatableTopic) -> pb.CreateTopicRequest:
-    count, factor = wanted.num_partitions, wanted.replication_factor
+def _native_create_request(
+    parts: KafkaNodeServices, wanted: create.CreatableTopic
+) -> pb.CreateTopicRequest:
+    count = wanted.num_partitions
+    factor = wanted.replication_factor
     if wanted.assignments:
-        if (count, factor) != (DEFAULT, DEFAULT):
-            raise invalid("with assignments, partitions and replication factor must be -1")
-        count, factor = len(wanted.assignments), len(wanted.assignments[0].broker_ids)
+        if (count, factor) != (USE_DEFAULT, USE_DEFAULT):
+            raise invalid_request_error(
+                "with assignments, partitions and replication factor must be -1"
+            )
+        count = len(wanted.assignments)
+        factor = len(wanted.assignments[0].broker_ids)
     for what, value, reason in (
         ("number of partitions", count, Reason.INVALID_PARTITION_COUNT),
         ("replication factor", factor, Reason.INVALID_REPLICATION_FACTOR),
     ):
-        if value < 1 and value != DEFAULT:
+        if value < 1 and value != USE_DEFAULT:
             why = f"the {what} is {value}, it must be 1 or more, or -1 for the default"
             raise StreamlogError(reason, why)
-    if factor == DEFAULT:
+    if factor == USE_DEFAULT:
         factor = parts.cluster.operations.default_replication_factor
     values = {each.name: each.value for each in wanted.configs}
     return pb.CreateTopicRequest(
         name=wanted.name,
         partition_count=max(count, 0),
         replication_factor=factor,
-        config=from_kafka(values, factor) | declarations(values),
+        config=from_kafka(values, factor) | declaration_overrides(values),
     )
 
 
 async def create_partitions(
-    parts: Parts, request: Request[grow.CreatePartitionsRequest]
+    parts: KafkaNodeServices, request: KafkaRequest[grow.CreatePartitionsRequest]
 ) -> grow.CreatePartitionsResponse:
     """Add partitions until each topic has `count` in total."""
     results = []
-    for name, entries in grouped(request.body.topics, lambda each: each.name).items():
+    for name, entries in group_by(request.body.topics, lambda each: each.name).items():
         results.append(result := grow.CreatePartitionsTopicResult(name))
-        async with refusing(result, _if_invalid(entries[0].assignments)):
-            wanted, topic = only(name, entries), find_topic(parts, request.call, name)
+        async with capture_error_in(result, _code_for_invalid_request(entries[0].assignments)):
+            wanted = single_entry(name, entries)
+            topic = find_topic(parts, request.call, name)
             assigned = enumerate(wanted.assignments or (), len(topic.partitions))
             call = pb.AddPartitionsRequest(
                 name=name,
                 partition_count=max(wanted.count, 0),
-                assignments=[assignment(name, at, each.broker_ids) for at, each in assigned],
+                assignments=[native_assignment(name, at, each.broker_ids) for at, each in assigned],
                 validate_only=request.body.validate_only,
             )
-            await request.native("AddPartitions", call, pb.AddPartitionsResponse)
+            await request.call_native("AddPartitions", call, pb.AddPartitionsResponse)
     changed = [each.name for each in results if not each.error_code]
     await _await_propagation(parts, changed, request.body.timeout_ms)
     return grow.CreatePartitionsResponse(results=results)
 
 
-def _if_invalid(assignments: Sequence[object] | None) -> ErrorCode:
+def _code_for_invalid_request(assignments: Sequence[object] | None) -> ErrorCode:
     return ErrorCode.INVALID_REPLICA_ASSIGNMENT if assignments else ErrorCode.INVALID_REQUEST
 
 
 async def delete_topics(
-    parts: Parts, request: Request[delete.DeleteTopicsRequest]
+    parts: KafkaNodeServices, request: KafkaRequest[delete.DeleteTopicsRequest]
 ) -> delete.DeleteTopicsResponse:
     """Delete topics by name or by id. A user who may not delete a topic does not learn its name."""
-    body, view, results = request.body, parts.cluster.view, []
+    body = request.body
+    view = parts.cluster.view
+    results = []
     named = [*body.topics, *map(delete.DeleteTopicState, body.topic_names)]
-    for (name, uuid), entries in grouped(named, lambda each: (each.name, each.topic_id)).items():
+    for (name, uuid), entries in group_by(named, lambda each: (each.name, each.topic_id)).items():
         results.append(result := delete.DeletableTopicResult(name, uuid))
-        async with refusing(result):
-            only(name or uuid.hex(), entries)
+        async with capture_error_in(result):
+            single_entry(name or uuid.hex(), entries)
             if bool(name) == (uuid != NO_UUID):
-                raise invalid("give a topic's name or its id, not both")
+                raise invalid_request_error("give a topic's name or its id, not both")
             if name:
-                topic, call = view.topic(name), pb.DeleteTopicRequest(name=name)
-            elif topic := topic_of(view, uuid):
+                topic = view.topic(name)
+                call = pb.DeleteTopicRequest(name=name)
+            elif topic := topic_by_uuid(view, uuid):
                 request.call.permit.require(topic.topic_id)
                 call = pb.DeleteTopicRequest(name=topic.name, topic_id=topic.topic_id)
             else:
                 raise StreamlogError(Reason.UNKNOWN_TOPIC, "no topic has this id")
-            await request.native("DeleteTopic", call, pb.DeleteTopicResponse)
+            await request.call_native("DeleteTopic", call, pb.DeleteTopicResponse)
             if topic:
-                result.name, result.topic_id = topic.name, uuid_of(view, topic.topic_id)
+                result.name, result.topic_id = topic.name, kafka_topic_uuid(view, topic.topic_id)
         if uuid != NO_UUID and result.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
             result.error_code = ErrorCode.UNKNOWN_TOPIC_ID
     await _await_propagation(parts, [each.name or "" for each in results if not each.error_code], 0)
     return delete.DeleteTopicsResponse(responses=results)
 
 
-async def _await_propagation(parts: Parts, names: Sequence[str], timeout_ms: int) -> None:
+async def _await_propagation(
+    parts: KafkaNodeServices, names: Sequence[str], timeout_ms: int
+) -> None:
     """Wait until the changed topics have leaders, and all nodes know of the change.
 
     Clients use the topics at once, at any node. The elections get half of the client's timeout.
@@ -172,7 +191,7 @@ async def _await_propagation(parts: Parts, names: Sequence[str], timeout_ms: int
 
 
 async def delete_records(
-    parts: Parts, request: Request[trim.DeleteRecordsRequest]
+    parts: KafkaNodeServices, request: KafkaRequest[trim.DeleteRecordsRequest]
 ) -> trim.DeleteRecordsResponse:
     """Delete the records below each offset."""
 
@@ -180,21 +199,24 @@ async def delete_records(
         name: str, wanted: trim.DeleteRecordsPartition
     ) -> trim.DeleteRecordsPartitionResult:
         await asyncio.sleep(0)
-        number, call = wanted.partition_index, TrimPartitionsRequest()
+        number = wanted.partition_index
+        call = TrimPartitionsRequest()
         try:
-            partition = find_leader(parts, request.call, name, number)
+            partition = find_led_partition(parts, request.call, name, number)
             partition.first_offset()  # Raises while a new leader does not know the end.
-            before = partition.data_end if wanted.offset == END else wanted.offset
+            before = partition.data_end if wanted.offset == END_OFFSET else wanted.offset
             if not 0 <= before <= partition.data_end:
                 return trim.DeleteRecordsPartitionResult(number, -1, ErrorCode.OFFSET_OUT_OF_RANGE)
             topic_id = partition.group.creation.topic_id
             call.trims.add(topic_id=topic_id, partition=number, before_offset=before)
-            (done,) = (await request.native("TrimPartitions", call, TrimPartitionsResponse)).results
+            (done,) = (
+                await request.call_native("TrimPartitions", call, TrimPartitionsResponse)
+            ).results
             if done.HasField("error"):
                 raise StreamlogError(Reason[done.error.reason], done.error.message)
             return trim.DeleteRecordsPartitionResult(number, await partition.data_start())
         except StreamlogError as error:
-            return trim.DeleteRecordsPartitionResult(number, -1, code_of(error))
+            return trim.DeleteRecordsPartitionResult(number, -1, kafka_error_code(error))
 
     results = []
     for topic in request.body.topics:

@@ -13,8 +13,12 @@ from streamlog.cluster.metadata.stored_access import entries_to_proto
 from streamlog.model.access import scram
 from streamlog.model.access.checks import check_entry
 from streamlog.model.access.entries import ANY, Quota, User
-from streamlog.protocols.kafka.admin.entries import grouped, invalid, refusing
-from streamlog.protocols.kafka.api import Parts, Request
+from streamlog.protocols.kafka.admin.entries import (
+    capture_error_in,
+    group_by,
+    invalid_request_error,
+)
+from streamlog.protocols.kafka.api import KafkaNodeServices, KafkaRequest
 from streamlog.protocols.kafka.errors import ErrorCode
 from streamlog.protocols.kafka.messages import alter_user_scram_credentials as alter
 from streamlog.protocols.kafka.messages import describe_client_quotas as quotas
@@ -22,18 +26,18 @@ from streamlog.protocols.kafka.messages import describe_user_scram_credentials a
 from streamlog.v1.access_service_pb2 import AlterAccessRequest, AlterAccessResponse
 
 _MECHANISMS: Final = {1: scram.SHA_256, 2: scram.SHA_512}
-_NUMBERS: Final = {name: number for number, name in _MECHANISMS.items()}
-_RATES: Final = {
+_MECHANISM_NUMBERS: Final = {name: number for number, name in _MECHANISMS.items()}
+_QUOTA_RATE_NAMES: Final = {
     "producer_byte_rate": "produce_bytes_per_second",
     "consumer_byte_rate": "fetch_bytes_per_second",
 }
-_EXACT, _DEFAULT = 0, 1
+_MATCH_EXACT, _MATCH_DEFAULT = 0, 1
 """The match types of a quota filter. Any other type matches every name."""
-_Change = alter.ScramCredentialDeletion | alter.ScramCredentialUpsertion
+_CredentialChange = alter.ScramCredentialDeletion | alter.ScramCredentialUpsertion
 
 
 async def describe_credentials(
-    parts: Parts, request: Request[describe.DescribeUserScramCredentialsRequest]
+    parts: KafkaNodeServices, request: KafkaRequest[describe.DescribeUserScramCredentialsRequest]
 ) -> describe.DescribeUserScramCredentialsResponse:
     """Describe the credentials of the named users, or of all users who have a password."""
     users = {
@@ -44,10 +48,11 @@ async def describe_credentials(
     for name in named or sorted(users):
         results.append(result := describe.DescribeUserScramCredentialsResult(name))
         if named[name] > 1:
-            result.error_code, result.error_message = ErrorCode.DUPLICATE_RESOURCE, "name it once"
+            result.error_code = ErrorCode.DUPLICATE_RESOURCE
+            result.error_message = "name it once"
         elif name in users:
             result.credential_infos = [
-                describe.CredentialInfo(_NUMBERS[each.mechanism], each.iterations)
+                describe.CredentialInfo(_MECHANISM_NUMBERS[each.mechanism], each.iterations)
                 for each in users[name].credentials
             ]
         else:
@@ -57,57 +62,65 @@ async def describe_credentials(
 
 
 async def alter_credentials(
-    request: Request[alter.AlterUserScramCredentialsRequest],
+    request: KafkaRequest[alter.AlterUserScramCredentialsRequest],
 ) -> alter.AlterUserScramCredentialsResponse:
     """Set and delete credentials. Setting the first one creates the user.
 
     Deleting the last one keeps the user, with its ACLs and API keys.
     """
-    every: list[_Change] = [*request.body.deletions, *request.body.upsertions]
+    every: list[_CredentialChange] = [*request.body.deletions, *request.body.upsertions]
     results = []
-    for name, changes in grouped(every, lambda each: each.name).items():
+    for name, changes in group_by(every, lambda each: each.name).items():
         results.append(result := alter.AlterUserScramCredentialsResult(name))
         mechanisms = {each.mechanism for each in changes}
         if not mechanisms <= _MECHANISMS.keys():
             result.error_code = ErrorCode.UNSUPPORTED_SASL_MECHANISM
-            result.error_message = f"the mechanism must be {' or '.join(_NUMBERS)}"
+            result.error_message = f"the mechanism must be {' or '.join(_MECHANISM_NUMBERS)}"
         elif len(mechanisms) < len(changes):
             result.error_code = ErrorCode.DUPLICATE_RESOURCE
             result.error_message = "name each mechanism of a user once"
         else:
-            async with refusing(result, ErrorCode.UNACCEPTABLE_CREDENTIAL):
-                user = User(name, tuple(map(_credential, changes)))
+            async with capture_error_in(result, ErrorCode.UNACCEPTABLE_CREDENTIAL):
+                user = User(name, tuple(map(_to_credential, changes)))
                 call = AlterAccessRequest(put=entries_to_proto([user]), merge_credentials=True)
-                await request.native("AlterAccess", call, AlterAccessResponse)
+                await request.call_native("AlterAccess", call, AlterAccessResponse)
     return alter.AlterUserScramCredentialsResponse(results=results)
 
 
-def _credential(change: _Change) -> scram.ScramCredential:
+def _to_credential(change: _CredentialChange) -> scram.ScramCredential:
     mechanism = _MECHANISMS[change.mechanism]
     if isinstance(change, alter.ScramCredentialDeletion):
         return scram.ScramCredential(mechanism, 0)
-    salted, size = change.salted_password, hashlib.new(scram.MECHANISMS[mechanism]).digest_size
+    salted = change.salted_password
+    size = hashlib.new(scram.MECHANISMS[mechanism]).digest_size
     if len(salted) != size:
-        raise invalid(f"the salted password has {len(salted)} bytes, it must have {size}")
-    credential = scram.from_salted(mechanism, salted, change.salt, change.iterations)
+        raise invalid_request_error(
+            f"the salted password has {len(salted)} bytes, it must have {size}"
+        )
+    credential = scram.credential_from_salted(mechanism, salted, change.salt, change.iterations)
     check_entry(User(change.name, (credential,)))  # 0 iterations must not delete.
     return credential
 
 
 async def describe_quotas(
-    parts: Parts, request: Request[quotas.DescribeClientQuotasRequest]
+    parts: KafkaNodeServices, request: KafkaRequest[quotas.DescribeClientQuotasRequest]
 ) -> quotas.DescribeClientQuotasResponse:
     """Describe the byte rates of users, which are the only entities with quotas."""
-    state, body, entries = parts.cluster.view.state, request.body, []
+    state = parts.cluster.view.state
+    body = request.body
+    entries = []
     assert state is not None
     kinds = [each.entity_type for each in body.components]
     if kinds != ["user"] and (kinds or body.strict):
         return quotas.DescribeClientQuotasResponse()
-    named = [{_EXACT: each.match, _DEFAULT: ANY}.get(each.match_type) for each in body.components]
+    named = [
+        {_MATCH_EXACT: each.match, _MATCH_DEFAULT: ANY}.get(each.match_type)
+        for each in body.components
+    ]
     for quota in state.access.values():
         if isinstance(quota, Quota) and all(name in (None, quota.user) for name in named):
             entity = quotas.EntityData("user", None if quota.user == ANY else quota.user)
-            rates = ((key, quota.rates[ours]) for key, ours in _RATES.items())
+            rates = ((key, quota.rates[ours]) for key, ours in _QUOTA_RATE_NAMES.items())
             if values := [quotas.ValueData(key, rate) for key, rate in rates if rate]:
                 entries.append(quotas.EntryData([entity], values))
     return quotas.DescribeClientQuotasResponse(entries=entries)

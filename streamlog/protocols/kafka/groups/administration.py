@@ -13,10 +13,13 @@ from replication.errors import ReplicationError
 from replication.raft.effects import Role
 from streamlog.model.access.entries import ResourceType
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.protocols.kafka.api import Parts, Request
+from streamlog.protocols.kafka.api import KafkaNodeServices, KafkaRequest
 from streamlog.protocols.kafka.authorized_operations import authorized_operations
-from streamlog.protocols.kafka.errors import ErrorCode, code_of
-from streamlog.protocols.kafka.groups.embedded import CONSUMER, as_embedded
+from streamlog.protocols.kafka.errors import ErrorCode, kafka_error_code
+from streamlog.protocols.kafka.groups.embedded import (
+    CONSUMER_PROTOCOL_TYPE,
+    encode_classic_payloads,
+)
 from streamlog.protocols.kafka.messages.delete_groups import (
     DeletableGroupResult,
     DeleteGroupsRequest,
@@ -33,15 +36,17 @@ from streamlog.protocols.kafka.messages.list_groups import (
     ListGroupsRequest,
     ListGroupsResponse,
 )
-from streamlog.protocols.kafka.share.administration import ShareGroups
+from streamlog.protocols.kafka.share.administration import ShareGroupAdmin
 from streamlog.v1 import group_service_pb2 as pb
 
-NOT_FOUND_SINCE: Final = 6
+NOT_FOUND_SINCE_VERSION: Final = 6
 """The first version of DescribeGroups with an error for an unknown group. Older ones call it dead."""
 
 
 async def list_groups(
-    parts: Parts, share_groups: ShareGroups, request: Request[ListGroupsRequest]
+    parts: KafkaNodeServices,
+    share_groups: ShareGroupAdmin,
+    request: KafkaRequest[ListGroupsRequest],
 ) -> ListGroupsResponse:
     """List the groups that this node coordinates. Clients ask every node."""
     states = {each.lower() for each in request.body.states_filter}
@@ -54,10 +59,10 @@ async def list_groups(
             groups = await coordinator.read(lambda state: state.groups)
         except (ReplicationError, StreamlogError):
             return ListGroupsResponse(error_code=ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
-        listed += map(_listed, groups.values())
+        listed += map(_to_listed_group, groups.values())
     shown = [
         each
-        for each in (*listed, *share_groups.listed(types))
+        for each in (*listed, *share_groups.list_groups(types))
         if (not states or each.group_state.lower() in states)
         and (not types or each.group_type in types)
         and request.call.permit.allows(each.group_id)
@@ -65,21 +70,25 @@ async def list_groups(
     return ListGroupsResponse(groups=shown)
 
 
-def _listed(group: Group) -> ListedGroup:
+def _to_listed_group(group: Group) -> ListedGroup:
     """Summarize a group for ListGroups. A group that never had a member is listed as classic."""
     if group.protocol_type or not group.assignor:
         return ListedGroup(group.name, group.protocol_type, classic_phase(group).value, "classic")
-    return ListedGroup(group.name, CONSUMER, group_phase(group).name.title(), CONSUMER)
+    return ListedGroup(
+        group.name, CONSUMER_PROTOCOL_TYPE, group_phase(group).name.title(), CONSUMER_PROTOCOL_TYPE
+    )
 
 
-async def describe(parts: Parts, request: Request[DescribeGroupsRequest]) -> DescribeGroupsResponse:
+async def describe_groups(
+    parts: KafkaNodeServices, request: KafkaRequest[DescribeGroupsRequest]
+) -> DescribeGroupsResponse:
     """Describe each named group once."""
     names = map(GroupName, dict.fromkeys(request.body.groups))
-    return DescribeGroupsResponse(groups=[await _describe(parts, request, n) for n in names])
+    return DescribeGroupsResponse(groups=[await _describe_group(parts, request, n) for n in names])
 
 
-async def _describe(
-    parts: Parts, request: Request[DescribeGroupsRequest], name: GroupName
+async def _describe_group(
+    parts: KafkaNodeServices, request: KafkaRequest[DescribeGroupsRequest], name: GroupName
 ) -> DescribedGroup:
     await asyncio.sleep(0)  # A request may have thousands of groups.
     try:
@@ -88,26 +97,31 @@ async def _describe(
             name, lambda at: at.read(lambda state: state.groups.get(name))
         )
     except StreamlogError as error:
-        return DescribedGroup(code_of(error, coordinator=True), group_id=name)
-    if group is None and request.version >= NOT_FOUND_SINCE:
+        return DescribedGroup(kafka_error_code(error, coordinator=True), group_id=name)
+    if group is None and request.version >= NOT_FOUND_SINCE_VERSION:
         why = f"no consumer group is named {name!r}"
         return DescribedGroup(ErrorCode.GROUP_ID_NOT_FOUND, why, name, "Dead")
-    answer = _described(group) if group else DescribedGroup(group_id=name, group_state="Dead")
+    answer = (
+        _to_described_group(group) if group else DescribedGroup(group_id=name, group_state="Dead")
+    )
     if request.body.include_authorized_operations:
-        view, call = parts.cluster.view, request.call
+        view = parts.cluster.view
+        call = request.call
         answer.authorized_operations = authorized_operations(view, call, ResourceType.GROUP, name)
     return answer
 
 
-def _described(group: Group) -> DescribedGroup:
+def _to_described_group(group: Group) -> DescribedGroup:
     """Describe a group. Only a stable group reports its protocol, metadata and assignments."""
-    stable, members = group_phase(group) is GroupPhase.STABLE, []
-    for member in group.in_order():
-        info, embedded = member.info, (b"", b"")
+    stable = group_phase(group) is GroupPhase.STABLE
+    members = []
+    for member in group.members_in_join_order():
+        info = member.info
+        embedded = (b"", b"")
         if stable and group.protocol_type:
             embedded = member.metadata_of(group.assignor), member.assignment
         elif stable:
-            embedded = as_embedded(group, member)
+            embedded = encode_classic_payloads(group, member)
         members.append(
             DescribedGroupMember(
                 info.member_id,
@@ -120,31 +134,31 @@ def _described(group: Group) -> DescribedGroup:
     return DescribedGroup(
         group_id=group.name,
         group_state=(ClassicPhase.STABLE if stable else classic_phase(group)).value,
-        protocol_type=_listed(group).protocol_type,
+        protocol_type=_to_listed_group(group).protocol_type,
         protocol_data=group.assignor if stable else "",
         members=members,
     )
 
 
-async def delete(
-    share_groups: ShareGroups, request: Request[DeleteGroupsRequest]
+async def delete_groups(
+    share_groups: ShareGroupAdmin, request: KafkaRequest[DeleteGroupsRequest]
 ) -> DeleteGroupsResponse:
     """Delete each named group with its offsets. If no consumer group has a name, try a share group."""
     results = [DeletableGroupResult(name) for name in dict.fromkeys(request.body.groups_names)]
     for result in results:
         await asyncio.sleep(0)
         try:
-            await _delete(share_groups, request, result.group_id)
+            await _delete_group(share_groups, request, result.group_id)
         except StreamlogError as error:
-            result.error_code = code_of(error, coordinator=True)
+            result.error_code = kafka_error_code(error, coordinator=True)
     return DeleteGroupsResponse(results=results)
 
 
-async def _delete(
-    share_groups: ShareGroups, request: Request[DeleteGroupsRequest], name: str
+async def _delete_group(
+    share_groups: ShareGroupAdmin, request: KafkaRequest[DeleteGroupsRequest], name: str
 ) -> None:
     try:
-        await request.native(
+        await request.call_native(
             "DeleteGroup", pb.DeleteGroupRequest(group=name), pb.DeleteGroupResponse
         )
     except StreamlogError as error:

@@ -6,13 +6,13 @@ from collections.abc import Callable
 from functools import partial
 
 from streamlog.model.errors import StreamlogError
-from streamlog.protocols.kafka.api import AnyApi, Api, Parts
+from streamlog.protocols.kafka.api import AnyApi, KafkaApi, KafkaNodeServices
 from streamlog.protocols.kafka.codec import Message
-from streamlog.protocols.kafka.errors import code_of
+from streamlog.protocols.kafka.errors import kafka_error_code
 from streamlog.protocols.kafka.groups import administration, offset_fetch, offsets
-from streamlog.protocols.kafka.groups.classic import ClassicMembers
-from streamlog.protocols.kafka.groups.consumer_describe import consumer_describe
-from streamlog.protocols.kafka.groups.consumer_heartbeat import ConsumerHeartbeats
+from streamlog.protocols.kafka.groups.classic import ClassicGroupHandler
+from streamlog.protocols.kafka.groups.consumer_describe import describe_consumer_groups
+from streamlog.protocols.kafka.groups.consumer_heartbeat import ConsumerHeartbeatHandler
 from streamlog.protocols.kafka.groups.find_coordinator import find_coordinator
 from streamlog.protocols.kafka.messages.consumer_group_describe import ConsumerGroupDescribeRequest
 from streamlog.protocols.kafka.messages.consumer_group_heartbeat import (
@@ -32,28 +32,38 @@ from streamlog.protocols.kafka.messages.offset_delete import (
 )
 from streamlog.protocols.kafka.messages.offset_fetch import OffsetFetchRequest
 from streamlog.protocols.kafka.messages.sync_group import SyncGroupRequest
-from streamlog.protocols.kafka.share.administration import ShareGroups
+from streamlog.protocols.kafka.share.administration import ShareGroupAdmin
 
 
-def apis(parts: Parts, share_groups: ShareGroups) -> list[AnyApi]:
-    consumers = ConsumerHeartbeats(parts)
-    members = ClassicMembers(parts)
+def apis(parts: KafkaNodeServices, share_groups: ShareGroupAdmin) -> list[AnyApi]:
+    consumers = ConsumerHeartbeatHandler(parts)
+    members = ClassicGroupHandler(parts)
     return [
-        Api(ConsumerGroupHeartbeatRequest, consumers.handle, consumers.refused),
-        Api(ConsumerGroupDescribeRequest, partial(consumer_describe, parts)),
-        Api(FindCoordinatorRequest, partial(find_coordinator, parts)),
-        Api(JoinGroupRequest, members.join, members.join_refused),
-        Api(SyncGroupRequest, members.sync, members.sync_refused),
-        Api(HeartbeatRequest, members.heartbeat, _code_in(HeartbeatResponse)),
-        Api(LeaveGroupRequest, members.leave, _code_in(LeaveGroupResponse)),
-        Api(ListGroupsRequest, partial(administration.list_groups, parts, share_groups)),
-        Api(DescribeGroupsRequest, partial(administration.describe, parts)),
-        Api(DeleteGroupsRequest, partial(administration.delete, share_groups)),
-        Api(OffsetCommitRequest, partial(offsets.commit, parts), offsets.commit_refused),
-        Api(OffsetFetchRequest, partial(offset_fetch.fetch, parts)),
-        Api(OffsetDeleteRequest, partial(offsets.delete, parts), _code_in(OffsetDeleteResponse)),
+        KafkaApi(ConsumerGroupHeartbeatRequest, consumers.handle, consumers.error_response),
+        KafkaApi(ConsumerGroupDescribeRequest, partial(describe_consumer_groups, parts)),
+        KafkaApi(FindCoordinatorRequest, partial(find_coordinator, parts)),
+        KafkaApi(JoinGroupRequest, members.join, members.join_error_response),
+        KafkaApi(SyncGroupRequest, members.sync, members.sync_error_response),
+        KafkaApi(HeartbeatRequest, members.heartbeat, _error_response_builder(HeartbeatResponse)),
+        KafkaApi(LeaveGroupRequest, members.leave, _error_response_builder(LeaveGroupResponse)),
+        KafkaApi(ListGroupsRequest, partial(administration.list_groups, parts, share_groups)),
+        KafkaApi(DescribeGroupsRequest, partial(administration.describe_groups, parts)),
+        KafkaApi(DeleteGroupsRequest, partial(administration.delete_groups, share_groups)),
+        KafkaApi(
+            OffsetCommitRequest,
+            partial(offsets.commit_offsets, parts),
+            offsets.commit_error_response,
+        ),
+        KafkaApi(OffsetFetchRequest, partial(offset_fetch.fetch_offsets, parts)),
+        KafkaApi(
+            OffsetDeleteRequest,
+            partial(offsets.delete_offsets, parts),
+            _error_response_builder(OffsetDeleteResponse),
+        ),
     ]
 
 
-def _code_in(response: Callable[..., Message]) -> Callable[[object, StreamlogError], Message]:
-    return lambda _, error: response(error_code=code_of(error, coordinator=True))
+def _error_response_builder(
+    response: Callable[..., Message],
+) -> Callable[[object, StreamlogError], Message]:
+    return lambda _, error: response(error_code=kafka_error_code(error, coordinator=True))

@@ -21,7 +21,7 @@ from consumer_groups.limits import (
     REBALANCE_TIMEOUT_MS_MIN,
 )
 from consumer_groups.types import (
-    NOBODY,
+    NO_MEMBER,
     ClassicCaller,
     Epoch,
     GroupName,
@@ -29,15 +29,15 @@ from consumer_groups.types import (
     MemberId,
     MemberInfo,
 )
-from streamlog.access.audit import address_of
+from streamlog.access.audit import caller_host
 from streamlog.groups import classic
 from streamlog.groups.coordinator import GroupCoordinator
-from streamlog.model.cluster_version import KAFKA, version_needed
+from streamlog.model.cluster_version import VERSION_WITH_KAFKA, version_needed_message
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.model.log_limit import LogLimit
-from streamlog.protocols.kafka.api import Parts, Request
-from streamlog.protocols.kafka.errors import ErrorCode, code_of
-from streamlog.protocols.kafka.groups.embedded import assignments_of, subscription_of
+from streamlog.model.log_limit import LogRateLimiter
+from streamlog.protocols.kafka.api import KafkaNodeServices, KafkaRequest
+from streamlog.protocols.kafka.errors import ErrorCode, kafka_error_code
+from streamlog.protocols.kafka.groups.embedded import decode_assignments, decode_subscription
 from streamlog.protocols.kafka.messages.heartbeat import HeartbeatRequest, HeartbeatResponse
 from streamlog.protocols.kafka.messages.join_group import (
     JoinGroupRequest,
@@ -52,7 +52,7 @@ from streamlog.protocols.kafka.messages.leave_group import (
 )
 from streamlog.protocols.kafka.messages.sync_group import SyncGroupRequest, SyncGroupResponse
 
-_LOGGED: Final = (
+_LOGGED_REASONS: Final = (
     Reason.GROUP_FULL,
     Reason.INCONSISTENT_GROUP_PROTOCOL,
     Reason.INVALID_REQUEST,
@@ -63,7 +63,7 @@ _LOGGED: Final = (
 )
 """Errors that are logged, because a person must act and the responses have no message field."""
 
-KAFKA_PYTHON_JOIN_S: Final = 0.5
+KAFKA_PYTHON_JOIN_DELAY_S: Final = 0.5
 """How long the first JoinGroup of a kafka-python member is delayed, to avoid a bug of that client.
 
 kafka-python 3.0 asks for its topics' metadata 100 ms after it subscribes. If it has become the leader
@@ -74,36 +74,43 @@ hides this bug, because its first rebalance takes three seconds.
 _LOG = logging.getLogger(__name__)
 
 
-def caller_of(group: str, member: str, instance: str | None, generation: int = 0) -> ClassicCaller:
+def classic_caller(
+    group: str, member: str, instance: str | None, generation: int = 0
+) -> ClassicCaller:
     """Build the caller's identity from the fields of a request."""
     return ClassicCaller(
         GroupName(group), MemberId(member), InstanceId(instance or ""), Epoch(generation)
     )
 
 
-class ClassicMembers:
+class ClassicGroupHandler:
     """Handles the requests of members that use Kafka's classic group protocol."""
 
-    def __init__(self, parts: Parts) -> None:
-        self._parts, self._call = parts, parts.native.group_coordinators.call
-        self._log_limit = LogLimit(lambda: parts.clock.monotonic_ms() / 1_000)
+    def __init__(self, parts: KafkaNodeServices) -> None:
+        self._parts = parts
+        self._call_coordinator = parts.native.group_coordinators.call
+        self._log_limit = LogRateLimiter(lambda: parts.clock.monotonic_ms() / 1_000)
 
-    async def join(self, request: Request[JoinGroupRequest]) -> JoinGroupResponse:
+    async def join(self, request: KafkaRequest[JoinGroupRequest]) -> JoinGroupResponse:
         """Join the group, and respond when all members have joined."""
         state = self._parts.cluster.view.state
-        if state is not None and state.cluster_version < KAFKA:
+        if state is not None and state.cluster_version < VERSION_WITH_KAFKA:
             raise StreamlogError(
                 Reason.UNSUPPORTED_VERSION,
-                version_needed("classic groups", KAFKA, state.cluster_version),
+                version_needed_message("classic groups", VERSION_WITH_KAFKA, state.cluster_version),
             )
-        if request.software == "kafka-python" and not request.body.member_id:
-            await asyncio.sleep(KAFKA_PYTHON_JOIN_S)
-        return await self._call(request.body.group_id, partial(self._join, request))
+        if request.client_software == "kafka-python" and not request.body.member_id:
+            await asyncio.sleep(KAFKA_PYTHON_JOIN_DELAY_S)
+        return await self._call_coordinator(
+            request.body.group_id, partial(self._join_at_coordinator, request)
+        )
 
-    async def _join(
-        self, request: Request[JoinGroupRequest], at: GroupCoordinator
+    async def _join_at_coordinator(
+        self, request: KafkaRequest[JoinGroupRequest], coordinator: GroupCoordinator
     ) -> JoinGroupResponse:
-        body, info, waits = request.body, self._member_info(request), at.leading().classic
+        body = request.body
+        info = self._member_info(request)
+        waits = coordinator.leader_state().classic_waiters
         name = GroupName(body.group_id)
         command = ClassicJoin(
             name,
@@ -113,112 +120,124 @@ class ClassicMembers:
             tuple(each.metadata for each in body.protocols),
             self._parts.consumer_groups.catalogs.current(),
             self._parts.clock.wall_ms(),
-            is_new=not body.member_id or waits.take_pending(name, info.member_id),
-            reason=printable(body.reason or ""),
+            is_new=not body.member_id or waits.take_pending_id(name, info.member_id),
+            reason=to_printable(body.reason or ""),
             user=request.call.principal.user,
         )
         if request.version >= 4 and not body.member_id and not info.instance_id:
-            check_join(at.state, command)
-            waits.add_pending(name, info.member_id)
+            check_join(coordinator.state, command)
+            waits.add_pending_id(name, info.member_id)
             return JoinGroupResponse(0, ErrorCode.MEMBER_ID_REQUIRED, member_id=info.member_id)
-        return _joined(*await classic.join(at, command), info.member_id, request.version)
+        return _join_response(
+            *await classic.join(coordinator, command), info.member_id, request.version
+        )
 
-    def _member_info(self, request: Request[JoinGroupRequest]) -> MemberInfo:
-        body, call = request.body, request.call
-        client_id, instance_id = printable(call.client_id), body.group_instance_id or ""
+    def _member_info(self, request: KafkaRequest[JoinGroupRequest]) -> MemberInfo:
+        body = request.body
+        call = request.call
+        client_id = to_printable(call.client_id)
+        instance_id = body.group_instance_id or ""
         unique = self._parts.random.getrandbits(128)
         rebalance_ms = body.rebalance_timeout_ms if request.version else body.session_timeout_ms
         return MemberInfo(
             MemberId(body.member_id or f"{instance_id or client_id}-{unique:032x}"),
-            subscription_of(body, call.permit),
+            decode_subscription(body, call.permit),
             InstanceId(instance_id),
             client_id,
-            address_of(call),
+            caller_host(call),
             session_timeout_ms=body.session_timeout_ms,
             rebalance_timeout_ms=max(rebalance_ms, REBALANCE_TIMEOUT_MS_MIN),
         )
 
-    async def sync(self, request: Request[SyncGroupRequest]) -> SyncGroupResponse:
+    async def sync(self, request: KafkaRequest[SyncGroupRequest]) -> SyncGroupResponse:
         """Return the member's assignment once the group leader's assignments are committed."""
         body = request.body
         check_range("number of assignments", len(body.assignments), 0, MEMBERS_PER_GROUP_MAX)
-        caller = caller_of(
+        caller = classic_caller(
             body.group_id, body.member_id, body.group_instance_id, body.generation_id
         )
         sent = tuple(
-            assignments_of(body.assignments, self._parts.consumer_groups.catalogs.current())
+            decode_assignments(body.assignments, self._parts.consumer_groups.catalogs.current())
         )
         command = ClassicSync(caller, sent, body.protocol_type or "", body.protocol_name or "")
-        group = await self._call(caller.group, lambda at: classic.sync(at, command))
+        group = await self._call_coordinator(caller.group, lambda at: classic.sync(at, command))
         assignment = group.members[caller.member_id].assignment
         return SyncGroupResponse(0, 0, group.protocol_type, group.assignor, assignment)
 
-    async def heartbeat(self, request: Request[HeartbeatRequest]) -> HeartbeatResponse:
+    async def heartbeat(self, request: KafkaRequest[HeartbeatRequest]) -> HeartbeatResponse:
         """Keep the member's session alive. An error notifies the member of a rebalance."""
         body = request.body
-        caller = caller_of(
+        caller = classic_caller(
             body.group_id, body.member_id, body.group_instance_id, body.generation_id
         )
-        await self._call(caller.group, lambda at: classic.heartbeat(at, caller))
+        await self._call_coordinator(caller.group, lambda at: classic.heartbeat(at, caller))
         return HeartbeatResponse()
 
-    async def leave(self, request: Request[LeaveGroupRequest]) -> LeaveGroupResponse:
+    async def leave(self, request: KafkaRequest[LeaveGroupRequest]) -> LeaveGroupResponse:
         """Remove one member, or several from version 3 on."""
         body = request.body
         if request.version < 3:
-            one = await self._leave(body.group_id, MemberIdentity(body.member_id))
+            one = await self._remove_member(body.group_id, MemberIdentity(body.member_id))
             return LeaveGroupResponse(error_code=one.error_code)
         return LeaveGroupResponse(
-            members=[await self._leave(body.group_id, m) for m in body.members]
+            members=[await self._remove_member(body.group_id, m) for m in body.members]
         )
 
-    async def _leave(self, name: str, member: MemberIdentity) -> MemberResponse:
-        caller = caller_of(name, member.member_id, member.group_instance_id)
+    async def _remove_member(self, name: str, member: MemberIdentity) -> MemberResponse:
+        caller = classic_caller(name, member.member_id, member.group_instance_id)
         answer = MemberResponse(member.member_id, member.group_instance_id)
 
         async def leave(at: GroupCoordinator) -> None:
-            group, now_ms = at.state.groups.get(caller.group), self._parts.clock.wall_ms()
+            group = at.state.groups.get(caller.group)
+            now_ms = self._parts.clock.wall_ms()
             if group is not None and group.members and not group.protocol_type:
                 # Kafka's admin clients remove members of any kind this way.
-                member_id = caller.member_id or group.instances.get(caller.instance_id, NOBODY)
+                member_id = caller.member_id or group.instances.get(caller.instance_id, NO_MEMBER)
                 await at.execute(Leave(caller.group, member_id, now_ms))
-            elif not at.leading().classic.take_pending(caller.group, caller.member_id):
+            elif not at.leader_state().classic_waiters.take_pending_id(
+                caller.group, caller.member_id
+            ):
                 await at.execute(ClassicLeave(caller, now_ms))
 
         try:
-            await self._call(name, leave)
+            await self._call_coordinator(name, leave)
         except StreamlogError as error:
             if error.reason not in (Reason.UNKNOWN_MEMBER, Reason.INSTANCE_ID_IN_USE):
                 raise
-            answer.error_code = code_of(error)
+            answer.error_code = kafka_error_code(error)
         return answer
 
-    def join_refused(
-        self, request: Request[JoinGroupRequest], error: StreamlogError
+    def join_error_response(
+        self, request: KafkaRequest[JoinGroupRequest], error: StreamlogError
     ) -> JoinGroupResponse:
         """Return the response to a JoinGroup that failed."""
-        return JoinGroupResponse(0, self._code(request, error), member_id=request.body.member_id)
+        return JoinGroupResponse(
+            0, self._log_and_map_error(request, error), member_id=request.body.member_id
+        )
 
-    def sync_refused(
-        self, request: Request[SyncGroupRequest], error: StreamlogError
+    def sync_error_response(
+        self, request: KafkaRequest[SyncGroupRequest], error: StreamlogError
     ) -> SyncGroupResponse:
         """Return the response to a SyncGroup that failed."""
-        return SyncGroupResponse(0, self._code(request, error))
+        return SyncGroupResponse(0, self._log_and_map_error(request, error))
 
-    def _code(self, request: Request[Any], error: StreamlogError) -> ErrorCode:
+    def _log_and_map_error(self, request: KafkaRequest[Any], error: StreamlogError) -> ErrorCode:
         """Return Kafka's code for a member's error, and log the error if a person must act on it."""
-        call, group = request.call, printable(request.body.group_id)
-        if error.reason in _LOGGED and self._log_limit.allows(address_of(call), error.message):
+        call = request.call
+        group = to_printable(request.body.group_id)
+        if error.reason in _LOGGED_REASONS and self._log_limit.allows(
+            caller_host(call), error.message
+        ):
             _LOG.warning(
                 "kafka_member_refused",
                 extra={"group": group, "peer": call.peer, "reason": error.message},
             )
         if error.metadata.get("field") == "session_timeout_ms":
             return ErrorCode.INVALID_SESSION_TIMEOUT
-        return code_of(error, coordinator=True)
+        return kafka_error_code(error, coordinator=True)
 
 
-def _joined(
+def _join_response(
     group: Group, replaced: MemberId, member_id: MemberId, version: int
 ) -> JoinGroupResponse:
     answer = JoinGroupResponse(
@@ -239,11 +258,11 @@ def _joined(
             JoinGroupResponseMember(
                 m.info.member_id, m.info.instance_id or None, m.metadata_of(group.assignor)
             )
-            for m in group.in_order()
+            for m in group.members_in_join_order()
         ]
     return answer
 
 
-def printable(text: str) -> str:
+def to_printable(text: str) -> str:
     """Escape and truncate a client's text, so that it can be stored and logged."""
     return (text if text.isprintable() else ascii(text))[:CLIENT_CHARACTERS_MAX]

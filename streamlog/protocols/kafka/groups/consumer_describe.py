@@ -10,16 +10,16 @@ from collections.abc import Iterable
 from itertools import groupby
 
 from consumer_groups.coordinator import state
-from consumer_groups.coordinator.draft import known_group
+from consumer_groups.coordinator.draft import require_group
 from consumer_groups.coordinator.queries import group_phase
 from consumer_groups.types import GroupName, TopicPartition
 from streamlog.cluster.view import ClusterView
 from streamlog.model.access.entries import ResourceType
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.protocols.kafka.api import Parts, Request
+from streamlog.protocols.kafka.api import KafkaNodeServices, KafkaRequest
 from streamlog.protocols.kafka.authorized_operations import authorized_operations
-from streamlog.protocols.kafka.errors import code_of
-from streamlog.protocols.kafka.groups.consumer_heartbeat import ASSIGNORS, AWAY
+from streamlog.protocols.kafka.errors import kafka_error_code
+from streamlog.protocols.kafka.groups.consumer_heartbeat import ASSIGNORS, STATIC_LEAVE_EPOCH
 from streamlog.protocols.kafka.messages.consumer_group_describe import (
     Assignment,
     ConsumerGroupDescribeRequest,
@@ -28,20 +28,22 @@ from streamlog.protocols.kafka.messages.consumer_group_describe import (
     Member,
     TopicPartitions,
 )
-from streamlog.protocols.kafka.topic_ids import uuid_of
+from streamlog.protocols.kafka.topic_ids import kafka_topic_uuid
 
 
-async def consumer_describe(
-    parts: Parts, request: Request[ConsumerGroupDescribeRequest]
+async def describe_consumer_groups(
+    parts: KafkaNodeServices, request: KafkaRequest[ConsumerGroupDescribeRequest]
 ) -> ConsumerGroupDescribeResponse:
     """Describe each group. After GROUP_ID_NOT_FOUND, clients fall back to DescribeGroups."""
-    view, call, groups = parts.cluster.view, request.call, []
+    view = parts.cluster.view
+    call = request.call
+    groups = []
     for name in dict.fromkeys(request.body.group_ids):
         try:
             call.permit.require(name)
-            group = await _described(parts, GroupName(name))
+            group = await _describe_group(parts, GroupName(name))
         except StreamlogError as error:
-            group = DescribedGroup(code_of(error, coordinator=True), error.message, name)
+            group = DescribedGroup(kafka_error_code(error, coordinator=True), error.message, name)
         if request.body.include_authorized_operations and not group.error_code:
             group.authorized_operations = authorized_operations(
                 view, call, ResourceType.GROUP, name
@@ -51,9 +53,9 @@ async def consumer_describe(
     return ConsumerGroupDescribeResponse(groups=groups)
 
 
-async def _described(parts: Parts, name: GroupName) -> DescribedGroup:
+async def _describe_group(parts: KafkaNodeServices, name: GroupName) -> DescribedGroup:
     group = await parts.native.group_coordinators.call(
-        name, lambda at: at.read(lambda state: known_group(state, name))
+        name, lambda at: at.read(lambda state: require_group(state, name))
     )
     if not group.assignor or group.protocol_type:
         raise StreamlogError(Reason.UNKNOWN_GROUP, f"group {name} is a classic group")
@@ -63,31 +65,36 @@ async def _described(parts: Parts, name: GroupName) -> DescribedGroup:
         group_epoch=group.epoch,
         assignment_epoch=group.target_epoch,
         assignor_name={ours: name for name, ours in ASSIGNORS.items()}[group.assignor],
-        members=[_member(parts.cluster.view, member) for member in group.in_order()],
+        members=[
+            _describe_member(parts.cluster.view, member) for member in group.members_in_join_order()
+        ],
     )
 
 
-def _member(view: ClusterView, member: state.Member) -> Member:
-    info, poller = member.info, member.poller
+def _describe_member(view: ClusterView, member: state.Member) -> Member:
+    info = member.info
+    poller = member.poller
     subscription = (poller or info).subscription
     return Member(
         member_id=info.member_id,
         instance_id=info.instance_id or None,
-        member_epoch=AWAY if poller and poller.away else (poller or member).epoch,
+        member_epoch=STATIC_LEAVE_EPOCH if poller and poller.away else (poller or member).epoch,
         client_id=info.client_id,
         client_host=info.client_host,
         subscribed_topic_names=subscription.topics,
         subscribed_topic_regex=subscription.pattern,
-        assignment=_assignment(view, member.owned),
-        target_assignment=_assignment(view, member.target),
+        assignment=_to_assignment(view, member.owned),
+        target_assignment=_to_assignment(view, member.target),
         member_type=1,  # Not classic.
     )
 
 
-def _assignment(view: ClusterView, partitions: Iterable[TopicPartition]) -> Assignment:
+def _to_assignment(view: ClusterView, partitions: Iterable[TopicPartition]) -> Assignment:
     return Assignment(
         [
-            TopicPartitions(uuid_of(view, topic_id), topic.name, [p.partition for p in run])
+            TopicPartitions(
+                kafka_topic_uuid(view, topic_id), topic.name, [p.partition for p in run]
+            )
             for topic_id, run in groupby(sorted(partitions), lambda p: p.topic_id)
             if (topic := view.topic_by_id(topic_id)) is not None
         ]

@@ -13,7 +13,7 @@ from itertools import groupby
 from typing import Final
 
 from consumer_groups.commands import Leave, Poll
-from consumer_groups.coordinator.draft import known_member
+from consumer_groups.coordinator.draft import require_member
 from consumer_groups.coordinator.state import Member
 from consumer_groups.errors import GroupError
 from consumer_groups.limits import (
@@ -22,7 +22,7 @@ from consumer_groups.limits import (
     TOPICS_PER_SUBSCRIPTION_MAX,
 )
 from consumer_groups.patterns import compile_pattern
-from consumer_groups.responses import Polled
+from consumer_groups.responses import PollResult
 from consumer_groups.types import (
     Epoch,
     GroupName,
@@ -37,26 +37,26 @@ from consumer_groups.types import (
     TopicPartition,
 )
 from replication.ports import Permit
-from streamlog.access.audit import address_of
+from streamlog.access.audit import caller_host
 from streamlog.cluster.metadata.checks import check_topic_name
-from streamlog.groups.catalogs import same_topics
+from streamlog.groups.catalogs import have_same_topics
 from streamlog.groups.codec import heartbeat_interval_ms
 from streamlog.groups.coordinator import GroupCoordinator
-from streamlog.model.cluster_version import KAFKA, version_needed
+from streamlog.model.cluster_version import VERSION_WITH_KAFKA, version_needed_message
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.model.log_limit import LogLimit
-from streamlog.protocols.kafka.api import Parts, Request
-from streamlog.protocols.kafka.errors import ErrorCode, code_of
-from streamlog.protocols.kafka.groups.classic import printable
+from streamlog.model.log_limit import LogRateLimiter
+from streamlog.protocols.kafka.api import KafkaNodeServices, KafkaRequest
+from streamlog.protocols.kafka.errors import ErrorCode, kafka_error_code
+from streamlog.protocols.kafka.groups.classic import to_printable
 from streamlog.protocols.kafka.messages.consumer_group_heartbeat import (
     Assignment,
     ConsumerGroupHeartbeatRequest,
     ConsumerGroupHeartbeatResponse,
     TopicPartitions,
 )
-from streamlog.protocols.kafka.topic_ids import topic_id_of, uuid_of
+from streamlog.protocols.kafka.topic_ids import kafka_topic_uuid, native_topic_id
 
-JOIN, LEAVE, AWAY = 0, -1, -2
+JOIN_EPOCH, LEAVE_EPOCH, STATIC_LEAVE_EPOCH = 0, -1, -2
 """The member epochs with which a member joins, leaves, or leaves temporarily as a static member."""
 ASSIGNORS: Final = {"uniform": "sticky", "range": "range"}
 """Maps Kafka's assignor names to streamlog's."""
@@ -64,92 +64,106 @@ SETTLED_INTERVAL_MS: Final = 1_000
 UNSETTLED_INTERVAL_MS: Final = 100
 INTERVAL_MS_PER_MEMBER: Final = 5
 """The heartbeat interval grows by this per member, so a group sends at most about 200 per second."""
-PATTERNS_MAX: Final = 256
+CACHED_PATTERNS_MAX: Final = 256
 """The number of patterns whose matches are cached."""
 
-_ANCHORS: Final = re.compile(r"(?<=[(|:])\^|\$(?=[)|])")
+_REGEX_ANCHORS: Final = re.compile(r"(?<=[(|:])\^|\$(?=[)|])")
 """Matches the regex anchors to remove from a pattern, because patterns always match whole names.
 
 librdkafka sends patterns such as `(^a.*)|(^b.*)`.
 """
-_CODES: Final = {
+_CODE_BY_REASON: Final = {
     Reason.STALE_MEMBER_EPOCH: ErrorCode.FENCED_MEMBER_EPOCH,
     Reason.UNKNOWN_ASSIGNOR: ErrorCode.UNSUPPORTED_ASSIGNOR,
     Reason.INVALID_PATTERN: ErrorCode.INVALID_REGULAR_EXPRESSION,
 }
-_LOGGED: Final = (ErrorCode.INVALID_REQUEST, ErrorCode.INVALID_REGULAR_EXPRESSION)
+_LOGGED_CODES: Final = (ErrorCode.INVALID_REQUEST, ErrorCode.INVALID_REGULAR_EXPRESSION)
 """Errors that are logged, because their code says little and librdkafka drops their message."""
 _LOG = logging.getLogger(__name__)
 
-Heartbeat = Request[ConsumerGroupHeartbeatRequest]
+HeartbeatRequest = KafkaRequest[ConsumerGroupHeartbeatRequest]
 
 
-class ConsumerHeartbeats:
+class ConsumerHeartbeatHandler:
     """Handles the heartbeats of members that use `group.protocol=consumer`."""
 
-    def __init__(self, parts: Parts) -> None:
+    def __init__(self, parts: KafkaNodeServices) -> None:
         self._parts = parts
-        self._log_limit = LogLimit(lambda: parts.clock.monotonic_ms() / 1_000)
+        self._log_limit = LogRateLimiter(lambda: parts.clock.monotonic_ms() / 1_000)
         self._catalog = TopicCatalog.of(0, ())
-        self._matches: dict[str, list[str]] = {}
+        self._topics_by_pattern: dict[str, list[str]] = {}
         """The topic names in `_catalog` that each pattern matches."""
 
-    async def handle(self, request: Heartbeat) -> ConsumerGroupHeartbeatResponse:
+    async def handle(self, request: HeartbeatRequest) -> ConsumerGroupHeartbeatResponse:
         """Handle a heartbeat, and respond when everything that it depends on is committed."""
-        body, state = request.body, self._parts.cluster.view.state
-        if state is not None and state.cluster_version < KAFKA:
+        body = request.body
+        state = self._parts.cluster.view.state
+        if state is not None and state.cluster_version < VERSION_WITH_KAFKA:
             raise StreamlogError(
                 Reason.INVALID_REQUEST,
-                version_needed(
-                    "members with group.protocol=consumer", KAFKA, state.cluster_version
+                version_needed_message(
+                    "members with group.protocol=consumer",
+                    VERSION_WITH_KAFKA,
+                    state.cluster_version,
                 ),
             )
-        _check(body)
-        if request.version == 0 and body.member_epoch == JOIN and not body.member_id:
+        _validate_heartbeat(body)
+        if request.version == 0 and body.member_epoch == JOIN_EPOCH and not body.member_id:
             body.member_id = f"{self._parts.random.getrandbits(128):032x}"
-        work = self._leave if body.member_epoch < JOIN else self._poll
+        work = self._leave_group if body.member_epoch < JOIN_EPOCH else self._join_or_heartbeat
         return await self._parts.native.group_coordinators.call(
             body.group_id, lambda at: work(at, request)
         )
 
-    def refused(self, request: Heartbeat, error: StreamlogError) -> ConsumerGroupHeartbeatResponse:
+    def error_response(
+        self, request: HeartbeatRequest, error: StreamlogError
+    ) -> ConsumerGroupHeartbeatResponse:
         """Return the response to a heartbeat that failed."""
-        code = _CODES.get(error.reason) or code_of(error, coordinator=True)
-        if code is ErrorCode.FENCED_INSTANCE_ID and request.body.member_epoch == JOIN:
+        code = _CODE_BY_REASON.get(error.reason) or kafka_error_code(error, coordinator=True)
+        if code is ErrorCode.FENCED_INSTANCE_ID and request.body.member_epoch == JOIN_EPOCH:
             code = ErrorCode.UNRELEASED_INSTANCE_ID
-        call, reason = request.call, error.message
-        if code in _LOGGED and self._log_limit.allows(address_of(call), reason):
-            group = printable(request.body.group_id)
+        call = request.call
+        reason = error.message
+        if code in _LOGGED_CODES and self._log_limit.allows(caller_host(call), reason):
+            group = to_printable(request.body.group_id)
             _LOG.warning(
                 "kafka_member_refused", extra={"group": group, "peer": call.peer, "reason": reason}
             )
         return ConsumerGroupHeartbeatResponse(error_code=code, error_message=error.message)
 
-    async def _leave(
-        self, at: GroupCoordinator, request: Heartbeat
+    async def _leave_group(
+        self, coordinator: GroupCoordinator, request: HeartbeatRequest
     ) -> ConsumerGroupHeartbeatResponse:
-        body, now_ms = request.body, self._parts.clock.wall_ms()
-        name, info = GroupName(body.group_id), (await _member(at, body)).info
-        if body.member_epoch == AWAY and info.instance_id:
+        body = request.body
+        now_ms = self._parts.clock.wall_ms()
+        name = GroupName(body.group_id)
+        info = (await _find_member(coordinator, body)).info
+        if body.member_epoch == STATIC_LEAVE_EPOCH and info.instance_id:
             catalog = self._parts.consumer_groups.catalogs.current()
-            await at.poll(Poll(name, info, Subscription(), catalog, now_ms, away=True))
+            await coordinator.poll(
+                Poll(name, info, Subscription(), catalog, now_ms, is_leaving_temporarily=True)
+            )
         else:
-            await at.execute(Leave(name, info.member_id, now_ms))
+            await coordinator.execute(Leave(name, info.member_id, now_ms))
         return ConsumerGroupHeartbeatResponse(
             member_id=body.member_id, member_epoch=body.member_epoch
         )
 
-    async def _poll(
-        self, at: GroupCoordinator, request: Heartbeat
+    async def _join_or_heartbeat(
+        self, coordinator: GroupCoordinator, request: HeartbeatRequest
     ) -> ConsumerGroupHeartbeatResponse:
-        body, parts = request.body, self._parts
-        if body.member_epoch == JOIN:
-            info, poller = _newcomer(request), Poller()
+        body = request.body
+        parts = self._parts
+        if body.member_epoch == JOIN_EPOCH:
+            info = _new_member_info(request)
+            poller = Poller()
         else:
-            member = await _member(at, body)
-            info, poller = member.info, member.poller or Poller()
-        names, pattern = body.subscribed_topic_names, body.subscribed_topic_regex
-        wanted = Subscription.to(
+            member = await _find_member(coordinator, body)
+            info = member.info
+            poller = member.poller or Poller()
+        names = body.subscribed_topic_names
+        pattern = body.subscribed_topic_regex
+        wanted = Subscription.of(
             *(poller.subscription.topics if names is None else names),
             pattern=poller.subscription.pattern if pattern is None else pattern,
         )
@@ -158,35 +172,37 @@ class ConsumerHeartbeats:
         catalog = parts.consumer_groups.catalogs.current()
         info = replace(
             info,
-            subscription=self._readable(wanted, catalog, request.call.permit),
+            subscription=self._resolve_readable_topics(wanted, catalog, request.call.permit),
             assignor=ASSIGNORS.get(body.server_assignor or "", info.assignor),
-            session_timeout_ms=parts.settings.now.groups_consumer_session_timeout_ms,
+            session_timeout_ms=parts.settings.current.groups_consumer_session_timeout_ms,
             rebalance_timeout_ms=min(
                 max(timeout_ms, REBALANCE_TIMEOUT_MS_MIN), REBALANCE_TIMEOUT_MS_MAX
             ),
         )
-        name, epoch = GroupName(body.group_id), Epoch(body.member_epoch)
-        owned, now_ms = self._owned(body), parts.clock.wall_ms()
+        name = GroupName(body.group_id)
+        epoch = Epoch(body.member_epoch)
+        owned = self._owned_partitions(body)
+        now_ms = parts.clock.wall_ms()
         user = request.call.principal.user
-        polled = await at.poll(
+        polled = await coordinator.poll(
             Poll(name, info, wanted, catalog, now_ms, epoch, owned, poller.epoch, user=user)
         )
-        is_known = polled.settled and polled.member_epoch == epoch and owned is None
+        is_known = polled.is_reconciled and polled.member_epoch == epoch and owned is None
         return ConsumerGroupHeartbeatResponse(
             member_id=body.member_id,
             member_epoch=polled.member_epoch,
-            heartbeat_interval_ms=_interval_ms(polled, info),
-            assignment=None if is_known else self._assignment(polled),
+            heartbeat_interval_ms=_next_heartbeat_interval_ms(polled, info),
+            assignment=None if is_known else self._to_assignment(polled),
         )
 
-    def _readable(
+    def _resolve_readable_topics(
         self, wanted: Subscription, catalog: TopicCatalog, permit: Permit
     ) -> Subscription:
         """Resolve a subscription to topic names. A pattern matches only topics that the user may read."""
         for name in wanted.topics:
             permit.require(name)
-        matches = self._matching(wanted.pattern, catalog) if wanted.pattern else ()
-        found = Subscription.to(*wanted.topics, *filter(permit.allows, matches))
+        matches = self._topics_matching(wanted.pattern, catalog) if wanted.pattern else ()
+        found = Subscription.of(*wanted.topics, *filter(permit.allows, matches))
         if len(found.topics) > TOPICS_PER_SUBSCRIPTION_MAX:
             raise StreamlogError(
                 Reason.TOO_MANY_TOPICS,
@@ -195,39 +211,50 @@ class ConsumerHeartbeats:
             )
         return found
 
-    def _matching(self, text: str, catalog: TopicCatalog) -> list[str]:
-        if not same_topics(catalog, self._catalog) or len(self._matches) >= PATTERNS_MAX:
-            self._catalog, self._matches = catalog, {}
-        if text not in self._matches:
-            pattern = compile_pattern(_ANCHORS.sub("", text))
-            self._matches[text] = sorted(filter(pattern.matches, catalog.by_name))
-        return self._matches[text]
+    def _topics_matching(self, text: str, catalog: TopicCatalog) -> list[str]:
+        if (
+            not have_same_topics(catalog, self._catalog)
+            or len(self._topics_by_pattern) >= CACHED_PATTERNS_MAX
+        ):
+            self._catalog = catalog
+            self._topics_by_pattern = {}
+        if text not in self._topics_by_pattern:
+            pattern = compile_pattern(_REGEX_ANCHORS.sub("", text))
+            self._topics_by_pattern[text] = sorted(filter(pattern.matches, catalog.by_name))
+        return self._topics_by_pattern[text]
 
-    def _owned(self, body: ConsumerGroupHeartbeatRequest) -> frozenset[TopicPartition] | None:
+    def _owned_partitions(
+        self, body: ConsumerGroupHeartbeatRequest
+    ) -> frozenset[TopicPartition] | None:
         if body.topic_partitions is None:
             return None
         return frozenset(
             TopicPartition(TopicId(topic_id), PartitionNumber(number))
             for each in body.topic_partitions
-            if (topic_id := topic_id_of(self._parts.cluster.view, each.topic_id)) is not None
+            if (topic_id := native_topic_id(self._parts.cluster.view, each.topic_id)) is not None
             for number in each.partitions
         )
 
-    def _assignment(self, polled: Polled) -> Assignment:
-        view, runs = self._parts.cluster.view, groupby(polled.assigned, lambda p: p.topic_id)
+    def _to_assignment(self, polled: PollResult) -> Assignment:
+        view = self._parts.cluster.view
+        runs = groupby(polled.assigned, lambda p: p.topic_id)
         return Assignment(
-            [TopicPartitions(uuid_of(view, key), [p.partition for p in run]) for key, run in runs]
+            [
+                TopicPartitions(kafka_topic_uuid(view, key), [p.partition for p in run])
+                for key, run in runs
+            ]
         )
 
 
-def _check(body: ConsumerGroupHeartbeatRequest) -> None:
-    if body.member_epoch < AWAY:
+def _validate_heartbeat(body: ConsumerGroupHeartbeatRequest) -> None:
+    if body.member_epoch < STATIC_LEAVE_EPOCH:
         raise StreamlogError(
-            Reason.INVALID_REQUEST, f"member epoch {body.member_epoch} is below {AWAY}"
+            Reason.INVALID_REQUEST,
+            f"member epoch {body.member_epoch} is below {STATIC_LEAVE_EPOCH}",
         )
     subscribes = body.subscribed_topic_names is not None or body.subscribed_topic_regex is not None
     may_join = subscribes and body.rebalance_timeout_ms >= 0 and not body.topic_partitions
-    if body.member_epoch == JOIN and not may_join:
+    if body.member_epoch == JOIN_EPOCH and not may_join:
         raise StreamlogError(
             Reason.INVALID_REQUEST,
             "a member that joins (epoch 0) must own nothing, name topics or a regex, and give a"
@@ -242,29 +269,35 @@ def _check(body: ConsumerGroupHeartbeatRequest) -> None:
         check_topic_name(name)
 
 
-async def _member(at: GroupCoordinator, body: ConsumerGroupHeartbeatRequest) -> Member:
+async def _find_member(
+    coordinator: GroupCoordinator, body: ConsumerGroupHeartbeatRequest
+) -> Member:
     """Return the heartbeat's member. Raise for an unknown one only after confirming the leadership."""
-    name, member_id = GroupName(body.group_id), MemberId(body.member_id)
+    name = GroupName(body.group_id)
+    member_id = MemberId(body.member_id)
     with suppress(GroupError):
-        return known_member(at.state, name, member_id)
-    state = await at.read(lambda state: state)
-    group, instance_id = state.groups.get(name), InstanceId(body.instance_id or "")
+        return require_member(coordinator.state, name, member_id)
+    state = await coordinator.read(lambda state: state)
+    group = state.groups.get(name)
+    instance_id = InstanceId(body.instance_id or "")
     if group is not None and (holder := group.instances.get(instance_id, member_id)) != member_id:
         raise StreamlogError(
             Reason.INSTANCE_ID_IN_USE,
             f"member {holder} has taken over instance id {instance_id}: instance ids must differ",
         )
-    return known_member(state, name, member_id)
+    return require_member(state, name, member_id)
 
 
-def _newcomer(request: Heartbeat) -> MemberInfo:
-    body, call = request.body, request.call
-    client_id, host = printable(call.client_id), printable(call.peer)
+def _new_member_info(request: HeartbeatRequest) -> MemberInfo:
+    body = request.body
+    call = request.call
+    client_id = to_printable(call.client_id)
+    host = to_printable(call.peer)
     instance_id = InstanceId(body.instance_id or "")
     return MemberInfo(MemberId(body.member_id), Subscription(), instance_id, client_id, host)
 
 
-def _interval_ms(polled: Polled, info: MemberInfo) -> int:
-    least_ms = SETTLED_INTERVAL_MS if polled.settled else UNSETTLED_INTERVAL_MS
+def _next_heartbeat_interval_ms(polled: PollResult, info: MemberInfo) -> int:
+    least_ms = SETTLED_INTERVAL_MS if polled.is_reconciled else UNSETTLED_INTERVAL_MS
     wanted_ms = max(least_ms, INTERVAL_MS_PER_MEMBER * polled.member_count)
     return min(wanted_ms, heartbeat_interval_ms(info.session_timeout_ms))

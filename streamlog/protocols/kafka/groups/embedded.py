@@ -21,7 +21,7 @@ from consumer_groups.types import (
     TopicPartition,
 )
 from replication.ports import Permit
-from streamlog.protocols.kafka.codec import Malformed, Reader, decode, encode
+from streamlog.protocols.kafka.codec import KafkaMessageReader, Malformed, decode, encode
 from streamlog.protocols.kafka.messages.consumer_protocol_assignment import (
     ConsumerProtocolAssignment,
 )
@@ -34,38 +34,39 @@ from streamlog.protocols.kafka.messages.consumer_protocol_subscription import (
 from streamlog.protocols.kafka.messages.join_group import JoinGroupRequest
 from streamlog.protocols.kafka.messages.sync_group import SyncGroupRequestAssignment
 
-CONSUMER: Final = "consumer"
-_VERSION: Final = bytes(2)
+CONSUMER_PROTOCOL_TYPE: Final = "consumer"
+_VERSION_PREFIX: Final = bytes(2)
 
 
-def subscription_of(body: JoinGroupRequest, permit: Permit) -> Subscription:
+def decode_subscription(body: JoinGroupRequest, permit: Permit) -> Subscription:
     """Return the subscribed topics that the user may read.
 
     Others are left out, because a description of the group would reveal whether they exist.
     """
-    if body.protocol_type != CONSUMER or not body.protocols:
+    if body.protocol_type != CONSUMER_PROTOCOL_TYPE or not body.protocols:
         return Subscription()
     try:
         topics = decode(
-            ConsumerProtocolSubscription, 0, body.protocols[0].metadata, len(_VERSION)
+            ConsumerProtocolSubscription, 0, body.protocols[0].metadata, len(_VERSION_PREFIX)
         ).topics
     except Malformed:
         return Subscription()
     if len(topics) > TOPICS_PER_GROUP_MAX:
         return Subscription()
     names = (name for name in topics if len(name) <= NAME_CHARACTERS_MAX and name.isprintable())
-    return Subscription.to(*filter(permit.allows, names))
+    return Subscription.of(*filter(permit.allows, names))
 
 
-def assignments_of(
-    sent: Iterable[SyncGroupRequestAssignment], catalog: TopicCatalog
+def decode_assignments(
+    assignments: Iterable[SyncGroupRequestAssignment], catalog: TopicCatalog
 ) -> Iterator[ClassicAssignment]:
     """Decode the assignments with one reader, so that they share its limit on elements."""
-    reader = Reader(b"")
-    for each in sent:
-        reader.data, reader.at = each.assignment, len(_VERSION)
+    reader = KafkaMessageReader(b"")
+    for each in assignments:
+        reader.data = each.assignment
+        reader.position = len(_VERSION_PREFIX)
         try:
-            topics = reader.message(ConsumerProtocolAssignment, 0).assigned_partitions
+            topics = reader.read_message(ConsumerProtocolAssignment, 0).assigned_partitions
         except Malformed:
             topics = ()
         partitions = {
@@ -78,7 +79,7 @@ def assignments_of(
         yield ClassicAssignment(MemberId(each.member_id), each.assignment, (*sorted(partitions),))
 
 
-def as_embedded(group: Group, member: Member) -> tuple[bytes, bytes]:
+def encode_classic_payloads(group: Group, member: Member) -> tuple[bytes, bytes]:
     """Encode a member's subscription and assignment as the classic protocol would, for older tools."""
     numbers: dict[str, list[int]] = {}
     for topic_id, number in sorted(member.owned):
@@ -86,4 +87,4 @@ def as_embedded(group: Group, member: Member) -> tuple[bytes, bytes]:
             numbers.setdefault(view.name, []).append(number)
     assignment = ConsumerProtocolAssignment([AssignedTopic(*each) for each in numbers.items()])
     subscription = ConsumerProtocolSubscription(member.info.subscription.topics)
-    return encode(subscription, 0, _VERSION), encode(assignment, 0, _VERSION)
+    return encode(subscription, 0, _VERSION_PREFIX), encode(assignment, 0, _VERSION_PREFIX)

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import asyncio
 
-from replication.ports import Call
-from streamlog.access.permit import require
+from replication.ports import IncomingCall
+from streamlog.access.permit import require_permission
 from streamlog.model.access.rules import DESCRIBE_TRANSACTIONS
 from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.address import host_of, port_of
-from streamlog.protocols.kafka.api import Parts, Request
-from streamlog.protocols.kafka.errors import ErrorCode, code_of
+from streamlog.protocols.kafka.api import KafkaNodeServices, KafkaRequest
+from streamlog.protocols.kafka.errors import ErrorCode, kafka_error_code
 from streamlog.protocols.kafka.messages.find_coordinator import (
     Coordinator,
     FindCoordinatorRequest,
@@ -18,44 +18,48 @@ from streamlog.protocols.kafka.messages.find_coordinator import (
 )
 from streamlog.v1 import group_service_pb2 as pb
 
-_GROUP, _TRANSACTION = 0, 1
+_GROUP_KEY_TYPE = 0
+_TRANSACTION_KEY_TYPE = 1
 
 
 async def find_coordinator(
-    parts: Parts, request: Request[FindCoordinatorRequest]
+    parts: KafkaNodeServices, request: KafkaRequest[FindCoordinatorRequest]
 ) -> FindCoordinatorResponse:
     """Find the coordinator of one key, or of several from version 4 on."""
     if request.version >= 4:
         keys = request.body.coordinator_keys
         return FindCoordinatorResponse(
-            coordinators=[await _find(parts, request, key) for key in keys]
+            coordinators=[await _find_for_key(parts, request, key) for key in keys]
         )
-    one = await _find(parts, request, request.body.key)
+    one = await _find_for_key(parts, request, request.body.key)
     return FindCoordinatorResponse(
         0, one.error_code, one.error_message, one.node_id, one.host, one.port
     )
 
 
-async def _find(parts: Parts, request: Request[FindCoordinatorRequest], key: str) -> Coordinator:
+async def _find_for_key(
+    parts: KafkaNodeServices, request: KafkaRequest[FindCoordinatorRequest], key: str
+) -> Coordinator:
     def nobody(code: ErrorCode, message: str) -> Coordinator:
         return Coordinator(key, -1, "", -1, code, message)
 
     await asyncio.sleep(0)  # A request may have thousands of keys.
-    if (key_type := request.body.key_type) not in (_GROUP, _TRANSACTION):
+    if (key_type := request.body.key_type) not in (_GROUP_KEY_TYPE, _TRANSACTION_KEY_TYPE):
         why = f"key type {key_type} is not supported: use 0 (group) or 1 (transaction)"
         return nobody(ErrorCode.INVALID_REQUEST, why)
     try:
-        if key_type == _TRANSACTION:
-            node_id, address = await _of_transactions(parts, request.call, key)
+        if key_type == _TRANSACTION_KEY_TYPE:
+            node_id, address = await _find_transaction_coordinator(parts, request.call, key)
         else:
-            found = await request.native(
+            found = await request.call_native(
                 "FindCoordinator", pb.FindCoordinatorRequest(group=key), pb.FindCoordinatorResponse
             )
-            node_id, address = found.leader_node_id, found.leader_address
+            node_id = found.leader_node_id
+            address = found.leader_address
     except StreamlogError as error:
         later = error.reason.info.retriable
         return nobody(
-            ErrorCode.COORDINATOR_NOT_AVAILABLE if later else code_of(error), error.message
+            ErrorCode.COORDINATOR_NOT_AVAILABLE if later else kafka_error_code(error), error.message
         )
     if not address:
         return nobody(
@@ -65,9 +69,11 @@ async def _find(parts: Parts, request: Request[FindCoordinatorRequest], key: str
     return Coordinator(key, node_id, host_of(address), port_of(address))
 
 
-async def _of_transactions(parts: Parts, call: Call, name: str) -> tuple[int, str]:
+async def _find_transaction_coordinator(
+    parts: KafkaNodeServices, call: IncomingCall, name: str
+) -> tuple[int, str]:
     """Return the node that coordinates a transactional id, and its address, which may be empty."""
-    require(call, DESCRIBE_TRANSACTIONS, name)
+    require_permission(call, DESCRIBE_TRANSACTIONS, name)
     topic_id, number, _ = await parts.transactions.routing.locate(name)
     leader = parts.data.leader_calls.leader_of((topic_id, number))
     node = None if leader is None else parts.cluster.view.node(leader)

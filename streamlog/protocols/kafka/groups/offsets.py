@@ -15,16 +15,16 @@ from consumer_groups.types import (
     TopicId,
     TopicPartition,
 )
-from replication.ports import Call
-from streamlog.coordinators.routing import Coordination
+from replication.ports import IncomingCall
+from streamlog.coordinators.routing import LocatedCoordinator
 from streamlog.groups import classic
-from streamlog.groups.codec import to_partitions
+from streamlog.groups.codec import partitions_to_proto
 from streamlog.groups.coordinator import GroupCoordinator
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.internal_topics import is_internal
-from streamlog.protocols.kafka.api import Parts, Request
-from streamlog.protocols.kafka.errors import ErrorCode, code_of
-from streamlog.protocols.kafka.groups.classic import caller_of
+from streamlog.protocols.kafka.api import KafkaNodeServices, KafkaRequest
+from streamlog.protocols.kafka.errors import ErrorCode, kafka_error_code
+from streamlog.protocols.kafka.groups.classic import classic_caller
 from streamlog.protocols.kafka.messages.offset_commit import (
     OffsetCommitRequest,
     OffsetCommitRequestTopic,
@@ -46,13 +46,13 @@ LOAD_CHECK_MS: Final = 50
 
 
 def find_partitions(
-    parts: Parts, call: Call, name: str, numbers: list[int]
+    parts: KafkaNodeServices, call: IncomingCall, name: str, numbers: list[int]
 ) -> dict[int, TopicPartition | ErrorCode]:
     """Map each partition number of a topic to its partition, or to the error code for this caller."""
     try:
         call.permit.require(name)
     except StreamlogError as error:
-        return dict.fromkeys(numbers, code_of(error))
+        return dict.fromkeys(numbers, kafka_error_code(error))
     topic = None if is_internal(name) else parts.cluster.view.topic(name)
     return {
         number: TopicPartition(TopicId(topic.topic_id), PartitionNumber(number))
@@ -62,31 +62,37 @@ def find_partitions(
     }
 
 
-async def commit(parts: Parts, request: Request[OffsetCommitRequest]) -> OffsetCommitResponse:
+async def commit_offsets(
+    parts: KafkaNodeServices, request: KafkaRequest[OffsetCommitRequest]
+) -> OffsetCommitResponse:
     """Commit offsets of any value. If a partition is named twice, its last offset counts."""
-    routed = await loaded_coordinator(parts, request.body.group_id)
-    offsets, refused = offsets_in(parts, request.call, request.body.topics)
+    routed = await wait_for_loaded_coordinator(parts, request.body.group_id)
+    offsets, refused = parse_offsets(parts, request.call, request.body.topics)
     if not offsets:
-        return _answer(request.body, ErrorCode.NONE, refused)
+        return _commit_response(request.body, ErrorCode.NONE, refused)
     user = request.call.principal.user
     outcome = "UNKNOWN"  # A cancelled request may still take effect.
     try:
-        code, outcome = await _commit(parts, routed, request.body, tuple(offsets), user)
+        code, outcome = await _commit_at_coordinator(
+            parts, routed, request.body, tuple(offsets), user
+        )
     finally:
         if request.body.generation_id_or_member_epoch < 0:
-            given = {
+            committed_offsets = {
                 (topic.name, each.partition_index): each.committed_offset
                 for topic in request.body.topics
                 for each in topic.partitions
                 if (topic.name, each.partition_index) not in refused
             }
-            request.reset_audit.committed(request.call, request.body.group_id, given, outcome)
-    return _answer(request.body, code, refused)
+            request.reset_audit.record_commit(
+                request.call, request.body.group_id, committed_offsets, outcome
+            )
+    return _commit_response(request.body, code, refused)
 
 
-def offsets_in(
-    parts: Parts,
-    call: Call,
+def parse_offsets(
+    parts: KafkaNodeServices,
+    call: IncomingCall,
     topics: Sequence[OffsetCommitRequestTopic] | Sequence[TxnOffsetCommitRequestTopic],
 ) -> tuple[list[OffsetToCommit], dict[tuple[str, int], ErrorCode]]:
     """Return a request's offsets, and the codes of the partitions that are refused."""
@@ -108,59 +114,65 @@ def offsets_in(
     return list(offsets.values()), refused
 
 
-async def loaded_coordinator(parts: Parts, name: str) -> Coordination[GroupCoordinator]:
+async def wait_for_loaded_coordinator(
+    parts: KafkaNodeServices, name: str
+) -> LocatedCoordinator[GroupCoordinator]:
     """Find a group's coordinator, and wait while a newly elected one loads its state.
 
     Clients learn of a coordinator as soon as it is elected, and librdkafka's admin client asks it
-    only once. Raises as `CoordinatorRouting.of` does.
+    only once. Raises as `CoordinatorRouting.find_coordinator` does.
     """
     routing = parts.native.group_coordinators
     for _ in range(LOAD_WAIT_MS // LOAD_CHECK_MS):
-        if (routed := await routing.of(name)).coordinator.leads:
+        if (routed := await routing.find_coordinator(name)).coordinator.is_leading:
             return routed
         await asyncio.sleep(LOAD_CHECK_MS / 1_000)
-    return await routing.of(name)
+    return await routing.find_coordinator(name)
 
 
-async def _commit(
-    parts: Parts,
-    routed: Coordination[GroupCoordinator],
+async def _commit_at_coordinator(
+    parts: KafkaNodeServices,
+    routed: LocatedCoordinator[GroupCoordinator],
     body: OffsetCommitRequest,
     offsets: tuple[OffsetToCommit, ...],
     user: str,
 ) -> tuple[ErrorCode, str]:
     """Commit the offsets. Return the error code for the client, and the outcome for the audit log."""
-    caller = caller_of(
+    caller = classic_caller(
         body.group_id, body.member_id, body.group_instance_id, body.generation_id_or_member_epoch
     )
     name, member_id, _, epoch = caller
-    at, now_ms, is_classic = routed.coordinator, parts.clock.wall_ms(), False
+    coordinator = routed.coordinator
+    now_ms = parts.clock.wall_ms()
+    is_classic = False
     try:
         if epoch < 0:
-            await at.store(name, offsets, user)
-        elif (group := at.state.groups.get(name)) and group.protocol_type:
+            await coordinator.commit_as_non_member(name, offsets, user)
+        elif (group := coordinator.state.groups.get(name)) and group.protocol_type:
             is_classic, catalog = True, parts.consumer_groups.catalogs.current()
-            await classic.commit(at, ClassicCommit(caller, offsets, catalog, now_ms))
+            await classic.commit(coordinator, ClassicCommit(caller, offsets, catalog, now_ms))
         else:
-            await at.leading().commits.add(CommitOffsets(name, member_id, epoch, offsets, now_ms))
+            await coordinator.leader_state().commits.add(
+                CommitOffsets(name, member_id, epoch, offsets, now_ms)
+            )
     except Exception as failure:
-        error = parts.native.group_coordinators.explain(routed, failure)
-        parts.counters.refuse("Kafka/OffsetCommit", error.reason.name)
+        error = parts.native.group_coordinators.translate_error(routed, failure)
+        parts.counters.count_error("Kafka/OffsetCommit", error.reason.name)
         # Not STALE_MEMBER_EPOCH: clients would retry, and the partition is another member's.
         if not is_classic and error.reason in (Reason.GROUP_NOT_EMPTY, Reason.STALE_MEMBER_EPOCH):
             return ErrorCode.UNKNOWN_MEMBER_ID, error.reason.name
-        return code_of(error, coordinator=True), error.reason.name
+        return kafka_error_code(error, coordinator=True), error.reason.name
     return ErrorCode.NONE, "OK"
 
 
-def commit_refused(
-    request: Request[OffsetCommitRequest], error: StreamlogError
+def commit_error_response(
+    request: KafkaRequest[OffsetCommitRequest], error: StreamlogError
 ) -> OffsetCommitResponse:
     """Return the error for each partition, because the response has no code of its own."""
-    return _answer(request.body, code_of(error, coordinator=True), {})
+    return _commit_response(request.body, kafka_error_code(error, coordinator=True), {})
 
 
-def _answer(
+def _commit_response(
     body: OffsetCommitRequest, code: ErrorCode, refused: dict[tuple[str, int], ErrorCode]
 ) -> OffsetCommitResponse:
     topics = []
@@ -173,20 +185,23 @@ def _answer(
     return OffsetCommitResponse(topics=topics)
 
 
-async def delete(parts: Parts, request: Request[OffsetDeleteRequest]) -> OffsetDeleteResponse:
+async def delete_offsets(
+    parts: KafkaNodeServices, request: KafkaRequest[OffsetDeleteRequest]
+) -> OffsetDeleteResponse:
     """Delete offsets one topic at a time, because members may still subscribe to some topics."""
     topics = []
     for topic in request.body.topics:
         numbers = [each.partition_index for each in topic.partitions]
-        found, code = find_partitions(parts, request.call, topic.name, numbers), ErrorCode.NONE
-        if known := to_partitions(p for p in found.values() if isinstance(p, TopicPartition)):
-            asked = pb.DeleteOffsetsRequest(group=request.body.group_id, partitions=known)
+        found = find_partitions(parts, request.call, topic.name, numbers)
+        code = ErrorCode.NONE
+        if known := partitions_to_proto(p for p in found.values() if isinstance(p, TopicPartition)):
+            native_request = pb.DeleteOffsetsRequest(group=request.body.group_id, partitions=known)
             try:
-                await request.native("DeleteOffsets", asked, pb.DeleteOffsetsResponse)
+                await request.call_native("DeleteOffsets", native_request, pb.DeleteOffsetsResponse)
             except StreamlogError as error:
                 if error.reason is not Reason.GROUP_SUBSCRIBED:
                     raise
-                code = code_of(error)
+                code = kafka_error_code(error)
         partitions = [
             OffsetDeleteResponsePartition(number, each if isinstance(each, ErrorCode) else code)
             for number, each in found.items()

@@ -11,9 +11,9 @@ import math
 from collections.abc import Callable, Mapping
 from typing import Final
 
-from replication.ports import Call, Clock
+from replication.ports import Clock, IncomingCall
 
-SERIES_AUDITED: Final = 3
+AUDITED_COMMITS_PER_SERIES: Final = 3
 """The number of commits at the start of a series that are audited."""
 SERIES_GAP_MS: Final = 60_000
 """A commit after a longer pause begins a new series."""
@@ -22,32 +22,37 @@ Offsets = Mapping[tuple[str, int], int]
 """Offsets by topic name and partition."""
 
 
-class ResetAudit:
+class OffsetResetAudit:
     """Decides which of a connection's OffsetCommit requests without a member go to the audit log."""
 
     def __init__(
-        self, write: Callable[[Call, Mapping[str, object], str], None], clock: Clock
+        self, write: Callable[[IncomingCall, Mapping[str, object], str], None], clock: Clock
     ) -> None:
-        self._write, self._clock = write, clock
+        self._write_audit_entry = write
+        self._clock = clock
         self._series = ("", "")
         """The group and the outcome that the commits of the present series share."""
-        self._count, self._last_ms = 0, -math.inf
+        self._commits_in_series = 0
+        self._last_commit_ms = -math.inf
         self._offsets: dict[tuple[str, int], int] = {}
 
-    def committed(self, call: Call, group: str, offsets: Offsets, outcome: str) -> None:
+    def record_commit(self, call: IncomingCall, group: str, offsets: Offsets, outcome: str) -> None:
         """Record a finished commit, and audit it if it may be a reset.
 
         `outcome` is OK, the reason of an error, or UNKNOWN.
         """
         now_ms = self._clock.monotonic_ms()
-        if self._series != (group, outcome) or now_ms - self._last_ms > SERIES_GAP_MS:
-            self._series, self._count, self._offsets = (group, outcome), 0, {}
+        if self._series != (group, outcome) or now_ms - self._last_commit_ms > SERIES_GAP_MS:
+            self._series = (group, outcome)
+            self._commits_in_series = 0
+            self._offsets = {}
         goes_back = any(offset < max(0, self._offsets.get(at, 0)) for at, offset in offsets.items())
-        self._count, self._last_ms = self._count + 1, now_ms
+        self._commits_in_series = self._commits_in_series + 1
+        self._last_commit_ms = now_ms
         self._offsets.update(offsets)
-        if goes_back or self._count <= SERIES_AUDITED:
+        if goes_back or self._commits_in_series <= AUDITED_COMMITS_PER_SERIES:
             listed = [
                 {"topic": topic, "partition": number, "offset": offset}
                 for (topic, number), offset in offsets.items()
             ]
-            self._write(call, {"group": group, "offsets": listed}, outcome)
+            self._write_audit_entry(call, {"group": group, "offsets": listed}, outcome)

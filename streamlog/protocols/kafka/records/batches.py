@@ -35,7 +35,7 @@ from streamlog.model.batch import (
     read_header,
 )
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.storage.validation import invalid
+from streamlog.storage.validation import invalid_field_error
 
 CODECS: Final = (CODEC_NONE, CODEC_GZIP, CODEC_SNAPPY, CODEC_LZ4, CODEC_ZSTD)
 """The stored codecs, indexed by Kafka's codec numbers."""
@@ -45,14 +45,14 @@ _CONTROL: Final = 1 << 5
 _ABORT_RECORD: Final = bytes.fromhex("20 00 00 00 08 00000000 0c 000000000000 00")
 """The one record of Kafka's abort marker, whose key and value are all zeros."""
 _MAGIC: Final = 2
-_UNCOUNTED_BYTES: Final = 12
+_LOG_OVERHEAD_BYTES: Final = 12
 """The size of the base offset and the length, which a batch's length does not include."""
-_UNCHECKED: Final = struct.Struct(">qiibI")
-_CHECKED: Final = struct.Struct(">HiqqqhiI")
-HEADER_BYTES: Final = _UNCHECKED.size + _CHECKED.size
+_HEADER_OUTSIDE_CRC: Final = struct.Struct(">qiibI")
+_HEADER_UNDER_CRC: Final = struct.Struct(">HiqqqhiI")
+HEADER_BYTES: Final = _HEADER_OUTSIDE_CRC.size + _HEADER_UNDER_CRC.size
 
 
-class _Checked(NamedTuple):
+class _FieldsUnderCrc(NamedTuple):
     """The header's fields that the CRC covers."""
 
     attributes: int
@@ -65,7 +65,7 @@ class _Checked(NamedTuple):
     record_count: int
 
 
-class ServedRun(NamedTuple):
+class KafkaBatchRun(NamedTuple):
     """Consecutive stored frames, converted to Kafka's batches for a Fetch response."""
 
     batches: bytes
@@ -80,9 +80,9 @@ class ServedRun(NamedTuple):
     """The size of the next batch if it did not fit, and otherwise 0."""
 
 
-def served_run(
+def convert_to_kafka_batches(
     frames: bytes, position: int, room_bytes: int, *, takes_first: bool, frames_max: int
-) -> ServedRun:
+) -> KafkaBatchRun:
     """Convert checked frames from `position` on to Kafka's batches, and skip control frames.
 
     The run ends before a native batch, and before a batch that exceeds `room_bytes`. With
@@ -91,7 +91,7 @@ def served_run(
     if (codec := compiled_frames.codec) and (
         fields := codec.kafka_batches(frames, position, room_bytes, takes_first, frames_max)
     ):
-        return ServedRun(*fields)
+        return KafkaBatchRun(*fields)
     chunks: list[bytes] = []
     count = end_offset = records = left_out_bytes = 0
     while position < len(frames) and count < frames_max:
@@ -110,14 +110,14 @@ def served_run(
         end_offset = header.base_offset + header.last_offset_delta + 1
         position += header.frame_bytes
         count += 1
-    return ServedRun(b"".join(chunks), position, count, end_offset, records, left_out_bytes)
+    return KafkaBatchRun(b"".join(chunks), position, count, end_offset, records, left_out_bytes)
 
 
 def kafka_header(header: BatchHeader, payload: bytes) -> bytes:
     """Return the Kafka header that precedes a stored payload in a Fetch response."""
     flags = header.format_and_flags
     has_producer = flags & HAS_PRODUCER
-    checked = _CHECKED.pack(
+    checked = _HEADER_UNDER_CRC.pack(
         CODECS.index((flags & CODEC_MASK) >> CODEC_SHIFT)
         | (_LOG_APPEND_TIME if flags & APPEND_TIME else 0),
         header.last_offset_delta,
@@ -128,21 +128,24 @@ def kafka_header(header: BatchHeader, payload: bytes) -> bytes:
         header.base_sequence if has_producer else -1,
         header.record_count,
     )
-    return _header(header.base_offset, checked, payload)
+    return _encode_header(header.base_offset, checked, payload)
 
 
-def plain_batch(
+def build_batch(
     base_offset: int, times_ms: Sequence[int], records: bytes, *, gzip: bool = False
 ) -> bytes:
     """Build a Kafka batch from encoded records and their timestamps.
 
     The records' timestamp deltas count from the first timestamp. With `gzip`, they are compressed here.
     """
-    count, attributes = len(times_ms), CODECS.index(CODEC_GZIP if gzip else CODEC_NONE)
+    count = len(times_ms)
+    attributes = CODECS.index(CODEC_GZIP if gzip else CODEC_NONE)
     if gzip:
         records = zlib.compress(records, wbits=16 + zlib.MAX_WBITS)
-    checked = _CHECKED.pack(attributes, count - 1, times_ms[0], max(times_ms), -1, -1, -1, count)
-    return _header(base_offset, checked, records) + records
+    checked = _HEADER_UNDER_CRC.pack(
+        attributes, count - 1, times_ms[0], max(times_ms), -1, -1, -1, count
+    )
+    return _encode_header(base_offset, checked, records) + records
 
 
 class FetchedBatch(NamedTuple):
@@ -156,13 +159,16 @@ class FetchedBatch(NamedTuple):
     payload: bytes
 
 
-def fetched_batches(batches: bytes) -> Iterator[FetchedBatch]:
+def split_fetched_batches(batches: bytes) -> Iterator[FetchedBatch]:
     """Split the records of this node's own Fetch response into batches, without validating them."""
     at = 0
     while at < len(batches):
-        base_offset, length, *_ = _UNCHECKED.unpack_from(batches, at)
-        fields = _Checked._make(_CHECKED.unpack_from(batches, at + _UNCHECKED.size))
-        start, at = at + HEADER_BYTES, at + _UNCOUNTED_BYTES + length
+        base_offset, length, *_ = _HEADER_OUTSIDE_CRC.unpack_from(batches, at)
+        fields = _FieldsUnderCrc._make(
+            _HEADER_UNDER_CRC.unpack_from(batches, at + _HEADER_OUTSIDE_CRC.size)
+        )
+        start = at + HEADER_BYTES
+        at = at + _LOG_OVERHEAD_BYTES + length
         appended_ms = fields.max_timestamp_ms if fields.attributes & _LOG_APPEND_TIME else None
         codec = CODECS[fields.attributes & ~_LOG_APPEND_TIME]
         yield FetchedBatch(
@@ -175,65 +181,76 @@ def fetched_batches(batches: bytes) -> Iterator[FetchedBatch]:
         )
 
 
-def _header(base_offset: int, checked: bytes, payload: bytes) -> bytes:
-    length = HEADER_BYTES - _UNCOUNTED_BYTES + len(payload)
-    return _UNCHECKED.pack(base_offset, length, -1, _MAGIC, _crc(checked, payload)) + checked
+def _encode_header(base_offset: int, checked: bytes, payload: bytes) -> bytes:
+    length = HEADER_BYTES - _LOG_OVERHEAD_BYTES + len(payload)
+    return (
+        _HEADER_OUTSIDE_CRC.pack(base_offset, length, -1, _MAGIC, _crc(checked, payload)) + checked
+    )
 
 
-def draft_of(batch: bytes, topic_id: int, partition: int) -> BatchDraft:
+def parse_produced_batch(batch: bytes, topic_id: int, partition: int) -> BatchDraft:
     """Check the header and CRC of a producer's batch, and return a draft for `append_kafka`.
 
     Raises CORRUPT_BATCH or INVALID_BATCH.
     """
     if len(batch) < HEADER_BYTES:
-        raise invalid("the batch's size", len(batch), f"{HEADER_BYTES} bytes or more")
-    _, length, _, magic, crc = _UNCHECKED.unpack_from(batch)
+        raise invalid_field_error("the batch's size", len(batch), f"{HEADER_BYTES} bytes or more")
+    _, length, _, magic, crc = _HEADER_OUTSIDE_CRC.unpack_from(batch)
     if magic != _MAGIC:
-        raise invalid("magic", magic, f"{_MAGIC}, as clients send since Kafka 0.11")
-    if length != (sent := len(batch) - _UNCOUNTED_BYTES):
-        raise invalid("the batch's length", length, f"{sent}: one whole batch for a partition")
-    checked, payload = batch[_UNCHECKED.size : HEADER_BYTES], batch[HEADER_BYTES:]
+        raise invalid_field_error("magic", magic, f"{_MAGIC}, as clients send since Kafka 0.11")
+    if length != (sent := len(batch) - _LOG_OVERHEAD_BYTES):
+        raise invalid_field_error(
+            "the batch's length", length, f"{sent}: one whole batch for a partition"
+        )
+    checked = batch[_HEADER_OUTSIDE_CRC.size : HEADER_BYTES]
+    payload = batch[HEADER_BYTES:]
     if crc != (found := _crc(checked, payload)):
         raise StreamlogError(
             Reason.CORRUPT_BATCH, f"the batch's CRC is {crc:#010x}, its bytes give {found:#010x}"
         )
-    attributes, last_delta, first_ms, _, producer_id, epoch, sequence, count = _CHECKED.unpack(
-        checked
+    attributes, last_delta, first_ms, _, producer_id, epoch, sequence, count = (
+        _HEADER_UNDER_CRC.unpack(checked)
     )
     if (codec := attributes & ~_TRANSACTIONAL) >= len(CODECS):
         allowed = (
             "0 to 4, a compression, plus 16 in a transaction: no append time or control batches"
         )
-        raise invalid("attributes", attributes, allowed)
+        raise invalid_field_error("attributes", attributes, allowed)
     if not 1 <= count <= KAFKA_RECORDS_PER_BATCH_MAX:
-        raise invalid("the record count", count, f"1 to {KAFKA_RECORDS_PER_BATCH_MAX}")
+        raise invalid_field_error("the record count", count, f"1 to {KAFKA_RECORDS_PER_BATCH_MAX}")
     if last_delta != count - 1:
-        raise invalid("the last offset delta", last_delta, f"{count - 1}")
+        raise invalid_field_error("the last offset delta", last_delta, f"{count - 1}")
     flags = KAFKA_FORMAT_VERSION | CODECS[codec] << CODEC_SHIFT
     # The zeros are filled in when the records are checked. Keywords would double the cost.
     draft = BatchDraft(topic_id, partition, flags, last_delta, count, first_ms, 0, 0, payload, 0)
     if producer_id >= 0:
         if epoch < 0 or sequence < 0:
-            raise invalid("the producer's epoch or sequence", min(epoch, sequence), "0 or more")
+            raise invalid_field_error(
+                "the producer's epoch or sequence", min(epoch, sequence), "0 or more"
+            )
         draft.format_and_flags |= HAS_PRODUCER
-        draft.producer_id, draft.producer_epoch, draft.base_sequence = producer_id, epoch, sequence
+        draft.producer_id = producer_id
+        draft.producer_epoch = epoch
+        draft.base_sequence = sequence
     if attributes & _TRANSACTIONAL:
         if producer_id < 0:
-            raise invalid("a transactional batch's producer id", producer_id, "0 or more")
+            raise invalid_field_error(
+                "a transactional batch's producer id", producer_id, "0 or more"
+            )
         draft.format_and_flags |= TRANSACTIONAL
     return draft
 
 
-def transaction_of(batch: bytes) -> tuple[int, int] | None:
+def transactional_producer_of(batch: bytes) -> tuple[int, int] | None:
     """Return the producer id and the epoch of a transactional batch. Nothing else is checked."""
     if len(batch) < HEADER_BYTES:
         return None
-    fields = _Checked._make(_CHECKED.unpack_from(batch, _UNCHECKED.size))
+    fields = _FieldsUnderCrc._make(_HEADER_UNDER_CRC.unpack_from(batch, _HEADER_OUTSIDE_CRC.size))
     producer = fields.producer_id, fields.producer_epoch
     return producer if fields.attributes & _TRANSACTIONAL and min(producer) >= 0 else None
 
 
-def with_visible_end(batches: bytes) -> bytes:
+def replace_empty_last_batch(batches: bytes) -> bytes:
     """Replace a last batch that has no records by a control batch at its last offset.
 
     librdkafka's position passes a control batch but not an empty one, and programs such as Quix
@@ -242,14 +259,18 @@ def with_visible_end(batches: bytes) -> bytes:
     if not batches.endswith(bytes(4)):
         return batches
     at = 0
-    while (end := at + _UNCOUNTED_BYTES + _UNCHECKED.unpack_from(batches, at)[1]) < len(batches):
+    while (end := at + _LOG_OVERHEAD_BYTES + _HEADER_OUTSIDE_CRC.unpack_from(batches, at)[1]) < len(
+        batches
+    ):
         at = end
-    fields = _Checked._make(_CHECKED.unpack_from(batches, at + _UNCHECKED.size))
+    fields = _FieldsUnderCrc._make(
+        _HEADER_UNDER_CRC.unpack_from(batches, at + _HEADER_OUTSIDE_CRC.size)
+    )
     if fields.record_count:
         return batches
-    offset = _UNCHECKED.unpack_from(batches, at)[0] + fields.last_offset_delta
-    checked = _CHECKED.pack(_TRANSACTIONAL | _CONTROL, 0, -1, -1, 0, 0, -1, 1)
-    return b"".join((batches[:at], _header(offset, checked, _ABORT_RECORD), _ABORT_RECORD))
+    offset = _HEADER_OUTSIDE_CRC.unpack_from(batches, at)[0] + fields.last_offset_delta
+    checked = _HEADER_UNDER_CRC.pack(_TRANSACTIONAL | _CONTROL, 0, -1, -1, 0, 0, -1, 1)
+    return b"".join((batches[:at], _encode_header(offset, checked, _ABORT_RECORD), _ABORT_RECORD))
 
 
 def _crc(checked: bytes, payload: bytes) -> int:

@@ -25,11 +25,11 @@ from typing import Final
 
 from replication.errors import ReplicationError
 from replication.types import Offset
-from streamlog.model.batch import KAFKA_FORMAT_VERSION, VERSION_AT, read_place
+from streamlog.model.batch import KAFKA_FORMAT_VERSION, VERSION_POSITION, read_size_and_offsets
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.partitions.partition import Partition
-from streamlog.partitions.watermarks import Follower
-from streamlog.protocols.kafka.api import Parts, Request
+from streamlog.partitions.partition import LocalPartition
+from streamlog.partitions.watermarks import ServingFollower
+from streamlog.protocols.kafka.api import KafkaNodeServices, KafkaRequest
 from streamlog.protocols.kafka.errors import ErrorCode
 from streamlog.protocols.kafka.messages.fetch import (
     FetchableTopicResponse,
@@ -39,19 +39,22 @@ from streamlog.protocols.kafka.messages.fetch import (
     FetchTopic,
     PartitionData,
 )
-from streamlog.protocols.kafka.records.batches import served_run, with_visible_end
-from streamlog.protocols.kafka.records.leaders import code_for_reader, find_readable_topic
-from streamlog.protocols.kafka.topic_ids import topic_of
+from streamlog.protocols.kafka.records.batches import (
+    convert_to_kafka_batches,
+    replace_empty_last_batch,
+)
+from streamlog.protocols.kafka.records.leaders import consumer_error_code, find_readable_topic
+from streamlog.protocols.kafka.topic_ids import topic_by_uuid
 from streamlog.protocols.native.log.fetch import (
     MAX_WAIT_MS_MAX,
     RESPONSE_BYTES_DEFAULT,
     RESPONSE_BYTES_MAX,
 )
 
-TOPIC_IDS_SINCE: Final = 13
+TOPIC_IDS_SINCE_VERSION: Final = 13
 PARTITIONS_PER_TURN: Final = 256
 BATCHES_PER_TURN: Final = 512
-TURN_BYTES: Final = 64 * 1024
+BYTES_PER_TURN: Final = 64 * 1024
 """A request yields to the event loop after reading this many bytes.
 
 It also yields after PARTITIONS_PER_TURN partitions, and after BATCHES_PER_TURN batches.
@@ -59,59 +62,62 @@ It also yields after PARTITIONS_PER_TURN partitions, and after BATCHES_PER_TURN 
 
 
 @dataclass(slots=True, eq=False)
-class _Cursor:
+class _PartitionCursor:
     """The read position and results of one partition in a request."""
 
     topic: FetchTopic
-    wanted: FetchPartition
-    name: str = ""
-    partition: Partition | None = None
-    follower: Follower | None = None
-    redirect: int | None = None
+    request: FetchPartition
+    topic_name: str = ""
+    partition: LocalPartition | None = None
+    follower: ServingFollower | None = None
+    redirect_node_id: int | None = None
     error: Exception | None = None
     data_start: int = -1
     offset: int = 0
     """The next offset to read."""
     size_bytes: int = 0
-    records: int = 0
+    record_count: int = 0
     chunks: list[bytes] = field(default_factory=list, repr=False)
 
 
-async def fetch(parts: Parts, request: Request[FetchRequest]) -> FetchResponse:
+async def fetch(parts: KafkaNodeServices, request: KafkaRequest[FetchRequest]) -> FetchResponse:
     """Read the partitions, each of which succeeds or fails independently."""
     if request.body.session_epoch > 0:
         return FetchResponse(error_code=ErrorCode.FETCH_SESSION_ID_NOT_FOUND)
-    poll = _Poll(parts, request)
+    poll = _FetchPoll(parts, request)
     await poll.run(min(request.body.max_wait_ms, MAX_WAIT_MS_MAX))
-    if poll.has_dropped:
-        poll = _Poll(parts, request)
+    if poll.has_dropped_records:
+        poll = _FetchPoll(parts, request)
         await poll.run(0)
     return poll.response()
 
 
-class _Poll:
+class _FetchPoll:
     """Reads the partitions of one Fetch request, and waits until there is enough to return."""
 
-    def __init__(self, parts: Parts, request: Request[FetchRequest]) -> None:
-        self._parts, self._call, body = parts, request.call, request.body
-        self._rack, self._redirects = body.rack_id, request.redirects
-        self._uncommitted = not body.isolation_level
-        self._by_id = request.version >= TOPIC_IDS_SINCE
+    def __init__(self, parts: KafkaNodeServices, request: KafkaRequest[FetchRequest]) -> None:
+        self._parts = parts
+        self._call = request.call
+        body = request.body
+        self._rack = body.rack_id
+        self._redirects = request.redirects
+        self._reads_uncommitted = not body.isolation_level
+        self._uses_topic_ids = request.version >= TOPIC_IDS_SINCE_VERSION
         self._topics = [
-            (topic, [_Cursor(topic, wanted) for wanted in topic.partitions])
+            (topic, [_PartitionCursor(topic, wanted) for wanted in topic.partitions])
             for topic in body.topics
         ]
-        self._due = {cursor: None for _, cursors in self._topics for cursor in cursors}
-        self._watched: dict[Partition, _Cursor] = {}
-        self._changed = asyncio.Event()
+        self._cursors_to_read = {cursor: None for _, cursors in self._topics for cursor in cursors}
+        self._cursor_by_partition: dict[LocalPartition, _PartitionCursor] = {}
+        self._partition_changed = asyncio.Event()
         self._room_bytes = min(body.max_bytes, RESPONSE_BYTES_MAX)
         self._is_over_quota = request.record_bytes_max == 0
         if request.record_bytes_max:
             self._room_bytes = min(self._room_bytes, request.record_bytes_max)
         self._min_bytes = 0 if self._is_over_quota else body.min_bytes
         """The bytes to wait for. An error, a redirect or a batch that does not fit sets it to 0."""
-        self._size_bytes = self._turn_bytes = 0
-        self.has_dropped = False
+        self._size_bytes = self._bytes_since_yield = 0
+        self.has_dropped_records = False
         """Whether records were counted and then discarded, because they were too few to return."""
 
     async def run(self, wait_ms: int) -> None:
@@ -119,94 +125,105 @@ class _Poll:
         deadline_s = loop.time() + wait_ms / 1_000
         try:
             if self._rack:
-                await self._follow()
-            while self._due:
-                due, self._due = self._due, {}
-                self._changed.clear()
+                await self._prepare_follower_reads()
+            while self._cursors_to_read:
+                due = self._cursors_to_read
+                self._cursors_to_read = {}
+                self._partition_changed.clear()
                 for count, cursor in enumerate(due, start=1):
                     try:
-                        await self._advance(cursor)
+                        await self._read_partition(cursor)
                     except (StreamlogError, ReplicationError) as error:
-                        cursor.error, self._min_bytes = error, 0
+                        cursor.error = error
+                        self._min_bytes = 0
                     if count % PARTITIONS_PER_TURN == 0:
                         await asyncio.sleep(0)
                 if self._size_bytes >= self._min_bytes or loop.time() >= deadline_s:
                     return
-                self.has_dropped = self._size_bytes > 0
+                self.has_dropped_records = self._size_bytes > 0
                 for cursor in due:
                     cursor.chunks.clear()
                 with suppress(TimeoutError):
                     async with asyncio.timeout_at(deadline_s):
-                        await self._changed.wait()
+                        await self._partition_changed.wait()
         finally:
-            for partition in self._watched:
-                partition.unwatch(self._wake)
+            for partition in self._cursor_by_partition:
+                partition.unwatch(self._on_partition_changed)
 
-    def _wake(self, partition: Partition) -> None:
-        self._due[self._watched[partition]] = None
-        self._changed.set()
+    def _on_partition_changed(self, partition: LocalPartition) -> None:
+        self._cursors_to_read[self._cursor_by_partition[partition]] = None
+        self._partition_changed.set()
 
-    def _name_of(self, topic: FetchTopic) -> str:
-        if not self._by_id:
+    def _topic_name_of(self, topic: FetchTopic) -> str:
+        if not self._uses_topic_ids:
             return topic.topic
-        if (found := topic_of(self._parts.cluster.view, topic.topic_id)) is None:
+        if (found := topic_by_uuid(self._parts.cluster.view, topic.topic_id)) is None:
             raise StreamlogError(
                 Reason.UNKNOWN_TOPIC, f"no topic has the id {topic.topic_id.hex()}"
             )
         return found.name
 
-    def _topic_id(self, cursor: _Cursor) -> int:
-        cursor.name = self._name_of(cursor.topic)
-        return find_readable_topic(self._parts, self._call, cursor.name).topic_id
+    def _resolve_topic_id(self, cursor: _PartitionCursor) -> int:
+        cursor.topic_name = self._topic_name_of(cursor.topic)
+        return find_readable_topic(self._parts, self._call, cursor.topic_name).topic_id
 
-    async def _follow(self) -> None:
+    async def _prepare_follower_reads(self) -> None:
         """Find the partitions to serve as a follower, and wait for their leaders' high watermarks."""
         data = self._parts.data
-        asked: dict[asyncio.Future[None], None] = {}
-        for count, cursor in enumerate(self._due, start=1):
-            with suppress(StreamlogError):  # `_advance` raises the same error again.
-                partition = data.partitions.find(self._topic_id(cursor), cursor.wanted.partition)
-                if followed := data.racks.follow(partition, self._rack):
+        confirmations: dict[asyncio.Future[None], None] = {}
+        for count, cursor in enumerate(self._cursors_to_read, start=1):
+            with suppress(StreamlogError):  # `_read_partition` raises the same error again.
+                partition = data.partitions.find(
+                    self._resolve_topic_id(cursor), cursor.request.partition
+                )
+                if followed := data.racks.watch_leader_position(partition, self._rack):
                     cursor.follower, confirmed = followed
-                    asked[confirmed] = None
+                    confirmations[confirmed] = None
             if count % PARTITIONS_PER_TURN == 0:
                 await asyncio.sleep(0)
-        for confirmed in asked:
+        for confirmed in confirmations:
             await asyncio.shield(confirmed)
 
-    def _is_redirected(self, partition: Partition, cursor: _Cursor) -> bool:
+    def _try_redirect(self, partition: LocalPartition, cursor: _PartitionCursor) -> bool:
         """Redirect the consumer to a replica in its rack, and return whether it was redirected.
 
         This happens only if nothing was read yet. The response is then sent without waiting.
         """
-        if not self._rack or cursor.size_bytes or self.has_dropped:
+        if not self._rack or cursor.size_bytes or self.has_dropped_records:
             return False
-        racks, listener = self._parts.data.racks, self._call.listener
+        racks = self._parts.data.racks
+        listener = self._call.listener
         if node := racks.redirect(partition, cursor.offset, self._rack, listener, self._redirects):
-            cursor.redirect, self._min_bytes = node.node_id, 0
+            cursor.redirect_node_id = node.node_id
+            self._min_bytes = 0
         return node is not None
 
-    async def _advance(self, cursor: _Cursor) -> None:
+    async def _read_partition(self, cursor: _PartitionCursor) -> None:
         """Read as much of one partition as is available and fits."""
-        wanted, follower, data = cursor.wanted, cursor.follower, self._parts.data
+        wanted = cursor.request
+        follower = cursor.follower
+        data = self._parts.data
         if (partition := cursor.partition) is None:
             if follower:
                 partition = follower.partition
             else:
-                partition = data.partitions.find_leader(self._topic_id(cursor), wanted.partition)
-            cursor.partition, cursor.offset = partition, wanted.fetch_offset
-            self._watched[partition] = cursor
-            partition.watch(self._wake)
+                partition = data.partitions.find_leader(
+                    self._resolve_topic_id(cursor), wanted.partition
+                )
+            cursor.partition = partition
+            cursor.offset = wanted.fetch_offset
+            self._cursor_by_partition[partition] = cursor
+            partition.watch(self._on_partition_changed)
         while True:
-            self._check_served(partition, cursor)
+            self._check_may_serve(partition, cursor)
             cursor.data_start = await partition.data_start()
             if cursor.data_start <= cursor.offset < partition.start:
                 cursor.offset = partition.start
             has_more = (
-                partition.has_more(Offset(cursor.offset), uncommitted=self._uncommitted)
+                partition.has_data_at(Offset(cursor.offset), uncommitted=self._reads_uncommitted)
                 and cursor.offset < partition.data_end
             )
-            if self._is_redirected(partition, cursor) or not has_more or self._is_over_quota:
+            if self._try_redirect(partition, cursor) or not has_more or self._is_over_quota:
                 return
             room = min(self._room_bytes, wanted.partition_max_bytes - cursor.size_bytes)
             # Stop once half of the room is used, because reading a batch that does not fit is wasted.
@@ -214,62 +231,72 @@ class _Poll:
             if (
                 not is_full
                 and partition.log.orders
-                and partition.waits_for_store(Offset(cursor.offset))
+                and partition.must_wait_for_tier(Offset(cursor.offset))
             ):
                 return
-            if is_full or not await self._take(
-                cursor, await self._read(partition, cursor, room), room
+            if is_full or not await self._add_to_response(
+                cursor, await self._read_frames(partition, cursor, room), room
             ):
                 self._min_bytes = 0
                 return
-            if self._turn_bytes >= TURN_BYTES:
-                self._turn_bytes = 0
+            if self._bytes_since_yield >= BYTES_PER_TURN:
+                self._bytes_since_yield = 0
                 await asyncio.sleep(0)
 
-    def _check_served(self, partition: Partition, cursor: _Cursor) -> None:
+    def _check_may_serve(self, partition: LocalPartition, cursor: _PartitionCursor) -> None:
         """Raise an error unless this node may still serve the partition, as its leader or a follower."""
-        data, follower = self._parts.data, cursor.follower
+        data = self._parts.data
+        follower = cursor.follower
         offset = max(cursor.offset, partition.start)
-        if not (data.racks.serves(follower, offset, self._rack) if follower else partition.leads):
-            raise data.partitions.not_leading(partition)
+        if not (
+            data.racks.may_serve(follower, offset, self._rack) if follower else partition.is_leader
+        ):
+            raise data.partitions.cannot_serve_error(partition)
 
-    async def _read(self, partition: Partition, cursor: _Cursor, room: int) -> bytes:
+    async def _read_frames(
+        self, partition: LocalPartition, cursor: _PartitionCursor, room: int
+    ) -> bytes:
         """Return frames from the cursor on. The first one is in Kafka's format or a control batch."""
-        data, offset = self._parts.data, Offset(cursor.offset)
+        data = self._parts.data
+        offset = Offset(cursor.offset)
         limit = max(1, min(room, RESPONSE_BYTES_DEFAULT))
         user = self._call.principal.user
         await data.fetch_budget.take(limit, user)
         try:
             if (
-                stored := partition.read_nowait(offset, limit, uncommitted=self._uncommitted)
+                stored := partition.read_nowait(offset, limit, uncommitted=self._reads_uncommitted)
             ) is None:
-                if partition.waits_for_store(offset):  # It left the cache during the wait for room.
+                if partition.must_wait_for_tier(
+                    offset
+                ):  # It left the cache during the wait for room.
                     return b""
                 self._parts.counters.disk_fetches += 1
-                stored = await partition.read(offset, limit, uncommitted=self._uncommitted)
-            self._turn_bytes += len(stored)
-            if stored and stored[VERSION_AT] == KAFKA_FORMAT_VERSION:
+                stored = await partition.read(offset, limit, uncommitted=self._reads_uncommitted)
+            self._bytes_since_yield += len(stored)
+            if stored and stored[VERSION_POSITION] == KAFKA_FORMAT_VERSION:
                 return stored
-            frames = await data.conversions.frames_in(KAFKA_FORMAT_VERSION, stored, offset, limit)
+            frames = await data.conversions.frames_in_format(
+                KAFKA_FORMAT_VERSION, stored, offset, limit
+            )
             return b"".join(frames)
         finally:
-            data.fetch_budget.give(limit, user)
+            data.fetch_budget.give_back(limit, user)
 
-    async def _take(self, cursor: _Cursor, frames: bytes, room: int) -> bool:
+    async def _add_to_response(self, cursor: _PartitionCursor, frames: bytes, room: int) -> bool:
         """Add the frames that fit to the response, and return whether there may be room for more.
 
         This stops before a native batch, which the next read converts.
         """
-        if cursor.size_bytes and frames and read_place(frames, 0)[1] < cursor.offset:
+        if cursor.size_bytes and frames and read_size_and_offsets(frames, 0)[1] < cursor.offset:
             return False  # The cleaner has just merged this batch with some that were taken.
         at = 0
         while True:
-            run = served_run(
+            run = convert_to_kafka_batches(
                 frames, at, room, takes_first=not self._size_bytes, frames_max=BATCHES_PER_TURN
             )
             if size_bytes := len(run.batches):
                 cursor.chunks.append(run.batches)
-            cursor.records += run.records
+            cursor.record_count += run.records
             cursor.size_bytes += size_bytes
             self._size_bytes += size_bytes
             # A batch that was left out counts too, to bound the work.
@@ -278,7 +305,8 @@ class _Poll:
                 cursor.offset = run.end_offset
             if run.frames < BATCHES_PER_TURN:
                 return bool(frames) and not run.left_out_bytes
-            at, room = run.position, room - size_bytes
+            at = run.position
+            room = room - size_bytes
             await asyncio.sleep(0)
 
     def response(self) -> FetchResponse:
@@ -287,59 +315,61 @@ class _Poll:
         return FetchResponse(
             responses=[
                 FetchableTopicResponse(
-                    topic.topic, topic.topic_id, list(map(self._answer, cursors))
+                    topic.topic, topic.topic_id, list(map(self._partition_response, cursors))
                 )
                 for topic, cursors in self._topics
             ]
         )
 
-    def _answer(self, cursor: _Cursor) -> PartitionData:
-        answer = PartitionData(cursor.wanted.partition, high_watermark=-1, records=b"")
+    def _partition_response(self, cursor: _PartitionCursor) -> PartitionData:
+        answer = PartitionData(cursor.request.partition, high_watermark=-1, records=b"")
         try:
             if cursor.partition is not None:
-                self._call.permit.require(cursor.name)
-                answer.aborted_transactions = None if self._uncommitted else ()
+                self._call.permit.require(cursor.topic_name)
+                answer.aborted_transactions = None if self._reads_uncommitted else ()
             if cursor.error is not None and not cursor.chunks:  # Else the next request gets it.
                 if cursor.follower and isinstance(cursor.error, ReplicationError):
-                    raise self._parts.data.partitions.not_leading(cursor.follower.partition)
+                    raise self._parts.data.partitions.cannot_serve_error(cursor.follower.partition)
                 raise cursor.error
             assert cursor.partition is not None
             # A native member may have committed an offset behind a control entry.
-            position = min(cursor.wanted.fetch_offset, cursor.partition.readable_end)
+            position = min(cursor.request.fetch_offset, cursor.partition.readable_end)
             answer.high_watermark = max(cursor.partition.data_end, position)
-            held_at = cursor.partition.held_at
+            held_at = cursor.partition.open_transaction_offset
         except (StreamlogError, ReplicationError) as error:
-            answer.error_code = code_for_reader(
-                self._parts, "Kafka/Fetch", error, by_id=self._by_id
+            answer.error_code = consumer_error_code(
+                self._parts, "Kafka/Fetch", error, by_id=self._uses_topic_ids
             )
             if self._rack and answer.error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER:
                 answer.preferred_read_replica = self._leader_hint(cursor)
             return answer
         if cursor.follower:
-            position = min(cursor.wanted.fetch_offset, cursor.follower.end)
+            position = min(cursor.request.fetch_offset, cursor.follower.end)
             answer.high_watermark = max(answer.high_watermark, cursor.follower.data_end, position)
-        answer.preferred_read_replica = cursor.redirect or -1
+        answer.preferred_read_replica = cursor.redirect_node_id or -1
         answer.log_start_offset = cursor.data_start
         answer.last_stable_offset = answer.high_watermark
         if held_at is not None:
             answer.last_stable_offset = min(answer.high_watermark, held_at)
         if cursor.chunks:
-            if not self._uncommitted:
-                cursor.chunks[-1] = with_visible_end(cursor.chunks[-1])
+            if not self._reads_uncommitted:
+                cursor.chunks[-1] = replace_empty_last_batch(cursor.chunks[-1])
             answer.records = b"".join(cursor.chunks)
             counters = self._parts.counters.topic(cursor.partition.topic_id)
-            counters.fetched(cursor.records, cursor.size_bytes, as_follower=bool(cursor.follower))
+            counters.count_fetched(
+                cursor.record_count, cursor.size_bytes, as_follower=bool(cursor.follower)
+            )
         return answer
 
-    def _leader_hint(self, cursor: _Cursor) -> int:
+    def _leader_hint(self, cursor: _PartitionCursor) -> int:
         """Return the leader's id in every second refusal, and -1 in the others.
 
         franz-go before 1.22.4 leaves a follower only if another node is named. librdkafka refreshes
         its metadata only if none is.
         """
         view = self._parts.cluster.view
-        topic = view.topic(cursor.name)
-        placed = view.partition(topic.topic_id, cursor.wanted.partition) if topic else None
+        topic = view.topic(cursor.topic_name)
+        placed = view.partition(topic.topic_id, cursor.request.partition) if topic else None
         if placed is None or self._redirects.refusals % 2:
             return -1
         known = self._parts.raft.leader_of(placed.group_id)

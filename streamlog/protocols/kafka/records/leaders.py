@@ -4,22 +4,22 @@ from __future__ import annotations
 
 from typing import Final
 
-from replication.ports import Call
+from replication.ports import IncomingCall
 from streamlog.cluster.metadata.state import Topic
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.internal_topics import is_internal
-from streamlog.partitions.partition import Partition
-from streamlog.protocols.kafka.api import Parts
-from streamlog.protocols.kafka.errors import ErrorCode, code_of
+from streamlog.partitions.partition import LocalPartition
+from streamlog.protocols.kafka.api import KafkaNodeServices
+from streamlog.protocols.kafka.errors import ErrorCode, kafka_error_code
 from streamlog.serving.error_mapping import to_streamlog_error
 
-_KEPT_FOR_READERS: Final = (
+_CODES_KEPT_FOR_CONSUMERS: Final = (
     ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
     ErrorCode.KAFKA_STORAGE_ERROR,
 )
 
 
-def find_topic(parts: Parts, call: Call, name: str) -> Topic:
+def find_topic(parts: KafkaNodeServices, call: IncomingCall, name: str) -> Topic:
     """Return the topic. Raises UNKNOWN_TOPIC, or PERMISSION_DENIED whether it exists or not."""
     call.permit.require(name)
     if (topic := parts.cluster.view.topic(name)) is None:
@@ -27,7 +27,7 @@ def find_topic(parts: Parts, call: Call, name: str) -> Topic:
     return topic
 
 
-def find_readable_topic(parts: Parts, call: Call, name: str) -> Topic:
+def find_readable_topic(parts: KafkaNodeServices, call: IncomingCall, name: str) -> Topic:
     """Return the topic as `find_topic` does, but raise PERMISSION_DENIED for an internal one.
 
     Lag monitors decode `__consumer_offsets` in Kafka's format, and would misread ours. A refused
@@ -40,23 +40,25 @@ def find_readable_topic(parts: Parts, call: Call, name: str) -> Topic:
     return topic
 
 
-def find_leader(parts: Parts, call: Call, name: str, number: int) -> Partition:
-    """Return a partition that this node leads. Raises as `find_topic` and `Partitions.find_leader` do."""
-    return parts.data.partitions.leader_in(find_topic(parts, call, name), number)
+def find_led_partition(
+    parts: KafkaNodeServices, call: IncomingCall, name: str, number: int
+) -> LocalPartition:
+    """Return a partition that this node leads. Raises as `find_topic` and `Partitions.find_led_partition` do."""
+    return parts.data.partitions.find_leader_in_topic(find_topic(parts, call, name), number)
 
 
-def code_for_reader(
-    parts: Parts, method: str, failure: Exception, *, by_id: bool = False
+def consumer_error_code(
+    parts: KafkaNodeServices, method: str, failure: Exception, *, by_id: bool = False
 ) -> ErrorCode:
     """Count an error in the metrics, and return the Kafka code that a consumer should get for it.
 
     Consumers retry only a few codes, and fail on other codes that mean the same.
     """
     error = to_streamlog_error(failure)
-    parts.counters.refuse(method, error.reason.name)
+    parts.counters.count_error(method, error.reason.name)
     if by_id and error.reason is Reason.UNKNOWN_TOPIC:
         return ErrorCode.UNKNOWN_TOPIC_ID
-    code = code_of(error)
-    if error.reason.info.retriable and code not in _KEPT_FOR_READERS:
+    code = kafka_error_code(error)
+    if error.reason.info.retriable and code not in _CODES_KEPT_FOR_CONSUMERS:
         return ErrorCode.NOT_LEADER_OR_FOLLOWER
     return code

@@ -22,25 +22,25 @@ from typing import Final, NamedTuple
 
 from streamlog.model.batch import CODEC_NONE, KAFKA_RECORDS_PER_BATCH_MAX
 from streamlog.model.kafka_compression import RECORDS_BYTES_MAX, decompress
-from streamlog.model.kafka_records import KafkaRecord, kafka_record_bytes, read_kafka_records
+from streamlog.model.kafka_records import KafkaRecord, encode_kafka_record, read_kafka_records
 from streamlog.model.record_set import MalformedPayload
-from streamlog.protocols.kafka.records.batches import CODECS, FetchedBatch, plain_batch
+from streamlog.protocols.kafka.records.batches import CODECS, FetchedBatch, build_batch
 from streamlog.storage.validation import TIMESTAMP_MS_MAX
 
 _NO_TIMESTAMP: Final = -1
 _APPEND_TIME: Final = 1 << 3
-_HEAD: Final = struct.Struct(">qiI")
-_HEAD_BYTES_UNCOUNTED: Final = 12
+_MESSAGE_HEADER: Final = struct.Struct(">qiI")
+_LOG_OVERHEAD_BYTES: Final = 12
 
 
-class _Message(NamedTuple):
+class _LegacyMessage(NamedTuple):
     codec: int
     timestamp_ms: int
     key: bytes | None
     value: bytes | None
 
 
-def batch_of(message_set: bytes) -> bytes:
+def message_set_to_batch(message_set: bytes) -> bytes:
     """Convert a message set to one record batch. Raises MalformedPayload.
 
     If any message was compressed, the batch uses gzip, which every client can read.
@@ -48,23 +48,26 @@ def batch_of(message_set: bytes) -> bytes:
     times_ms: list[int] = []
     records = bytearray()
     room = RECORDS_BYTES_MAX
-    for outer in _messages(message_set):
+    for outer in _parse_messages(message_set):
         messages = iter([outer])
         if outer.codec != CODEC_NONE:
             plain = decompress(outer.value or b"", outer.codec, room)
-            messages, room = _messages(plain), max(room - len(plain), 1)
+            messages = _parse_messages(plain)
+            room = max(room - len(plain), 1)
         for codec, timestamp_ms, key, value in messages:
             if codec != CODEC_NONE or len(times_ms) == KAFKA_RECORDS_PER_BATCH_MAX:
                 raise MalformedPayload("the messages are compressed twice, or are too many")
             times_ms.append(timestamp_ms)
             record = KafkaRecord(len(times_ms) - 1, timestamp_ms - times_ms[0], key, value, [])
-            records += kafka_record_bytes(record)
+            records += encode_kafka_record(record)
     if not times_ms:
         raise MalformedPayload("the message set is empty")
-    return plain_batch(0, times_ms, bytes(records), gzip=room < RECORDS_BYTES_MAX)
+    return build_batch(0, times_ms, bytes(records), gzip=room < RECORDS_BYTES_MAX)
 
 
-def messages_of(batch: FetchedBatch, plain: bytes, magic: int, offset: int) -> Iterator[bytes]:
+def batch_to_messages(
+    batch: FetchedBatch, plain: bytes, magic: int, offset: int
+) -> Iterator[bytes]:
     """Yield the records from `offset` on as uncompressed messages, which cannot have headers.
 
     `plain` is the decompressed payload of the batch.
@@ -77,34 +80,35 @@ def messages_of(batch: FetchedBatch, plain: bytes, magic: int, offset: int) -> I
             body = struct.pack(">bbq", 1, _APPEND_TIME, batch.append_time_ms)
         elif magic:
             body = struct.pack(">bbq", 1, 0, batch.first_timestamp_ms + record.timestamp_delta_ms)
-        body += _sized(record.key) + _sized(record.value)
-        yield _HEAD.pack(at, len(body) + 4, zlib.crc32(body)) + body
+        body += _with_size_prefix(record.key) + _with_size_prefix(record.value)
+        yield _MESSAGE_HEADER.pack(at, len(body) + 4, zlib.crc32(body)) + body
 
 
-def _messages(message_set: bytes) -> Iterator[_Message]:
+def _parse_messages(message_set: bytes) -> Iterator[_LegacyMessage]:
     at = 0
     while at < len(message_set):
         try:
-            _, length, crc = _HEAD.unpack_from(message_set, at)
-            start, at = at + _HEAD.size, at + _HEAD_BYTES_UNCOUNTED + max(length, 0)
+            _, length, crc = _MESSAGE_HEADER.unpack_from(message_set, at)
+            start = at + _MESSAGE_HEADER.size
+            at = at + _LOG_OVERHEAD_BYTES + max(length, 0)
             body = message_set[start:at]
             magic, attributes = struct.unpack_from(">BB", body)
             (timestamp_ms,) = struct.unpack_from(">q", body, 2) if magic else (_NO_TIMESTAMP,)
-            key, end = _read_sized(body, 10 if magic else 2)
-            value, end = _read_sized(body, end)
+            key, end = _read_size_prefixed(body, 10 if magic else 2)
+            value, end = _read_size_prefixed(body, end)
             codec = CODECS[attributes & 7]
         except (struct.error, IndexError):
             raise MalformedPayload("a message is cut short, or has an unknown codec") from None
         is_whole = end == len(body) and at <= len(message_set) and zlib.crc32(body) == crc
         if magic > 1 or not is_whole or abs(timestamp_ms) > TIMESTAMP_MS_MAX:
             raise MalformedPayload("a message has a wrong magic, length, CRC or timestamp")
-        yield _Message(codec, timestamp_ms, key, value)
+        yield _LegacyMessage(codec, timestamp_ms, key, value)
 
 
-def _read_sized(body: bytes, at: int) -> tuple[bytes | None, int]:
+def _read_size_prefixed(body: bytes, at: int) -> tuple[bytes | None, int]:
     (size,) = struct.unpack_from(">i", body, at)
     return (None, at + 4) if size < 0 else (body[at + 4 : at + 4 + size], at + 4 + size)
 
 
-def _sized(content: bytes | None) -> bytes:
+def _with_size_prefix(content: bytes | None) -> bytes:
     return b"\xff" * 4 if content is None else len(content).to_bytes(4) + content

@@ -7,9 +7,9 @@ from typing import Final
 
 from replication.errors import ReplicationError
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.partitions.partition import Partition
-from streamlog.partitions.per_partition import each_in_order
-from streamlog.protocols.kafka.api import Parts, Request
+from streamlog.partitions.partition import LocalPartition
+from streamlog.partitions.per_partition import answer_each_in_order
+from streamlog.protocols.kafka.api import KafkaNodeServices, KafkaRequest
 from streamlog.protocols.kafka.messages.list_offsets import (
     ListOffsetsPartition,
     ListOffsetsPartitionResponse,
@@ -17,44 +17,48 @@ from streamlog.protocols.kafka.messages.list_offsets import (
     ListOffsetsResponse,
     ListOffsetsTopicResponse,
 )
-from streamlog.protocols.kafka.records.leaders import code_for_reader, find_leader
+from streamlog.protocols.kafka.records.leaders import consumer_error_code, find_led_partition
 
 LATEST: Final = -1
 EARLIEST: Final = -2
 MAX_TIMESTAMP: Final = -3
 EARLIEST_LOCAL: Final = -4
 LATEST_TIERED: Final = -5
-NONE: Final = -1
+NOT_FOUND: Final = -1
 """The offset or timestamp that means that no record was found."""
 
 
-async def list_offsets(parts: Parts, request: Request[ListOffsetsRequest]) -> ListOffsetsResponse:
+async def list_offsets(
+    parts: KafkaNodeServices, request: KafkaRequest[ListOffsetsRequest]
+) -> ListOffsetsResponse:
     """Look up the offsets. Each partition succeeds or fails independently."""
 
     async def answer(query: tuple[str, ListOffsetsPartition]) -> ListOffsetsPartitionResponse:
         name, wanted = query
         found = ListOffsetsPartitionResponse(wanted.partition_index)
         try:
-            partition = find_leader(parts, request.call, name, wanted.partition_index)
-            found.offset, found.timestamp = await _look_up(partition, wanted.timestamp)
-            held_at = partition.held_at if request.body.isolation_level else None
+            partition = find_led_partition(parts, request.call, name, wanted.partition_index)
+            found.offset, found.timestamp = await _find_offset_and_timestamp(
+                partition, wanted.timestamp
+            )
+            held_at = partition.open_transaction_offset if request.body.isolation_level else None
             if held_at is not None:
                 partition.transactions.table()  # This raises if the stable offset is not known.
             if held_at is not None and wanted.timestamp == LATEST:
                 found.offset = min(found.offset, held_at)
-            elif held_at is not None and found.timestamp != NONE and found.offset >= held_at:
-                found.offset = found.timestamp = NONE
+            elif held_at is not None and found.timestamp != NOT_FOUND and found.offset >= held_at:
+                found.offset = found.timestamp = NOT_FOUND
             if request.version == 0 and wanted.max_num_offsets > 0:
                 # This version has only a list, from which clients take the first offset.
-                is_found = found.offset != NONE
+                is_found = found.offset != NOT_FOUND
                 found.old_style_offsets = [found.offset if is_found else partition.data_end]
         except (StreamlogError, ReplicationError, TimeoutError) as error:
-            found.error_code = code_for_reader(parts, "Kafka/ListOffsets", error)
+            found.error_code = consumer_error_code(parts, "Kafka/ListOffsets", error)
         return found
 
     topics = request.body.topics
     queries = [(topic.name, wanted) for topic in topics for wanted in topic.partitions]
-    answers = iter(await each_in_order("partitions", queries, answer) if queries else ())
+    answers = iter(await answer_each_in_order("partitions", queries, answer) if queries else ())
     return ListOffsetsResponse(
         topics=[
             ListOffsetsTopicResponse(topic.name, list(islice(answers, len(topic.partitions))))
@@ -63,22 +67,24 @@ async def list_offsets(parts: Parts, request: Request[ListOffsetsRequest]) -> Li
     )
 
 
-async def _look_up(partition: Partition, timestamp_ms: int) -> tuple[int, int]:
+async def _find_offset_and_timestamp(
+    partition: LocalPartition, timestamp_ms: int
+) -> tuple[int, int]:
     if timestamp_ms == EARLIEST_LOCAL and partition.log.records.remote_end > partition.start:
-        return partition.log.records.remote_end, NONE
+        return partition.log.records.remote_end, NOT_FOUND
     if timestamp_ms in (EARLIEST, EARLIEST_LOCAL):
-        return await partition.data_start(), NONE
+        return await partition.data_start(), NOT_FOUND
     if timestamp_ms == LATEST:
         await partition.last_offset()
-        return partition.data_end, NONE
+        return partition.data_end, NOT_FOUND
     if timestamp_ms == MAX_TIMESTAMP:
-        return await partition.newest_record() or (NONE, NONE)
+        return await partition.newest_record() or (NOT_FOUND, NOT_FOUND)
     if timestamp_ms == LATEST_TIERED:
         end = partition.log.records.last_order.tier_end
-        return end - 1 if end > partition.first_offset() else NONE, NONE
+        return end - 1 if end > partition.first_offset() else NOT_FOUND, NOT_FOUND
     if timestamp_ms < 0:
         raise StreamlogError(
             Reason.UNSUPPORTED_VERSION, f"timestamp is {timestamp_ms}, it must be -5 or more"
         )
     offset, found_ms = await partition.offset_for_timestamp(timestamp_ms)
-    return (NONE, NONE) if found_ms is None else (offset, found_ms)
+    return (NOT_FOUND, NOT_FOUND) if found_ms is None else (offset, found_ms)

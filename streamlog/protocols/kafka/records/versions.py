@@ -12,40 +12,44 @@ from typing import Final
 
 from streamlog.model.kafka_compression import decompress
 from streamlog.model.record_set import MalformedPayload
-from streamlog.protocols.kafka.api import Parts, Request
+from streamlog.protocols.kafka.api import KafkaNodeServices, KafkaRequest
 from streamlog.protocols.kafka.messages.fetch import FetchRequest, FetchResponse
 from streamlog.protocols.kafka.messages.produce import (
     ProduceRequest,
 )
-from streamlog.protocols.kafka.records.batches import fetched_batches
-from streamlog.protocols.kafka.records.message_sets import batch_of, messages_of
+from streamlog.protocols.kafka.records.batches import split_fetched_batches
+from streamlog.protocols.kafka.records.message_sets import batch_to_messages, message_set_to_batch
 from streamlog.protocols.native.log.fetch import RESPONSE_BYTES_MAX
 
-PRODUCE_BATCHES_SINCE: Final = 3
-FETCH_TIMESTAMPS_SINCE: Final = 2
-FETCH_BATCHES_SINCE: Final = 4
+PRODUCE_BATCHES_SINCE_VERSION: Final = 3
+FETCH_TIMESTAMPS_SINCE_VERSION: Final = 2
+FETCH_BATCHES_SINCE_VERSION: Final = 4
 
 
-async def convert_message_sets(parts: Parts, request: Request[ProduceRequest]) -> None:
+async def convert_message_sets(
+    parts: KafkaNodeServices, request: KafkaRequest[ProduceRequest]
+) -> None:
     """Convert a request's message sets to batches. A malformed set stays, and is refused later."""
     for topic in request.body.topic_data:
         for data in topic.partition_data if request.call.permit.allows(topic.name) else ():
             with suppress(MalformedPayload):
-                data.records = await parts.worker.run(partial(batch_of, data.records or b""))
+                data.records = await parts.worker.run(
+                    partial(message_set_to_batch, data.records or b"")
+                )
 
 
 async def fetch_any_version(
-    parts: Parts,
-    fetch: Callable[[Request[FetchRequest]], Awaitable[FetchResponse]],
-    request: Request[FetchRequest],
+    parts: KafkaNodeServices,
+    fetch: Callable[[KafkaRequest[FetchRequest]], Awaitable[FetchResponse]],
+    request: KafkaRequest[FetchRequest],
 ) -> FetchResponse:
     """Call `fetch`, and convert its batches if the client cannot read them."""
     while True:
         response = await fetch(request)
         has_records = (each.records for topic in response.responses for each in topic.partitions)
-        if request.version >= FETCH_BATCHES_SINCE or not any(has_records):
+        if request.version >= FETCH_BATCHES_SINCE_VERSION or not any(has_records):
             return response
-        magic = int(request.version >= FETCH_TIMESTAMPS_SINCE)
+        magic = int(request.version >= FETCH_TIMESTAMPS_SINCE_VERSION)
         if not await parts.worker.run(partial(_convert_batches, request.body, response, magic)):
             return response
 
@@ -60,13 +64,15 @@ def _convert_batches(request: FetchRequest, response: FetchResponse, magic: int)
     room = max(1, min(request.max_bytes, RESPONSE_BYTES_MAX))
     for topic, answers in zip(request.topics, response.responses, strict=True):
         for wanted, answer in zip(topic.partitions, answers.partitions, strict=True):
-            messages, asked = bytearray(), wanted.fetch_offset
+            messages = bytearray()
+            requested_offset = wanted.fetch_offset
             limit = min(wanted.partition_max_bytes, room)
-            for batch in fetched_batches(answer.records or b""):
+            for batch in split_fetched_batches(answer.records or b""):
                 if room <= 0:
                     break
-                plain, before = decompress(batch.payload, batch.codec), len(messages)
-                for message in messages_of(batch, plain, magic, wanted.fetch_offset):
+                plain = decompress(batch.payload, batch.codec)
+                before = len(messages)
+                for message in batch_to_messages(batch, plain, magic, wanted.fetch_offset):
                     if messages and len(messages) + len(message) > limit:
                         limit = -1
                         break
@@ -77,5 +83,5 @@ def _convert_batches(request: FetchRequest, response: FetchResponse, magic: int)
                 if limit < 0:
                     break
             answer.records = bytes(messages)
-            has_moved |= not messages and wanted.fetch_offset > asked
+            has_moved |= not messages and wanted.fetch_offset > requested_offset
     return has_moved

@@ -12,33 +12,37 @@ from typing import Final
 from streamlog.client import compiled
 from streamlog.model.kafka_records import native_to_kafka
 from streamlog.protocols.kafka.messages.share_fetch import AcquiredRecords
-from streamlog.protocols.kafka.records.batches import plain_batch
+from streamlog.protocols.kafka.records.batches import build_batch
 from streamlog.v1.queue_service_pb2 import QueueMessage
 from streamlog.v1.record_pb2 import RecordSet
 
-DELIVERIES_MAX: Final = 2**15 - 1
+DELIVERY_COUNT_MAX: Final = 2**15 - 1
 
 
-def acquired(messages: Sequence[QueueMessage]) -> tuple[bytes, list[AcquiredRecords]]:
+def encode_acquired_records(
+    messages: Sequence[QueueMessage],
+) -> tuple[bytes, list[AcquiredRecords]]:
     """Encode leased messages as Kafka batches, and return them with their ranges of acquired offsets.
 
     Each run of consecutive offsets with the same delivery count becomes one batch and one range.
     """
     by_offset = sorted({each.offset: each for each in messages}.items())
-    batches, ranges = [], []
+    batches = []
+    ranges = []
     for (_, deliveries), found in groupby(
         enumerate(by_offset), lambda each: (each[1][0] - each[0], each[1][1].deliveries)
     ):
         run = [message for _, (_, message) in found]
-        first, record_set = run[0], RecordSet(records=[each.record for each in run])
+        first = run[0]
+        record_set = RecordSet(records=[each.record for each in run])
         times_ms = [each.timestamp_ms for each in run]
         for record, time_ms in zip(record_set.records, times_ms, strict=True):
             record.timestamp_delta_ms = time_ms - times_ms[0]
         native = record_set.SerializeToString()
         records = compiled.codec.native_to_kafka(native) if compiled.codec else None
         records = records or native_to_kafka(native)
-        batches.append(plain_batch(first.offset, times_ms, records))
+        batches.append(build_batch(first.offset, times_ms, records))
         ranges.append(
-            AcquiredRecords(first.offset, run[-1].offset, min(deliveries, DELIVERIES_MAX))
+            AcquiredRecords(first.offset, run[-1].offset, min(deliveries, DELIVERY_COUNT_MAX))
         )
     return b"".join(batches), ranges

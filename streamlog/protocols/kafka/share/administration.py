@@ -13,53 +13,60 @@ from typing import Any, Final
 from streamlog.model.access.entries import ResourceType
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.partitioning import PartitionId
-from streamlog.protocols.kafka.api import Parts, Request
+from streamlog.protocols.kafka.api import KafkaNodeServices, KafkaRequest
 from streamlog.protocols.kafka.authorized_operations import authorized_operations
-from streamlog.protocols.kafka.errors import ErrorCode, code_of
+from streamlog.protocols.kafka.errors import ErrorCode, kafka_error_code
 from streamlog.protocols.kafka.messages import delete_share_group_offsets as forget
 from streamlog.protocols.kafka.messages import describe_share_group_offsets as offsets
 from streamlog.protocols.kafka.messages import share_group_describe as describe
 from streamlog.protocols.kafka.messages.list_groups import ListedGroup
-from streamlog.protocols.kafka.share.directory import EMPTY, ShareDirectory
-from streamlog.protocols.kafka.share.heartbeat import LABEL
-from streamlog.protocols.kafka.topic_ids import NO_UUID, uuid_of
-from streamlog.queues.coordinator import unknown_queue
+from streamlog.protocols.kafka.share.directory import EMPTY, ShareGroupDirectory
+from streamlog.protocols.kafka.share.heartbeat import SHARE_GROUP_LABEL
+from streamlog.protocols.kafka.topic_ids import NO_UUID, kafka_topic_uuid
+from streamlog.queues.coordinator import unknown_native_queue
 from streamlog.queues.core.definition import bound_topics, check_queue_name
 from streamlog.v1 import queue_service_pb2 as pb
 
-SHARE: Final = "share"
+SHARE_GROUP_TYPE: Final = "share"
 ASSIGNOR: Final = "simple"
 NO_OFFSET: Final = -1
 
 
-class ShareGroups:
+class ShareGroupAdmin:
     """Handles the administrative requests for share groups on one node."""
 
-    def __init__(self, parts: Parts) -> None:
-        self._parts, self._view, self.directory = parts, parts.cluster.view, ShareDirectory(parts)
+    def __init__(self, parts: KafkaNodeServices) -> None:
+        self._parts = parts
+        self._view = parts.cluster.view
+        self.directory = ShareGroupDirectory(parts)
 
-    def listed(self, types: Collection[str]) -> Iterator[ListedGroup]:
+    def list_groups(self, types: Collection[str]) -> Iterator[ListedGroup]:
         """Yield the share groups whose queues this node coordinates.
 
         A queue that no share consumer created is included only if `types` asks for share groups.
         """
-        for queue in self._parts.queues.coordinators.running():
-            if SHARE in types or (not types and LABEL in queue.description().definition.labels):
-                yield ListedGroup(queue.name, SHARE, self.directory.state_of(queue), SHARE)
+        for queue in self._parts.queues.coordinators.running_queues():
+            if SHARE_GROUP_TYPE in types or (
+                not types and SHARE_GROUP_LABEL in queue.description().definition.labels
+            ):
+                yield ListedGroup(
+                    queue.name, SHARE_GROUP_TYPE, self.directory.state_of(queue), SHARE_GROUP_TYPE
+                )
 
     async def describe(
-        self, request: Request[describe.ShareGroupDescribeRequest]
+        self, request: KafkaRequest[describe.ShareGroupDescribeRequest]
     ) -> describe.ShareGroupDescribeResponse:
         """Describe each group once. Every member is assigned all partitions of its topics."""
-        groups, call = [], request.call
+        groups = []
+        call = request.call
         for name in dict.fromkeys(request.body.group_ids):
             await asyncio.sleep(0)
             try:
                 call.permit.require(name)
                 self._check_may_exist(name)
-                groups.append(group := await self.directory.group(name))
+                groups.append(group := await self.directory.describe_group(name))
             except StreamlogError as error:
-                code = code_of(error, coordinator=True)
+                code = kafka_error_code(error, coordinator=True)
                 groups.append(describe.DescribedGroup(code, error.message, name))
                 continue
             group.assignor_name = ASSIGNOR
@@ -69,7 +76,9 @@ class ShareGroups:
             for member in group.members:
                 member.assignment.topic_partitions = [
                     describe.TopicPartitions(
-                        uuid_of(self._view, each.topic_id), each.name, range(len(each.partitions))
+                        kafka_topic_uuid(self._view, each.topic_id),
+                        each.name,
+                        range(len(each.partitions)),
                     )
                     for each in filter(None, map(self._view.topic, member.subscribed_topic_names))
                 ]
@@ -79,7 +88,7 @@ class ShareGroups:
         return describe.ShareGroupDescribeResponse(groups=groups)
 
     async def describe_offsets(
-        self, request: Request[offsets.DescribeShareGroupOffsetsRequest]
+        self, request: KafkaRequest[offsets.DescribeShareGroupOffsetsRequest]
     ) -> offsets.DescribeShareGroupOffsetsResponse:
         """Return the start offsets. As in Kafka, an unknown group has no offsets and no error."""
         groups = []
@@ -87,39 +96,41 @@ class ShareGroups:
             await asyncio.sleep(0)
             groups.append(group := offsets.DescribeShareGroupOffsetsResponseGroup(name))
             try:
-                bound = bound_topics(await self._definition(request, name))
+                bound = bound_topics(await self._queue_definition(request, name))
                 starts = await self.directory.start_offsets(name)
             except StreamlogError as error:
                 if error.reason is not Reason.UNKNOWN_QUEUE:
-                    group.error_code = code_of(error, coordinator=True)
+                    group.error_code = kafka_error_code(error, coordinator=True)
                     group.error_message = error.message
                     continue
-                bound, starts = [], {}
+                bound = []
+                starts = {}
             if wanted is None:
                 seen = filter(
                     None, map(self._view.topic, filter(request.call.permit.allows, bound))
                 )
                 named = [(each.name, range(len(each.partitions))) for each in seen]
-                group.topics = [self._offsets_of(request, *each, starts) for each in named]
+                group.topics = [self._topic_start_offsets(request, *each, starts) for each in named]
             else:
                 group.topics = [
-                    self._offsets_of(request, each.topic_name, each.partitions, starts)
+                    self._topic_start_offsets(request, each.topic_name, each.partitions, starts)
                     for each in wanted
                 ]
         return offsets.DescribeShareGroupOffsetsResponse(groups=groups)
 
-    def _offsets_of(
+    def _topic_start_offsets(
         self,
-        request: Request[Any],
+        request: KafkaRequest[Any],
         name: str,
         numbers: Collection[int],
         starts: dict[PartitionId, int],
     ) -> offsets.DescribeShareGroupOffsetsResponseTopic:
-        topic, code = self._view.topic(name), ErrorCode.NONE
+        topic = self._view.topic(name)
+        code = ErrorCode.NONE
         try:
             request.call.permit.require(name)
         except StreamlogError as error:
-            topic, code = None, code_of(error)
+            topic, code = None, kafka_error_code(error)
         partitions = [
             offsets.DescribeShareGroupOffsetsResponsePartition(
                 number,
@@ -129,19 +140,20 @@ class ShareGroups:
             )
             for number in numbers
         ]
-        uuid = uuid_of(self._view, topic.topic_id) if topic else NO_UUID
+        uuid = kafka_topic_uuid(self._view, topic.topic_id) if topic else NO_UUID
         return offsets.DescribeShareGroupOffsetsResponseTopic(name, uuid, partitions)
 
     async def delete_offsets(
-        self, request: Request[forget.DeleteShareGroupOffsetsRequest]
+        self, request: KafkaRequest[forget.DeleteShareGroupOffsetsRequest]
     ) -> forget.DeleteShareGroupOffsetsResponse:
         """Unbind the topics from the group's queue, so that the next member starts at their ends.
 
         A queue cannot lose its last topic, so in that case it is purged instead.
         """
         name = request.body.group_id
-        definition = await self._changeable(request, name)
-        bound, results = bound_topics(definition), []
+        definition = await self._require_empty_share_group(request, name)
+        bound = bound_topics(definition)
+        results = []
         for each in dict.fromkeys(each.topic_name for each in request.body.topics):
             results.append(result := forget.DeleteShareGroupOffsetsResponseTopic(each))
             try:
@@ -149,55 +161,60 @@ class ShareGroups:
                 if not (topic := self._view.topic(each)) or each not in bound:
                     why = f"the share group has no offsets of topic {each[:249]!r}"
                     raise StreamlogError(Reason.UNKNOWN_TOPIC, why)
-                result.topic_id = uuid_of(self._view, topic.topic_id)
+                result.topic_id = kafka_topic_uuid(self._view, topic.topic_id)
             except StreamlogError as error:
-                result.error_code, result.error_message = code_of(error), error.message
+                result.error_code = kafka_error_code(error)
+                result.error_message = error.message
         if deleted := {each.topic_name for each in results if not each.error_code}:
             if kept := [each for each in definition.bindings if each.topic not in deleted]:
-                asked = pb.AlterQueueRequest(queue=name, definition={"bindings": kept})
-                await request.native("AlterQueue", asked, pb.AlterQueueResponse)
+                native_request = pb.AlterQueueRequest(queue=name, definition={"bindings": kept})
+                await request.call_native("AlterQueue", native_request, pb.AlterQueueResponse)
             else:
                 purge = pb.PurgeQueueRequest(queue=name)
-                await request.native("PurgeQueue", purge, pb.PurgeQueueResponse)
+                await request.call_native("PurgeQueue", purge, pb.PurgeQueueResponse)
         return forget.DeleteShareGroupOffsetsResponse(responses=results)
 
-    async def delete(self, request: Request[Any], name: str) -> None:
+    async def delete(self, request: KafkaRequest[Any], name: str) -> None:
         """Delete the queue of an empty share group. Its topics and dead letters stay."""
-        await self._changeable(request, name)
-        await request.native(
+        await self._require_empty_share_group(request, name)
+        await request.call_native(
             "DeleteQueue", pb.DeleteQueueRequest(queue=name), pb.DeleteQueueResponse
         )
 
-    async def _changeable(self, request: Request[Any], name: str) -> pb.QueueDefinition:
+    async def _require_empty_share_group(
+        self, request: KafkaRequest[Any], name: str
+    ) -> pb.QueueDefinition:
         """Return a queue's definition. Raise an error unless it is a share group without members."""
-        definition = await self._definition(request, name)
-        if LABEL not in definition.labels:
+        definition = await self._queue_definition(request, name)
+        if SHARE_GROUP_LABEL not in definition.labels:
             why = f"no share consumer created the queue {name}: change it with `streamlog queue`"
             raise StreamlogError(Reason.UNKNOWN_GROUP, why)
-        if (await self.directory.group(name)).group_state != EMPTY:
+        if (await self.directory.describe_group(name)).group_state != EMPTY:
             raise StreamlogError(Reason.GROUP_NOT_EMPTY, f"share group {name} still has members")
         return definition
 
-    async def _definition(self, request: Request[Any], name: str) -> pb.QueueDefinition:
+    async def _queue_definition(self, request: KafkaRequest[Any], name: str) -> pb.QueueDefinition:
         """Return the queue's definition. Raises UNKNOWN_QUEUE or PERMISSION_DENIED."""
         self._check_may_exist(name)
-        asked = pb.DescribeQueueRequest(queue=name)
+        native_request = pb.DescribeQueueRequest(queue=name)
         return (
-            await request.native("DescribeQueue", asked, pb.DescribeQueueResponse)
+            await request.call_native("DescribeQueue", native_request, pb.DescribeQueueResponse)
         ).queue.definition
 
     def _check_may_exist(self, name: str) -> None:
         """Raise UNKNOWN_QUEUE early, so that a lookup never creates the internal topic of queues."""
-        if self._parts.queues.coordinators.topic.known is None:
-            raise unknown_queue(name[:255])
+        if self._parts.queues.coordinators.topic.known_topic is None:
+            raise unknown_native_queue(name[:255])
         try:
             check_queue_name(name)
         except StreamlogError:
-            raise unknown_queue(name[:255]) from None
+            raise unknown_native_queue(name[:255]) from None
 
 
-def offsets_not_deleted(_: object, error: StreamlogError) -> forget.DeleteShareGroupOffsetsResponse:
+def delete_offsets_error_response(
+    _: object, error: StreamlogError
+) -> forget.DeleteShareGroupOffsetsResponse:
     """Return the answer when the whole request is refused."""
     return forget.DeleteShareGroupOffsetsResponse(
-        0, code_of(error, coordinator=True), error.message
+        0, kafka_error_code(error, coordinator=True), error.message
     )

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from functools import partial
 
-from streamlog.protocols.kafka.admin.entries import as_a_whole
-from streamlog.protocols.kafka.api import AnyApi, Api, Parts
+from streamlog.protocols.kafka.admin.entries import top_level_error_builder
+from streamlog.protocols.kafka.api import AnyApi, KafkaApi, KafkaNodeServices
 from streamlog.protocols.kafka.messages.delete_share_group_offsets import (
     DeleteShareGroupOffsetsRequest,
 )
@@ -20,24 +20,30 @@ from streamlog.protocols.kafka.messages.share_fetch import ShareFetchRequest, Sh
 from streamlog.protocols.kafka.messages.share_group_describe import ShareGroupDescribeRequest
 from streamlog.protocols.kafka.messages.share_group_heartbeat import ShareGroupHeartbeatRequest
 from streamlog.protocols.kafka.share.administration import (
-    ShareGroups,
-    offsets_not_deleted,
+    ShareGroupAdmin,
+    delete_offsets_error_response,
 )
-from streamlog.protocols.kafka.share.heartbeat import ShareHeartbeats
-from streamlog.protocols.kafka.share.sessions import acknowledge, fetch
+from streamlog.protocols.kafka.share.heartbeat import ShareHeartbeatHandler
+from streamlog.protocols.kafka.share.sessions import acknowledge, fetch_records
 
 
-def apis(parts: Parts, groups: ShareGroups) -> list[AnyApi]:
-    heartbeats = ShareHeartbeats(parts, groups.directory)
+def apis(parts: KafkaNodeServices, groups: ShareGroupAdmin) -> list[AnyApi]:
+    heartbeats = ShareHeartbeatHandler(parts, groups.directory)
     return [
-        Api(ShareGroupHeartbeatRequest, heartbeats.handle, heartbeats.refused),
-        Api(ShareGroupDescribeRequest, groups.describe),
-        Api(DescribeShareGroupOffsetsRequest, groups.describe_offsets),
-        Api(DeleteShareGroupOffsetsRequest, groups.delete_offsets, offsets_not_deleted),
-        Api(ShareFetchRequest, partial(fetch, parts), as_a_whole(ShareFetchResponse)),
-        Api(
+        KafkaApi(ShareGroupHeartbeatRequest, heartbeats.handle, heartbeats.error_response),
+        KafkaApi(ShareGroupDescribeRequest, groups.describe),
+        KafkaApi(DescribeShareGroupOffsetsRequest, groups.describe_offsets),
+        KafkaApi(
+            DeleteShareGroupOffsetsRequest, groups.delete_offsets, delete_offsets_error_response
+        ),
+        KafkaApi(
+            ShareFetchRequest,
+            partial(fetch_records, parts),
+            top_level_error_builder(ShareFetchResponse),
+        ),
+        KafkaApi(
             ShareAcknowledgeRequest,
             partial(acknowledge, parts),
-            as_a_whole(ShareAcknowledgeResponse),
+            top_level_error_builder(ShareAcknowledgeResponse),
         ),
     ]

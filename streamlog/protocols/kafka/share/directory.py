@@ -17,113 +17,132 @@ from weakref import WeakKeyDictionary
 from google.protobuf.empty_pb2 import Empty
 from google.protobuf.wrappers_pb2 import BytesValue, StringValue
 
-from streamlog.coordinators.forwarding import Forwarding
+from streamlog.coordinators.forwarding import CoordinatorForwarder
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.partitioning import PartitionId
-from streamlog.partitions.partition import Partition
-from streamlog.protocols.kafka.api import Parts
+from streamlog.partitions.partition import LocalPartition
+from streamlog.protocols.kafka.api import KafkaNodeServices
 from streamlog.protocols.kafka.codec import decode, encode
 from streamlog.protocols.kafka.messages.share_group_describe import (
     DescribedGroup,
     Member,
     ShareGroupDescribeResponse,
 )
-from streamlog.protocols.kafka.share.state import LEAVE
-from streamlog.queues.coordinator import QueueCoordinator, unknown_queue
-from streamlog.queues.queue import Queue
+from streamlog.protocols.kafka.share.state import LEAVE_EPOCH
+from streamlog.queues.coordinator import QueueCoordinator, unknown_native_queue
+from streamlog.queues.queue import RunningQueue
 from streamlog.queues.v1.queues_pb2 import QueueChange
 
-SESSION_MS: Final = 45_000
+MEMBER_TIMEOUT_MS: Final = 45_000
 """A member that has sent no heartbeat for this long is not listed."""
-MEMBERS_MAX: Final = 1_000
+LISTED_MEMBERS_MAX: Final = 1_000
 """The most members that are listed for a group. Further members work, but are not listed."""
 REPORT_TIMEOUT_MS: Final = 500
 OLDER_NODE_PAUSE_MS: Final = 60_000
 """How long reports pause after one fails at an older coordinator, which logs each as a defect."""
-STABLE, EMPTY = "Stable", "Empty"
+STABLE = "Stable"
+EMPTY = "Empty"
 _VERSION: Final = 1
 
 
-class ShareDirectory(Forwarding[QueueCoordinator]):
+class ShareGroupDirectory(CoordinatorForwarder[QueueCoordinator]):
     """Sends queries and member reports to the coordinator of a share group, and serves them there.
 
     Its caller checks the user's permissions.
     """
 
-    def __init__(self, parts: Parts) -> None:
+    def __init__(self, parts: KafkaNodeServices) -> None:
         calls = parts.data.leader_calls
         super().__init__("share groups", parts.cluster.view, calls, parts.queues.coordinators)
-        self._clock, self._paused_until_ms = parts.clock, -inf
-        self._members: WeakKeyDictionary[Queue, dict[str, tuple[Member, float]]] = (
+        self._clock = parts.clock
+        self._paused_until_ms = -inf
+        self._members: WeakKeyDictionary[RunningQueue, dict[str, tuple[Member, float]]] = (
             WeakKeyDictionary()
         )
         """Each queue's members by id, with the time of their last heartbeat, oldest first."""
-        calls.register("ReportShareMember", BytesValue, self._note)
-        calls.register("DescribeShareGroup", StringValue, self._answer_group)
-        calls.register("ShareStartOffsets", StringValue, self._answer_start_offsets)
+        calls.register("ReportShareMember", BytesValue, self._handle_member_report)
+        calls.register("DescribeShareGroup", StringValue, self._handle_describe_group)
+        calls.register("ShareStartOffsets", StringValue, self._handle_start_offsets)
 
     # At the node that took the request.
 
-    async def report(self, group: str, member: Member) -> None:
+    async def report_member(self, group: str, member: Member) -> None:
         """Report a member to the coordinator. This never fails, and delays its heartbeat only briefly."""
-        if self._clock.monotonic_ms() < self._paused_until_ms or not self._coordinators.topic.known:
+        if (
+            self._clock.monotonic_ms() < self._paused_until_ms
+            or not self._coordinators.topic.known_topic
+        ):
             return
-        payload = _wrapped(DescribedGroup(group_id=group, members=[member]))
+        payload = _encode_group(DescribedGroup(group_id=group, members=[member]))
         try:
             with suppress(TimeoutError):
                 async with asyncio.timeout(REPORT_TIMEOUT_MS / 1_000):
                     to = await self._partition_of(group)
-                    await self._ask(to, "ReportShareMember", payload, Empty)
+                    await self._call_coordinator(to, "ReportShareMember", payload, Empty)
         except StreamlogError as error:
             if error.reason is Reason.INTERNAL_ERROR:
                 self._paused_until_ms = self._clock.monotonic_ms() + OLDER_NODE_PAUSE_MS
 
-    async def group(self, name: str) -> DescribedGroup:
+    async def describe_group(self, name: str) -> DescribedGroup:
         """Return a group's state and members, without their assignments. Raises StreamlogError."""
         to = await self._partition_of(name)
-        return _unwrapped(
-            await self._ask(to, "DescribeShareGroup", StringValue(value=name), BytesValue)
+        return _decode_group(
+            await self._call_coordinator(
+                to, "DescribeShareGroup", StringValue(value=name), BytesValue
+            )
         )
 
     async def start_offsets(self, name: str) -> dict[PartitionId, int]:
         """Return for each partition the first offset that the queue is not done with."""
         to = await self._partition_of(name)
-        payload = await self._ask(to, "ShareStartOffsets", StringValue(value=name), QueueChange)
+        payload = await self._call_coordinator(
+            to, "ShareStartOffsets", StringValue(value=name), QueueChange
+        )
         return {(each.topic_id, each.partition): each.offsets[0] for each in payload.cursors}
 
     # At the coordinator.
 
-    def state_of(self, queue: Queue) -> str:
+    def state_of(self, queue: RunningQueue) -> str:
         """Return the group's state. A native worker that waits for messages also makes it stable."""
         is_used = self._live_members(queue) or queue.description().status.waiting_receivers
         return STABLE if is_used else EMPTY
 
-    def _live_members(self, queue: Queue) -> dict[str, tuple[Member, float]]:
-        members, oldest_ms = self._members.get(queue, {}), self._clock.monotonic_ms() - SESSION_MS
+    def _live_members(self, queue: RunningQueue) -> dict[str, tuple[Member, float]]:
+        members = self._members.get(queue, {})
+        oldest_ms = self._clock.monotonic_ms() - MEMBER_TIMEOUT_MS
         while members and members[first := next(iter(members))][1] < oldest_ms:
             del members[first]
         return members
 
-    async def _note(self, at: Partition, payload: BytesValue) -> Empty:
-        group = _unwrapped(payload)
-        queue, (member,) = await self._coordinator(at).queue(group.group_id), group.members
+    async def _handle_member_report(self, partition: LocalPartition, payload: BytesValue) -> Empty:
+        group = _decode_group(payload)
+        queue, (member,) = (
+            await self._local_coordinator(partition).running_queue(group.group_id),
+            group.members,
+        )
         members = self._members[queue] = self._live_members(queue)
         members.pop(member.member_id, None)
-        if member.member_epoch != LEAVE and len(members) < MEMBERS_MAX:
+        if member.member_epoch != LEAVE_EPOCH and len(members) < LISTED_MEMBERS_MAX:
             names = member.subscribed_topic_names
             member.subscribed_topic_names = [each for each in queue.topics if each in names]
             members[member.member_id] = member, self._clock.monotonic_ms()
         return Empty()
 
-    async def _answer_group(self, at: Partition, name: StringValue) -> BytesValue:
-        queue = await self._coordinator(at).queue(name.value)
+    async def _handle_describe_group(
+        self, partition: LocalPartition, name: StringValue
+    ) -> BytesValue:
+        queue = await self._local_coordinator(partition).running_queue(name.value)
         members = [member for _, (member, _) in sorted(self._live_members(queue).items())]
-        return _wrapped(DescribedGroup(0, None, name.value, self.state_of(queue), members=members))
+        return _encode_group(
+            DescribedGroup(0, None, name.value, self.state_of(queue), members=members)
+        )
 
-    async def _answer_start_offsets(self, at: Partition, name: StringValue) -> QueueChange:
-        stored = await self._coordinator(at).read(lambda state: state.get(name.value))
+    async def _handle_start_offsets(
+        self, partition: LocalPartition, name: StringValue
+    ) -> QueueChange:
+        stored = await self._local_coordinator(partition).read(lambda state: state.get(name.value))
         if stored is None:
-            raise unknown_queue(name.value)
+            raise unknown_native_queue(name.value)
         return QueueChange(
             cursors=[
                 {"topic_id": topic_id, "partition": number, "offsets": [offset]}
@@ -132,9 +151,9 @@ class ShareDirectory(Forwarding[QueueCoordinator]):
         )
 
 
-def _wrapped(group: DescribedGroup) -> BytesValue:
+def _encode_group(group: DescribedGroup) -> BytesValue:
     return BytesValue(value=encode(ShareGroupDescribeResponse(groups=[group]), _VERSION))
 
 
-def _unwrapped(data: BytesValue) -> DescribedGroup:
+def _decode_group(data: BytesValue) -> DescribedGroup:
     return decode(ShareGroupDescribeResponse, _VERSION, data.value).groups[0]

@@ -11,14 +11,14 @@ import asyncio
 import logging
 from typing import Final
 
-from streamlog.access.audit import address_of
+from streamlog.access.audit import caller_host
 from streamlog.cluster.metadata.checks import check_topic_name
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.model.log_limit import LogLimit
-from streamlog.protocols.kafka.admin.entries import invalid
-from streamlog.protocols.kafka.api import Parts, Request
-from streamlog.protocols.kafka.errors import code_of
-from streamlog.protocols.kafka.groups.classic import printable
+from streamlog.model.log_limit import LogRateLimiter
+from streamlog.protocols.kafka.admin.entries import invalid_request_error
+from streamlog.protocols.kafka.api import KafkaNodeServices, KafkaRequest
+from streamlog.protocols.kafka.errors import kafka_error_code
+from streamlog.protocols.kafka.groups.classic import to_printable
 from streamlog.protocols.kafka.messages.share_group_describe import Member
 from streamlog.protocols.kafka.messages.share_group_heartbeat import (
     Assignment,
@@ -26,9 +26,9 @@ from streamlog.protocols.kafka.messages.share_group_heartbeat import (
     ShareGroupHeartbeatResponse,
     TopicPartitions,
 )
-from streamlog.protocols.kafka.share.directory import ShareDirectory
-from streamlog.protocols.kafka.share.state import JOIN, LEAVE, Membership
-from streamlog.protocols.kafka.topic_ids import uuid_of
+from streamlog.protocols.kafka.share.directory import ShareGroupDirectory
+from streamlog.protocols.kafka.share.state import JOIN_EPOCH, LEAVE_EPOCH, ShareMembership
+from streamlog.protocols.kafka.topic_ids import kafka_topic_uuid
 from streamlog.queues.core.definition import (
     BINDINGS_MAX,
     DEAD_LETTER_TOPIC,
@@ -39,85 +39,98 @@ from streamlog.queues.core.definition import (
 from streamlog.v1 import admin_service_pb2 as admin
 from streamlog.v1 import queue_service_pb2 as pb
 
-INTERVAL_MS: Final = 5_000
-CHECK_MS: Final = 30_000
+HEARTBEAT_INTERVAL_MS: Final = 5_000
+QUEUE_CHECK_INTERVAL_MS: Final = 30_000
 """How often a member's heartbeat checks whether its queue was deleted or altered."""
-LABEL: Final = "kafka.share.group"
+SHARE_GROUP_LABEL: Final = "kafka.share.group"
 """The label of a queue that a share consumer created. Its members may bind further topics."""
-AS_IN_KAFKA: Final = {"backoff.ms": "0", "breaker.percent": "-1"}
+KAFKA_LIKE_QUEUE_SETTINGS: Final = {"backoff.ms": "0", "breaker.percent": "-1"}
 
 _LOG = logging.getLogger(__name__)
 
-Heartbeat = Request[ShareGroupHeartbeatRequest]
+HeartbeatRequest = KafkaRequest[ShareGroupHeartbeatRequest]
 
 
-class ShareHeartbeats:
+class ShareHeartbeatHandler:
     """Handles the heartbeats of share consumers on one node."""
 
-    def __init__(self, parts: Parts, directory: ShareDirectory) -> None:
-        self._parts, self._directory = parts, directory
-        self._log_limit = LogLimit(lambda: parts.clock.monotonic_ms() / 1_000)
-        self._defining = asyncio.Lock()
+    def __init__(self, parts: KafkaNodeServices, directory: ShareGroupDirectory) -> None:
+        self._parts = parts
+        self._directory = directory
+        self._log_limit = LogRateLimiter(lambda: parts.clock.monotonic_ms() / 1_000)
+        self._queue_change_lock = asyncio.Lock()
         """Serializes this node's changes of queues, because AlterQueue replaces all bindings.
 
         A local lock is enough, because all heartbeats of a group go to one node.
         """
 
-    async def handle(self, request: Heartbeat) -> ShareGroupHeartbeatResponse:
+    async def handle(self, request: HeartbeatRequest) -> ShareGroupHeartbeatResponse:
         """Handle a heartbeat. The member's epoch rises with each assignment, but fences nothing."""
-        body, view = request.body, self._parts.cluster.view
+        body = request.body
+        view = self._parts.cluster.view
         check_queue_name(body.group_id)
         check_range("the length of the member id", len(body.member_id), 1, 255)
-        check_range("the member epoch", body.member_epoch, LEAVE, 2**31 - 2)
-        consumer = request.share_consumer.named(body.group_id, body.member_id)
+        check_range("the member epoch", body.member_epoch, LEAVE_EPOCH, 2**31 - 2)
+        consumer = request.share_consumer.for_member(body.group_id, body.member_id)
         response = ShareGroupHeartbeatResponse(0, 0, None, body.member_id, body.member_epoch)
-        if body.member_epoch == LEAVE:
+        if body.member_epoch == LEAVE_EPOCH:
             consumer.membership = None
-            await self._directory.report(body.group_id, Member(body.member_id, None, LEAVE))
+            await self._directory.report_member(
+                body.group_id, Member(body.member_id, None, LEAVE_EPOCH)
+            )
             return response
-        member = consumer.membership = _membership(body, consumer.membership)
+        member = consumer.membership = _updated_membership(body, consumer.membership)
         for name in member.topics:
             request.call.permit.require(name)
         topics = list(filter(None, map(view.topic, member.topics)))
         assigned = {each.topic_id: len(each.partitions) for each in topics}
         now_ms = self._parts.clock.monotonic_ms()
-        if topics and (assigned != member.assigned or now_ms > member.checked_at_ms + CHECK_MS):
-            await self._bind(request, [each.name for each in topics])
+        if topics and (
+            assigned != member.assigned_partition_counts
+            or now_ms > member.checked_at_ms + QUEUE_CHECK_INTERVAL_MS
+        ):
+            await self._ensure_queue_reads(request, [each.name for each in topics])
             member.checked_at_ms = now_ms
-        if assigned != member.assigned:
-            member.assigned = assigned
+        if assigned != member.assigned_partition_counts:
+            member.assigned_partition_counts = assigned
             response.member_epoch += 1
             response.assignment = Assignment(
-                [TopicPartitions(uuid_of(view, id_), range(n)) for id_, n in assigned.items()]
+                [
+                    TopicPartitions(kafka_topic_uuid(view, id_), range(n))
+                    for id_, n in assigned.items()
+                ]
             )
-        response.heartbeat_interval_ms = INTERVAL_MS
-        client = printable(request.call.client_id), printable(request.call.peer)
+        response.heartbeat_interval_ms = HEARTBEAT_INTERVAL_MS
+        client = to_printable(request.call.client_id), to_printable(request.call.peer)
         listed = Member(body.member_id, member.rack, response.member_epoch, *client, member.topics)
-        await self._directory.report(body.group_id, listed)
+        await self._directory.report_member(body.group_id, listed)
         return response
 
-    def refused(self, request: Heartbeat, error: StreamlogError) -> ShareGroupHeartbeatResponse:
+    def error_response(
+        self, request: HeartbeatRequest, error: StreamlogError
+    ) -> ShareGroupHeartbeatResponse:
         """Return the error response, and log a permanent error, because clients drop most texts."""
-        call, reason = request.call, error.message
+        call = request.call
+        reason = error.message
         is_temporary = error.reason.info.retriable or error.reason is Reason.UNKNOWN_MEMBER
-        if not is_temporary and self._log_limit.allows(address_of(call), reason):
-            group = printable(request.body.group_id)
+        if not is_temporary and self._log_limit.allows(caller_host(call), reason):
+            group = to_printable(request.body.group_id)
             _LOG.warning(
                 "kafka_member_refused", extra={"group": group, "peer": call.peer, "reason": reason}
             )
-        return ShareGroupHeartbeatResponse(0, code_of(error, coordinator=True), reason)
+        return ShareGroupHeartbeatResponse(0, kafka_error_code(error, coordinator=True), reason)
 
-    async def _bind(self, request: Heartbeat, topics: list[str]) -> None:
+    async def _ensure_queue_reads(self, request: HeartbeatRequest, topics: list[str]) -> None:
         """Create the queue or bind the missing topics, with the user's own permissions."""
-        if (found := await _definition(request)) and {*topics} <= {*bound_topics(found)}:
+        if (found := await _find_queue_definition(request)) and {*topics} <= {*bound_topics(found)}:
             return
         name = request.body.group_id
         try:
-            async with self._defining:
-                if found := await _definition(request):
+            async with self._queue_change_lock:
+                if found := await _find_queue_definition(request):
                     await _add_topics(request, found, topics)
                 else:
-                    await _create(request, topics)
+                    await _create_queue(request, topics)
         except StreamlogError as error:
             if error.reason is not Reason.PERMISSION_DENIED:
                 raise
@@ -126,26 +139,30 @@ class ShareHeartbeats:
             raise StreamlogError(error.reason, why, {"resource_type": "GROUP"}) from None
 
 
-def _membership(body: ShareGroupHeartbeatRequest, known: Membership | None) -> Membership:
+def _updated_membership(
+    body: ShareGroupHeartbeatRequest, known: ShareMembership | None
+) -> ShareMembership:
     """Return the updated membership. Clients name topics only after a change or a lost response."""
     names = body.subscribed_topic_names
-    if body.member_epoch == JOIN and not names:
-        raise invalid("a member that joins (epoch 0) must name topics")
+    if body.member_epoch == JOIN_EPOCH and not names:
+        raise invalid_request_error("a member that joins (epoch 0) must name topics")
     if names is not None:
         check_range("the number of topics", len(names), 0, BINDINGS_MAX)
         for name in names:
             check_topic_name(name)
-        rack = printable(body.rack_id) if body.rack_id else known.rack if known else None
-        return Membership(tuple(dict.fromkeys(names)), rack)
+        rack = to_printable(body.rack_id) if body.rack_id else known.rack if known else None
+        return ShareMembership(tuple(dict.fromkeys(names)), rack)
     if known is None:
         raise StreamlogError(Reason.UNKNOWN_MEMBER, "the member must join on this connection first")
     return known
 
 
-async def _definition(request: Heartbeat) -> pb.QueueDefinition | None:
-    asked = pb.DescribeQueueRequest(queue=request.body.group_id)
+async def _find_queue_definition(request: HeartbeatRequest) -> pb.QueueDefinition | None:
+    native_request = pb.DescribeQueueRequest(queue=request.body.group_id)
     try:
-        described = await request.native("DescribeQueue", asked, pb.DescribeQueueResponse)
+        described = await request.call_native(
+            "DescribeQueue", native_request, pb.DescribeQueueResponse
+        )
     except StreamlogError as error:
         if error.reason is not Reason.UNKNOWN_QUEUE:
             raise
@@ -153,36 +170,44 @@ async def _definition(request: Heartbeat) -> pb.QueueDefinition | None:
     return described.queue.definition
 
 
-async def _create(request: Heartbeat, topics: list[str]) -> None:
+async def _create_queue(request: HeartbeatRequest, topics: list[str]) -> None:
     name = request.body.group_id
     definition = pb.QueueDefinition(
         bindings=[pb.Binding(topic=each) for each in topics],
-        settings={**AS_IN_KAFKA, DEAD_LETTER_TOPIC: f"{name}.dlq"},
-        labels={LABEL: "true"},
+        settings={**KAFKA_LIKE_QUEUE_SETTINGS, DEAD_LETTER_TOPIC: f"{name}.dlq"},
+        labels={SHARE_GROUP_LABEL: "true"},
     )
-    asked = pb.CreateQueueRequest(queue=name, definition=definition, validate_only=True)
-    await request.native("CreateQueue", asked, pb.CreateQueueResponse)
+    native_request = pb.CreateQueueRequest(queue=name, definition=definition, validate_only=True)
+    await request.call_native("CreateQueue", native_request, pb.CreateQueueResponse)
     dead_letters = admin.CreateTopicRequest(
         name=f"{name}.dlq", partition_count=1, config={"retention.ms": "-1"}
     )
     try:
-        await request.native("CreateTopic", dead_letters, admin.CreateTopicResponse)
+        await request.call_native("CreateTopic", dead_letters, admin.CreateTopicResponse)
     except StreamlogError as error:
         if error.reason is not Reason.TOPIC_EXISTS:
             raise
-    asked.validate_only, asked.from_end = False, True
-    await request.native("CreateQueue", asked, pb.CreateQueueResponse)
+    native_request.validate_only = False
+    native_request.from_end = True
+    await request.call_native("CreateQueue", native_request, pb.CreateQueueResponse)
 
 
-async def _add_topics(request: Heartbeat, found: pb.QueueDefinition, topics: list[str]) -> None:
-    name, bound = request.body.group_id, bound_topics(found)
+async def _add_topics(
+    request: HeartbeatRequest, found: pb.QueueDefinition, topics: list[str]
+) -> None:
+    name = request.body.group_id
+    bound = bound_topics(found)
     if not (missing := [each for each in topics if each not in bound]):
         return
-    if LABEL not in found.labels:  # Its other workers would get records that they do not expect.
-        raise invalid(
+    if (
+        SHARE_GROUP_LABEL not in found.labels
+    ):  # Its other workers would get records that they do not expect.
+        raise invalid_request_error(
             f"queue {name} reads {', '.join(bound)}, not {missing[0]}: use another group.id, or"
             f" bind the topic with `streamlog queue alter {name}`"
         )
     bindings = [*found.bindings, *(pb.Binding(topic=each) for each in missing)]
-    asked = pb.AlterQueueRequest(queue=name, definition={"bindings": bindings}, from_end=True)
-    await request.native("AlterQueue", asked, pb.AlterQueueResponse)
+    native_request = pb.AlterQueueRequest(
+        queue=name, definition={"bindings": bindings}, from_end=True
+    )
+    await request.call_native("AlterQueue", native_request, pb.AlterQueueResponse)

@@ -14,14 +14,14 @@ from typing import Any, Final
 from streamlog.access.permit import UserPermit
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings import queue as limits
-from streamlog.protocols.kafka.admin.entries import grouped, invalid
-from streamlog.protocols.kafka.api import Parts, Request
+from streamlog.protocols.kafka.admin.entries import group_by, invalid_request_error
+from streamlog.protocols.kafka.api import KafkaNodeServices, KafkaRequest
 from streamlog.protocols.kafka.errors import ErrorCode
 from streamlog.protocols.kafka.messages import share_acknowledge, share_fetch
-from streamlog.protocols.kafka.share.acknowledgements import settle
-from streamlog.protocols.kafka.share.acquired import acquired
-from streamlog.protocols.kafka.share.state import CLOSE, OPEN, Partition, Session
-from streamlog.protocols.kafka.topic_ids import topic_of, uuid_of
+from streamlog.protocols.kafka.share.acknowledgements import settle_acknowledgements
+from streamlog.protocols.kafka.share.acquired import encode_acquired_records
+from streamlog.protocols.kafka.share.state import CLOSE_EPOCH, OPEN_EPOCH, Partition, ShareSession
+from streamlog.protocols.kafka.topic_ids import kafka_topic_uuid, topic_by_uuid
 from streamlog.queues.core.definition import check_queue_name, check_range
 from streamlog.serving.error_mapping import to_streamlog_error
 from streamlog.v1 import queue_service_pb2 as pb
@@ -35,19 +35,20 @@ class _SessionRefused(Exception):
     """The request has no valid session, so the client must open a new one."""
 
 
-async def fetch(
-    parts: Parts, request: Request[share_fetch.ShareFetchRequest]
+async def fetch_records(
+    parts: KafkaNodeServices, request: KafkaRequest[share_fetch.ShareFetchRequest]
 ) -> share_fetch.ShareFetchResponse:
     """Settle the request's acknowledgements, and then receive records.
 
     The response lists the partitions that were named, or that have records or errors.
     """
-    body, view = request.body, parts.cluster.view
+    body = request.body
+    view = parts.cluster.view
     try:
-        session = _session(request, may_open=True)
+        session = _advance_session(request, may_open=True)
     except _SessionRefused as refusal:
         return share_fetch.ShareFetchResponse(0, *refusal.args)
-    outcomes = await settle(parts, request, session)
+    outcomes = await settle_acknowledgements(parts, request, session)
     answers = {
         at: share_fetch.PartitionData(at[1], 0, None, *outcome) for at, outcome in outcomes.items()
     }
@@ -56,10 +57,12 @@ async def fetch(
         return answers.setdefault(at, share_fetch.PartitionData(at[1]))
 
     response = share_fetch.ShareFetchResponse()
-    if body.share_session_epoch != CLOSE:
+    if body.share_session_epoch != CLOSE_EPOCH:
         wanted: dict[int, list[int]] = {}
-        for uuid, run in grouped(_followed(request, session, outcomes), lambda at: at[0]).items():
-            topic = topic_of(view, uuid)
+        for uuid, run in group_by(
+            _update_session_partitions(request, session, outcomes), lambda at: at[0]
+        ).items():
+            topic = topic_by_uuid(view, uuid)
             for at in run:
                 if topic is None:
                     answer(at).error_code = ErrorCode.UNKNOWN_TOPIC_ID
@@ -70,73 +73,81 @@ async def fetch(
                 else:
                     wanted.setdefault(topic.topic_id, []).append(at[1])
         try:
-            received = await _receive(parts, request, wanted)
+            received = await _receive_from_queue(parts, request, wanted)
         except StreamlogError as error:
             received, code = pb.ReceiveResponse(), _code_for_fetch(error)
             for at in session.partitions:
-                answer(at).error_code, answer(at).error_message = code, error.message
+                answer(at).error_code = code
+                answer(at).error_message = error.message
         response.acquisition_lock_timeout_ms = received.lease_ms
-        places = grouped(received.messages, lambda each: (each.topic, each.partition))
+        places = group_by(received.messages, lambda each: (each.topic, each.partition))
         for (name, number), messages in places.items():
             if topic := view.topic(name):
-                at = uuid_of(view, topic.topic_id), number
-                answer(at).records, answer(at).acquired_records = acquired(messages)
+                at = kafka_topic_uuid(view, topic.topic_id), number
+                answer(at).records, answer(at).acquired_records = encode_acquired_records(messages)
                 session.receipts.update(((at, each.offset), each.receipt) for each in messages)
         for key in list(islice(session.receipts, max(0, len(session.receipts) - RECEIPTS_MAX))):
             del session.receipts[key]
     response.responses = [
         share_fetch.ShareFetchableTopicResponse(uuid, [answers[at] for at in run])
-        for uuid, run in grouped(answers, lambda at: at[0]).items()
+        for uuid, run in group_by(answers, lambda at: at[0]).items()
     ]
     return response
 
 
 async def acknowledge(
-    parts: Parts, request: Request[share_acknowledge.ShareAcknowledgeRequest]
+    parts: KafkaNodeServices, request: KafkaRequest[share_acknowledge.ShareAcknowledgeRequest]
 ) -> share_acknowledge.ShareAcknowledgeResponse:
     """Settle the acknowledgements, and respond when they are committed."""
     try:
-        session = _session(request, may_open=False)
+        session = _advance_session(request, may_open=False)
     except _SessionRefused as refusal:
         return share_acknowledge.ShareAcknowledgeResponse(0, *refusal.args)
-    outcomes = await settle(parts, request, session)
+    outcomes = await settle_acknowledgements(parts, request, session)
     return share_acknowledge.ShareAcknowledgeResponse(
         responses=[
             share_acknowledge.ShareAcknowledgeTopicResponse(
                 uuid, [share_acknowledge.PartitionData(at[1], *outcomes[at]) for at in run]
             )
-            for uuid, run in grouped(outcomes, lambda at: at[0]).items()
+            for uuid, run in group_by(outcomes, lambda at: at[0]).items()
         ]
     )
 
 
-def _session(request: Request[Any], *, may_open: bool) -> Session:
+def _advance_session(request: KafkaRequest[Any], *, may_open: bool) -> ShareSession:
     """Open, advance or close the request's session. Raises _SessionRefused or INVALID_REQUEST."""
-    body, epoch = request.body, request.body.share_session_epoch
+    body = request.body
+    epoch = request.body.share_session_epoch
     check_queue_name(body.group_id or "")
     check_range("the length of the member id", len(body.member_id or ""), 1, 255)
-    consumer = request.share_consumer.named(body.group_id, body.member_id)
-    if epoch == OPEN:
+    consumer = request.share_consumer.for_member(body.group_id, body.member_id)
+    if epoch == OPEN_EPOCH:
         if not may_open:
             why = "only ShareFetch opens a session"
             raise _SessionRefused(ErrorCode.INVALID_SHARE_SESSION_EPOCH, why)
         if any(each.acknowledgement_batches for topic in body.topics for each in topic.partitions):
-            raise invalid("a request that opens a session (epoch 0) cannot acknowledge records")
-        consumer.session = Session(receipts=consumer.session.receipts if consumer.session else {})
+            raise invalid_request_error(
+                "a request that opens a session (epoch 0) cannot acknowledge records"
+            )
+        consumer.session = ShareSession(
+            receipts=consumer.session.receipts if consumer.session else {}
+        )
     if (session := consumer.session) is None:
         why = "the member has no session on this connection"
         raise _SessionRefused(ErrorCode.SHARE_SESSION_NOT_FOUND, why)
-    if epoch == CLOSE:
+    if epoch == CLOSE_EPOCH:
         consumer.session = None
-    elif epoch not in (OPEN, expected := session.epoch % (2**31 - 1) + 1):
+    elif epoch not in (OPEN_EPOCH, expected := session.epoch % (2**31 - 1) + 1):
         why = f"the session's epoch is {epoch}, but {expected} was expected"
         raise _SessionRefused(ErrorCode.INVALID_SHARE_SESSION_EPOCH, why)
     session.epoch = epoch
     return session
 
 
-def _followed(
-    request: Request[share_fetch.ShareFetchRequest], session: Session, named: Iterable[Partition]
+def _update_session_partitions(
+    request: KafkaRequest[share_fetch.ShareFetchRequest],
+    session: ShareSession,
+    named: Iterable[Partition],
 ) -> Iterable[Partition]:
     """Add and remove the session's partitions as the request says, and return them."""
     session.partitions.update(dict.fromkeys(named))
@@ -145,26 +156,31 @@ def _followed(
             session.partitions.pop((topic.topic_id, number), None)
     if len(session.partitions) > PARTITIONS_MAX:
         request.share_consumer.session = None
-        raise invalid(f"a session may have at most {PARTITIONS_MAX} partitions")
+        raise invalid_request_error(f"a session may have at most {PARTITIONS_MAX} partitions")
     return session.partitions
 
 
-async def _receive(
-    parts: Parts, request: Request[share_fetch.ShareFetchRequest], wanted: dict[int, list[int]]
+async def _receive_from_queue(
+    parts: KafkaNodeServices,
+    request: KafkaRequest[share_fetch.ShareFetchRequest],
+    wanted: dict[int, list[int]],
 ) -> pb.ReceiveResponse:
-    body, call = request.body, request.call
+    body = request.body
+    call = request.call
     if not wanted or min(body.max_records, body.max_bytes) <= 0 or request.record_bytes_max == 0:
         return pb.ReceiveResponse()
-    asked = pb.ReceiveRequest(
+    receive_request = pb.ReceiveRequest(
         queue=body.group_id,
         max_messages=min(body.max_records, limits.RECEIVE_MESSAGES_MAX),
         wait_ms=min(max(body.max_wait_ms, 0), limits.RECEIVE_WAIT_MS_MAX),
         partitions=[{"topic_id": id_, "partitions": numbers} for id_, numbers in wanted.items()],
     )
     try:
-        answer = await parts.queues.service.forward("Receive", call, asked.SerializeToString())
+        answer = await parts.queues.service.forward(
+            "Receive", call, receive_request.SerializeToString()
+        )
     except Exception as error:
-        await asyncio.sleep(min(asked.wait_ms, 500) / 1_000)  # Clients ask again at once.
+        await asyncio.sleep(min(receive_request.wait_ms, 500) / 1_000)  # Clients ask again at once.
         raise to_streamlog_error(error) from None
     if isinstance(call.permit, UserPermit):  # A long poll may outlast a permission.
         call.permit.check_again()

@@ -5,9 +5,9 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from math import inf
 
-OPEN, CLOSE = 0, -1
+OPEN_EPOCH, CLOSE_EPOCH = 0, -1
 """The session epochs that open and close a share session."""
-JOIN, LEAVE = 0, -1
+JOIN_EPOCH, LEAVE_EPOCH = 0, -1
 """The member epochs with which a member joins and leaves a share group."""
 
 Partition = tuple[bytes, int]
@@ -15,19 +15,19 @@ Partition = tuple[bytes, int]
 
 
 @dataclass(slots=True)
-class Membership:
+class ShareMembership:
     """The state that a share consumer's heartbeats maintain."""
 
     topics: tuple[str, ...]
     rack: str | None = None
-    assigned: dict[int, int] | None = None
+    assigned_partition_counts: dict[int, int] | None = None
     """The partition count of each topic id, as last sent to the member."""
     checked_at_ms: float = -inf
     """When the queue was last confirmed to read these topics."""
 
 
 @dataclass(slots=True)
-class Session:
+class ShareSession:
     """The state that a share consumer's fetches and acknowledgements maintain."""
 
     epoch: int = 0
@@ -41,13 +41,15 @@ class Session:
 class ShareConsumer:
     """The share consumer on one connection."""
 
-    name: tuple[str | None, str | None] = (None, None)
+    group_and_member: tuple[str | None, str | None] = (None, None)
     """The group id and the member id."""
-    membership: Membership | None = None
-    session: Session | None = None
+    membership: ShareMembership | None = None
+    session: ShareSession | None = None
 
-    def named(self, group: str | None, member_id: str | None) -> ShareConsumer:
+    def for_member(self, group: str | None, member_id: str | None) -> ShareConsumer:
         """Return this object for a member, after resetting it if it belonged to another member."""
-        if self.name != (group, member_id):
-            self.name, self.membership, self.session = (group, member_id), None, None
+        if self.group_and_member != (group, member_id):
+            self.group_and_member = (group, member_id)
+            self.membership = None
+            self.session = None
         return self

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 
-from streamlog.protocols.kafka.api import AnyApi, Api, Parts
+from streamlog.protocols.kafka.api import AnyApi, KafkaApi, KafkaNodeServices
 from streamlog.protocols.kafka.messages.add_offsets_to_txn import AddOffsetsToTxnRequest
 from streamlog.protocols.kafka.messages.add_partitions_to_txn import AddPartitionsToTxnRequest
 from streamlog.protocols.kafka.messages.describe_producers import DescribeProducersRequest
@@ -17,35 +17,43 @@ from streamlog.protocols.kafka.messages.write_txn_markers import WriteTxnMarkers
 from streamlog.protocols.kafka.transactions import inspection, producers
 
 
-def apis(parts: Parts) -> list[AnyApi]:
+def apis(parts: KafkaNodeServices) -> list[AnyApi]:
     return [
-        Api(InitProducerIdRequest, partial(producers.init, parts), producers.init_refused),
-        Api(
+        KafkaApi(
+            InitProducerIdRequest,
+            partial(producers.init_producer, parts),
+            producers.init_error_response,
+        ),
+        KafkaApi(
             AddPartitionsToTxnRequest,
             partial(producers.add_partitions, parts),
-            producers.add_partitions_refused,
+            producers.add_partitions_error_response,
         ),
-        Api(
+        KafkaApi(
             AddOffsetsToTxnRequest,
             partial(producers.add_offsets, parts),
-            producers.add_offsets_refused,
+            producers.add_offsets_error_response,
         ),
-        Api(
+        KafkaApi(
             TxnOffsetCommitRequest,
-            partial(producers.commit_offsets, parts, producers.StagingConnections()),
-            producers.commit_offsets_refused,
+            partial(producers.commit_offsets, parts, producers.OffsetCommitConnectionFence()),
+            producers.commit_offsets_error_response,
         ),
-        Api(
+        KafkaApi(
             EndTxnRequest,
-            partial(producers.end, parts, producers.EarlyCommits()),
-            producers.end_refused,
+            partial(producers.end_transaction, parts, producers.EarlyCommitTracker()),
+            producers.end_error_response,
         ),
-        Api(
+        KafkaApi(
             ListTransactionsRequest,
             partial(inspection.list_transactions, parts),
-            inspection.list_refused,
+            inspection.list_error_response,
         ),
-        Api(DescribeTransactionsRequest, partial(inspection.describe_transactions, parts)),
-        Api(DescribeProducersRequest, partial(inspection.describe_producers, parts)),
-        Api(WriteTxnMarkersRequest, partial(inspection.abort, parts), inspection.abort_refused),
+        KafkaApi(DescribeTransactionsRequest, partial(inspection.describe_transactions, parts)),
+        KafkaApi(DescribeProducersRequest, partial(inspection.describe_producers, parts)),
+        KafkaApi(
+            WriteTxnMarkersRequest,
+            partial(inspection.abort_transactions, parts),
+            inspection.abort_error_response,
+        ),
     ]

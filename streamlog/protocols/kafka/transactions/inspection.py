@@ -9,18 +9,18 @@ from typing import Final
 from replication.errors import ReplicationError
 from replication.raft.effects import Role
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.partitions.partition import Partition
-from streamlog.protocols.kafka.api import Parts, Request
-from streamlog.protocols.kafka.errors import ErrorCode, code_of
+from streamlog.partitions.partition import LocalPartition
+from streamlog.protocols.kafka.api import KafkaNodeServices, KafkaRequest
+from streamlog.protocols.kafka.errors import ErrorCode, kafka_error_code
 from streamlog.protocols.kafka.messages import describe_producers as producers
 from streamlog.protocols.kafka.messages import describe_transactions as described
 from streamlog.protocols.kafka.messages import list_transactions as listed
 from streamlog.protocols.kafka.messages import write_txn_markers as markers
-from streamlog.protocols.kafka.records.leaders import code_for_reader, find_leader
+from streamlog.protocols.kafka.records.leaders import consumer_error_code, find_led_partition
 from streamlog.serving.error_mapping import to_streamlog_error
 from streamlog.transactions.state import Entry, Phase
 
-STATES: Final = {
+STATE_NAME_BY_PHASE: Final = {
     Phase.EMPTY: "Empty",
     Phase.OPEN: "Ongoing",
     Phase.COMMITTING: "PrepareCommit",
@@ -28,21 +28,23 @@ STATES: Final = {
     Phase.COMMITTED: "CompleteCommit",
     Phase.ABORTED: "CompleteAbort",
 }
-_KNOWN_STATES: Final = (*STATES.values(), "Dead", "PrepareEpochFence")
+_KNOWN_STATES: Final = (*STATE_NAME_BY_PHASE.values(), "Dead", "PrepareEpochFence")
 _NO_EPOCH: Final = -1
 """The coordinator epoch that is reported for a producer. Partitions here do not track one."""
 
 
 async def list_transactions(
-    parts: Parts, request: Request[listed.ListTransactionsRequest]
+    parts: KafkaNodeServices, request: KafkaRequest[listed.ListTransactionsRequest]
 ) -> listed.ListTransactionsResponse:
     """List the transactional ids that this node coordinates. Clients ask every node."""
-    body, now_ms = request.body, parts.clock.wall_ms()
-    states, producer_ids = frozenset(body.state_filters), frozenset(body.producer_id_filters)
+    body = request.body
+    now_ms = parts.clock.wall_ms()
+    states = frozenset(body.state_filters)
+    producer_ids = frozenset(body.producer_id_filters)
 
     def is_shown(entry: Entry) -> bool:
         return (
-            (not states or STATES[entry.phase] in states)
+            (not states or STATE_NAME_BY_PHASE[entry.phase] in states)
             and (not producer_ids or entry.producer.producer_id in producer_ids)
             and (body.duration_filter < 0 or _has_run_longer(entry, body.duration_filter, now_ms))
             and request.call.permit.allows(entry.transactional_id)
@@ -51,9 +53,11 @@ async def list_transactions(
     shown = []
     for coordinator in parts.transactions.coordinators():
         if coordinator.group.role is Role.LEADER:
-            for bucket in (await coordinator.inspect()).buckets:
+            for bucket in (await coordinator.current_state()).buckets:
                 shown += [
-                    listed.TransactionState(name, entry.producer.producer_id, STATES[entry.phase])
+                    listed.TransactionState(
+                        name, entry.producer.producer_id, STATE_NAME_BY_PHASE[entry.phase]
+                    )
                     for name, entry in bucket.items()
                     if is_shown(entry)
                 ]
@@ -63,7 +67,7 @@ async def list_transactions(
     return listed.ListTransactionsResponse(unknown_state_filters=unknown, transaction_states=shown)
 
 
-def list_refused(request: object, error: StreamlogError) -> listed.ListTransactionsResponse:
+def list_error_response(request: object, error: StreamlogError) -> listed.ListTransactionsResponse:
     del request, error  # Every failure means that one of this node's coordinators is changing.
     return listed.ListTransactionsResponse(error_code=ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
 
@@ -73,7 +77,7 @@ def _has_run_longer(entry: Entry, duration_ms: int, now_ms: int) -> bool:
 
 
 async def describe_transactions(
-    parts: Parts, request: Request[described.DescribeTransactionsRequest]
+    parts: KafkaNodeServices, request: KafkaRequest[described.DescribeTransactionsRequest]
 ) -> described.DescribeTransactionsResponse:
     """Describe each named transactional id once."""
     states = []
@@ -81,13 +85,19 @@ async def describe_transactions(
         await asyncio.sleep(0)  # A request may have thousands of ids.
         try:
             request.call.permit.require(name)
-            states.append(_described(parts, name, await parts.transactions.entry_of(name)))
+            states.append(
+                _describe_transaction(parts, name, await parts.transactions.entry_of(name))
+            )
         except StreamlogError as error:
-            states.append(described.TransactionState(code_of(error, coordinator=True), name))
+            states.append(
+                described.TransactionState(kafka_error_code(error, coordinator=True), name)
+            )
     return described.DescribeTransactionsResponse(transaction_states=states)
 
 
-def _described(parts: Parts, name: str, entry: Entry | None) -> described.TransactionState:
+def _describe_transaction(
+    parts: KafkaNodeServices, name: str, entry: Entry | None
+) -> described.TransactionState:
     if entry is None:
         return described.TransactionState(ErrorCode.TRANSACTIONAL_ID_NOT_FOUND, name)
     topics = [
@@ -98,7 +108,7 @@ def _described(parts: Parts, name: str, entry: Entry | None) -> described.Transa
     return described.TransactionState(
         ErrorCode.NONE,
         name,
-        STATES[entry.phase],
+        STATE_NAME_BY_PHASE[entry.phase],
         entry.timeout_ms,
         entry.began_at_ms if entry.serial else -1,
         entry.producer.producer_id,
@@ -108,7 +118,7 @@ def _described(parts: Parts, name: str, entry: Entry | None) -> described.Transa
 
 
 async def describe_producers(
-    parts: Parts, request: Request[producers.DescribeProducersRequest]
+    parts: KafkaNodeServices, request: KafkaRequest[producers.DescribeProducersRequest]
 ) -> producers.DescribeProducersResponse:
     """Describe the producers that each partition's leader remembers."""
     topics = []
@@ -118,16 +128,16 @@ async def describe_producers(
             await asyncio.sleep(0)
             answers.append(answer := producers.PartitionResponse(number))
             try:
-                answer.active_producers = _producers(
-                    find_leader(parts, request.call, topic.name, number)
+                answer.active_producers = _producer_states(
+                    find_led_partition(parts, request.call, topic.name, number)
                 )
             except (StreamlogError, ReplicationError) as error:
-                answer.error_code = code_for_reader(parts, "Kafka/DescribeProducers", error)
+                answer.error_code = consumer_error_code(parts, "Kafka/DescribeProducers", error)
         topics.append(producers.TopicResponse(topic.name, answers))
     return producers.DescribeProducersResponse(topics=topics)
 
 
-def _producers(partition: Partition) -> list[producers.ProducerState]:
+def _producer_states(partition: LocalPartition) -> list[producers.ProducerState]:
     found = {}
     for producer_id, (epoch, batches) in partition.log.segment_log.state.producers().items():
         last = batches[-1]
@@ -145,28 +155,30 @@ def _producers(partition: Partition) -> list[producers.ProducerState]:
     return list(found.values())
 
 
-async def abort(
-    parts: Parts, request: Request[markers.WriteTxnMarkersRequest]
+async def abort_transactions(
+    parts: KafkaNodeServices, request: KafkaRequest[markers.WriteTxnMarkersRequest]
 ) -> markers.WriteTxnMarkersResponse:
     """Serve WriteTxnMarkers, which aborts the transactions that are open in the named partitions.
 
     Each transaction is aborted in all of its partitions.
     """
-    response = _answer(request.body, ErrorCode.NONE)
+    response = _markers_response(request.body, ErrorCode.NONE)
     for marker, result in zip(request.body.markers, response.markers, strict=True):
         for topic in result.topics:
             for answer in topic.partitions:
                 try:
-                    await _abort(parts, topic.name, answer.partition_index, marker)
+                    await _abort_in_partition(parts, topic.name, answer.partition_index, marker)
                 except (StreamlogError, ReplicationError, TimeoutError) as error:
-                    answer.error_code = _abort_code(to_streamlog_error(error))
+                    answer.error_code = _abort_error_code(to_streamlog_error(error))
     return response
 
 
-async def _abort(parts: Parts, name: str, number: int, marker: markers.WritableTxnMarker) -> None:
+async def _abort_in_partition(
+    parts: KafkaNodeServices, name: str, number: int, marker: markers.WritableTxnMarker
+) -> None:
     if (topic := parts.cluster.view.topic(name)) is None:
         raise StreamlogError(Reason.UNKNOWN_TOPIC, f"no topic is named {name[:249]!r}")
-    partition = parts.data.partitions.leader_in(topic, number)
+    partition = parts.data.partitions.find_leader_in_topic(topic, number)
     if marker.transaction_result:
         raise StreamlogError(Reason.INVALID_REQUEST, "only its producer can commit a transaction")
     await partition.last_offset()  # A deposed leader might not know of the transaction.
@@ -177,21 +189,23 @@ async def _abort(parts: Parts, name: str, number: int, marker: markers.WritableT
     await parts.transactions.writes.abort(partition, found)
 
 
-def abort_refused(
-    request: Request[markers.WriteTxnMarkersRequest], error: StreamlogError
+def abort_error_response(
+    request: KafkaRequest[markers.WriteTxnMarkersRequest], error: StreamlogError
 ) -> markers.WriteTxnMarkersResponse:
-    return _answer(request.body, _abort_code(error))
+    return _markers_response(request.body, _abort_error_code(error))
 
 
-def _abort_code(error: StreamlogError) -> ErrorCode:
+def _abort_error_code(error: StreamlogError) -> ErrorCode:
     """Return the code for a failed abort. Kafka's admin client retries only after a leader change."""
-    code = code_of(error)
+    code = kafka_error_code(error)
     if error.reason.info.retriable and code is not ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
         return ErrorCode.NOT_LEADER_OR_FOLLOWER
     return code
 
 
-def _answer(body: markers.WriteTxnMarkersRequest, code: int) -> markers.WriteTxnMarkersResponse:
+def _markers_response(
+    body: markers.WriteTxnMarkersRequest, code: int
+) -> markers.WriteTxnMarkersResponse:
     def of_topic(topic: markers.WritableTxnMarkerTopic) -> markers.WritableTxnMarkerTopicResult:
         results = [
             markers.WritableTxnMarkerPartitionResult(n, code) for n in topic.partition_indexes

@@ -13,13 +13,13 @@ from functools import partial
 from typing import Any, Final
 
 from consumer_groups.commands import StageOffsets
-from streamlog.access.permit import require
+from streamlog.access.permit import require_permission
 from streamlog.model.access.rules import WRITE_TRANSACTIONS
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.protocols.kafka.api import CloseConnection, Parts, Request
-from streamlog.protocols.kafka.errors import ErrorCode, code_of
+from streamlog.protocols.kafka.api import CloseConnection, KafkaNodeServices, KafkaRequest
+from streamlog.protocols.kafka.errors import ErrorCode, kafka_error_code
 from streamlog.protocols.kafka.groups import offsets
-from streamlog.protocols.kafka.groups.classic import caller_of
+from streamlog.protocols.kafka.groups.classic import classic_caller
 from streamlog.protocols.kafka.messages import (
     add_offsets_to_txn,
     add_partitions_to_txn,
@@ -28,55 +28,63 @@ from streamlog.protocols.kafka.messages import (
     txn_offset_commit,
 )
 from streamlog.transactions.state import Producer
-from streamlog.transactions.transactions import Writer
+from streamlog.transactions.transactions import TransactionWriter
 from streamlog.v1.log_service_pb2 import InitProducerRequest, InitProducerResponse
 
-OWN_EPOCHS_SINCE: Final = 5
+KIP_890_SINCE_VERSION: Final = 5
 """The version of EndTxn and of TxnOffsetCommit with which the flow of KIP-890 begins."""
 EARLY_COMMITS_MAX: Final = 1_000
 STAGING_CONNECTIONS_MAX: Final = 10_000
 
-_Init = Request[init_producer_id.InitProducerIdRequest]
-_Initialized = init_producer_id.InitProducerIdResponse
-_AddPartitions = Request[add_partitions_to_txn.AddPartitionsToTxnRequest]
-_PartitionsAdded = add_partitions_to_txn.AddPartitionsToTxnResponse
-_AddOffsets = Request[add_offsets_to_txn.AddOffsetsToTxnRequest]
-_OffsetsAdded = add_offsets_to_txn.AddOffsetsToTxnResponse
-_Commit = Request[txn_offset_commit.TxnOffsetCommitRequest]
-_Committed = txn_offset_commit.TxnOffsetCommitResponse
-_End = Request[end_txn.EndTxnRequest]
-_Refused = dict[tuple[str, int], ErrorCode]
+_InitRequest = KafkaRequest[init_producer_id.InitProducerIdRequest]
+_InitResponse = init_producer_id.InitProducerIdResponse
+_AddPartitionsRequest = KafkaRequest[add_partitions_to_txn.AddPartitionsToTxnRequest]
+_AddPartitionsResponse = add_partitions_to_txn.AddPartitionsToTxnResponse
+_AddOffsetsRequest = KafkaRequest[add_offsets_to_txn.AddOffsetsToTxnRequest]
+_AddOffsetsResponse = add_offsets_to_txn.AddOffsetsToTxnResponse
+_OffsetCommitRequest = KafkaRequest[txn_offset_commit.TxnOffsetCommitRequest]
+_OffsetCommitResponse = txn_offset_commit.TxnOffsetCommitResponse
+_EndRequest = KafkaRequest[end_txn.EndTxnRequest]
+_PartitionErrors = dict[tuple[str, int], ErrorCode]
 
 
-async def init(parts: Parts, request: _Init) -> _Initialized:
+async def init_producer(parts: KafkaNodeServices, request: _InitRequest) -> _InitResponse:
     """Allocate a producer id, or give a transactional id its next epoch."""
-    body, user = request.body, request.call.principal.user
+    body = request.body
+    user = request.call.principal.user
     if (name := body.transactional_id) is None:  # Such producers raise their own epochs.
-        given = await request.native("InitProducer", InitProducerRequest(), InitProducerResponse)
-        return _Initialized(producer_id=given.producer_id, producer_epoch=given.producer_epoch)
-    require(request.call, WRITE_TRANSACTIONS, name)
+        response = await request.call_native(
+            "InitProducer", InitProducerRequest(), InitProducerResponse
+        )
+        return _InitResponse(
+            producer_id=response.producer_id, producer_epoch=response.producer_epoch
+        )
+    require_permission(request.call, WRITE_TRANSACTIONS, name)
     resumes = None if body.producer_id < 0 else producer_of(body.producer_id, body.producer_epoch)
     producer = await parts.transactions.routing.call(
-        name, lambda at: at.init(name, body.transaction_timeout_ms, user, resumes)
+        name, lambda at: at.init_producer(name, body.transaction_timeout_ms, user, resumes)
     )
-    return _Initialized(producer_id=producer.producer_id, producer_epoch=producer.epoch)
+    return _InitResponse(producer_id=producer.producer_id, producer_epoch=producer.epoch)
 
 
-def init_refused(request: _Init, error: StreamlogError) -> _Initialized:
+def init_error_response(request: _InitRequest, error: StreamlogError) -> _InitResponse:
     info = error.reason.info
     if request.body.transactional_id is not None:
-        code = _code(request, error, fenced_since=4)
+        code = _coordinator_error_code(request, error, fenced_since=4)
     elif info.retriable or info.indefinite:
         code = ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
     else:
-        code = code_of(error)
-    return _Initialized(error_code=code, producer_epoch=-1)
+        code = kafka_error_code(error)
+    return _InitResponse(error_code=code, producer_epoch=-1)
 
 
-async def add_partitions(parts: Parts, request: _AddPartitions) -> _PartitionsAdded:
+async def add_partitions(
+    parts: KafkaNodeServices, request: _AddPartitionsRequest
+) -> _AddPartitionsResponse:
     """Add all partitions to the transaction, or none if any is unknown or forbidden."""
-    body, partitions = request.body, []
-    refused: _Refused = {}
+    body = request.body
+    partitions = []
+    refused: _PartitionErrors = {}
     for topic in body.v3_and_below_topics:
         found = offsets.find_partitions(parts, request.call, topic.name, [*topic.partitions])
         for number, each in found.items():
@@ -85,21 +93,25 @@ async def add_partitions(parts: Parts, request: _AddPartitions) -> _PartitionsAd
             else:
                 partitions.append((int(each.topic_id), int(each.partition)))
     if refused:
-        return _partitions_added(request, ErrorCode.OPERATION_NOT_ATTEMPTED, refused)
+        return _add_partitions_response(request, ErrorCode.OPERATION_NOT_ATTEMPTED, refused)
     name = body.v3_and_below_transactional_id
     producer = producer_of(body.v3_and_below_producer_id, body.v3_and_below_producer_epoch)
-    await _check_connection(parts, request, name)
+    await _close_if_outdated_connection(parts, request, name)
     await parts.transactions.routing.call(
-        name, lambda at: at.add(name, producer, partitions, (), request.connected_ms)
+        name, lambda at: at.add_to_transaction(name, producer, partitions, (), request.connected_ms)
     )
-    return _partitions_added(request, ErrorCode.NONE, {})
+    return _add_partitions_response(request, ErrorCode.NONE, {})
 
 
-def add_partitions_refused(request: _AddPartitions, error: StreamlogError) -> _PartitionsAdded:
-    return _partitions_added(request, _code(request, error), {})
+def add_partitions_error_response(
+    request: _AddPartitionsRequest, error: StreamlogError
+) -> _AddPartitionsResponse:
+    return _add_partitions_response(request, _coordinator_error_code(request, error), {})
 
 
-def _partitions_added(request: _AddPartitions, code: int, refused: _Refused) -> _PartitionsAdded:
+def _add_partitions_response(
+    request: _AddPartitionsRequest, code: int, refused: _PartitionErrors
+) -> _AddPartitionsResponse:
     result = add_partitions_to_txn.AddPartitionsToTxnPartitionResult
     topics = [
         add_partitions_to_txn.AddPartitionsToTxnTopicResult(
@@ -107,26 +119,32 @@ def _partitions_added(request: _AddPartitions, code: int, refused: _Refused) -> 
         )
         for topic in request.body.v3_and_below_topics
     ]
-    return _PartitionsAdded(results_by_topic_v3_and_below=topics)
+    return _AddPartitionsResponse(results_by_topic_v3_and_below=topics)
 
 
-async def add_offsets(parts: Parts, request: _AddOffsets) -> _OffsetsAdded:
+async def add_offsets(parts: KafkaNodeServices, request: _AddOffsetsRequest) -> _AddOffsetsResponse:
     """Add a consumer group to the transaction."""
-    body, name = request.body, request.body.transactional_id
+    body = request.body
+    name = request.body.transactional_id
     producer = producer_of(body.producer_id, body.producer_epoch)
     await parts.native.group_coordinators.locate(body.group_id)  # This checks the name.
-    await _check_connection(parts, request, name)
+    await _close_if_outdated_connection(parts, request, name)
     await parts.transactions.routing.call(
-        name, lambda at: at.add(name, producer, (), (body.group_id,), request.connected_ms)
+        name,
+        lambda at: at.add_to_transaction(
+            name, producer, (), (body.group_id,), request.connected_ms
+        ),
     )
-    return _OffsetsAdded()
+    return _AddOffsetsResponse()
 
 
-def add_offsets_refused(request: _AddOffsets, error: StreamlogError) -> _OffsetsAdded:
-    return _OffsetsAdded(error_code=_code(request, error))
+def add_offsets_error_response(
+    request: _AddOffsetsRequest, error: StreamlogError
+) -> _AddOffsetsResponse:
+    return _AddOffsetsResponse(error_code=_coordinator_error_code(request, error))
 
 
-class StagingConnections:
+class OffsetCommitConnectionFence:
     """Remembers the newest connection on which each producer without KIP-890 sent TxnOffsetCommit.
 
     A request that was delayed on an older connection would replace the offsets of a later transaction.
@@ -135,7 +153,7 @@ class StagingConnections:
     def __init__(self) -> None:
         self._connected_ms: dict[tuple[int, str], float] = {}
 
-    def check(self, request: _Commit) -> None:
+    def check_connection(self, request: _OffsetCommitRequest) -> None:
         """Record the request's connection, or close it if the producer has used a newer one."""
         key = request.body.producer_id, request.body.group_id
         if request.connected_ms < self._connected_ms.get(key, request.connected_ms):
@@ -147,48 +165,58 @@ class StagingConnections:
 
 
 async def commit_offsets(
-    parts: Parts, connections: StagingConnections, request: _Commit
-) -> _Committed:
+    parts: KafkaNodeServices,
+    connections: OffsetCommitConnectionFence,
+    request: _OffsetCommitRequest,
+) -> _OffsetCommitResponse:
     """Stage offsets at their group's coordinator, which receives this request."""
-    body, groups = request.body, parts.native.group_coordinators
+    body = request.body
+    groups = parts.native.group_coordinators
     producer = producer_of(body.producer_id, body.producer_epoch)
-    routed = await offsets.loaded_coordinator(parts, body.group_id)
-    wanted, refused = offsets.offsets_in(parts, request.call, body.topics)
+    routed = await offsets.wait_for_loaded_coordinator(parts, body.group_id)
+    wanted, refused = offsets.parse_offsets(parts, request.call, body.topics)
     if wanted:
-        caller = caller_of(
+        caller = classic_caller(
             body.group_id, body.member_id, body.group_instance_id, body.generation_id
         )
-        catalog, user = parts.consumer_groups.catalogs.current(), request.call.principal.user
+        catalog = parts.consumer_groups.catalogs.current()
+        user = request.call.principal.user
         command = StageOffsets(caller, tuple(wanted), catalog, parts.clock.wall_ms(), user)
-        writer = Writer(body.transactional_id, producer, request.version >= OWN_EPOCHS_SINCE)
-        check = None if writer.adds_itself else partial(connections.check, request)
+        writer = TransactionWriter(
+            body.transactional_id, producer, request.version >= KIP_890_SINCE_VERSION
+        )
+        check = None if writer.adds_itself else partial(connections.check_connection, request)
         try:
             await parts.transactions.writes.stage_offsets(routed, writer, command, check)
         except CloseConnection:
             raise
         except Exception as failure:
-            raise groups.explain(routed, failure) from failure
-    return _offsets_committed(request, ErrorCode.NONE, refused)
+            raise groups.translate_error(routed, failure) from failure
+    return _commit_offsets_response(request, ErrorCode.NONE, refused)
 
 
-def commit_offsets_refused(request: _Commit, error: StreamlogError) -> _Committed:
-    code = code_of(error, coordinator=True)
+def commit_offsets_error_response(
+    request: _OffsetCommitRequest, error: StreamlogError
+) -> _OffsetCommitResponse:
+    code = kafka_error_code(error, coordinator=True)
     if code is ErrorCode.CONCURRENT_TRANSACTIONS:  # Older clients do not retry that code here.
         code = ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
-    return _offsets_committed(request, code, {})
+    return _commit_offsets_response(request, code, {})
 
 
-def _offsets_committed(request: _Commit, code: int, refused: _Refused) -> _Committed:
+def _commit_offsets_response(
+    request: _OffsetCommitRequest, code: int, refused: _PartitionErrors
+) -> _OffsetCommitResponse:
     result = txn_offset_commit.TxnOffsetCommitResponsePartition
     topics = []
     for topic in request.body.topics:
         numbers = (each.partition_index for each in topic.partitions)
         results = [result(n, refused.get((topic.name, n), code)) for n in numbers]
         topics.append(txn_offset_commit.TxnOffsetCommitResponseTopic(topic.name, results))
-    return _Committed(topics=topics)
+    return _OffsetCommitResponse(topics=topics)
 
 
-class EarlyCommits:
+class EarlyCommitTracker:
     """Gives a commit that may have overtaken its transaction's batches a second chance.
 
     If the network thread of Java's producer is paused at the wrong moment, it sends EndTxn ahead of
@@ -197,47 +225,59 @@ class EarlyCommits:
     """
 
     def __init__(self) -> None:
-        self._refused: dict[Producer, None] = {}
+        self._refused_producers: dict[Producer, None] = {}
 
-    def refusal(self, producer: Producer, error: StreamlogError) -> StreamlogError:
+    def error_to_report(self, producer: Producer, error: StreamlogError) -> StreamlogError:
         """Return the error with which to refuse a commit that failed with `error`."""
-        if error.reason is not Reason.INVALID_TRANSACTION_STATE or producer in self._refused:
+        if (
+            error.reason is not Reason.INVALID_TRANSACTION_STATE
+            or producer in self._refused_producers
+        ):
             return error
-        self._refused[producer] = None
-        if len(self._refused) > EARLY_COMMITS_MAX:
-            del self._refused[next(iter(self._refused))]
+        self._refused_producers[producer] = None
+        if len(self._refused_producers) > EARLY_COMMITS_MAX:
+            del self._refused_producers[next(iter(self._refused_producers))]
         return StreamlogError(Reason.CONCURRENT_TRANSACTIONS, error.message)
 
 
-async def end(parts: Parts, early: EarlyCommits, request: _End) -> end_txn.EndTxnResponse:
+async def end_transaction(
+    parts: KafkaNodeServices, early: EarlyCommitTracker, request: _EndRequest
+) -> end_txn.EndTxnResponse:
     """Commit or abort the transaction."""
-    body, name, routing = request.body, request.body.transactional_id, parts.transactions.routing
+    body = request.body
+    name = request.body.transactional_id
+    routing = parts.transactions.routing
     producer = producer_of(body.producer_id, body.producer_epoch)
-    new_epoch = request.version >= OWN_EPOCHS_SINCE
+    new_epoch = request.version >= KIP_890_SINCE_VERSION
     if not new_epoch:
-        await _check_connection(parts, request, name)
+        await _close_if_outdated_connection(parts, request, name)
     try:
         producer = await routing.call(
-            name, lambda at: at.end(name, producer, commit=body.committed, new_epoch=new_epoch)
+            name,
+            lambda at: at.end_transaction(
+                name, producer, commit=body.committed, new_epoch=new_epoch
+            ),
         )
     except StreamlogError as error:
-        raise early.refusal(producer, error) if new_epoch else error from None
+        raise early.error_to_report(producer, error) if new_epoch else error from None
     return end_txn.EndTxnResponse(producer_id=producer.producer_id, producer_epoch=producer.epoch)
 
 
-def end_refused(request: _End, error: StreamlogError) -> end_txn.EndTxnResponse:
-    return end_txn.EndTxnResponse(error_code=_code(request, error))
+def end_error_response(request: _EndRequest, error: StreamlogError) -> end_txn.EndTxnResponse:
+    return end_txn.EndTxnResponse(error_code=_coordinator_error_code(request, error))
 
 
-async def _check_connection(parts: Parts, request: Request[Any], name: str) -> None:
+async def _close_if_outdated_connection(
+    parts: KafkaNodeServices, request: KafkaRequest[Any], name: str
+) -> None:
     """Close a connection that the producer may have abandoned. If it has not, it reconnects.
 
     In the older flow, nothing in a request says which transaction it belongs to. A delayed EndTxn
     would end the next transaction early. A delayed add would begin an empty transaction, whose abort
     would then be reported to a producer that repeats its commit.
     """
-    coordinator = (await parts.transactions.routing.of(name)).coordinator
-    if coordinator.is_outdated(name, request.connected_ms):
+    coordinator = (await parts.transactions.routing.find_coordinator(name)).coordinator
+    if coordinator.is_connection_outdated(name, request.connected_ms):
         raise CloseConnection("the request came on a connection that is older than its transaction")
 
 
@@ -251,8 +291,10 @@ def producer_of(producer_id: int, epoch: int) -> Producer:
     return Producer(producer_id, epoch)
 
 
-def _code(request: Request[Any], error: StreamlogError, fenced_since: int = 2) -> ErrorCode:
+def _coordinator_error_code(
+    request: KafkaRequest[Any], error: StreamlogError, fenced_since: int = 2
+) -> ErrorCode:
     """Return the code of a coordinator's error. Older versions have no code for a fenced producer."""
-    code = code_of(error, coordinator=True)
+    code = kafka_error_code(error, coordinator=True)
     is_fenced = code is ErrorCode.INVALID_PRODUCER_EPOCH and request.version >= fenced_since
     return ErrorCode.PRODUCER_FENCED if is_fenced else code

@@ -24,7 +24,7 @@ from replication.ports import Clock
 from streamlog.cluster.view import ClusterView
 from streamlog.groups.watch import GroupTotals
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.protocols.native.admin.queue_samples import QUEUE, QueueSampler
+from streamlog.protocols.native.admin.queue_samples import QUEUE_METRICS, QueueSampler
 from streamlog.protocols.native.metadata import MetadataService
 from streamlog.v1 import admin_service_pb2 as pb
 
@@ -32,42 +32,42 @@ STEP_MS: Final = 10_000
 STEPS_MAX: Final = 360
 TOPICS_KEPT_MAX: Final = 2_000
 """A step keeps only this many of the busiest topics. An hour of full steps takes 29 MB."""
-TOPICS_AT_ONCE: Final = 1_000
+TOPICS_PER_TURN: Final = 1_000
 """The number of topics to handle before yielding to the event loop."""
-TRAFFIC: Final = ("records_in", "bytes_in", "records_out", "bytes_out")
-LAG: Final = ("lag_records", "lag_seconds")
+TRAFFIC_METRICS: Final = ("records_in", "bytes_in", "records_out", "bytes_out")
+LAG_METRICS: Final = ("lag_records", "lag_seconds")
 
 Row = Sequence[float]
 """A value for each name of TRAFFIC, of LAG, or of QUEUE."""
 KeyT = TypeVar("KeyT", int, str)
 
-_IDLE: Final = (0,) * len(TRAFFIC)
+_IDLE_ROW: Final = (0,) * len(TRAFFIC_METRICS)
 
 
-class _Table(Generic[KeyT]):
+class _CompactTable(Generic[KeyT]):
     """Stores rows by key, in a fifth of the memory that a dict of tuples takes."""
 
     def __init__(self, rows: Mapping[KeyT, Row], others: Row | None) -> None:
         """Store the rows. `others` is the row for any missing key, or None if that is unknown."""
         self._keys: list[KeyT] = sorted(rows)
         self._values = array("d", chain.from_iterable(rows[key] for key in self._keys))
-        self._others = others
+        self._default_row = others
 
     def get(self, key: KeyT) -> Row | None:
         index = bisect_left(self._keys, key)
         if self._keys[index : index + 1] != [key]:
-            return self._others
+            return self._default_row
         width = len(self._values) // len(self._keys)
         return self._values[index * width : (index + 1) * width]
 
 
 @dataclass(frozen=True, slots=True)
-class _Traffic:
+class _TrafficStep:
     """Records and bytes of the step that ends at `time_ms`."""
 
     time_ms: int
     node: Row
-    topics: _Table[int]
+    topics: _CompactTable[int]
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,99 +76,112 @@ class _Sample:
 
     time_ms: int
     until_ms: int
-    rows: _Table[str]
+    rows: _CompactTable[str]
 
 
 class MetricHistory:
     """Records the history of one node, and of the consumer groups and queues that it coordinates.
 
-    Invariant: `_traffic`, `_lags` and `_queues` are sorted by time, with at most one item per step.
+    Invariant: `_traffic`, `_lag_samples` and `_queue_samples` are sorted by time, with at most one item per step.
     """
 
     def __init__(self, metadata: MetadataService, view: ClusterView, clock: Clock) -> None:
-        self._metadata, self._view, self._clock = metadata, view, clock
-        self._traffic: deque[_Traffic] = deque(maxlen=STEPS_MAX)
-        self._lags: deque[_Sample] = deque(maxlen=STEPS_MAX + 1)
-        self._queues: deque[_Sample] = deque(maxlen=STEPS_MAX + 1)
+        self._metadata = metadata
+        self._view = view
+        self._clock = clock
+        self._traffic: deque[_TrafficStep] = deque(maxlen=STEPS_MAX)
+        self._lag_samples: deque[_Sample] = deque(maxlen=STEPS_MAX + 1)
+        self._queue_samples: deque[_Sample] = deque(maxlen=STEPS_MAX + 1)
         self.queue_sampler = QueueSampler(clock)
-        self._first_ms = self._time_ms = clock.wall_ms() // STEP_MS * STEP_MS
-        """The start of the first step. `_time_ms` is the start of the current step."""
-        self._open: dict[int, list[int]] = {}
-        self._newest: dict[int, list[int]] = {}
-        """The traffic of the last complete step by topic id. `_open` has that of the current step."""
+        self._first_step_ms = self._current_step_ms = clock.wall_ms() // STEP_MS * STEP_MS
+        """The start of the first step. `_current_step_ms` is the start of the current step."""
+        self._current_traffic: dict[int, list[int]] = {}
+        self._previous_traffic: dict[int, list[int]] = {}
+        """The traffic of the last complete step by topic id. `_current_traffic` has that of the current step."""
 
-    def step_of(self, topic_id: int) -> list[int]:
+    def current_traffic_row(self, topic_id: int) -> list[int]:
         """Return a topic's traffic counters for the current step, in the order of TRAFFIC.
 
         The caller adds to them in place.
         """
-        self._advance()
-        row = self._open.get(topic_id)
+        self._advance_step()
+        row = self._current_traffic.get(topic_id)
         if row is None:
-            row = self._open[topic_id] = [*_IDLE]
+            row = self._current_traffic[topic_id] = [*_IDLE_ROW]
         return row
 
-    def surveyed(self, groups: Sequence[GroupTotals], interval_ms: int) -> None:
+    def record_group_lags(self, groups: Sequence[GroupTotals], interval_ms: int) -> None:
         """Record the lag of the node's consumer groups. The next call comes after `interval_ms`."""
         rows = {str(each.group): (each.records, each.lag_ms / 1_000) for each in groups}
-        self._keep(self._lags, rows, interval_ms)
+        self._add_sample(self._lag_samples, rows, interval_ms)
 
-    async def survey_queues(self, interval_ms: int) -> None:
+    async def sample_queues(self, interval_ms: int) -> None:
         """Measure the queues that the node coordinates. The next call comes after `interval_ms`."""
-        self._keep(self._queues, await self.queue_sampler.sample(), interval_ms)
+        self._add_sample(self._queue_samples, await self.queue_sampler.sample(), interval_ms)
 
-    def _keep(self, samples: deque[_Sample], rows: Mapping[str, Row], interval_ms: int) -> None:
-        self._advance()
-        if samples and samples[-1].time_ms == self._time_ms:
+    def _add_sample(
+        self, samples: deque[_Sample], rows: Mapping[str, Row], interval_ms: int
+    ) -> None:
+        self._advance_step()
+        if samples and samples[-1].time_ms == self._current_step_ms:
             samples.pop()
-        until_ms = self._time_ms + STEP_MS + 2 * interval_ms
-        samples.append(_Sample(self._time_ms, until_ms, _Table(rows, None)))
+        until_ms = self._current_step_ms + STEP_MS + 2 * interval_ms
+        samples.append(_Sample(self._current_step_ms, until_ms, _CompactTable(rows, None)))
 
-    def _advance(self) -> None:
+    def _advance_step(self) -> None:
         """Store the current step and begin a new one, if the clock has left the current step."""
         time_ms = self._clock.wall_ms() // STEP_MS * STEP_MS
-        if time_ms == self._time_ms:
+        if time_ms == self._current_step_ms:
             return
-        rows, end_ms = self._open, self._time_ms + STEP_MS
+        rows = self._current_traffic
+        end_ms = self._current_step_ms + STEP_MS
         if rows:
             node = [sum(column) for column in zip(*rows.values(), strict=True)]
-            self._traffic.append(_Traffic(end_ms, node, _busiest(rows)))
-        self._open, self._newest = {}, rows if end_ms == time_ms else {}
-        self._time_ms, self._first_ms = time_ms, min(self._first_ms, time_ms)
-        for kept in (self._traffic, self._lags, self._queues):
+            self._traffic.append(_TrafficStep(end_ms, node, _table_of_busiest_topics(rows)))
+        self._current_traffic = {}
+        self._previous_traffic = rows if end_ms == time_ms else {}
+        self._current_step_ms = time_ms
+        self._first_step_ms = min(self._first_step_ms, time_ms)
+        for kept in (self._traffic, self._lag_samples, self._queue_samples):
             while kept and kept[-1].time_ms > time_ms:  # The time was set back.
                 kept.pop()
 
-    async def get(self, request: pb.GetMetricHistoryRequest) -> pb.GetMetricHistoryResponse:
+    async def get_metric_history(
+        self, request: pb.GetMetricHistoryRequest
+    ) -> pb.GetMetricHistoryResponse:
         """Return the requested series. Raises UNKNOWN_TOPIC, INVALID_TOPIC_NAME, INVALID_REQUEST."""
         choices = request.topic, request.group, request.queue, request.topic_rates
         if len([each for each in choices if each]) > 1:
             why = "set at most one of topic, group, queue and topic_rates"
             raise StreamlogError(Reason.INVALID_REQUEST, why)
-        self._advance()
+        self._advance_step()
         if request.topic_rates:
             return await self._topic_rates()
-        end_ms = self._time_ms + STEP_MS
-        times = range(max(self._first_ms, end_ms - STEPS_MAX * STEP_MS), end_ms, STEP_MS)
+        end_ms = self._current_step_ms + STEP_MS
+        times = range(max(self._first_step_ms, end_ms - STEPS_MAX * STEP_MS), end_ms, STEP_MS)
         if request.group:
-            return _response(LAG, {at: _row_at(self._lags, request.group, at) for at in times})
+            return _series_response(
+                LAG_METRICS, {at: _row_at(self._lag_samples, request.group, at) for at in times}
+            )
         if request.queue:
-            return _response(QUEUE, {at: _row_at(self._queues, request.queue, at) for at in times})
+            return _series_response(
+                QUEUE_METRICS, {at: _row_at(self._queue_samples, request.queue, at) for at in times}
+            )
         topic_id = self._metadata.find_topic(request.topic).topic_id if request.topic else None
-        rows: dict[int, Row | None] = dict.fromkeys(times, _IDLE)
+        rows: dict[int, Row | None] = dict.fromkeys(times, _IDLE_ROW)
         for step in self._traffic:
             if step.time_ms in rows:
                 row = step.node if topic_id is None else step.topics.get(topic_id)
                 rows[step.time_ms] = None if row is None else _per_second(row)
-        return _response(TRAFFIC, rows)
+        return _series_response(TRAFFIC_METRICS, rows)
 
     async def _topic_rates(self) -> pb.GetMetricHistoryResponse:
         response = pb.GetMetricHistoryResponse()
-        for number, (topic_id, row) in enumerate(self._newest.items(), start=1):
-            if number % TOPICS_AT_ONCE == 0:
+        for number, (topic_id, row) in enumerate(self._previous_traffic.items(), start=1):
+            if number % TOPICS_PER_TURN == 0:
                 await asyncio.sleep(0)
             if (topic := self._view.topic_by_id(topic_id)) is not None:
-                rates = dict(zip(TRAFFIC, _per_second(row), strict=True))
+                rates = dict(zip(TRAFFIC_METRICS, _per_second(row), strict=True))
                 response.topic_rates.add(topic=topic.name, **rates)
         return response
 
@@ -180,18 +193,20 @@ def _row_at(samples: Sequence[_Sample], name: str, time_ms: int) -> Row | None:
     return None
 
 
-def _busiest(rows: Mapping[int, Row]) -> _Table[int]:
+def _table_of_busiest_topics(rows: Mapping[int, Row]) -> _CompactTable[int]:
     if len(rows) <= TOPICS_KEPT_MAX:
-        return _Table(rows, _IDLE)
+        return _CompactTable(rows, _IDLE_ROW)
     ranked = sorted(rows, key=lambda topic_id: sum(rows[topic_id]))
-    return _Table({topic_id: rows[topic_id] for topic_id in ranked[-TOPICS_KEPT_MAX:]}, None)
+    return _CompactTable({topic_id: rows[topic_id] for topic_id in ranked[-TOPICS_KEPT_MAX:]}, None)
 
 
 def _per_second(row: Row) -> Row:
     return [amount * 1_000 / STEP_MS for amount in row]
 
 
-def _response(names: Sequence[str], rows: Mapping[int, Row | None]) -> pb.GetMetricHistoryResponse:
+def _series_response(
+    names: Sequence[str], rows: Mapping[int, Row | None]
+) -> pb.GetMetricHistoryResponse:
     known = {time_ms: row for time_ms, row in rows.items() if row is not None}
     columns = zip(names, zip(*known.values(), strict=True), strict=False)
     return pb.GetMetricHistoryResponse(

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from replication.group import GroupHost
-from replication.ports import Worker
+from replication.ports import ComputeWorker
 from replication.raft.effects import Role
 from replication.types import NodeId, Position
 from streamlog.cluster.cluster import Cluster
@@ -19,7 +19,7 @@ from streamlog.partitions.orders import start_offset
 from streamlog.protocols.native.metadata import MetadataService
 from streamlog.v1 import admin_service_pb2 as pb
 
-REBALANCE_MOVES = 100
+REBALANCE_MOVES_DEFAULT = 100
 
 
 class OperationsService:
@@ -34,10 +34,13 @@ class OperationsService:
         cluster: Cluster,
         metadata: MetadataService,
         host: GroupHost,
-        worker: Worker,
+        worker: ComputeWorker,
     ) -> None:
-        self._node_id, self._worker = node_id, worker
-        self._cluster, self._metadata, self._host = cluster, metadata, host
+        self._node_id = node_id
+        self._worker = worker
+        self._cluster = cluster
+        self._metadata = metadata
+        self._host = host
 
     async def set_node_condition(
         self, request: pb.SetNodeConditionRequest
@@ -49,7 +52,7 @@ class OperationsService:
             raise StreamlogError(
                 Reason.INVALID_REQUEST, f"this node knows no condition {request.condition}"
             ) from None
-        await self._cluster.operations.set_condition(
+        await self._cluster.operations.set_node_condition(
             NodeId(request.node_id),
             condition,
             replacement=NodeId(request.replacement_node_id),
@@ -61,8 +64,8 @@ class OperationsService:
         if state is None or (node := state.nodes.get(NodeId(request.node_id))) is None:
             return pb.SetNodeConditionResponse()
         nodes = nodes_of_host(state, node) if request.whole_host else [node]
-        held = state.node_groups(*(each.node_id for each in nodes))
-        return pb.SetNodeConditionResponse(replica_count=len(held))
+        raft_groups = state.partitions_on_nodes(*(each.node_id for each in nodes))
+        return pb.SetNodeConditionResponse(replica_count=len(raft_groups))
 
     async def remove_node(self, request: pb.RemoveNodeRequest) -> pb.RemoveNodeResponse:
         """Remove a node from the cluster's metadata."""
@@ -90,7 +93,7 @@ class OperationsService:
     async def move_partitions(self, request: pb.MovePartitionsRequest) -> pb.MovePartitionsResponse:
         """Assign partitions to other nodes."""
         await self._cluster.operations.move_partitions(
-            assignments_of(request.assignments),
+            assignments_from_proto(request.assignments),
             force=request.force,
             validate_only=request.validate_only,
         )
@@ -110,11 +113,11 @@ class OperationsService:
         del request
         state = self._cluster.view.state
         moving = [] if state is None else list(state.moving.values())
-        moves = [self._move(partition) for partition in moving]
+        moves = [self._describe_move(partition) for partition in moving]
         moves.sort(key=lambda move: (move.topic, move.partition))
         return pb.ListMovesResponse(moves=moves)
 
-    def _move(self, partition: Partition) -> pb.PartitionMove:
+    def _describe_move(self, partition: Partition) -> pb.PartitionMove:
         topic = self._cluster.view.topic_by_id(partition.topic_id)
         leader = known_leader(self._host, self._node_id, partition.group_id)
         move = pb.PartitionMove(
@@ -127,7 +130,8 @@ class OperationsService:
         group = self._host.groups.get(partition.group_id)
         if group is None or group.role is not Role.LEADER:
             return move
-        stored, sent = group.replica_progress(), group.copied
+        stored = group.replica_progress()
+        sent = group.install_progress
         move.progress_known = True
         offset_at = group.creation.offset_at
         move.start_offset, move.end_offset = start_offset(group), offset_at(group.log.end.end)
@@ -140,7 +144,7 @@ class OperationsService:
 
     async def rebalance(self, request: pb.RebalanceRequest) -> pb.RebalanceResponse:
         """Move replicas towards an even spread, or say what would be moved."""
-        count = request.moves_max or REBALANCE_MOVES
+        count = request.moves_max or REBALANCE_MOVES_DEFAULT
         if count > ASSIGNMENTS_MAX:
             raise StreamlogError(
                 Reason.INVALID_REQUEST, f"moves_max is {count}, it must be 1 to {ASSIGNMENTS_MAX}"
@@ -148,10 +152,10 @@ class OperationsService:
         planned = await self._cluster.operations.plan_balance(count, self._worker)
         if planned and not request.validate_only:
             await self._cluster.operations.move_partitions(planned)
-        return pb.RebalanceResponse(assignments=_to_proto(planned))
+        return pb.RebalanceResponse(assignments=_assignments_to_proto(planned))
 
 
-def assignments_of(messages: Sequence[pb.PartitionAssignment]) -> list[Assignment]:
+def assignments_from_proto(messages: Sequence[pb.PartitionAssignment]) -> list[Assignment]:
     """Convert protobuf assignments to the form that metadata commands use."""
     return [
         Assignment(each.topic, each.partition, tuple(map(NodeId, each.node_ids)))
@@ -159,7 +163,7 @@ def assignments_of(messages: Sequence[pb.PartitionAssignment]) -> list[Assignmen
     ]
 
 
-def _to_proto(assignments: Sequence[Assignment]) -> list[pb.PartitionAssignment]:
+def _assignments_to_proto(assignments: Sequence[Assignment]) -> list[pb.PartitionAssignment]:
     return [
         pb.PartitionAssignment(topic=each.topic, partition=each.partition, node_ids=each.node_ids)
         for each in assignments

@@ -8,13 +8,13 @@ from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
 from replication.ports import Clock
-from streamlog.queues.queue import Queue
+from streamlog.queues.queue import RunningQueue
 
-QUEUE: Final = ("queue_backlog", "queue_leased", "queue_deliveries", "queue_acknowledged")
+QUEUE_METRICS: Final = ("queue_backlog", "queue_leased", "queue_deliveries", "queue_acknowledged")
 """The names of the values in a row. The last two are per second."""
 QUEUES_KEPT_MAX: Final = 2_000
 """The most queues in one sample. Each owner's fullest queues are kept first."""
-QUEUES_AT_ONCE: Final = 100
+QUEUES_PER_TURN: Final = 100
 """The sampler yields to the event loop after this many queues."""
 
 
@@ -28,7 +28,7 @@ class QueueSampler:
     """Turns the totals of queues into rates, by comparing each sample with the one before."""
 
     def __init__(self, clock: Clock) -> None:
-        self.running: Callable[[], Sequence[Queue]] = tuple
+        self.get_running_queues: Callable[[], Sequence[RunningQueue]] = tuple
         """Returns the queues to measure. It is set when the node's queues are built."""
         self._clock = clock
         self._sampled_ms = clock.wall_ms()
@@ -37,15 +37,20 @@ class QueueSampler:
 
     async def sample(self) -> dict[str, tuple[float, ...]]:
         """Return the metrics of each queue, except for queues that have just moved to this node."""
-        before, self._totals = self._totals, {}
-        before_ms, self._sampled_ms = self._sampled_ms, self._clock.wall_ms()
-        rows, owners = dict[str, tuple[float, ...]](), dict[str, str]()
-        for number, queue in enumerate(self.running(), start=1):
-            if number % QUEUES_AT_ONCE == 0:
+        before = self._totals
+        self._totals = {}
+        before_ms = self._sampled_ms
+        self._sampled_ms = self._clock.wall_ms()
+        rows = dict[str, tuple[float, ...]]()
+        owners = dict[str, str]()
+        for number, queue in enumerate(self.get_running_queues(), start=1):
+            if number % QUEUES_PER_TURN == 0:
                 await asyncio.sleep(0)
             described = queue.description()
             # The history keeps the queue's own string, because a description makes a new one.
-            name, status, created_ms = queue.name, described.status, described.created_at_ms
+            name = queue.name
+            status = described.status
+            created_ms = described.created_at_ms
             now = _Totals(self._sampled_ms, status.totals.deliveries, status.totals.acknowledged)
             self._totals[name, created_ms] = now
             first = _Totals(created_ms, 0, 0) if created_ms >= before_ms else None
@@ -68,7 +73,8 @@ def _fullest_of_each_owner(
 
     An owner with many queues therefore cannot push out the queues of others.
     """
-    taken, ranks = Counter[str](), dict[str, int]()
+    taken = Counter[str]()
+    ranks = dict[str, int]()
     for name in sorted(rows, key=lambda each: -sum(rows[each])):
         ranks[name] = taken[owners[name]]
         taken[owners[name]] += 1

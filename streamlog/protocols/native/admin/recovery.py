@@ -19,13 +19,13 @@ from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.live import LiveSettings
 from streamlog.partitions.orders import start_offset
 from streamlog.protocols.native.metadata import MetadataService
-from streamlog.serving.by_listener import ByListener
+from streamlog.serving.caller_bound import CallerBoundService
 from streamlog.v1 import admin_service_pb2 as pb
 
 _LOG = logging.getLogger(__name__)
 
 
-class RecoveryService(ByListener):
+class RecoveryService(CallerBoundService):
     """Forces the recovery of a Raft group from this node's replica."""
 
     def __init__(
@@ -36,10 +36,14 @@ class RecoveryService(ByListener):
         host: GroupHost,
     ) -> None:
         self._settings = settings
-        self._node_id = NodeId(settings.now.node_id)
-        self._metadata, self._view, self._host = metadata, view, host
+        self._node_id = NodeId(settings.current.node_id)
+        self._metadata = metadata
+        self._view = view
+        self._host = host
 
-    async def partition(self, request: pb.ForceRecoverPartitionRequest) -> pb.ForceRecoverResponse:
+    async def recover_partition(
+        self, request: pb.ForceRecoverPartitionRequest
+    ) -> pb.ForceRecoverResponse:
         """Recover a partition.
 
         Raises UNKNOWN_TOPIC, UNKNOWN_PARTITION, INVALID_REQUEST or RECOVERY_REFUSED.
@@ -53,18 +57,20 @@ class RecoveryService(ByListener):
                 f"{request.partition}",
             )
         partition = topic.partitions[request.partition]
-        return await self._recover(
+        return await self._recover_group(
             partition.group_id,
             request,
             f"{topic.name}/{request.partition}",
-            [replica.replica_id for replica in partition.renewed],
+            [replica.replica_id for replica in partition.lost_leaving_replicas],
         )
 
-    async def metadata(self, request: pb.ForceRecoverMetadataRequest) -> pb.ForceRecoverResponse:
-        """Recover the cluster's metadata. Raises as `partition` does."""
-        return await self._recover(METADATA_GROUP, request, f"{self._view.cluster_id:032x}")
+    async def recover_metadata(
+        self, request: pb.ForceRecoverMetadataRequest
+    ) -> pb.ForceRecoverResponse:
+        """Recover the cluster's metadata. Raises as `recover_partition` does."""
+        return await self._recover_group(METADATA_GROUP, request, f"{self._view.cluster_id:032x}")
 
-    async def _recover(
+    async def _recover_group(
         self,
         group_id: GroupId,
         request: pb.ForceRecoverPartitionRequest | pb.ForceRecoverMetadataRequest,
@@ -78,25 +84,25 @@ class RecoveryService(ByListener):
                 "whose replica should survive",
             )
         if (group := self._host.groups.get(group_id)) is None:
-            raise self._no_replica()
+            raise self._no_replica_error()
         creation = group.creation
         own = creation.local_replica_id
         try:
             if request.dry_run:
-                recovery = self._host.forced_recovery(group_id, [own], lost)
-                return self._answer(group, recovery, forced=False)
+                recovery = self._host.plan_forced_recovery(group_id, [own], lost)
+                return self._build_response(group, recovery, forced=False)
             if request.accept_data_loss != consent:
                 raise StreamlogError(
                     Reason.INVALID_REQUEST,
                     f"accept_data_loss is {request.accept_data_loss!r}; it must be {consent!r}: "
                     "records that only the lost replicas had will be lost",
                 )
-            async with asyncio.timeout(self._settings.now.request_timeout_ms / 1_000):
+            async with asyncio.timeout(self._settings.current.request_timeout_ms / 1_000):
                 recovery = await self._host.force_membership(group_id, [own], lost)
         except RecoveryRefused as error:
-            raise _refusal(creation, error) from error
+            raise _recovery_refused_error(creation, error) from error
         except UnknownGroup as error:
-            raise self._no_replica() from error
+            raise self._no_replica_error() from error
         _LOG.warning(
             "recovery_forced",
             extra={
@@ -107,15 +113,16 @@ class RecoveryService(ByListener):
                 "left_behind": [r.node_id for r in recovery.left_behind],
             },
         )
-        return self._answer(group, recovery, forced=True)
+        return self._build_response(group, recovery, forced=True)
 
-    def _no_replica(self) -> StreamlogError:
+    def _no_replica_error(self) -> StreamlogError:
         return StreamlogError(Reason.RECOVERY_REFUSED, f"node {self._node_id} has no replica of it")
 
-    def _answer(
+    def _build_response(
         self, group: ReplicatedGroup, recovery: ForcedRecovery, *, forced: bool
     ) -> pb.ForceRecoverResponse:
-        creation, live = group.creation, self._host.live_nodes()
+        creation = group.creation
+        live = self._host.live_nodes()
 
         def member(replica: Replica) -> pb.RecoveryMember:
             return pb.RecoveryMember(
@@ -132,7 +139,7 @@ class RecoveryService(ByListener):
             end_offset=offset_at(recovery.end),
             end_slot=creation.slot_of(recovery.end),
             committed_end_offset=offset_at(recovery.commit_end),
-            heard_committed_end_offset=offset_at(recovery.heard_commit_end),
+            heard_committed_end_offset=offset_at(recovery.leader_commit_end),
             survivor=member(recovery.survivors[0]),
             left_behind=[member(replica) for replica in recovery.left_behind],
             forced=forced,
@@ -146,7 +153,7 @@ class RecoveryService(ByListener):
         )
 
 
-def _refusal(creation: GroupCreation, error: RecoveryRefused) -> StreamlogError:
+def _recovery_refused_error(creation: GroupCreation, error: RecoveryRefused) -> StreamlogError:
     """Convert a refusal, adding the end of the local log if the Raft group could use that log."""
     if error.end is None:
         return StreamlogError(Reason.RECOVERY_REFUSED, error.reason)

@@ -11,7 +11,7 @@ from replication.group import GroupHost, ReplicatedGroup
 from replication.ports import Clock, Disk
 from replication.raft.effects import Role
 from replication.types import METADATA_GROUP
-from streamlog.cluster.local_replicas import KIND
+from streamlog.cluster.local_replicas import PARTITION_GROUP_KIND
 from streamlog.cluster.metadata.state import Topic
 from streamlog.cluster.problems import NodeProblems
 from streamlog.cluster.view import ClusterView
@@ -24,7 +24,7 @@ from streamlog.storage.damage import DamageReports
 from streamlog.storage.group.group_log import GroupLog
 from streamlog.v1 import admin_service_pb2 as pb
 
-GROUPS_AT_ONCE: Final = 200
+GROUPS_PER_TURN: Final = 200
 """The number of Raft groups to describe before yielding to the event loop."""
 DAMAGED_RANGES_MAX: Final = 1_000
 """The maximum number of damaged ranges to list. Further ones are only counted."""
@@ -53,47 +53,47 @@ class ReplicaService:
         self._disk = disk
         self._damage = damage
         self._problems = problems
-        self._cleaning_of = cleaning_of
+        self._cleaning_status_of = cleaning_of
         self._clock = clock
-        self._tier_of = tier_of
+        self._tier_status_of = tier_of
 
     async def describe(self, request: pb.DescribeReplicasRequest) -> pb.DescribeReplicasResponse:
         """List replicas by topic and partition. Raises UNKNOWN_TOPIC, INVALID_TOPIC_NAME."""
-        wanted = self._metadata.find_topic(request.topic).topic_id if request.topic else None
-        damaged = self._damaged(wanted)
-        security = self._problems.security
+        topic_id = self._metadata.find_topic(request.topic).topic_id if request.topic else None
+        damaged = self._damaged_ranges(topic_id)
+        security = self._problems.get_security
         return pb.DescribeReplicasResponse(
             node_id=self._node_id,
             disk_free_bytes=await self._disk.free_bytes(),
-            replicas=[] if request.damage_only else await self._replicas(wanted),
+            replicas=[] if request.damage_only else await self._describe_replicas(topic_id),
             damaged_ranges=damaged[:DAMAGED_RANGES_MAX],
             damaged_range_count=len(damaged),
             problems=[
                 pb.NodeProblem(name=name, detail=detail)
-                for name, detail in self._problems.open.items()
+                for name, detail in self._problems.current.items()
             ],
             security=None if security is None else pb.NodeSecurity(**asdict(security())),
         )
 
-    async def _replicas(self, wanted: int | None) -> list[pb.ReplicaDescription]:
+    async def _describe_replicas(self, topic_id: int | None) -> list[pb.ReplicaDescription]:
         replicas = []
         for count, group in enumerate(list(self._host.groups.values()), start=1):
-            if count % GROUPS_AT_ONCE == 0:
+            if count % GROUPS_PER_TURN == 0:
                 await asyncio.sleep(0)
             creation = group.creation
-            if creation.kind != KIND or wanted not in {None, creation.topic_id}:
+            if creation.kind != PARTITION_GROUP_KIND or topic_id not in {None, creation.topic_id}:
                 continue
             topic = self._view.topic_by_id(creation.topic_id)
             if topic is not None:
-                replicas.append(self._replica(topic, group))
+                replicas.append(self._describe_replica(topic, group))
         return sorted(replicas, key=lambda replica: (replica.topic, replica.partition))
 
-    def _damaged(self, wanted: int | None) -> list[pb.DamagedRange]:
+    def _damaged_ranges(self, topic_id: int | None) -> list[pb.DamagedRange]:
         """List the damaged ranges, except in deleted topics, whose files are removed anyway."""
         ranges = []
-        for damaged in self._damage.open.values():
+        for damaged in self._damage.unrepaired.values():
             group = self._host.groups.get(damaged.group_id)
-            if group is None or wanted not in {None, group.creation.topic_id}:
+            if group is None or topic_id not in {None, group.creation.topic_id}:
                 continue
             is_metadata = damaged.group_id == METADATA_GROUP
             topic = self._view.topic_by_id(group.creation.topic_id)
@@ -110,9 +110,11 @@ class ReplicaService:
             )
         return sorted(ranges, key=lambda each: (each.topic, each.partition, each.start_offset))
 
-    def _replica(self, topic: Topic, group: ReplicatedGroup) -> pb.ReplicaDescription:
-        log, start = cast("GroupLog", group.log), start_offset(group)
-        cleaning, tier = self._cleaning_of(group), self._tier_of(group)
+    def _describe_replica(self, topic: Topic, group: ReplicatedGroup) -> pb.ReplicaDescription:
+        log = cast("GroupLog", group.log)
+        start = start_offset(group)
+        cleaning = self._cleaning_status_of(group)
+        tier = self._tier_status_of(group)
         transactions = transaction_status(group, self._clock.wall_ms())
         return pb.ReplicaDescription(
             topic=topic.name,
@@ -126,7 +128,7 @@ class ReplicaService:
             end_term=log.end.term,
             lost=group.log.needs_install,
             dense_offsets=group.creation.slot_bits > 0,
-            has_holes=topic.config.compacts or has_holes(group),
+            has_holes=topic.config.is_compacted or has_holes(group),
             cleaning=None if cleaning is None else pb.ReplicaCleaning(**asdict(cleaning)),
             tier=None if tier is None else pb.ReplicaTier(**asdict(tier)),
             transactions=None

@@ -2,19 +2,19 @@
 
 from __future__ import annotations
 
-from replication.ports import Call, Service
+from replication.ports import IncomingCall, Service
 from streamlog.protocols.native.admin.metric_history import MetricHistory
 from streamlog.protocols.native.admin.operations import OperationsService
 from streamlog.protocols.native.admin.recovery import RecoveryService
 from streamlog.protocols.native.admin.replicas import ReplicaService
 from streamlog.protocols.native.admin.topics import TopicService
 from streamlog.protocols.native.metadata import MetadataService
-from streamlog.serving.handlers import Handlers
+from streamlog.serving.handlers import HandlerFactory
 from streamlog.v1 import admin_service_pb2 as pb
 
 
 def admin_service(
-    handlers: Handlers,
+    handlers: HandlerFactory,
     metadata: MetadataService,
     topics: TopicService,
     operations: OperationsService,
@@ -23,9 +23,12 @@ def admin_service(
     history: MetricHistory,
 ) -> Service:
     """Bind each method of AdminService to the code that answers it."""
-    unary, with_call = handlers.unary, handlers.with_call
+    unary = handlers.unary
+    with_call = handlers.unary_with_call
 
-    async def describe(call: Call, _: pb.DescribeClusterRequest) -> pb.DescribeClusterResponse:
+    async def describe(
+        call: IncomingCall, _: pb.DescribeClusterRequest
+    ) -> pb.DescribeClusterResponse:
         return metadata.for_call(call).describe_cluster()
 
     methods = {
@@ -37,7 +40,7 @@ def admin_service(
         "DescribeTopic": unary(pb.DescribeTopicRequest, topics.describe_topic),
         "DescribeCluster": with_call(pb.DescribeClusterRequest, describe),
         "DescribeReplicas": unary(pb.DescribeReplicasRequest, replicas.describe),
-        "GetMetricHistory": unary(pb.GetMetricHistoryRequest, history.get),
+        "GetMetricHistory": unary(pb.GetMetricHistoryRequest, history.get_metric_history),
         "SetNodeCondition": unary(pb.SetNodeConditionRequest, operations.set_node_condition),
         "RemoveNode": unary(pb.RemoveNodeRequest, operations.remove_node),
         "SetControllers": unary(pb.SetControllersRequest, operations.set_controllers),
@@ -52,12 +55,12 @@ def admin_service(
         "Rebalance": unary(pb.RebalanceRequest, operations.rebalance),
         "ForceRecoverPartition": with_call(
             pb.ForceRecoverPartitionRequest,
-            lambda call, request: recovery.for_call(call).partition(request),
+            lambda call, request: recovery.for_call(call).recover_partition(request),
         ),
         # This is served early, because a node without a metadata majority never finishes starting.
         "ForceRecoverMetadata": with_call(
             pb.ForceRecoverMetadataRequest,
-            lambda call, request: recovery.for_call(call).metadata(request),
+            lambda call, request: recovery.for_call(call).recover_metadata(request),
             early=True,
         ),
     }

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from replication.ports import Call
+from replication.ports import IncomingCall
 from streamlog.cluster.cluster import Cluster
 from streamlog.model.internal_topics import check_not_internal
 from streamlog.model.settings.topic import RESTORE_ID, TOPIC_SETTINGS
-from streamlog.protocols.native.admin.operations import assignments_of
+from streamlog.protocols.native.admin.operations import assignments_from_proto
 from streamlog.protocols.native.metadata import MetadataService
-from streamlog.serving.page_tokens import decode_token, encode_token, page_size
+from streamlog.serving.page_tokens import decode_token, effective_page_size, encode_token
 from streamlog.v1 import admin_service_pb2 as pb
 
 PAGE_SIZE_MAX = 1_000
@@ -23,11 +23,12 @@ class TopicService:
         self, cluster: Cluster, metadata: MetadataService, check_unowned: Callable[[str], None]
     ) -> None:
         """Create the service. `check_unowned` raises for a topic that the messaging core manages."""
-        self._cluster, self._check_unowned = cluster, check_unowned
+        self._cluster = cluster
+        self._check_unowned = check_unowned
         self._metadata = metadata
 
     async def create_topic(
-        self, call: Call, request: pb.CreateTopicRequest
+        self, call: IncomingCall, request: pb.CreateTopicRequest
     ) -> pb.CreateTopicResponse:
         check_not_internal(request.name)
         if RESTORE_ID not in request.config and not self._cluster.view.topic(request.name):
@@ -37,7 +38,7 @@ class TopicService:
             partition_count=request.partition_count,
             replication_factor=request.replication_factor,
             overrides=dict(request.config),
-            assigned=assignments_of(request.assignments),
+            assigned=assignments_from_proto(request.assignments),
             validate_only=request.validate_only,
             user=call.principal.user,
         )
@@ -62,13 +63,13 @@ class TopicService:
         return pb.AlterTopicResponse(config=topic.config.overrides())
 
     async def add_partitions(
-        self, call: Call, request: pb.AddPartitionsRequest
+        self, call: IncomingCall, request: pb.AddPartitionsRequest
     ) -> pb.AddPartitionsResponse:
         self._check_changeable(request.name)
         topic = await self._cluster.add_partitions(
             request.name,
             partition_count=request.partition_count,
-            assigned=assignments_of(request.assignments),
+            assigned=assignments_from_proto(request.assignments),
             validate_only=request.validate_only,
             user=call.principal.user,
         )
@@ -80,9 +81,11 @@ class TopicService:
         await self._cluster.delete_topic(request.name, topic_id=request.topic_id)
         return pb.DeleteTopicResponse()
 
-    async def list_topics(self, call: Call, request: pb.ListTopicsRequest) -> pb.ListTopicsResponse:
+    async def list_topics(
+        self, call: IncomingCall, request: pb.ListTopicsRequest
+    ) -> pb.ListTopicsResponse:
         """Return a page of topics, sorted by name (AIP-158)."""
-        size = page_size(request.page_size, PAGE_SIZE_MAX)
+        size = effective_page_size(request.page_size, PAGE_SIZE_MAX)
         after = decode_token(request.page_token, "ListTopics")
         seen = (topic for topic in self._cluster.view.topics() if call.permit.allows(topic.name))
         names = sorted(seen, key=lambda topic: topic.name)

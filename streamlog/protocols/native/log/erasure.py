@@ -16,20 +16,28 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Final
 
-from replication.ports import Call, Ports
+from replication.ports import IncomingCall, Ports
 from replication.raft.recovery_epochs import recovery_epoch_of
 from replication.types import Position
 from streamlog.backup.erasures import ErasureRecorder
 from streamlog.cluster.view import ClusterView
-from streamlog.model.cluster_version import COMPACTION, LAST_ERASURE, version_needed
+from streamlog.model.cluster_version import (
+    VERSION_WITH_COMPACTION,
+    VERSION_WITH_LAST_ERASURE,
+    version_needed_message,
+)
 from streamlog.model.erasure import keys_problem
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.internal_topics import check_not_internal
 from streamlog.model.settings.live import LiveSettings
 from streamlog.partitions.append import writable_config
 from streamlog.partitions.data_plane import DataPlane
-from streamlog.partitions.partition import Partition
-from streamlog.partitions.per_partition import QUESTIONS_MAX, answered_by_leader, each_in_order
+from streamlog.partitions.partition import LocalPartition
+from streamlog.partitions.per_partition import (
+    ITEMS_PER_REQUEST_MAX,
+    answer_each_in_order,
+    answer_from_local_leader,
+)
 from streamlog.protocols.native.metadata import MetadataService
 from streamlog.storage.group.group_log import GroupLog
 from streamlog.storage.store import NodeStore
@@ -57,11 +65,18 @@ class ErasureService:
         recorder: ErasureRecorder,
     ) -> None:
         """Create the service. `evict_from_queues` drops a topic's records from the queues' memory."""
-        self._settings, self._random, self._view = settings, ports.random, view
-        self._metadata, self._data, self._store = metadata, data, store
-        self._evict_from_queues, self._recorder = evict_from_queues, recorder
+        self._settings = settings
+        self._random = ports.random
+        self._view = view
+        self._metadata = metadata
+        self._data = data
+        self._store = store
+        self._evict_from_queues = evict_from_queues
+        self._recorder = recorder
 
-    async def erase(self, call: Call, request: pb.EraseKeysRequest) -> pb.EraseKeysResponse:
+    async def erase_keys(
+        self, call: IncomingCall, request: pb.EraseKeysRequest
+    ) -> pb.EraseKeysResponse:
         """Order the erasure in each partition independently.
 
         Raises UNKNOWN_TOPIC, INTERNAL_TOPIC, UNSUPPORTED_VERSION or INVALID_REQUEST.
@@ -69,26 +84,27 @@ class ErasureService:
         check_not_internal(request.topic)
         partition_count = self._check_topic(request.topic, request.topic_id)
         assert self._view.state is not None
-        if (version := self._view.state.cluster_version) < COMPACTION:
-            refusal = version_needed("erasures", COMPACTION, version)
+        if (version := self._view.state.cluster_version) < VERSION_WITH_COMPACTION:
+            refusal = version_needed_message("erasures", VERSION_WITH_COMPACTION, version)
             raise StreamlogError(Reason.UNSUPPORTED_VERSION, refusal)
         writable_config(
             self._metadata.find_topic(request.topic)
         )  # A restore would add the keys again.
-        keys, before_offsets = list(request.keys), dict[int, int]()
+        keys = list(request.keys)
+        before_offsets = dict[int, int]()
         if (problem := keys_problem(keys)) is not None:
             raise StreamlogError(Reason.INVALID_REQUEST, problem, {"field": "keys"})
         if len(set(request.partitions)) < len(request.partitions):
             why = "a partition is listed twice"
             raise StreamlogError(Reason.INVALID_REQUEST, why, {"field": "partitions"})
 
-        async def fill(partition: Partition, result: pb.ErasureOrdered) -> None:
-            async with asyncio.timeout(self._settings.now.request_timeout_ms / 1_000):
+        async def fill(partition: LocalPartition, result: pb.ErasureOrdered) -> None:
+            async with asyncio.timeout(self._settings.current.request_timeout_ms / 1_000):
                 # A leader that is cut off must not keep an order that could commit much later.
                 await partition.last_offset()
                 result.recovery_epoch = recovery_epoch_of(partition.group.term)
-                position = await partition.orders.erase(
-                    keys, self._salt(), is_noted=version >= LAST_ERASURE
+                position = await partition.orders.erase_keys(
+                    keys, self._new_salt(), is_noted=version >= VERSION_WITH_LAST_ERASURE
                 )
             result.position = position
             before_offsets[partition.number] = partition.creation.offset_at(position)
@@ -104,40 +120,44 @@ class ErasureService:
 
         async def one(number: int) -> pb.ErasureOrdered:
             blank = pb.ErasureOrdered(topic_id=request.topic_id, partition=number)
-            return await answered_by_leader(self._data.partitions.for_call(call), blank, fill)
+            return await answer_from_local_leader(self._data.partitions.for_call(call), blank, fill)
 
-        results = await each_in_order("partitions", request.partitions, one)
+        results = await answer_each_in_order("partitions", request.partitions, one)
         await self._recorder.record(request.topic, request.topic_id, keys, before_offsets)
         return pb.EraseKeysResponse(results=results, partition_count=partition_count)
 
-    async def describe(self, request: pb.DescribeErasureRequest) -> pb.DescribeErasureResponse:
+    async def describe_erasure(
+        self, request: pb.DescribeErasureRequest
+    ) -> pb.DescribeErasureResponse:
         """Report where this node may still hold erased keys. Raises UNKNOWN_TOPIC, INVALID_REQUEST."""
-        topic_id, store = request.topic_id, self._store
+        topic_id = request.topic_id
+        store = self._store
         self._check_topic(request.topic, topic_id)
-        if not 1 <= len(request.orders) <= QUESTIONS_MAX:
-            why = f"{len(request.orders)} orders in one call, 1 to {QUESTIONS_MAX} are allowed"
+        if not 1 <= len(request.orders) <= ITEMS_PER_REQUEST_MAX:
+            why = f"{len(request.orders)} orders in one call, 1 to {ITEMS_PER_REQUEST_MAX} are allowed"
             raise StreamlogError(Reason.INVALID_REQUEST, why, {"field": "orders"})
         if request.finish:
             self._evict_from_queues(topic_id)
             self._data.conversions.evict_topic(topic_id)
             if any(log.orders and log.orders[-1].tier for log in store.logs_of(topic_id)):
-                self._data.remote.drop_blocks()
-            if store.purger.is_owed(topic_id):
+                self._data.remote_cache.drop_blocks()
+            if store.purger.is_purge_pending(topic_id):
                 with suppress(TimeoutError):
                     async with asyncio.timeout(PURGE_WAIT_S):
                         await store.purge_journal()
         orders = {order.partition: order for order in request.orders}
         await self._await_sweeps(topic_id, orders)
         response = pb.DescribeErasureResponse(
-            node_id=self._settings.now.node_id,
+            node_id=self._settings.current.node_id,
             known_node_ids=[node.node_id for node in self._view.nodes()],
             unknown_directories=await store.unknown_log_directories(),
         )
         for log in store.logs_of(topic_id):
             if (order := orders.get(log.creation.partition)) is not None:
-                state = await self._state_of(log, order)
-                is_remote = state == pb.ERASURE_STATE_ERASED and not self._has_left_store(
-                    log, order
+                state = await self._erasure_state_of(log, order)
+                is_remote = (
+                    state == pb.ERASURE_STATE_ERASED
+                    and not self._is_erased_from_object_store(log, order)
                 )
                 response.replicas.add(
                     partition=order.partition,
@@ -145,16 +165,16 @@ class ErasureService:
                     waits_for_store=is_remote,
                     before_offset=log.creation.offset_at(Position(order.position)),
                     waits_for_transaction=state == pb.ERASURE_STATE_REWRITING
-                    and bool(log.records.holder_of(Position(order.position))),
+                    and bool(log.records.oldest_open_transaction_id(Position(order.position))),
                 )
         # These come last, because whatever removes a log meanwhile also requests a purge.
         response.deleting_replicas = store.is_deleting
-        response.journal_purged = not store.purger.is_owed(topic_id)
+        response.journal_purged = not store.purger.is_purge_pending(topic_id)
         response.journal_waiting_for = store.purger.waiting_for or ""
         response.disk_full = store.space.is_full
         return response
 
-    def _has_left_store(self, log: GroupLog, order: pb.ErasureOrdered) -> bool:
+    def _is_erased_from_object_store(self, log: GroupLog, order: pb.ErasureOrdered) -> bool:
         return self._data.tiering.has_erased(log, Position(order.position))
 
     async def _await_sweeps(self, topic_id: int, orders: Mapping[int, pb.ErasureOrdered]) -> None:
@@ -163,12 +183,12 @@ class ErasureService:
             sweep
             for log in self._store.logs_of(topic_id)
             if (order := orders.get(log.creation.partition)) is not None
-            if (sweep := self._data.tiering.sweep_after(log, Position(order.position)))
+            if (sweep := self._data.tiering.request_erasure_sweep(log, Position(order.position)))
         ]
         if sweeps:
             await asyncio.wait(sweeps, timeout=PURGE_WAIT_S)
 
-    async def _state_of(self, log: GroupLog, order: pb.ErasureOrdered) -> pb.ErasureState:
+    async def _erasure_state_of(self, log: GroupLog, order: pb.ErasureOrdered) -> pb.ErasureState:
         position = Position(order.position)
         if log.needs_install:
             return pb.ERASURE_STATE_DAMAGED
@@ -182,7 +202,7 @@ class ErasureService:
             return pb.ERASURE_STATE_COPYING
         return pb.ERASURE_STATE_ERASED
 
-    def _salt(self) -> bytes:
+    def _new_salt(self) -> bytes:
         return self._random.getrandbits(8 * SALT_BYTES).to_bytes(SALT_BYTES, "big")
 
     def _check_topic(self, name: str, topic_id: int) -> int:

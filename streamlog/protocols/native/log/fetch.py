@@ -34,16 +34,16 @@ from streamlog.cluster.metadata.checks import RACK_CHARACTERS_MAX
 from streamlog.model.batch import FORMAT_VERSION
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.partitions.data_plane import DataPlane
-from streamlog.partitions.fetch_pace import FetchPace
-from streamlog.partitions.partition import Partition, Run
-from streamlog.partitions.racks import Redirects
-from streamlog.partitions.watermarks import Follower
+from streamlog.partitions.fetch_pace import FetchPacer
+from streamlog.partitions.partition import LocalPartition, StoredBatchRun
+from streamlog.partitions.racks import ReaderRedirects
+from streamlog.partitions.watermarks import ServingFollower
 from streamlog.serving.duplex import run_duplex
 from streamlog.serving.error_mapping import parse, to_proto
 from streamlog.v1 import log_service_pb2
 
 PARTITIONS_PER_STREAM_MAX = 10_000
-FAILURES_MAX = 4 * PARTITIONS_PER_STREAM_MAX
+UNSENT_ERRORS_MAX = 4 * PARTITIONS_PER_STREAM_MAX
 """The maximum number of errors that may wait for the client to read them."""
 RESPONSE_BYTES_DEFAULT = 1024 * 1024
 RESPONSE_BYTES_MAX = 16 * 1024 * 1024
@@ -57,25 +57,25 @@ PartitionKey = tuple[int, int]
 
 
 @dataclass(slots=True, eq=False)
-class _Cursor:
+class _PartitionCursor:
     """The read position and state of one partition in a stream."""
 
     key: PartitionKey
-    partition: Partition
+    partition: LocalPartition
     offset: Offset
-    epoch: int
+    session_epoch: int
     max_bytes: int
     rack: str
-    follower: Follower | None = None
-    confirmed: asyncio.Future[None] | None = None
+    follower: ServingFollower | None = None
+    leader_confirmation: asyncio.Future[None] | None = None
     """Completes when the follower has polled its leader's position."""
-    queued: bool = False
+    is_queued: bool = False
     """Whether the cursor is in the session's ready queue."""
-    overdue: bool = False
+    is_overdue: bool = False
     """Whether the wait for `min_bytes` has timed out."""
-    reading: bool = False
+    is_reading: bool = False
     """Whether a disk read or a conversion is in progress."""
-    from_disk: bytes | None = field(default=None, repr=False)
+    loaded_frames: bytes | None = field(default=None, repr=False)
     """The frames from `offset` on that the last disk read or conversion returned."""
     timer: asyncio.TimerHandle | None = field(default=None, repr=False)
 
@@ -84,7 +84,8 @@ class FetchService:
     """Serves Fetch streams."""
 
     def __init__(self, data: DataPlane, appended_bytes: Callable[[], int]) -> None:
-        self.data, self.appended_bytes = data, appended_bytes
+        self.data = data
+        self.appended_bytes = appended_bytes
 
     async def serve(self, stream: ServerStream) -> None:
         """Handle one stream until the client ends it."""
@@ -97,184 +98,193 @@ class _FetchSession:
     def __init__(self, service: FetchService, stream: ServerStream) -> None:
         data = service.data
         self._partitions = data.partitions.for_call(stream.call)
-        self._racks, self._redirects = data.racks, Redirects()
-        self._disk_budget, self._user = data.fetch_budget, stream.call.principal.user
+        self._racks = data.racks
+        self._redirects = ReaderRedirects()
+        self._disk_budget = data.fetch_budget
+        self._user = stream.call.principal.user
         self._conversions = data.conversions
         self._counters = data.counters
         self._stream = stream
-        self._pace = FetchPace(service.appended_bytes)
-        self._reads: dict[asyncio.Task[None], None] = {}
-        self._waiting_to_read: dict[_Cursor, None] = {}
-        self._cursors: dict[PartitionKey, _Cursor] = {}
-        self._by_partition: dict[Partition, _Cursor] = {}
-        self._ready: deque[_Cursor] = deque()
-        self._failures: deque[log_service_pb2.FetchResponse] = deque()
-        self._credit = 0
+        self._pace = FetchPacer(service.appended_bytes)
+        self._read_tasks: dict[asyncio.Task[None], None] = {}
+        self._waiting_to_read: dict[_PartitionCursor, None] = {}
+        self._cursors: dict[PartitionKey, _PartitionCursor] = {}
+        self._cursor_by_partition: dict[LocalPartition, _PartitionCursor] = {}
+        self._ready_cursors: deque[_PartitionCursor] = deque()
+        self._final_responses: deque[log_service_pb2.FetchResponse] = deque()
+        self._credit_bytes = 0
         self._min_bytes = 0
         self._max_wait_ms = MAX_WAIT_MS_DEFAULT
-        self._wake = asyncio.Event()
-        self._defect: BaseException | None = None
+        self._work_available = asyncio.Event()
+        self._read_task_error: BaseException | None = None
 
     async def run(self) -> None:
-        self._partitions.permit.watch(self._permissions_changed)
+        self._partitions.permit.watch(self._on_permissions_changed)
         try:
             await run_duplex(self._receive_loop(), self._send_loop(), drain=False)
         finally:
             for cursor in list(self._cursors.values()):
-                self._drop(cursor)
-            for task in self._reads:
+                self._drop_cursor(cursor)
+            for task in self._read_tasks:
                 task.cancel()
-            await asyncio.gather(*self._reads, return_exceptions=True)
+            await asyncio.gather(*self._read_tasks, return_exceptions=True)
 
     async def _receive_loop(self) -> None:
         while (data := await self._stream.receive()) is not None:
-            self._apply(parse(log_service_pb2.FetchRequest, data))
+            self._apply_request(parse(log_service_pb2.FetchRequest, data))
 
     # Handling the client's requests.
 
-    def _apply(self, request: log_service_pb2.FetchRequest) -> None:
+    def _apply_request(self, request: log_service_pb2.FetchRequest) -> None:
         if request.HasField("min_bytes"):
-            self._min_bytes = _in_range("min_bytes", request.min_bytes, 0, MIN_BYTES_MAX)
+            self._min_bytes = _require_in_range("min_bytes", request.min_bytes, 0, MIN_BYTES_MAX)
         if request.HasField("max_wait_ms"):
-            self._max_wait_ms = _in_range("max_wait_ms", request.max_wait_ms, 0, MAX_WAIT_MS_MAX)
-        _in_range("the length of rack", len(request.rack), 0, RACK_CHARACTERS_MAX)
+            self._max_wait_ms = _require_in_range(
+                "max_wait_ms", request.max_wait_ms, 0, MAX_WAIT_MS_MAX
+            )
+        _require_in_range("the length of rack", len(request.rack), 0, RACK_CHARACTERS_MAX)
         for removal in request.removals:
             cursor = self._cursors.get((removal.topic_id, removal.partition))
             if cursor is not None:
-                self._drop(cursor)
+                self._drop_cursor(cursor)
         for wanted in request.partitions:
-            self._add(wanted, request.rack)
-        self._credit = min(self._credit + request.credit_bytes, CREDIT_BYTES_MAX)
-        self._wake.set()
+            self._add_partition(wanted, request.rack)
+        self._credit_bytes = min(self._credit_bytes + request.credit_bytes, CREDIT_BYTES_MAX)
+        self._work_available.set()
 
-    def _add(self, wanted: log_service_pb2.FetchPartition, rack: str) -> None:
+    def _add_partition(self, wanted: log_service_pb2.FetchPartition, rack: str) -> None:
         key = (wanted.topic_id, wanted.partition)
         old = self._cursors.get(key)
         if old is not None:
-            self._drop(old)
+            self._drop_cursor(old)
         if len(self._cursors) >= PARTITIONS_PER_STREAM_MAX:
             raise StreamlogError(
                 Reason.INVALID_REQUEST,
                 f"a Fetch stream takes at most {PARTITIONS_PER_STREAM_MAX} partitions",
             )
-        if len(self._failures) >= FAILURES_MAX:
+        if len(self._final_responses) >= UNSENT_ERRORS_MAX:
             raise StreamlogError(
-                Reason.OVERLOADED, f"{FAILURES_MAX} errors of the stream wait to be read"
+                Reason.OVERLOADED, f"{UNSENT_ERRORS_MAX} errors of the stream wait to be read"
             )
         try:
             max_bytes = RESPONSE_BYTES_DEFAULT
             if wanted.max_bytes:
-                max_bytes = _in_range("max_bytes", wanted.max_bytes, 1, RESPONSE_BYTES_MAX)
-            followed = self._racks.follow(self._partitions.find(*key), rack) if rack else None
+                max_bytes = _require_in_range("max_bytes", wanted.max_bytes, 1, RESPONSE_BYTES_MAX)
+            followed = (
+                self._racks.watch_leader_position(self._partitions.find(*key), rack)
+                if rack
+                else None
+            )
             partition = followed[0].partition if followed else self._partitions.find_leader(*key)
         except StreamlogError as error:
-            self._fail(key, wanted.session_epoch, error)
+            self._queue_error(key, wanted.session_epoch, error)
             return
-        cursor = _Cursor(
+        cursor = _PartitionCursor(
             key, partition, Offset(wanted.offset), wanted.session_epoch, max_bytes, rack
         )
         if followed:
-            cursor.follower, cursor.confirmed = followed
-            cursor.confirmed.add_done_callback(lambda _: self._queue(cursor))
+            cursor.follower, cursor.leader_confirmation = followed
+            cursor.leader_confirmation.add_done_callback(lambda _: self._enqueue_cursor(cursor))
         self._cursors[key] = cursor
-        self._by_partition[partition] = cursor
-        partition.watch(self._partition_changed)
-        self._queue(cursor)
+        self._cursor_by_partition[partition] = cursor
+        partition.watch(self._on_partition_changed)
+        self._enqueue_cursor(cursor)
 
-    def _drop(self, cursor: _Cursor) -> None:
+    def _drop_cursor(self, cursor: _PartitionCursor) -> None:
         self._cursors.pop(cursor.key, None)
         self._waiting_to_read.pop(cursor, None)
-        if self._by_partition.pop(cursor.partition, None) is not None:
-            cursor.partition.unwatch(self._partition_changed)
+        if self._cursor_by_partition.pop(cursor.partition, None) is not None:
+            cursor.partition.unwatch(self._on_partition_changed)
         if cursor.timer is not None:
             cursor.timer.cancel()
             cursor.timer = None
 
     # Handling changes of the partitions.
 
-    def _partition_changed(self, partition: Partition) -> None:
-        cursor = self._by_partition.get(partition)
+    def _on_partition_changed(self, partition: LocalPartition) -> None:
+        cursor = self._cursor_by_partition.get(partition)
         if cursor is not None:
-            self._queue(cursor)
+            self._enqueue_cursor(cursor)
 
-    def _permissions_changed(self) -> None:
+    def _on_permissions_changed(self) -> None:
         for cursor in list(self._cursors.values()):
             try:
                 self._partitions.permit.require(cursor.key[0])
             except StreamlogError as error:
-                self._refuse(cursor, error)
+                self._drop_with_error(cursor, error)
 
-    def _queue(self, cursor: _Cursor) -> None:
-        if not cursor.queued:
-            cursor.queued = True
-            self._ready.append(cursor)
-            self._wake.set()
+    def _enqueue_cursor(self, cursor: _PartitionCursor) -> None:
+        if not cursor.is_queued:
+            cursor.is_queued = True
+            self._ready_cursors.append(cursor)
+            self._work_available.set()
 
-    def _overdue(self, cursor: _Cursor) -> None:
+    def _on_max_wait_expired(self, cursor: _PartitionCursor) -> None:
         cursor.timer = None
-        cursor.overdue = True
-        self._queue(cursor)
+        cursor.is_overdue = True
+        self._enqueue_cursor(cursor)
 
     # Sending responses.
 
     async def _send_loop(self) -> None:
         while True:
-            await self._wake.wait()
-            self._wake.clear()
-            if self._defect is not None:
-                raise self._defect
-            while self._failures:
-                await self._stream.send(self._failures.popleft().SerializeToString())
-            while self._credit > 0 and (cursor := self._next_cursor()) is not None:
-                cursor.queued = False
+            await self._work_available.wait()
+            self._work_available.clear()
+            if self._read_task_error is not None:
+                raise self._read_task_error
+            while self._final_responses:
+                await self._stream.send(self._final_responses.popleft().SerializeToString())
+            while self._credit_bytes > 0 and (cursor := self._next_cursor()) is not None:
+                cursor.is_queued = False
                 if self._cursors.get(cursor.key) is cursor:
-                    await self._serve(cursor)
+                    await self._send_next_response(cursor)
             # Failures that came up meanwhile set the event again.
 
-    def _next_cursor(self) -> _Cursor | None:
+    def _next_cursor(self) -> _PartitionCursor | None:
         """Return the next cursor to serve, or None.
 
         Cursors that wait for a disk read are queued for as long as a read may start. One of them
         may start none, because its frames are now in memory or its leader has moved.
         """
-        if self._waiting_to_read and len(self._reads) < DISK_READS_PER_STREAM_MAX:
+        if self._waiting_to_read and len(self._read_tasks) < DISK_READS_PER_STREAM_MAX:
             waiting = next(iter(self._waiting_to_read))
             del self._waiting_to_read[waiting]
-            self._queue(waiting)
-        return self._ready.popleft() if self._ready else None
+            self._enqueue_cursor(waiting)
+        return self._ready_cursors.popleft() if self._ready_cursors else None
 
-    async def _serve(self, cursor: _Cursor) -> None:
+    async def _send_next_response(self, cursor: _PartitionCursor) -> None:
         """Send the next response of one partition, if there is one to send."""
-        if cursor.reading:
+        if cursor.is_reading:
             return
         partition = cursor.partition
         try:
             if not self._has_more(cursor):
                 return
-            paced = self._pace.limit(cursor.max_bytes)
-            limit = min(paced, max(self._credit, 1))
-            frames, cursor.from_disk = cursor.from_disk, None
+            paced = self._pace.response_bytes_max(cursor.max_bytes)
+            limit = min(paced, max(self._credit_bytes, 1))
+            frames = cursor.loaded_frames
+            cursor.loaded_frames = None
             if frames is None:
                 frames = partition.read_nowait(cursor.offset, limit)
             if frames is None:
-                if not partition.waits_for_store(cursor.offset):
+                if not partition.must_wait_for_tier(cursor.offset):
                     self._read_in_background(cursor, limit)
                 return
         except (StreamlogError, ReplicationError) as error:
-            self._refuse(cursor, error)
+            self._drop_with_error(cursor, error)
             return
         if not frames:
             return
-        run = Run.of(frames)
+        run = StoredBatchRun.from_frames(frames)
         if not run.is_native:
             self._read_in_background(cursor, limit, frames)
             return
-        if self._waits_for_more(cursor, run):
+        if self._should_wait_for_min_bytes(cursor, run):
             return
         response = log_service_pb2.FetchResponse(
             topic_id=cursor.key[0],
             partition=cursor.key[1],
-            session_epoch=cursor.epoch,
+            session_epoch=cursor.session_epoch,
             high_watermark=max(
                 partition.readable_end, cursor.follower.end if cursor.follower else 0
             ),
@@ -283,111 +293,128 @@ class _FetchSession:
             leader_term=partition.group.term,
         )
         message = frames + response.SerializeToString()
-        self._credit -= len(message)
-        self._counters.topic(cursor.key[0]).fetched(
+        self._credit_bytes -= len(message)
+        self._counters.topic(cursor.key[0]).count_fetched(
             run.records, len(frames), as_follower=bool(cursor.follower)
         )
         cursor.offset = run.next_offset
-        cursor.overdue = False
+        cursor.is_overdue = False
         await self._stream.send(message)
         if self._cursors.get(cursor.key) is cursor and run.next_offset < partition.readable_end:
-            self._queue(cursor)
-            await self._pace.sent(len(message))
+            self._enqueue_cursor(cursor)
+            await self._pace.count_and_pause(len(message))
 
-    def _has_more(self, cursor: _Cursor) -> bool:
+    def _has_more(self, cursor: _PartitionCursor) -> bool:
         """Return whether the partition has data to send now. Raise if it must leave the stream.
 
         After False, the cursor will be woken later or has been redirected.
         """
-        partition, offset, rack = cursor.partition, cursor.offset, cursor.rack
-        if cursor.confirmed and not cursor.confirmed.done():
+        partition = cursor.partition
+        offset = cursor.offset
+        rack = cursor.rack
+        if cursor.leader_confirmation and not cursor.leader_confirmation.done():
             return False
-        follower, listener = cursor.follower, self._partitions.listener
-        if not (self._racks.serves(follower, offset, rack) if follower else partition.leads):
-            raise self._partitions.not_leading(partition)
-        has_more = partition.has_more(offset)
+        follower = cursor.follower
+        listener = self._partitions.listener
+        if not (self._racks.may_serve(follower, offset, rack) if follower else partition.is_leader):
+            raise self._partitions.cannot_serve_error(partition)
+        has_more = partition.has_data_at(offset)
         if rack and (
             node := self._racks.redirect(partition, offset, rack, listener, self._redirects)
         ):
-            self._drop(cursor)
-            self._leave(cursor.key, cursor.epoch).follower_address = node.address_at(listener)
+            self._drop_cursor(cursor)
+            self._queue_final_response(
+                cursor.key, cursor.session_epoch
+            ).follower_address = node.address_at(listener)
             return False
         return has_more
 
-    def _read_in_background(self, cursor: _Cursor, limit: int, stored: bytes | None = None) -> None:
+    def _read_in_background(
+        self, cursor: _PartitionCursor, limit: int, stored: bytes | None = None
+    ) -> None:
         """Start a task that reads frames, unless given, converts them, and requeues the cursor."""
-        if len(self._reads) >= DISK_READS_PER_STREAM_MAX:
+        if len(self._read_tasks) >= DISK_READS_PER_STREAM_MAX:
             self._waiting_to_read[cursor] = None
             return
-        cursor.reading = True
+        cursor.is_reading = True
         if stored is None:
             self._counters.disk_fetches += 1
-        self._credit -= limit  # Reserve it, so that concurrent reads cannot overdraw it.
-        task = asyncio.get_running_loop().create_task(self._read(cursor, limit, stored))
-        self._reads[task] = None
-        task.add_done_callback(self._read_ended)
+        self._credit_bytes -= limit  # Reserve it, so that concurrent reads cannot overdraw it.
+        task = asyncio.get_running_loop().create_task(self._read_and_convert(cursor, limit, stored))
+        self._read_tasks[task] = None
+        task.add_done_callback(self._on_read_ended)
 
-    async def _read(self, cursor: _Cursor, limit: int, stored: bytes | None) -> None:
+    async def _read_and_convert(
+        self, cursor: _PartitionCursor, limit: int, stored: bytes | None
+    ) -> None:
         try:
             await self._disk_budget.take(limit, self._user)
             try:
                 frames = stored or await cursor.partition.read(cursor.offset, limit)
-                if not Run.of(frames).is_native:
-                    convert = self._conversions.frames_in
+                if not StoredBatchRun.from_frames(frames).is_native:
+                    convert = self._conversions.frames_in_format
                     frames = b"".join(await convert(FORMAT_VERSION, frames, cursor.offset, limit))
             finally:
-                self._disk_budget.give(limit, self._user)
+                self._disk_budget.give_back(limit, self._user)
         except (StreamlogError, ReplicationError) as error:
             if self._cursors.get(cursor.key) is cursor:
-                self._refuse(cursor, error)
+                self._drop_with_error(cursor, error)
             return
         finally:
-            cursor.reading = False
-            self._credit += limit
+            cursor.is_reading = False
+            self._credit_bytes += limit
         if self._cursors.get(cursor.key) is cursor:
-            cursor.from_disk = frames
-            self._queue(cursor)
+            cursor.loaded_frames = frames
+            self._enqueue_cursor(cursor)
 
-    def _read_ended(self, task: asyncio.Task[None]) -> None:
-        del self._reads[task]
+    def _on_read_ended(self, task: asyncio.Task[None]) -> None:
+        del self._read_tasks[task]
         if not task.cancelled() and (defect := task.exception()) is not None:
-            self._defect = defect
-        self._wake.set()
+            self._read_task_error = defect
+        self._work_available.set()
 
-    def _refuse(self, cursor: _Cursor, error: StreamlogError | ReplicationError) -> None:
+    def _drop_with_error(
+        self, cursor: _PartitionCursor, error: StreamlogError | ReplicationError
+    ) -> None:
         """Drop the cursor and send the error to the client."""
-        self._drop(cursor)
+        self._drop_cursor(cursor)
         if cursor.follower and isinstance(error, ReplicationError):
-            error = self._partitions.not_leading(cursor.partition)
-        self._fail(cursor.key, cursor.epoch, self._partitions.explain(cursor.partition, error))
+            error = self._partitions.cannot_serve_error(cursor.partition)
+        self._queue_error(
+            cursor.key,
+            cursor.session_epoch,
+            self._partitions.to_client_error(cursor.partition, error),
+        )
 
-    def _waits_for_more(self, cursor: _Cursor, run: Run) -> bool:
+    def _should_wait_for_min_bytes(self, cursor: _PartitionCursor, run: StoredBatchRun) -> bool:
         """Return whether to wait for `min_bytes`. If so, start the timer that ends the wait."""
         enough = min(self._min_bytes, cursor.max_bytes)
         is_cut_short = run.next_offset < cursor.partition.readable_end
-        if len(run.frames) >= enough or is_cut_short or cursor.overdue or self._max_wait_ms == 0:
+        if len(run.frames) >= enough or is_cut_short or cursor.is_overdue or self._max_wait_ms == 0:
             if cursor.timer is not None:
                 cursor.timer.cancel()
                 cursor.timer = None
             return False
         if cursor.timer is None:
             loop = asyncio.get_running_loop()
-            cursor.timer = loop.call_later(self._max_wait_ms / 1_000, self._overdue, cursor)
+            cursor.timer = loop.call_later(
+                self._max_wait_ms / 1_000, self._on_max_wait_expired, cursor
+            )
         return True
 
-    def _fail(self, key: PartitionKey, epoch: int, error: StreamlogError) -> None:
-        self._counters.refuse("LogService/Fetch", error.reason.name)
-        self._leave(key, epoch).error.CopyFrom(to_proto(error))
+    def _queue_error(self, key: PartitionKey, epoch: int, error: StreamlogError) -> None:
+        self._counters.count_error("LogService/Fetch", error.reason.name)
+        self._queue_final_response(key, epoch).error.CopyFrom(to_proto(error))
 
-    def _leave(self, key: PartitionKey, epoch: int) -> log_service_pb2.FetchResponse:
+    def _queue_final_response(self, key: PartitionKey, epoch: int) -> log_service_pb2.FetchResponse:
         """Queue and return a partition's last response. The caller fills in the reason."""
         last = log_service_pb2.FetchResponse(topic_id=key[0], partition=key[1], session_epoch=epoch)
-        self._failures.append(last)
-        self._wake.set()
+        self._final_responses.append(last)
+        self._work_available.set()
         return last
 
 
-def _in_range(name: str, value: int, low: int, high: int) -> int:
+def _require_in_range(name: str, value: int, low: int, high: int) -> int:
     if not low <= value <= high:
         raise StreamlogError(
             Reason.INVALID_REQUEST, f"{name} is {value}, it must be {low} to {high}"

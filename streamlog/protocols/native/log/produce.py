@@ -26,13 +26,13 @@ from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.live import LiveSettings
 from streamlog.partitions.append import PendingAppend
 from streamlog.partitions.data_plane import DataPlane
-from streamlog.partitions.partition import Partition
-from streamlog.partitions.proposer import Append
+from streamlog.partitions.partition import LocalPartition
+from streamlog.partitions.proposer import PartitionAppendResult
 from streamlog.partitions.record_ids import topic_holder
-from streamlog.protocols.native.log.transactional import Admissions, Arrival
+from streamlog.protocols.native.log.transactional import ReceivedBatch, TransactionalBatchGate
 from streamlog.serving.budget import ByteBudget
 from streamlog.serving.error_mapping import parse, to_proto
-from streamlog.serving.results import Results
+from streamlog.serving.results import ResultSender
 from streamlog.storage.validation import BatchValidator
 from streamlog.transactions.transactions import TransactionalWrites
 from streamlog.v1 import log_service_pb2
@@ -47,12 +47,12 @@ PartitionKey = tuple[int, int]
 
 
 @dataclass(slots=True)
-class _Unanswered:
+class _UnansweredBatch:
     """One batch whose result has not been sent yet."""
 
     request_id: int
     size_bytes: int
-    partition: Partition | None
+    partition: LocalPartition | None
     pending: PendingAppend
     received_ms: float
     """When the batch was read, on the monotonic clock."""
@@ -64,7 +64,10 @@ class ProduceService:
     def __init__(
         self, settings: LiveSettings, data: DataPlane, clock: Clock, writes: TransactionalWrites
     ) -> None:
-        self.settings, self.data, self.clock, self.writes = settings, data, clock, writes
+        self.settings = settings
+        self.data = data
+        self.clock = clock
+        self.writes = writes
         self.validator = BatchValidator()
 
     async def serve(self, stream: ServerStream) -> None:
@@ -76,31 +79,33 @@ class _ProduceStream:
     """Serves one Produce stream: it appends the batches, and sends their results in order."""
 
     def __init__(self, service: ProduceService, stream: ServerStream) -> None:
-        self._service, self._data = service, service.data
+        self._service = service
+        self._data = service.data
         self._partitions = service.data.partitions.for_call(stream.call)
-        self._budget = ByteBudget(service.settings.now.connection_inflight_bytes)
-        self._queues: dict[PartitionKey, deque[_Unanswered]] = {}
-        self._results: Results[log_service_pb2.ProduceResult] = Results(
+        self._budget = ByteBudget(service.settings.current.connection_inflight_bytes)
+        self._unanswered_by_partition: dict[PartitionKey, deque[_UnansweredBatch]] = {}
+        self._results: ResultSender[log_service_pb2.ProduceResult] = ResultSender(
             stream, log_service_pb2.ProduceResponse
         )
-        self._from_record_service = stream.call.principal.kind is PrincipalKind.NODE
-        self._call, self._user = stream.call, stream.call.principal.user
-        self._admissions: Admissions | None = None
+        self._is_from_record_service = stream.call.principal.kind is PrincipalKind.NODE
+        self._call = stream.call
+        self._user = stream.call.principal.user
+        self._transaction_gate: TransactionalBatchGate | None = None
         """Admits batches to transactions. Once a request has a transactional id, all batches use it."""
 
     async def run(self) -> None:
         try:
-            await self._results.serve(self._read())
+            await self._results.serve(self._read_requests())
         finally:
-            self._data.counters.stream_budget_waits += self._budget.waits
-            if self._admissions is not None:
-                for arrival in self._admissions.abandon():
-                    self._data.produce_budget.give(arrival.size_bytes, self._user)
-                await self._admissions.stop()
+            self._data.counters.stream_budget_waits += self._budget.wait_count
+            if self._transaction_gate is not None:
+                for arrival in self._transaction_gate.abandon():
+                    self._data.produce_budget.give_back(arrival.size_bytes, self._user)
+                await self._transaction_gate.stop()
 
     # Reading.
 
-    async def _read(self) -> None:
+    async def _read_requests(self) -> None:
         appender = self._data.appender
         while (data := await self._results.receive()) is not None:
             request = parse(log_service_pb2.ProduceRequest, data)
@@ -110,29 +115,35 @@ class _ProduceStream:
                     f"a ProduceRequest holds {len(request.entries)} entries, "
                     f"1 to {ENTRIES_PER_REQUEST_MAX} are allowed",
                 )
-            received_ms, name = self._service.clock.monotonic_ms(), request.transactional_id
-            if name and self._admissions is None:
+            received_ms = self._service.clock.monotonic_ms()
+            name = request.transactional_id
+            if name and self._transaction_gate is None:
                 writes = self._service.writes
-                self._admissions = Admissions(self._call, self._data, writes, self._admitted)
+                self._transaction_gate = TransactionalBatchGate(
+                    self._call, self._data, writes, self._on_batch_admitted
+                )
             for count, entry in enumerate(request.entries, start=1):
-                size, refusal = len(entry.batch.payload) + ENTRY_OVERHEAD_BYTES, None
+                size = len(entry.batch.payload) + ENTRY_OVERHEAD_BYTES
+                refusal = None
                 if appender.validates_schemas(entry.topic_id):
-                    refusal = await self._schema_refusal(entry, TRANSACTIONAL if name else 0)
+                    refusal = await self._find_schema_error(entry, TRANSACTIONAL if name else 0)
                 await self._budget.take(size)
                 try:
                     await self._data.produce_budget.take(size, self._user)
                 except asyncio.CancelledError:
-                    self._budget.give(size)
+                    self._budget.give_back(size)
                     raise
-                self._results.expect()
-                if self._admissions is None:
-                    self._accept(entry, size, received_ms, 0, refusal)
+                self._results.expect_result()
+                if self._transaction_gate is None:
+                    self._append_or_refuse(entry, size, received_ms, 0, refusal)
                 else:
-                    self._admissions.add(Arrival(entry, size, received_ms, name, refusal))
+                    self._transaction_gate.add(
+                        ReceivedBatch(entry, size, received_ms, name, refusal)
+                    )
                 if count % ENTRIES_PER_TURN == 0:
                     await asyncio.sleep(0)
 
-    async def _schema_refusal(
+    async def _find_schema_error(
         self, entry: log_service_pb2.ProduceEntry, allowed_flags: int
     ) -> StreamlogError | None:
         """Validate a batch against its schemas, if the caller may write it and it is well formed."""
@@ -150,11 +161,13 @@ class _ProduceStream:
             return refusal
         return None
 
-    def _admitted(self, arrival: Arrival, refusal: StreamlogError | None) -> None:
+    def _on_batch_admitted(self, arrival: ReceivedBatch, refusal: StreamlogError | None) -> None:
         entry, size_bytes, received_ms, name, _ = arrival
-        self._accept(entry, size_bytes, received_ms, TRANSACTIONAL if name else 0, refusal)
+        self._append_or_refuse(
+            entry, size_bytes, received_ms, TRANSACTIONAL if name else 0, refusal
+        )
 
-    def _accept(
+    def _append_or_refuse(
         self,
         entry: log_service_pb2.ProduceEntry,
         size_bytes: int,
@@ -164,23 +177,27 @@ class _ProduceStream:
     ) -> None:
         """Append a batch unless it has a `refusal`, and queue its result behind the earlier ones."""
         key = (entry.topic_id, entry.batch.partition)
-        partition: Partition | None = None
+        partition: LocalPartition | None = None
         try:
             if refusal is None:
                 partition = self._partitions.find_leader(*key)
-                pending = self._append(partition, entry, allowed_flags)
+                pending = self._validate_and_append(partition, entry, allowed_flags)
             else:
-                pending = PendingAppend(Append(None, error=refusal))
+                pending = PendingAppend(PartitionAppendResult(None, error=refusal))
         except (StreamlogError, ReplicationError) as error:
-            pending = PendingAppend(Append(None, error=self._explain(partition, error)))
-        queue = self._queues.get(key)
+            pending = PendingAppend(
+                PartitionAppendResult(None, error=self._to_client_error(partition, error))
+            )
+        queue = self._unanswered_by_partition.get(key)
         if queue is None:
-            queue = self._queues[key] = deque()
-        queue.append(_Unanswered(entry.request_id, size_bytes, partition, pending, received_ms))
-        pending.when_settled(partial(self._answer_settled, key))
+            queue = self._unanswered_by_partition[key] = deque()
+        queue.append(
+            _UnansweredBatch(entry.request_id, size_bytes, partition, pending, received_ms)
+        )
+        pending.call_when_settled(partial(self._send_finished_results, key))
 
-    def _append(
-        self, partition: Partition, entry: log_service_pb2.ProduceEntry, allowed_flags: int
+    def _validate_and_append(
+        self, partition: LocalPartition, entry: log_service_pb2.ProduceEntry, allowed_flags: int
     ) -> PendingAppend:
         appender = self._data.appender
         config = appender.config_of(entry.topic_id)
@@ -188,45 +205,48 @@ class _ProduceStream:
             entry.batch,
             topic_id=entry.topic_id,
             max_batch_bytes=config.max_batch_bytes,
-            from_record_service=self._from_record_service,
+            from_record_service=self._is_from_record_service,
             allowed_flags=allowed_flags,
         )
         expected = entry.expected_end_offset if entry.HasField("expected_end_offset") else None
-        holder = topic_holder(entry.topic_id) if self._from_record_service else self._user
+        holder = topic_holder(entry.topic_id) if self._is_from_record_service else self._user
         return appender.append(
             partition, draft, config, expected_end_offset=expected, id_holder=holder
         )
 
-    def _explain(self, partition: Partition | None, error: BaseException) -> StreamlogError:
+    def _to_client_error(
+        self, partition: LocalPartition | None, error: BaseException
+    ) -> StreamlogError:
         if partition is None:
             assert isinstance(error, StreamlogError)
             return error
-        return self._partitions.explain(partition, error)
+        return self._partitions.to_client_error(partition, error)
 
     # Answering.
 
-    def _answer_settled(self, key: PartitionKey) -> None:
+    def _send_finished_results(self, key: PartitionKey) -> None:
         """Send a partition's results in request order, up to the first batch that is still pending."""
         now_ms = self._service.clock.monotonic_ms()
-        queue = self._queues[key]
+        queue = self._unanswered_by_partition[key]
         while queue and queue[0].pending.is_settled:
             head = queue.popleft()
-            self._results.add(self._result(head))
+            self._results.add(self._build_result(head))
             self._data.counters.produce_ms.add(now_ms - head.received_ms)
-            self._budget.give(head.size_bytes)
-            self._data.produce_budget.give(head.size_bytes, self._user)
+            self._budget.give_back(head.size_bytes)
+            self._data.produce_budget.give_back(head.size_bytes, self._user)
         if not queue:
-            del self._queues[key]
+            del self._unanswered_by_partition[key]
 
-    def _result(self, batch: _Unanswered) -> log_service_pb2.ProduceResult:
-        append, partition = batch.pending.append, batch.partition
+    def _build_result(self, batch: _UnansweredBatch) -> log_service_pb2.ProduceResult:
+        append = batch.pending.append
+        partition = batch.partition
         result = log_service_pb2.ProduceResult(request_id=batch.request_id, append_time_ms=-1)
         if partition is not None:
             result.leader_term = partition.group.term
             result.log_start_offset = partition.start
         if batch.pending.error is not None:
-            error = self._explain(partition, batch.pending.error)
-            self._data.counters.refuse("LogService/Produce", error.reason.name)
+            error = self._to_client_error(partition, batch.pending.error)
+            self._data.counters.count_error("LogService/Produce", error.reason.name)
             result.error.CopyFrom(to_proto(error))
         else:
             result.base_offset = append.base_offset

@@ -16,21 +16,21 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from replication.errors import ReplicationError
-from replication.ports import Call
+from replication.ports import IncomingCall
 from replication.tasks import TaskOwner
-from streamlog.access.permit import require
+from streamlog.access.permit import require_permission
 from streamlog.model.access.rules import WRITE_TRANSACTIONS
 from streamlog.model.batch import DEDUPLICATE, HAS_PRODUCER, TRANSACTIONAL
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.partitioning import PartitionId
 from streamlog.partitions.data_plane import DataPlane, log_task_failure
-from streamlog.partitions.partition import Partition
+from streamlog.partitions.partition import LocalPartition
 from streamlog.transactions.state import Producer
-from streamlog.transactions.transactions import TransactionalWrites, Writer
+from streamlog.transactions.transactions import TransactionalWrites, TransactionWriter
 from streamlog.v1.log_service_pb2 import ProduceEntry
 
 
-class Arrival(NamedTuple):
+class ReceivedBatch(NamedTuple):
     """A batch that has been read from the stream, and holds its share of the byte budgets."""
 
     entry: ProduceEntry
@@ -42,7 +42,7 @@ class Arrival(NamedTuple):
     """The error of a batch that is already refused, and only waits to keep the results in order."""
 
 
-class Admissions:
+class TransactionalBatchGate:
     """Holds back a stream's batches until their transaction is open in their partition.
 
     It then passes each batch to `accept`, with the reason for refusing it or with None.
@@ -50,37 +50,40 @@ class Admissions:
 
     def __init__(
         self,
-        call: Call,
+        call: IncomingCall,
         data: DataPlane,
         writes: TransactionalWrites,
-        accept: Callable[[Arrival, StreamlogError | None], None],
+        accept: Callable[[ReceivedBatch, StreamlogError | None], None],
     ) -> None:
-        self._call, self._writes, self._accept = call, writes, accept
-        self._appender, self._partitions = data.appender, data.partitions.for_call(call)
-        self._waiting: dict[PartitionId, deque[Arrival]] = {}
+        self._call = call
+        self._writes = writes
+        self._accept = accept
+        self._appender = data.appender
+        self._partitions = data.partitions.for_call(call)
+        self._waiting_batches: dict[PartitionId, deque[ReceivedBatch]] = {}
         self._tasks = TaskOwner(log_task_failure)
 
-    def add(self, arrival: Arrival) -> None:
+    def add(self, arrival: ReceivedBatch) -> None:
         """Pass the batch to `accept`, now or after its partition's earlier batches. This never waits."""
         key = arrival.entry.topic_id, arrival.entry.batch.partition
-        if (waiting := self._waiting.get(key)) is not None:
+        if (waiting := self._waiting_batches.get(key)) is not None:
             waiting.append(arrival)
             return
         try:
-            question = self._question(arrival)
+            admission = self._needed_admission(arrival)
         except StreamlogError as refusal:
             self._accept(arrival, refusal)
             return
-        if question is None:
+        if admission is None:
             self._accept(arrival, None)
         else:
-            self._waiting[key] = deque([arrival])
+            self._waiting_batches[key] = deque([arrival])
             self._tasks.start(self._admit_waiting(key), "admission to a transaction")
 
-    def abandon(self) -> list[Arrival]:
+    def abandon(self) -> list[ReceivedBatch]:
         """Return the batches that are still waiting, and never pass them on."""
-        abandoned = [arrival for waiting in self._waiting.values() for arrival in waiting]
-        self._waiting.clear()
+        abandoned = [arrival for waiting in self._waiting_batches.values() for arrival in waiting]
+        self._waiting_batches.clear()
         return abandoned
 
     async def stop(self) -> None:
@@ -88,55 +91,60 @@ class Admissions:
         await self._tasks.stop()
 
     async def _admit_waiting(self, key: PartitionId) -> None:
-        waiting = self._waiting[key]
-        refused: tuple[Writer, StreamlogError] | None = None
+        waiting = self._waiting_batches[key]
+        refused: tuple[TransactionWriter, StreamlogError] | None = None
         while waiting:
             refusal = None
             try:
-                if (question := self._question(waiting[0])) is not None:
-                    partition, writer = question
+                if (admission := self._needed_admission(waiting[0])) is not None:
+                    partition, writer = admission
                     # The batches behind a refused one share its answer, which may have been slow.
                     if refused is None or refused[0] != writer:
-                        refused = await self._ask(partition, writer)
+                        refused = await self._request_admission(partition, writer)
                     refusal = refused[1] if refused is not None else None
             except StreamlogError as error:
                 refusal = error
-            if self._waiting.get(key) is not waiting:
+            if self._waiting_batches.get(key) is not waiting:
                 return
             self._accept(waiting.popleft(), refusal)
-        del self._waiting[key]
+        del self._waiting_batches[key]
 
-    async def _ask(
-        self, partition: Partition, writer: Writer
-    ) -> tuple[Writer, StreamlogError] | None:
+    async def _request_admission(
+        self, partition: LocalPartition, writer: TransactionWriter
+    ) -> tuple[TransactionWriter, StreamlogError] | None:
         try:
             await self._writes.admit(partition, writer)
         except (StreamlogError, ReplicationError, TimeoutError) as error:
-            return writer, self._partitions.explain(partition, error)
+            return writer, self._partitions.to_client_error(partition, error)
         return None
 
-    def _question(self, arrival: Arrival) -> tuple[Partition, Writer] | None:
+    def _needed_admission(
+        self, arrival: ReceivedBatch
+    ) -> tuple[LocalPartition, TransactionWriter] | None:
         """Return the partition and writer that the coordinator must admit first, or None.
 
         Raises StreamlogError.
         """
-        entry, batch, name = arrival.entry, arrival.entry.batch, arrival.transactional_id
+        entry = arrival.entry
+        batch = arrival.entry.batch
+        name = arrival.transactional_id
         if arrival.refusal is not None:
             raise arrival.refusal
         if not name:
             return None
-        require(self._call, WRITE_TRANSACTIONS, name)
+        require_permission(self._call, WRITE_TRANSACTIONS, name)
         _check_transactional(entry)
         partition = self._partitions.find_leader(entry.topic_id, batch.partition)
         if partition.transactions.is_open(name, batch.producer_id, batch.producer_epoch):
             return None
         self._appender.config_of(entry.topic_id)  # This refuses internal topics.
         producer = Producer(batch.producer_id, batch.producer_epoch)
-        return partition, Writer(name, producer, adds_itself=True)
+        return partition, TransactionWriter(name, producer, adds_itself=True)
 
 
 def _check_transactional(entry: ProduceEntry) -> None:
-    flags, needed = entry.batch.format_and_flags, TRANSACTIONAL | HAS_PRODUCER
+    flags = entry.batch.format_and_flags
+    needed = TRANSACTIONAL | HAS_PRODUCER
     if flags & needed != needed:
         why = f"the request has a transactional id, so each batch needs the flags {needed:#x}"
     elif flags & DEDUPLICATE:

@@ -13,12 +13,12 @@ from functools import partial
 
 from replication.types import Offset
 from streamlog.cluster.view import ClusterView
-from streamlog.model.cluster_version import COMPACTION
+from streamlog.model.cluster_version import VERSION_WITH_COMPACTION
 from streamlog.model.errors import StreamlogError
 from streamlog.model.internal_topics import check_not_internal
-from streamlog.partitions.partition import Partition
-from streamlog.partitions.partitions import Partitions
-from streamlog.partitions.per_partition import answered_by_leader, each_in_order
+from streamlog.partitions.partition import LocalPartition
+from streamlog.partitions.partitions import LocalPartitions
+from streamlog.partitions.per_partition import answer_each_in_order, answer_from_local_leader
 from streamlog.serving.error_mapping import to_proto
 from streamlog.v1 import log_service_pb2
 
@@ -29,7 +29,7 @@ _LOG = logging.getLogger(__name__)
 
 
 async def trim_partitions(
-    partitions: Partitions,
+    partitions: LocalPartitions,
     view: ClusterView,
     request: log_service_pb2.TrimPartitionsRequest,
     timeout_ms: int,
@@ -45,17 +45,19 @@ async def trim_partitions(
         except StreamlogError as error:
             blank.error.CopyFrom(to_proto(error))
             return blank
-        is_exact = view.has_version(COMPACTION)
-        return await answered_by_leader(
-            partitions, blank, partial(_fill, trim.before_offset, is_exact, timeout_ms / 1_000)
+        is_exact = view.has_version(VERSION_WITH_COMPACTION)
+        return await answer_from_local_leader(
+            partitions,
+            blank,
+            partial(_trim_partition, trim.before_offset, is_exact, timeout_ms / 1_000),
         )
 
-    results = await each_in_order("trims", request.trims, one)
+    results = await answer_each_in_order("trims", request.trims, one)
     return log_service_pb2.TrimPartitionsResponse(results=results)
 
 
-async def _fill(
-    before: int, is_exact: bool, timeout_s: float, partition: Partition, result: Trimmed
+async def _trim_partition(
+    before: int, is_exact: bool, timeout_s: float, partition: LocalPartition, result: Trimmed
 ) -> None:
     start = partition.start
     async with asyncio.timeout(timeout_s):

@@ -1,14 +1,14 @@
 """Declares and deletes virtual hosts, exchanges, queues and bindings for MessagingService.
 
-`Definitions` checks the permissions, counts the quotas and writes the audit log, as it does for the
+`VirtualHostOperations` checks the permissions, counts the quotas and writes the audit log, as it does for the
 clients of any protocol. This module only translates the requests.
 """
 
 from __future__ import annotations
 
-from replication.ports import Call
-from streamlog.messaging.core import Core
-from streamlog.messaging.definitions import Definitions
+from replication.ports import IncomingCall
+from streamlog.messaging.core import MessagingCore
+from streamlog.messaging.definitions import VirtualHostOperations
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging import names
 from streamlog.model.messaging.arguments import parse_arguments
@@ -24,31 +24,31 @@ def check_kind(field: str, kind: str, *allowed: str) -> None:
         raise StreamlogError(Reason.INVALID_REQUEST, why)
 
 
-class Changes:
+class MessagingChangeHandler:
     """The methods of MessagingService that change the catalog or a queue."""
 
-    def __init__(self, core: Core) -> None:
+    def __init__(self, core: MessagingCore) -> None:
         self._core = core
 
     async def create_vhost(
-        self, call: Call, request: pb.CreateVirtualHostRequest
+        self, call: IncomingCall, request: pb.CreateVirtualHostRequest
     ) -> pb.CreateVirtualHostResponse:
         """Implement CreateVirtualHost."""
-        created = await Definitions(self._core, call, request.vhost).create_vhost()
+        created = await VirtualHostOperations(self._core, call, request.vhost).create_vhost()
         return pb.CreateVirtualHostResponse(created=created)
 
     async def delete_vhost(
-        self, call: Call, request: pb.DeleteVirtualHostRequest
+        self, call: IncomingCall, request: pb.DeleteVirtualHostRequest
     ) -> pb.DeleteVirtualHostResponse:
         """Implement DeleteVirtualHost."""
-        deleted = await Definitions(self._core, call, request.vhost).delete_vhost()
+        deleted = await VirtualHostOperations(self._core, call, request.vhost).delete_vhost()
         return pb.DeleteVirtualHostResponse(deleted=deleted)
 
     async def declare_exchange(
-        self, call: Call, request: pb.DeclareExchangeRequest
+        self, call: IncomingCall, request: pb.DeclareExchangeRequest
     ) -> pb.DeclareExchangeResponse:
         """Implement DeclareExchange."""
-        created = await Definitions(self._core, call, request.vhost).declare_exchange(
+        created = await VirtualHostOperations(self._core, call, request.vhost).declare_exchange(
             request.name,
             request.type,
             durable=request.durable,
@@ -59,18 +59,19 @@ class Changes:
         return pb.DeclareExchangeResponse(created=created)
 
     async def delete_exchange(
-        self, call: Call, request: pb.DeleteExchangeRequest
+        self, call: IncomingCall, request: pb.DeleteExchangeRequest
     ) -> pb.DeleteExchangeResponse:
         """Implement DeleteExchange."""
-        definitions = Definitions(self._core, call, request.vhost)
+        definitions = VirtualHostOperations(self._core, call, request.vhost)
         deleted = await definitions.delete_exchange(request.name, if_unused=request.if_unused)
         return pb.DeleteExchangeResponse(deleted=deleted)
 
     async def declare_queue(
-        self, call: Call, request: pb.DeclareMessagingQueueRequest
+        self, call: IncomingCall, request: pb.DeclareMessagingQueueRequest
     ) -> pb.DeclareMessagingQueueResponse:
         """Implement DeclareMessagingQueue."""
-        name, definitions = request.name, Definitions(self._core, call, request.vhost)
+        name = request.name
+        definitions = VirtualHostOperations(self._core, call, request.vhost)
         if not name or name.startswith(names.RESERVED_PREFIXES):
             raise StreamlogError(
                 Reason.RESOURCE_RESERVED,
@@ -79,45 +80,51 @@ class Changes:
             )
         arguments = parse_arguments(request.arguments_json)
         definitions.guard.check("declare", QUEUE, name)  # The next line may create the catalog.
-        existed = (request.vhost, name) in (await self._core.current()).queues
+        existed = (request.vhost, name) in (await self._core.current_topology()).queues
         await definitions.declare_queue(
             name, durable=request.durable, auto_delete=request.auto_delete, arguments=arguments
         )
         return pb.DeclareMessagingQueueResponse(created=not existed)
 
     async def purge_queue(
-        self, call: Call, request: pb.PurgeMessagingQueueRequest
+        self, call: IncomingCall, request: pb.PurgeMessagingQueueRequest
     ) -> pb.PurgeMessagingQueueResponse:
         """Implement PurgeMessagingQueue."""
-        messages = await Definitions(self._core, call, request.vhost).purge(request.name)
+        messages = await VirtualHostOperations(self._core, call, request.vhost).purge_queue(
+            request.name
+        )
         return pb.PurgeMessagingQueueResponse(messages=messages)
 
     async def delete_queue(
-        self, call: Call, request: pb.DeleteMessagingQueueRequest
+        self, call: IncomingCall, request: pb.DeleteMessagingQueueRequest
     ) -> pb.DeleteMessagingQueueResponse:
         """Implement DeleteMessagingQueue."""
-        messages = await Definitions(self._core, call, request.vhost).delete_queue(
+        messages = await VirtualHostOperations(self._core, call, request.vhost).delete_queue(
             request.name, if_unused=request.if_unused, if_empty=request.if_empty
         )
         return pb.DeleteMessagingQueueResponse(messages=messages)
 
     async def bind(
-        self, call: Call, request: pb.DeclareBindingRequest
+        self, call: IncomingCall, request: pb.DeclareBindingRequest
     ) -> pb.DeclareBindingResponse:
         """Implement DeclareBinding."""
-        definitions = Definitions(self._core, call, request.binding.vhost)
-        return pb.DeclareBindingResponse(created=await definitions.bind(*_parts(request.binding)))
+        definitions = VirtualHostOperations(self._core, call, request.binding.vhost)
+        return pb.DeclareBindingResponse(
+            created=await definitions.bind(*_binding_arguments(request.binding))
+        )
 
     async def unbind(
-        self, call: Call, request: pb.DeleteBindingRequest
+        self, call: IncomingCall, request: pb.DeleteBindingRequest
     ) -> pb.DeleteBindingResponse:
         """Implement DeleteBinding."""
-        definitions = Definitions(self._core, call, request.binding.vhost)
-        return pb.DeleteBindingResponse(deleted=await definitions.unbind(*_parts(request.binding)))
+        definitions = VirtualHostOperations(self._core, call, request.binding.vhost)
+        return pb.DeleteBindingResponse(
+            deleted=await definitions.unbind(*_binding_arguments(request.binding))
+        )
 
 
-def _parts(binding: pb.BindingDefinition) -> tuple[str, str, str, str, Table]:
-    """Validate a binding, and return it as the arguments of `Definitions.bind`."""
+def _binding_arguments(binding: pb.BindingDefinition) -> tuple[str, str, str, str, Table]:
+    """Validate a binding, and return it as the arguments of `VirtualHostOperations.bind`."""
     check_kind("source_kind", binding.source_kind, EXCHANGE, TOPIC)
     check_kind("destination_kind", kind := binding.destination_kind, QUEUE, EXCHANGE, TOPIC)
     source = binding.source

@@ -10,25 +10,25 @@ from collections.abc import Callable
 from functools import cache
 from typing import Final
 
-from streamlog.access.owners import lacking
+from streamlog.access.owners import why_owner_denied
 from streamlog.cluster.view import ClusterView
-from streamlog.messaging.guard import NATIVE_QUEUE, needed
+from streamlog.messaging.guard import NATIVE_QUEUE, required_permission
 from streamlog.messaging.hosts.memory_store import MemoryStore
-from streamlog.messaging.messaging import Messaging
-from streamlog.messaging.session import CLOSED_BY_OPERATOR, Session, Subscription
+from streamlog.messaging.messaging import MessagingRuntime
+from streamlog.messaging.session import CLOSED_BY_OPERATOR, ChannelConsumer, MessagingSession
 from streamlog.messaging.v1.inspection_pb2 import InspectRequest, InspectResponse
 from streamlog.model.access.entries import Operation
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging import names
 from streamlog.model.messaging.entries import QUEUE
-from streamlog.model.text import counted
-from streamlog.partitions.leader_calls import unavailable
-from streamlog.protocols.native.messaging.pages import Key, paced, page_of
+from streamlog.model.text import format_count
+from streamlog.partitions.leader_calls import leader_unavailable_error
+from streamlog.protocols.native.messaging.pages import SortKey, build_page, iterate_with_pauses
 from streamlog.queues.v1.owner_pb2 import Owner
 from streamlog.v1 import messaging_service_pb2 as pb
 
 TEXT_CHARACTERS_MAX: Final = 500
-BEHIND_PERCENT: Final = 50
+BEHIND_MEMORY_PERCENT: Final = 50
 
 
 def connection_id(node_id: int, session_id: int) -> str:
@@ -44,12 +44,14 @@ def parse_connection_id(text: str) -> tuple[int, int]:
     raise StreamlogError(Reason.INVALID_REQUEST, why)
 
 
-def node_key(node_id: int) -> str:
+def node_sort_key(node_id: int) -> str:
     """Return the first part of the sort keys of a node's connections and consumers."""
     return f"{node_id:010}"
 
 
-def sight_of(view: ClusterView, caller: Owner | None) -> Callable[[str, str, str], bool]:
+def describe_permission_check(
+    view: ClusterView, caller: Owner | None
+) -> Callable[[str, str, str], bool]:
     """Return a function that says whether the caller may describe an exchange, a queue or a topic.
 
     The function caches its results, so use it for one call only.
@@ -57,8 +59,8 @@ def sight_of(view: ClusterView, caller: Owner | None) -> Callable[[str, str, str
 
     @cache
     def sees(vhost: str, kind: str, name: str) -> bool:
-        right, resource = needed(vhost, "take from", kind, name)
-        return not lacking(view, caller, Operation.DESCRIBE, right.resource_type, resource)
+        right, resource = required_permission(vhost, "take from", kind, name)
+        return not why_owner_denied(view, caller, Operation.DESCRIBE, right.resource_type, resource)
 
     return sees
 
@@ -66,69 +68,84 @@ def sight_of(view: ClusterView, caller: Owner | None) -> Callable[[str, str, str
 class LocalInspector:
     """Answers InspectionService for this node."""
 
-    def __init__(self, messaging: Messaging) -> None:
-        self._core, self._sessions = messaging.core, messaging.sessions
+    def __init__(self, messaging: MessagingRuntime) -> None:
+        self._core = messaging.core
+        self._sessions = messaging.sessions
         self.node_id = messaging.core.mirror.caller.node
 
     async def inspect(self, request: InspectRequest) -> InspectResponse:
         """Serve Inspect: list connections or consumers, close a connection, or describe queues."""
         if request.HasField("connections"):
-            return InspectResponse(connections=await self._connections(request.connections))
+            return InspectResponse(connections=await self._list_connections(request.connections))
         if request.HasField("consumers"):
-            consumers = await self._consumers(request.consumers, request.caller)
+            consumers = await self._list_consumers(request.consumers, request.caller)
             return InspectResponse(consumers=consumers)
         if request.HasField("close"):
-            return InspectResponse(close=self._close(request.close))
-        return InspectResponse(queues=[self._queue(each) async for each in paced(request.queues)])
+            return InspectResponse(close=self._close_connection(request.close))
+        return InspectResponse(
+            queues=[
+                self._describe_queue(each) async for each in iterate_with_pauses(request.queues)
+            ]
+        )
 
-    def _queue(self, stored_name: str) -> pb.MessagingQueueSummary:
+    def _describe_queue(self, stored_name: str) -> pb.MessagingQueueSummary:
         hosts = self._core.hosts
         host = hosts.running.get(stored_name)
         if host is None or host.has_ended or (backlog := host.backlog) is None:
             why = hosts.failures.get(stored_name, "it has not started yet")
-            problem = _text(f"node {self.node_id} does not run the queue: {why}")
+            problem = _to_proto_text(f"node {self.node_id} does not run the queue: {why}")
             return pb.MessagingQueueSummary(problems={"no_host": problem})
         # All messages of the core's own queues are to be forwarded, not only those already taken.
-        waiting = len(backlog.leaving) + (backlog.store.ready if host.queue.forward_to else 0)
-        problem = f"{counted(waiting, 'message')} cannot be forwarded yet: {backlog.problem}"
-        problems = {"not_forwarded": _text(problem)} if backlog.problem else {}
+        waiting = len(backlog.to_forward) + (
+            backlog.store.ready_count if host.queue.forward_to else 0
+        )
+        problem = f"{format_count(waiting, 'message')} cannot be forwarded yet: {backlog.forwarding_problem}"
+        problems = {"not_forwarded": _to_proto_text(problem)} if backlog.forwarding_problem else {}
         if not problems and (why := hosts.forwarder.why_retrying(stored_name)):
-            problems["not_forwarded"] = _text(f"some delayed messages wait for a retry: {why}")
+            problems["not_forwarded"] = _to_proto_text(
+                f"some delayed messages wait for a retry: {why}"
+            )
         store = backlog.store
         if (
             host.is_subscription
             and isinstance(store, MemoryStore)
-            and store.used_percent >= BEHIND_PERCENT
+            and store.used_percent >= BEHIND_MEMORY_PERCENT
         ):
             problems["subscriber_behind"] = (
                 f"its subscriber is behind, and has used up {store.used_percent}% of its memory"
             )
         if (
-            stored_name in hosts.forwarder.mistaken_keys
+            stored_name in hosts.forwarder.queues_with_mqtt_keys
         ):  # The caller may not be allowed to see keys.
             problems["mistaken_key"] = (
                 "records have lately missed subscribers, because their keys have slashes; the MQTT"
                 " topic a/b needs the key a.b"
             )
         return pb.MessagingQueueSummary(
-            ready=host.ready,
-            unacknowledged=sum(len(each.held) for each in host.attachments) + len(backlog.leaving),
+            ready=host.ready_count,
+            unacknowledged=sum(len(each.unsettled_receipts) for each in host.attachments)
+            + len(backlog.to_forward),
             consumers=len(host.consumers.all),
             problems=problems,
         )
 
-    def _sessions_in(self, vhost: str) -> list[Session]:
+    def _sessions_in(self, vhost: str) -> list[MessagingSession]:
         return [each for each in self._sessions.values() if vhost in ("", each.vhost)]
 
-    def _key(self, number: int) -> Key:
-        return node_key(self.node_id), f"{number:016x}"
+    def _sort_key(self, number: int) -> SortKey:
+        return node_sort_key(self.node_id), f"{number:016x}"
 
-    async def _connections(self, request: pb.ListConnectionsRequest) -> pb.ListConnectionsResponse:
-        rows = [(self._key(e.id), e) async for e in paced(self._sessions_in(request.vhost))]
-        page, token = await page_of(request, rows, self._connection)
+    async def _list_connections(
+        self, request: pb.ListConnectionsRequest
+    ) -> pb.ListConnectionsResponse:
+        rows = [
+            (self._sort_key(e.id), e)
+            async for e in iterate_with_pauses(self._sessions_in(request.vhost))
+        ]
+        page, token = await build_page(request, rows, self._describe_connection)
         return pb.ListConnectionsResponse(connections=page, next_page_token=token)
 
-    def _connection(self, session: Session) -> pb.ConnectionSummary:
+    def _describe_connection(self, session: MessagingSession) -> pb.ConnectionSummary:
         summary = pb.ConnectionSummary(
             connection_id=connection_id(self.node_id, session.id),
             node_id=self.node_id,
@@ -136,43 +153,43 @@ class LocalInspector:
             user=session.guard.user,
             address=re.sub("^ipv[46]:", "", session.guard.call.peer),
             protocol=session.details.get("protocol"),
-            name=_text(session.details.get("name", "")),
-            client=_text(session.details.get("client", "")),
+            name=_to_proto_text(session.details.get("name", "")),
+            client=_to_proto_text(session.details.get("client", "")),
             opened_at_ms=session.opened_at_ms,
             channels=len(session.channels),
             consumers=sum(len(each.consumers) for each in session.channels)
-            + len(session.live.subscriptions if session.live else ()),
+            + len(session.live_subscriber.subscriptions if session.live_subscriber else ()),
             unacknowledged=sum(len(each.unsettled) for each in session.channels),
         )
-        if session.client is not None:
-            summary.unacknowledged += len(session.client.in_flight)
+        if session.hub_connection is not None:
+            summary.unacknowledged += len(session.hub_connection.in_flight)
         if (since_ms := session.flow.blocked_since_ms) is not None:
             summary.blocked_ms = int(self._core.clock.monotonic_ms() - since_ms)
             summary.blocked_reason = session.flow.why_blocked()
         return summary
 
-    async def _consumers(
+    async def _list_consumers(
         self, request: pb.ListConsumersRequest, caller: Owner
     ) -> pb.ListConsumersResponse:
-        sees = sight_of(self._core.view, caller)
+        may_describe = describe_permission_check(self._core.view, caller)
 
-        def describe(row: tuple[Session, Subscription]) -> pb.ConsumerSummary | None:
+        def describe(row: tuple[MessagingSession, ChannelConsumer]) -> pb.ConsumerSummary | None:
             session, consumer = row
-            queue = _queue_name(consumer)
+            queue = _public_queue_name(consumer)
             kind = NATIVE_QUEUE if queue.startswith(names.NATIVE_PREFIX) else QUEUE
-            if not sees(session.vhost, kind, queue.removeprefix(names.NATIVE_PREFIX)):
+            if not may_describe(session.vhost, kind, queue.removeprefix(names.NATIVE_PREFIX)):
                 return None
             return pb.ConsumerSummary(
                 vhost=session.vhost,
                 queue=queue,
-                tag=_text(consumer.tag),
+                tag=_to_proto_text(consumer.tag),
                 connection_id=connection_id(self.node_id, session.id),
                 user=session.guard.user,
                 prefetch=consumer.prefetch,
-                unacknowledged=consumer.unsettled,
+                unacknowledged=consumer.unsettled_count,
                 auto_ack=consumer.auto_ack,
-                exclusive=consumer.told.exclusive,
-                priority=consumer.told.priority,
+                exclusive=consumer.registration.exclusive,
+                priority=consumer.registration.priority,
             )
 
         sessions = self._sessions_in(request.vhost)
@@ -180,26 +197,26 @@ class LocalInspector:
             (s, each) for s in sessions for channel in s.channels for each in channel.consumers
         )
         rows = [
-            (self._key(consumer.told.id), (session, consumer))
-            async for session, consumer in paced(found)
-            if request.queue in ("", _queue_name(consumer))
+            (self._sort_key(consumer.registration.id), (session, consumer))
+            async for session, consumer in iterate_with_pauses(found)
+            if request.queue in ("", _public_queue_name(consumer))
         ]
-        page, token = await page_of(request, rows, describe)
+        page, token = await build_page(request, rows, describe)
         return pb.ListConsumersResponse(consumers=page, next_page_token=token)
 
-    def _close(self, request: pb.CloseConnectionRequest) -> pb.CloseConnectionResponse:
+    def _close_connection(self, request: pb.CloseConnectionRequest) -> pb.CloseConnectionResponse:
         if session := self._sessions.get(parse_connection_id(request.connection_id)[1]):
             reason = f": {request.reason}" if request.reason else ""
-            session.end(unavailable(CLOSED_BY_OPERATOR + reason))
+            session.end(leader_unavailable_error(CLOSED_BY_OPERATOR + reason))
         return pb.CloseConnectionResponse(closed=session is not None)
 
 
-def _queue_name(consumer: Subscription) -> str:
+def _public_queue_name(consumer: ChannelConsumer) -> str:
     """Return a consumer's queue name, without a direct reply address, which would allow replies."""
     name = consumer.link.queue.name
-    return names.REPLY_TO if name.startswith(names.REPLY_TO) else name
+    return names.DIRECT_REPLY_TO if name.startswith(names.DIRECT_REPLY_TO) else name
 
 
-def _text(text: str) -> str:
+def _to_proto_text(text: str) -> str:
     """Make a client's text fit a Protobuf string, which must be valid UTF-8."""
     return text[:TEXT_CHARACTERS_MAX].encode(errors="replace").decode()

@@ -16,42 +16,42 @@ from typing import Final, Protocol, TypeVar
 from google.protobuf.message import Message
 
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.serving.page_tokens import decode_token, encode_token, page_size
+from streamlog.serving.page_tokens import decode_token, effective_page_size, encode_token
 
 PAGE_SIZE_MAX: Final = 1_000
-PAGE_BYTES: Final = 1 << 20
-STEP: Final = 200
+PAGE_BYTES_MAX: Final = 1 << 20
+ROWS_PER_TURN: Final = 200
 """A listing yields to the event loop after this many rows."""
 
-Key = tuple[str, ...]
+SortKey = tuple[str, ...]
 T = TypeVar("T")
 MessageT = TypeVar("MessageT", bound=Message)
 
 
-class Paged(Protocol):
+class PageRequest(Protocol):
     """A request for one page."""
 
     page_size: int
     page_token: str
 
 
-async def paced(items: Iterable[T]) -> AsyncIterator[T]:
+async def iterate_with_pauses(items: Iterable[T]) -> AsyncIterator[T]:
     """Iterate over the items, and yield to the event loop after every STEP of them.
 
     This uses a copy, because the items may change during a pause.
     """
     for number, each in enumerate(list(items), 1):
-        if not number % STEP:
+        if not number % ROWS_PER_TURN:
             await asyncio.sleep(0)
         yield each
 
 
-def token_of(key: Key) -> str:
+def to_page_token(key: SortKey) -> str:
     """Return the token of the page that begins after this key."""
     return encode_token(json.dumps(key))
 
 
-def key_in(token: str) -> Key:
+def parse_page_token(token: str) -> SortKey:
     """Return the sort key in a page token. The first page has the empty key. Raises INVALID_REQUEST."""
     with suppress(ValueError, RecursionError):
         key = json.loads(decode_token(token, "this method") or "[]")
@@ -61,21 +61,23 @@ def key_in(token: str) -> Key:
     raise StreamlogError(Reason.INVALID_REQUEST, why)
 
 
-async def page_of(
-    request: Paged, rows: list[tuple[Key, T]], describe: Callable[[T], MessageT | None]
+async def build_page(
+    request: PageRequest, rows: list[tuple[SortKey, T]], describe: Callable[[T], MessageT | None]
 ) -> tuple[list[MessageT], str]:
     """Return a page and the next token. `describe` returns None for a row that must stay hidden."""
-    size, after = page_size(request.page_size, PAGE_SIZE_MAX), key_in(request.page_token)
-    rest: list[tuple[Key, T]] = []
-    async for row in paced(rows):
+    size = effective_page_size(request.page_size, PAGE_SIZE_MAX)
+    after = parse_page_token(request.page_token)
+    rest: list[tuple[SortKey, T]] = []
+    async for row in iterate_with_pauses(rows):
         if row[0] > after:
             heapq.heappush(rest, row)
-    page, room = list[MessageT](), PAGE_BYTES
+    page = list[MessageT]()
+    room = PAGE_BYTES_MAX
     while rest and len(page) < size and room > 0:
         after, item = heapq.heappop(rest)
         if (described := describe(item)) is not None:
             page.append(described)
             room -= described.ByteSize()
-        if not len(rest) % STEP:
+        if not len(rest) % ROWS_PER_TURN:
             await asyncio.sleep(0)
-    return page, token_of(after) if rest else ""
+    return page, to_page_token(after) if rest else ""

@@ -12,39 +12,58 @@ from streamlog.messaging.catalog.topology import Topology
 from streamlog.messaging.guard import check_owner
 from streamlog.model.errors import StreamlogError
 from streamlog.model.messaging.arguments import exchange_options, queue_options
-from streamlog.model.messaging.entries import EXCHANGE, QUEUE, TOPIC, Binding, Exchange, Queue
-from streamlog.model.messaging.mqtt_topics import why_mistaken
+from streamlog.model.messaging.entries import (
+    EXCHANGE,
+    QUEUE,
+    TOPIC,
+    CatalogBinding,
+    CatalogExchange,
+    CatalogQueue,
+)
+from streamlog.model.messaging.mqtt_topics import explain_foreign_wildcards
 from streamlog.model.messaging.names import RESERVED_PREFIXES
 
 
-def of_exchange(topology: Topology, exchange: Exchange) -> dict[str, str]:
+def exchange_problems(topology: Topology, exchange: CatalogExchange) -> dict[str, str]:
     """Return the problems with an exchange's alternate exchange."""
     alternate = exchange_options(exchange.type, exchange.arguments)[1]
-    return {} if alternate is None else _of_target(topology, exchange.vhost, "alternate", alternate)
+    return (
+        {}
+        if alternate is None
+        else _target_exchange_problems(topology, exchange.vhost, "alternate", alternate)
+    )
 
 
-def of_queue(view: ClusterView, topology: Topology, queue: Queue) -> dict[str, str]:
+def queue_problems(view: ClusterView, topology: Topology, queue: CatalogQueue) -> dict[str, str]:
     """Return the problems with a queue's dead-letter exchange."""
     options = queue_options(queue.arguments)
     if (exchange := options.dead_letter_exchange) is None:
         return {}
-    found = _of_owner(view, queue, "take from", QUEUE, queue.name)
+    found = _owner_permission_problems(view, queue, "take from", QUEUE, queue.name)
     if exchange:
-        found |= _of_owner(view, queue, "send to", EXCHANGE, exchange)
+        found |= _owner_permission_problems(view, queue, "send to", EXCHANGE, exchange)
     key = options.dead_letter_routing_key
-    return found | _of_target(topology, queue.vhost, "dead-letter", exchange, key)
+    return found | _target_exchange_problems(topology, queue.vhost, "dead-letter", exchange, key)
 
 
-def of_binding(view: ClusterView, entry: Binding | Queue) -> dict[str, str]:
+def binding_problems(view: ClusterView, entry: CatalogBinding | CatalogQueue) -> dict[str, str]:
     """Return the problems of a binding, or of the queue that implements a binding from a topic."""
-    if isinstance(entry, Queue):
-        found = _of_owner(view, entry, "take from", TOPIC, topic := entry.source_topic)
-        found |= _of_owner(view, entry, "send to", EXCHANGE, entry.forward_to)
+    if isinstance(entry, CatalogQueue):
+        found = _owner_permission_problems(
+            view, entry, "take from", TOPIC, topic := entry.source_topic
+        )
+        found |= _owner_permission_problems(view, entry, "send to", EXCHANGE, entry.forward_to)
     else:
-        found = {"mistaken_key": why} if (why := why_mistaken(entry.source, entry.key)) else {}
+        found = (
+            {"mistaken_key": why}
+            if (why := explain_foreign_wildcards(entry.source, entry.key))
+            else {}
+        )
         if entry.kind != TOPIC:
             return found
-        found |= _of_owner(view, entry, "send to", TOPIC, topic := entry.destination)
+        found |= _owner_permission_problems(
+            view, entry, "send to", TOPIC, topic := entry.destination
+        )
     if view.topic(topic) is None:
         found["missing_topic"] = f"the topic {topic} does not exist"
     return found
@@ -58,7 +77,7 @@ def merge_repeated(found: MutableMapping[str, str]) -> None:
         del found["not_forwarded"]
 
 
-def _of_target(
+def _target_exchange_problems(
     topology: Topology, vhost: str, role: str, name: str, key: str | None = None
 ) -> dict[str, str]:
     """Return the problems that a message would meet at an alternate or dead-letter exchange.
@@ -82,7 +101,9 @@ def _of_target(
     return {}
 
 
-def _of_owner(view: ClusterView, entry: Binding | Queue, *use: str) -> dict[str, str]:
+def _owner_permission_problems(
+    view: ClusterView, entry: CatalogBinding | CatalogQueue, *use: str
+) -> dict[str, str]:
     try:
         check_owner(view, entry, *use)
     except StreamlogError as error:

@@ -13,15 +13,15 @@ from typing import Final, TypeVar
 
 from replication import ports
 from replication.ports import (
-    Call,
     CallFailed,
+    IncomingCall,
     Network,
     Principal,
     PrincipalKind,
     Service,
     StatusCode,
 )
-from streamlog.client.transport import Channel, ClientStream, TransportError
+from streamlog.client.transport import TransportChannel, TransportError, TransportStream
 
 QUEUED_MESSAGES_MAX: Final = 4
 """The capacity of a local stream in each direction."""
@@ -39,10 +39,11 @@ class NodeConnector:
         is_local: Callable[[str], bool],
     ) -> None:
         """Create the connector. `is_local` returns whether an address belongs to this node."""
-        self._network, self._is_local = network, is_local
-        self._methods = _Methods(services)
+        self._network = network
+        self._is_local = is_local
+        self._methods = _LocalHandlers(services)
 
-    def connect(self, address: str) -> Channel:
+    def connect(self, address: str) -> TransportChannel:
         """Return a channel to host:port, without sending anything yet."""
         if self._is_local(address):
             return _LocalChannel(self._methods)
@@ -53,7 +54,7 @@ def _transport_error(failure: CallFailed) -> TransportError:
     return TransportError(int(failure.code), failure.message, failure.details)
 
 
-async def _answer(awaited: Awaitable[AnswerT]) -> AnswerT:
+async def _await_translating_errors(awaited: Awaitable[AnswerT]) -> AnswerT:
     try:
         return await awaited
     except CallFailed as failure:
@@ -65,28 +66,28 @@ class _RemoteStream:
         self._stream = stream
 
     async def send(self, message: bytes) -> None:
-        await _answer(self._stream.send(message))
+        await _await_translating_errors(self._stream.send(message))
 
     async def receive(self) -> bytes | None:
-        return await _answer(self._stream.receive())
+        return await _await_translating_errors(self._stream.receive())
 
     async def done_sending(self) -> None:
-        await _answer(self._stream.done_sending())
+        await _await_translating_errors(self._stream.done_sending())
 
     def cancel(self) -> None:
         self._stream.cancel()
 
 
 class RemoteChannel:
-    """Adapts a channel of the node's network to `streamlog.client.transport.Channel`."""
+    """Adapts a channel of the node's network to `streamlog.client.transport.TransportChannel`."""
 
-    def __init__(self, channel: ports.Channel) -> None:
+    def __init__(self, channel: ports.NetworkChannel) -> None:
         self._channel = channel
 
     async def unary(self, method: str, request: bytes, timeout_ms: float) -> bytes:
-        return await _answer(self._channel.unary(method, request, timeout_ms))
+        return await _await_translating_errors(self._channel.unary(method, request, timeout_ms))
 
-    def stream(self, method: str) -> ClientStream:
+    def stream(self, method: str) -> TransportStream:
         try:
             return _RemoteStream(self._channel.stream(method))
         except CallFailed as failure:
@@ -96,7 +97,7 @@ class RemoteChannel:
         await self._channel.close()
 
 
-class _Methods:
+class _LocalHandlers:
     """The local handlers, indexed by "/package.Service/Method"."""
 
     def __init__(self, services: Sequence[Service]) -> None:
@@ -112,25 +113,27 @@ class _Methods:
         }
 
 
-def _local(method: str) -> Call:
+def _local_call(method: str) -> IncomingCall:
     """Return a call whose principal is the node itself."""
-    return Call(method, Principal(PrincipalKind.NODE), "local", "this node")
+    return IncomingCall(method, Principal(PrincipalKind.NODE), "local", "this node")
 
 
 class _LocalChannel:
-    def __init__(self, methods: _Methods) -> None:
+    def __init__(self, methods: _LocalHandlers) -> None:
         self._methods = methods
         self._streams: dict[_LocalStream, None] = {}
 
     async def unary(self, method: str, request: bytes, timeout_ms: float) -> bytes:
         try:
             async with asyncio.timeout(timeout_ms / 1_000):
-                return await _answer(self._methods.unary[method](_local(method), request))
+                return await _await_translating_errors(
+                    self._methods.unary[method](_local_call(method), request)
+                )
         except TimeoutError:
             raise TransportError(StatusCode.DEADLINE_EXCEEDED, f"{method} took too long") from None
 
-    def stream(self, method: str) -> ClientStream:
-        stream = _LocalStream(self._methods.streams[method], _local(method))
+    def stream(self, method: str) -> TransportStream:
+        stream = _LocalStream(self._methods.streams[method], _local_call(method))
         self._streams[stream] = None
         stream.task.add_done_callback(lambda _: self._streams.pop(stream, None))
         return stream
@@ -143,51 +146,53 @@ class _LocalChannel:
 
 
 class _LocalStream:
-    """The client's end of an in-process stream. `_Served` is the handler's end.
+    """The client's end of an in-process stream. `_LocalServerStream` is the handler's end.
 
     Invariant: after the handler has ended, `send` raises the reason, and `receive` first returns
     the messages that were already sent.
     """
 
-    def __init__(self, handler: ports.StreamHandler, call: Call) -> None:
+    def __init__(self, handler: ports.StreamHandler, call: IncomingCall) -> None:
         self._requests: asyncio.Queue[bytes | None] = asyncio.Queue(QUEUED_MESSAGES_MAX)
         self._responses: asyncio.Queue[bytes | None] = asyncio.Queue(QUEUED_MESSAGES_MAX)
-        self._end: TransportError | None = None
-        self._ended = False
+        self._end_error: TransportError | None = None
+        self._has_ended = False
         self.task = asyncio.get_running_loop().create_task(
-            self._run(handler, _Served(call, self._requests, self._responses))
+            self._run_handler(handler, _LocalServerStream(call, self._requests, self._responses))
         )
 
-    async def _run(self, handler: ports.StreamHandler, served: _Served) -> None:
+    async def _run_handler(self, handler: ports.StreamHandler, served: _LocalServerStream) -> None:
         try:
             await handler(served)
         except CallFailed as failure:
-            self._end = _transport_error(failure)
+            self._end_error = _transport_error(failure)
         except asyncio.CancelledError:
-            self._end = TransportError(StatusCode.CANCELLED, "the call was given up here")
+            self._end_error = TransportError(StatusCode.CANCELLED, "the call was given up here")
         except Exception as error:
-            self._end = TransportError(StatusCode.INTERNAL, f"{type(error).__name__}: {error}")
+            self._end_error = TransportError(
+                StatusCode.INTERNAL, f"{type(error).__name__}: {error}"
+            )
             raise
         finally:
-            self._ended = True
+            self._has_ended = True
             while not self._requests.empty():  # Wake blocked senders, which then raise.
                 self._requests.get_nowait()
             if not self._responses.full():
                 self._responses.put_nowait(None)
 
     async def send(self, message: bytes) -> None:
-        if not self._ended:
+        if not self._has_ended:
             await self._requests.put(message)
-        if self._ended:
-            raise self._end or TransportError(StatusCode.UNAVAILABLE, "the call has ended")
+        if self._has_ended:
+            raise self._end_error or TransportError(StatusCode.UNAVAILABLE, "the call has ended")
 
     async def receive(self) -> bytes | None:
-        if self._ended and self._responses.empty():
+        if self._has_ended and self._responses.empty():
             message = None
         else:
             message = await self._responses.get()
-        if message is None and self._end is not None:
-            raise self._end
+        if message is None and self._end_error is not None:
+            raise self._end_error
         return message
 
     async def done_sending(self) -> None:
@@ -197,17 +202,18 @@ class _LocalStream:
         self.task.cancel()
 
 
-class _Served:
+class _LocalServerStream:
     """Implements `replication.ports.ServerStream` for the handler of an in-process stream."""
 
     def __init__(
         self,
-        call: Call,
+        call: IncomingCall,
         requests: asyncio.Queue[bytes | None],
         responses: asyncio.Queue[bytes | None],
     ) -> None:
         self.call = call
-        self._requests, self._responses = requests, responses
+        self._requests = requests
+        self._responses = responses
 
     async def receive(self) -> bytes | None:
         return await self._requests.get()

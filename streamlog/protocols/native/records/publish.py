@@ -19,19 +19,19 @@ from functools import partial
 from operator import attrgetter
 from typing import Final
 
-from replication.ports import Call, ServerStream
+from replication.ports import IncomingCall, ServerStream
 from streamlog.client.errors import ClientError, NotReady
 from streamlog.client.produce.partition_queue import RecordMetadata
 from streamlog.client.produce.producer import Producer
 from streamlog.cluster.view import ClusterView
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.model.shares import limit_within
-from streamlog.partitions.keys import missing_key
+from streamlog.model.shares import limit_for_hard_maximum
+from streamlog.partitions.keys import missing_key_error
 from streamlog.partitions.schema_rules import SchemaRules
 from streamlog.protocols.native.records.errors import from_value_error, to_proto
 from streamlog.serving import error_mapping
 from streamlog.serving.budget import ByteBudget
-from streamlog.serving.results import Results
+from streamlog.serving.results import ResultSender
 from streamlog.v1 import error_pb2
 from streamlog.v1.record_service_pb2 import (
     PublishRecord,
@@ -41,12 +41,12 @@ from streamlog.v1.record_service_pb2 import (
 )
 
 RECORDS_PER_REQUEST_MAX: Final = 10_000
-Done = Callable[[PublishResult], None]
+OnResult = Callable[[PublishResult], None]
 """A callback that is called once, with the result of a record."""
 
 RECORD_OVERHEAD_BYTES: Final = 256
 """The cost of an unanswered record besides its own bytes."""
-ENCODING_BYTES: Final = 16
+ENCODING_OVERHEAD_BYTES: Final = 16
 """A record may grow by this many bytes when the producer encodes it."""
 
 
@@ -62,33 +62,37 @@ class PublishService:
         stream_budget_bytes: int,
     ) -> None:
         """Create the service. `buffer_bytes` is the size of the producer's buffer."""
-        self.producer, self._view, self._schemas = producer, view, schemas
+        self.producer = producer
+        self._view = view
+        self._schemas = schemas
         self.buffer_bytes = buffer_bytes
         self.stream_budget_bytes = stream_budget_bytes
-        self._users_budget = ByteBudget(limit_within(buffer_bytes))
+        self._users_budget = ByteBudget(limit_for_hard_maximum(buffer_bytes))
 
-    async def publish(self, call: Call, request: PublishRequest) -> PublishResponse:
+    async def publish(self, call: IncomingCall, request: PublishRequest) -> PublishResponse:
         """Publish the records, and return their results in order once all are known."""
-        _check(request)
+        _check_record_count(request)
         loop = asyncio.get_running_loop()
         futures: list[asyncio.Future[PublishResult]] = []
-        refused = await self.refused_by_schemas(call, request)
+        refused = await self.find_schema_violations(call, request)
         for index, record in enumerate(request.records):
             future: asyncio.Future[PublishResult] = loop.create_future()
             futures.append(future)
             if index in refused:
                 future.set_result(refused[index])
             else:
-                await self.send(call, record, request.topic, partial(_resolve, future))
+                await self.send_record(
+                    call, record, request.topic, partial(_resolve_future, future)
+                )
         return PublishResponse(results=await asyncio.gather(*futures))
 
     async def serve(self, stream: ServerStream) -> None:
         """Serve one stream until the client has finished sending and every record is answered."""
         publishing = _PublishStream(self, stream)
-        await publishing.results.serve(publishing.read())
+        await publishing.results.serve(publishing.read_requests())
 
-    async def refused_by_schemas(
-        self, call: Call, request: PublishRequest
+    async def find_schema_violations(
+        self, call: IncomingCall, request: PublishRequest
     ) -> dict[int, PublishResult]:
         """Return the results of the records that fail their topic's schema validation, by index.
 
@@ -108,7 +112,7 @@ class PublishService:
             records = [request.records[index] for index in by_topic[name]]
             try:
                 call.permit.require(name)
-                errors = await self._schemas.refusals(topic, records)
+                errors = await self._schemas.find_invalid_records(topic, records)
             except StreamlogError as denial:
                 errors = dict.fromkeys(range(len(records)), denial)
             for at, error in errors.items():
@@ -116,39 +120,47 @@ class PublishService:
                 refused[by_topic[name][at]] = PublishResult(id=records[at].id, error=wire)
         return refused
 
-    async def send(self, call: Call, record: PublishRecord, topic: str, done: Done) -> None:
+    async def send_record(
+        self, call: IncomingCall, record: PublishRecord, topic: str, on_result: OnResult
+    ) -> None:
         """Hand a record to the producer, waiting while the caller's share of its buffer is full.
 
-        `done` is called once, maybe before this returns.
+        `on_result` is called once, maybe before this returns.
         """
         if not (user := call.principal.user):
-            return await self._send(call, record, topic, done)
+            return await self._send_to_producer(call, record, topic, on_result)
         size_bytes = record.ByteSize() + RECORD_OVERHEAD_BYTES
         await self._users_budget.take(size_bytes, user)
         try:
-            await self._send(call, record, topic, partial(self._ended, size_bytes, user, done))
+            await self._send_to_producer(
+                call, record, topic, partial(self._on_record_finished, size_bytes, user, on_result)
+            )
         except asyncio.CancelledError:  # It was waiting, so the producer does not have the record.
-            self._users_budget.give(size_bytes, user)
+            self._users_budget.give_back(size_bytes, user)
             raise
 
-    def _ended(self, size_bytes: int, user: str, done: Done, result: PublishResult) -> None:
-        self._users_budget.give(size_bytes, user)
-        done(result)
+    def _on_record_finished(
+        self, size_bytes: int, user: str, on_result: OnResult, result: PublishResult
+    ) -> None:
+        self._users_budget.give_back(size_bytes, user)
+        on_result(result)
 
-    async def _send(self, call: Call, record: PublishRecord, topic: str, done: Done) -> None:
+    async def _send_to_producer(
+        self, call: IncomingCall, record: PublishRecord, topic: str, on_result: OnResult
+    ) -> None:
         """Check the caller's permission, because the producer writes as the node, and send."""
-        answer = partial(_answer, record.id, done)
+        answer = partial(_report_delivery, record.id, on_result)
         topic = record.topic or topic
         while True:
             try:
                 call.permit.require(topic)
                 if not (has_key := record.HasField("key")):
-                    self._check_needs_no_key(topic)
+                    self._check_key_is_optional(topic)
                 self.producer.send_nowait(
                     topic,
                     record.value if record.HasField("value") else None,
                     key=record.key if has_key else None,
-                    headers=_headers(record),
+                    headers=_header_pairs(record),
                     timestamp_ms=record.timestamp_ms if record.HasField("timestamp_ms") else None,
                     partition=record.partition if record.HasField("partition") else None,
                     record_id=record.record_id if record.HasField("record_id") else None,
@@ -161,23 +173,25 @@ class PublishService:
             except NotReady:
                 await self.producer.room()
             except StreamlogError as error:
-                return done(PublishResult(id=record.id, error=error_mapping.to_proto(error)))
+                return on_result(PublishResult(id=record.id, error=error_mapping.to_proto(error)))
             except ClientError as error:
                 return answer(None, error)
             except ValueError as error:
-                return done(PublishResult(id=record.id, error=self._refusal(record, error)))
+                return on_result(
+                    PublishResult(id=record.id, error=self._invalid_record_error(record, error))
+                )
 
-    def _check_needs_no_key(self, name: str) -> None:
+    def _check_key_is_optional(self, name: str) -> None:
         """Refuse a record without a key for a compacted topic.
 
         The leader would refuse its whole batch, which may include the records of other callers.
         """
-        if (topic := self._view.topic(name)) is not None and topic.config.compacts:
-            raise missing_key(name)
+        if (topic := self._view.topic(name)) is not None and topic.config.is_compacted:
+            raise missing_key_error(name)
 
-    def _refusal(self, record: PublishRecord, error: ValueError) -> error_pb2.Error:
+    def _invalid_record_error(self, record: PublishRecord, error: ValueError) -> error_pb2.Error:
         size_bytes = record.ByteSize()
-        if size_bytes + ENCODING_BYTES <= self.buffer_bytes:
+        if size_bytes + ENCODING_OVERHEAD_BYTES <= self.buffer_bytes:
             return from_value_error(error)
         return error_mapping.to_proto(
             StreamlogError(
@@ -190,31 +204,32 @@ class PublishService:
 
 class _PublishStream:
     def __init__(self, service: PublishService, stream: ServerStream) -> None:
-        self._service, self._call = service, stream.call
+        self._service = service
+        self._call = stream.call
         self._budget = ByteBudget(service.stream_budget_bytes)
-        self.results: Results[PublishResult] = Results(stream, PublishResponse)
+        self.results: ResultSender[PublishResult] = ResultSender(stream, PublishResponse)
 
-    async def read(self) -> None:
+    async def read_requests(self) -> None:
         while (data := await self.results.receive()) is not None:
             request = error_mapping.parse(PublishRequest, data)
-            _check(request)
-            refused = await self._service.refused_by_schemas(self._call, request)
+            _check_record_count(request)
+            refused = await self._service.find_schema_violations(self._call, request)
             for index, record in enumerate(request.records):
                 size_bytes = len(record.value) + len(record.key) + RECORD_OVERHEAD_BYTES
                 await self._budget.take(size_bytes)
-                self.results.expect()
+                self.results.expect_result()
                 if index in refused:
-                    self._done(size_bytes, refused[index])
+                    self._on_result(size_bytes, refused[index])
                 else:
-                    done = partial(self._done, size_bytes)
-                    await self._service.send(self._call, record, request.topic, done)
+                    on_result = partial(self._on_result, size_bytes)
+                    await self._service.send_record(self._call, record, request.topic, on_result)
 
-    def _done(self, size_bytes: int, result: PublishResult) -> None:
-        self._budget.give(size_bytes)
+    def _on_result(self, size_bytes: int, result: PublishResult) -> None:
+        self._budget.give_back(size_bytes)
         self.results.add(result)
 
 
-def _check(request: PublishRequest) -> None:
+def _check_record_count(request: PublishRequest) -> None:
     if not 1 <= len(request.records) <= RECORDS_PER_REQUEST_MAX:
         raise StreamlogError(
             Reason.INVALID_REQUEST,
@@ -223,7 +238,7 @@ def _check(request: PublishRequest) -> None:
         )
 
 
-def _headers(record: PublishRecord) -> list[tuple[str, bytes | None]] | None:
+def _header_pairs(record: PublishRecord) -> list[tuple[str, bytes | None]] | None:
     if not record.headers:
         return None
     return [
@@ -232,23 +247,23 @@ def _headers(record: PublishRecord) -> list[tuple[str, bytes | None]] | None:
     ]
 
 
-def _answer(
-    record_id: int, done: Done, place: RecordMetadata | None, error: ClientError | None
+def _report_delivery(
+    record_id: int, on_result: OnResult, metadata: RecordMetadata | None, error: ClientError | None
 ) -> None:
-    if place is None:
+    if metadata is None:
         assert error is not None
-        done(PublishResult(id=record_id, error=to_proto(error)))
+        on_result(PublishResult(id=record_id, error=to_proto(error)))
     else:
-        done(
+        on_result(
             PublishResult(
                 id=record_id,
-                partition=place.partition,
-                offset=place.offset,
-                timestamp_ms=place.timestamp_ms,
+                partition=metadata.partition,
+                offset=metadata.offset,
+                timestamp_ms=metadata.timestamp_ms,
             )
         )
 
 
-def _resolve(future: asyncio.Future[PublishResult], result: PublishResult) -> None:
+def _resolve_future(future: asyncio.Future[PublishResult], result: PublishResult) -> None:
     if not future.done():
         future.set_result(result)

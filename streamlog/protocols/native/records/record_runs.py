@@ -18,17 +18,17 @@ from streamlog.model.batch import CODEC_NONE
 from streamlog.model.record_set import RECORD_TAG, MalformedPayload, new_decompressor, read_field
 
 
-class Run(NamedTuple):
+class RecordRun(NamedTuple):
     """The size and number of some consecutive whole records."""
 
     size_bytes: int
     records: int
 
 
-class RecordRuns:
+class RecordRunReader:
     """Decompresses one batch's payload piece by piece, in runs of whole records.
 
-    Invariant: `_ahead` holds the bytes that are decompressed but not yet read, and begins at a
+    Invariant: `_buffer` holds the bytes that are decompressed but not yet read, and begins at a
     record boundary.
     """
 
@@ -41,31 +41,35 @@ class RecordRuns:
         self._source: IO[bytes] | zstandard.ZstdDecompressionReader = (
             BytesIO(payload) if codec == CODEC_NONE else new_decompressor().stream_reader(payload)
         )
-        self._left_bytes = content_bytes
+        self._remaining_bytes = content_bytes
         self._run_bytes = run_bytes
-        self._ahead = b""
-        self.passed = 0
+        self._buffer = b""
+        self.records_read = 0
         """The number of records that have been read."""
 
-    def next(self, records_max: int) -> Run | None:
+    def peek_run(self, records_max: int) -> RecordRun | None:
         """Return the next run without consuming it, or None at the end. Raises MalformedPayload."""
-        self._ahead += self._inflated(self._run_bytes - len(self._ahead))
-        ahead, size, records = self._ahead, 0, 0
+        self._buffer += self._decompress(self._run_bytes - len(self._buffer))
+        ahead = self._buffer
+        size = 0
+        records = 0
         while size < len(ahead) and records < records_max:
             tag, _, end = read_field(ahead, size)
             if tag != RECORD_TAG:
                 raise MalformedPayload(f"tag {tag:#04x} instead of a record's")
             if end > len(ahead) and records:
                 break
-            size, records = end, records + 1
-        if size > len(ahead) + self._left_bytes:
-            raise MalformedPayload(f"record {self.passed} is longer than the payload")
-        return Run(size, records) if records else None
+            size = end
+            records = records + 1
+        if size > len(ahead) + self._remaining_bytes:
+            raise MalformedPayload(f"record {self.records_read} is longer than the payload")
+        return RecordRun(size, records) if records else None
 
-    async def read(self, run: Run) -> AsyncIterator[bytes]:
-        """Yield the bytes of the run that `next` returned, letting other tasks run between parts."""
-        part, self._ahead = self._ahead[: run.size_bytes], self._ahead[run.size_bytes :]
-        self.passed += run.records
+    async def read_run(self, run: RecordRun) -> AsyncIterator[bytes]:
+        """Yield the bytes of the run that `peek_run` returned, letting other tasks run between parts."""
+        part = self._buffer[: run.size_bytes]
+        self._buffer = self._buffer[run.size_bytes :]
+        self.records_read += run.records
         missing = run.size_bytes
         while True:
             yield part
@@ -73,15 +77,15 @@ class RecordRuns:
             if not missing:
                 return
             await asyncio.sleep(0)
-            part = self._inflated(min(missing, self._run_bytes))
+            part = self._decompress(min(missing, self._run_bytes))
 
-    def _inflated(self, size_bytes: int) -> bytes:
-        size_bytes = min(size_bytes, self._left_bytes)
+    def _decompress(self, size_bytes: int) -> bytes:
+        size_bytes = min(size_bytes, self._remaining_bytes)
         try:
             content = self._source.read(size_bytes) if size_bytes else b""
         except zstandard.ZstdError as error:
             raise MalformedPayload(f"the zstd frame does not decompress: {error}") from None
         if len(content) < size_bytes:
-            raise MalformedPayload(f"{self._left_bytes - len(content)} bytes are missing")
-        self._left_bytes -= size_bytes
+            raise MalformedPayload(f"{self._remaining_bytes - len(content)} bytes are missing")
+        self._remaining_bytes -= size_bytes
         return content

@@ -25,33 +25,38 @@ from typing import Final
 
 from zstandard import ZstdDecompressor as Decompressor
 
-from replication.ports import ServerStream, Worker
+from replication.ports import ComputeWorker, ServerStream
 from streamlog.client.consume.consumer import StoredBatch
-from streamlog.client.consume.decoding import checked_payload, codec_of, corrupt, stored_records
+from streamlog.client.consume.decoding import (
+    checked_payload,
+    codec_of,
+    corrupt_batch_error,
+    decompress_records,
+)
 from streamlog.model.batch import APPEND_TIME, CONTROL, RECORDS_PER_BATCH_MAX
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.record_set import MalformedPayload, decode_payload, new_decompressor
 from streamlog.model.sparse import is_sparse, offset_deltas
-from streamlog.protocols.native.records.record_runs import RecordRuns
+from streamlog.protocols.native.records.record_runs import RecordRunReader
 from streamlog.serving.budget import ByteBudget
 from streamlog.v1.batch_pb2 import RecordBatch
 from streamlog.v1.record_service_pb2 import SubscribeResponse
 
-RECORDS_BYTES: Final = 1024 * 1024
-FIELDS_BYTES: Final = 64
+MESSAGE_RECORDS_BYTES_MAX: Final = 1024 * 1024
+TRAILING_FIELDS_BYTES_MAX: Final = 64
 """The maximum size of the fields that follow the records in a message."""
-ROOM_WITHIN_S: Final = 30.0
+BUDGET_WAIT_S_MAX: Final = 30.0
 """How long a large record waits for room in the node's budget."""
 
 
-class Responses:
+class SubscribeResponseSender:
     """Builds and sends the messages of one subscriber."""
 
     def __init__(
         self,
         stream: ServerStream,
         decompressor: Decompressor,
-        worker: Worker,
+        worker: ComputeWorker,
         large_budget: ByteBudget,
         message_bytes_max: int,
     ) -> None:
@@ -61,7 +66,9 @@ class Responses:
         self._worker = worker
         self._large_budget = large_budget
         self._message_bytes_max = message_bytes_max
-        self._records_bytes = min(RECORDS_BYTES, message_bytes_max - FIELDS_BYTES)
+        self._records_bytes = min(
+            MESSAGE_RECORDS_BYTES_MAX, message_bytes_max - TRAILING_FIELDS_BYTES_MAX
+        )
 
     async def send(self, stored: StoredBatch) -> None:
         """Send a batch's records from the requested offset on. Control and empty batches are skipped.
@@ -73,48 +80,53 @@ class Responses:
             return
         if batch.uncompressed_bytes > self._records_bytes or batch.base_offset < stored.from_offset:
             try:
-                await self._send_cut(stored)
+                await self._send_split(stored)
             except MalformedPayload as error:
-                raise corrupt(batch, stored.topic, error) from None
+                raise corrupt_batch_error(batch, stored.topic, error) from None
         else:
-            records = stored_records(batch, stored.topic, self._decompressor)
-            await self._stream.send(records + _fields(stored, stored.end_offset))
+            records = decompress_records(batch, stored.topic, self._decompressor)
+            await self._stream.send(records + _encode_trailing_fields(stored, stored.end_offset))
 
-    async def _send_cut(self, stored: StoredBatch) -> None:
+    async def _send_split(self, stored: StoredBatch) -> None:
         """Send a batch as several messages, or without its records before the requested offset."""
         batch = stored.batch
         payload = checked_payload(batch, stored.topic)
-        runs = RecordRuns(payload, codec_of(batch), batch.uncompressed_bytes, self._records_bytes)
+        runs = RecordRunReader(
+            payload, codec_of(batch), batch.uncompressed_bytes, self._records_bytes
+        )
         base = batch.base_offset
         deltas: Sequence[int] = range(batch.record_count)
         if is_sparse(batch):
             deltas = await self._worker.run(partial(_sparse_deltas, batch, payload))
         unwanted = bisect_left(deltas, stored.from_offset - base)
-        while runs.passed < unwanted and (run := runs.next(unwanted - runs.passed)):
-            async for _ in runs.read(run):
+        while runs.records_read < unwanted and (run := runs.peek_run(unwanted - runs.records_read)):
+            async for _ in runs.read_run(run):
                 pass
-        while run := runs.next(RECORDS_PER_BATCH_MAX):
-            size_bytes = run.size_bytes + FIELDS_BYTES
+        while run := runs.peek_run(RECORDS_PER_BATCH_MAX):
+            size_bytes = run.size_bytes + TRAILING_FIELDS_BYTES_MAX
             if size_bytes > self._message_bytes_max:
-                raise self._too_large(stored, base + deltas[runs.passed], size_bytes)
-            async with self._room(size_bytes):
-                parts = [part async for part in runs.read(run)]
-                is_last = runs.passed >= len(deltas)
-                end = stored.end_offset if is_last else base + deltas[runs.passed - 1] + 1
-                parts.append(_fields(stored, end))
+                raise self._record_too_large_error(
+                    stored, base + deltas[runs.records_read], size_bytes
+                )
+            async with self._reserve_large_budget(size_bytes):
+                parts = [part async for part in runs.read_run(run)]
+                is_last = runs.records_read >= len(deltas)
+                end = stored.end_offset if is_last else base + deltas[runs.records_read - 1] + 1
+                parts.append(_encode_trailing_fields(stored, end))
                 message = b"".join(parts)
                 del parts
                 await self._stream.send(message)
                 del message
 
     @asynccontextmanager
-    async def _room(self, size_bytes: int) -> AsyncIterator[None]:
-        if size_bytes <= RECORDS_BYTES + FIELDS_BYTES:
+    async def _reserve_large_budget(self, size_bytes: int) -> AsyncIterator[None]:
+        if size_bytes <= MESSAGE_RECORDS_BYTES_MAX + TRAILING_FIELDS_BYTES_MAX:
             yield
             return
-        budget, user = self._large_budget, self._stream.call.principal.user
+        budget = self._large_budget
+        user = self._stream.call.principal.user
         try:
-            async with asyncio.timeout(ROOM_WITHIN_S):
+            async with asyncio.timeout(BUDGET_WAIT_S_MAX):
                 await budget.take(size_bytes, user)
         except TimeoutError:
             raise StreamlogError(
@@ -126,10 +138,14 @@ class Responses:
         try:
             yield
         finally:
-            budget.give(size_bytes, user)
+            budget.give_back(size_bytes, user)
 
-    def _too_large(self, stored: StoredBatch, offset: int, size_bytes: int) -> StreamlogError:
-        topic, partition, allowed = stored.topic, stored.partition, self._message_bytes_max
+    def _record_too_large_error(
+        self, stored: StoredBatch, offset: int, size_bytes: int
+    ) -> StreamlogError:
+        topic = stored.topic
+        partition = stored.partition
+        allowed = self._message_bytes_max
         return StreamlogError(
             Reason.MESSAGE_TOO_LARGE,
             f"{topic}/{partition}: the record at offset {offset} takes a message of {size_bytes}"
@@ -151,7 +167,7 @@ def _sparse_deltas(batch: RecordBatch, payload: bytes) -> Sequence[int]:
     return array("I", offset_deltas(batch, decoded.records))
 
 
-def _fields(stored: StoredBatch, next_offset: int) -> bytes:
+def _encode_trailing_fields(stored: StoredBatch, next_offset: int) -> bytes:
     batch = stored.batch
     append_time = batch.format_and_flags & APPEND_TIME
     return SubscribeResponse(

@@ -25,7 +25,7 @@ from streamlog.protocols.native.records.subscribe import (
     SubscribeService,
 )
 from streamlog.serving.budget import ByteBudget
-from streamlog.serving.handlers import Handlers
+from streamlog.serving.handlers import HandlerFactory
 from streamlog.v1.record_service_pb2 import PublishRequest
 
 SERVICE_NAME: Final = "streamlog.v1.RecordService"
@@ -47,7 +47,7 @@ class RecordService:
         schemas: SchemaRules,
     ) -> None:
         """Create the service. `local` has the node's own services that the internal client may call."""
-        config = settings.now
+        config = settings.current
         address = config.advertised
         connector = NodeConnector(ports.network, local, lambda called: called == address)
         policy = CallPolicy(bootstrap_first=True)
@@ -62,7 +62,7 @@ class RecordService:
             policy=policy,
             environment=environment,
         )
-        self._publish = PublishService(
+        self._publish_service = PublishService(
             self._producer,
             view,
             schemas,
@@ -70,7 +70,7 @@ class RecordService:
             config.connection_inflight_bytes,
         )
         settings.on_change(self._apply_settings)
-        self._subscribe = SubscribeService(
+        self._subscribe_service = SubscribeService(
             lambda: Consumer(
                 address,
                 prefetch_bytes=PREFETCH_BYTES,
@@ -83,14 +83,14 @@ class RecordService:
             ByteBudget(config.subscribe_buffer_bytes),
             config.subscribe_message_bytes,
         )
-        self.large_budget = self._subscribe.large_budget
+        self.large_budget = self._subscribe_service.large_budget
         """The budget for large messages to subscribers, exposed for inspection."""
         self._view = view
-        self._tasks = Tasks(self._defect)
+        self._tasks = Tasks(self._on_task_failed)
 
     def _apply_settings(self, now: NodeConfig) -> None:
-        self._publish.stream_budget_bytes = now.connection_inflight_bytes
-        self._subscribe.message_bytes = now.subscribe_message_bytes
+        self._publish_service.stream_budget_bytes = now.connection_inflight_bytes
+        self._subscribe_service.message_bytes = now.subscribe_message_bytes
         self.large_budget.set_limit(now.subscribe_buffer_bytes)
 
     def start(self) -> None:
@@ -105,14 +105,16 @@ class RecordService:
         await self._tasks.close()
         await self._producer.close(timeout_ms=0)
 
-    def service(self, handlers: Handlers) -> Service:
+    def service(self, handlers: HandlerFactory) -> Service:
         """Return RecordService for the listeners."""
         return Service(
             SERVICE_NAME,
-            unary={"Publish": handlers.with_call(PublishRequest, self._publish.publish)},
+            unary={
+                "Publish": handlers.unary_with_call(PublishRequest, self._publish_service.publish)
+            },
             streams={
-                "PublishStream": handlers.stream(self._publish.serve),
-                "Subscribe": handlers.stream(self._subscribe.serve),
+                "PublishStream": handlers.stream(self._publish_service.serve),
+                "Subscribe": handlers.stream(self._subscribe_service.serve),
             },
         )
 
@@ -120,15 +122,16 @@ class RecordService:
         """Refresh the producer's metadata when the nodes or one of its topics have changed."""
         view = self._view
         while True:
-            mark, nodes = view.topic_changes.mark, view.nodes()
-            await view.changed()
-            changed = view.topic_changes.since(mark)
+            mark = view.topic_changes.change_count
+            nodes = view.nodes()
+            await view.wait_for_change()
+            changed = view.topic_changes.changed_since(mark)
             if changed is None or nodes != view.nodes():
                 self._producer.refresh_soon()
             else:
                 for name in filter(None, changed.values()):
                     self._producer.refresh_soon(name)
 
-    def _defect(self, error: BaseException) -> None:
+    def _on_task_failed(self, error: BaseException) -> None:
         _LOG.error("gateway_failed", exc_info=error)
         report_defect(error, "RecordService")

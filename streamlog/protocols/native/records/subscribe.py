@@ -9,16 +9,16 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Final
 
-from replication.ports import ServerStream, Worker
+from replication.ports import ComputeWorker, ServerStream
 from streamlog.client.consume.consumer import Consumer, StoredBatch
 from streamlog.client.errors import ClientError
 from streamlog.client.records import TopicPartition
 from streamlog.cluster.view import ClusterView
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.record_set import new_decompressor
-from streamlog.model.shares import Shares
+from streamlog.model.shares import SharedLimit
 from streamlog.protocols.native.records.errors import to_streamlog_error
-from streamlog.protocols.native.records.responses import Responses
+from streamlog.protocols.native.records.responses import SubscribeResponseSender
 from streamlog.serving.budget import ByteBudget
 from streamlog.serving.duplex import run_duplex
 from streamlog.serving.error_mapping import parse
@@ -42,7 +42,7 @@ class SubscribeService:
         self,
         make_consumer: MakeConsumer,
         view: ClusterView,
-        worker: Worker,
+        worker: ComputeWorker,
         large_budget: ByteBudget,
         message_bytes: int,
     ) -> None:
@@ -55,21 +55,22 @@ class SubscribeService:
         """Bounds the large records that are being sent in messages of their own."""
         self.message_bytes = message_bytes
         """The largest message for a subscriber that sets no limit itself."""
-        self._subscriptions = Shares(SUBSCRIPTIONS_MAX)
+        self._subscriptions = SharedLimit(SUBSCRIPTIONS_MAX)
 
     @property
-    def count(self) -> int:
+    def subscription_count(self) -> int:
         """The number of subscriptions that are being served."""
         return self._subscriptions.used
 
     async def serve(self, stream: ServerStream) -> None:
         """Handle one subscription to its end."""
-        subscriptions, user = self._subscriptions, stream.call.principal.user
-        if not subscriptions.fits(user):
+        subscriptions = self._subscriptions
+        user = stream.call.principal.user
+        if not subscriptions.may_take(user):
             raise StreamlogError(
                 Reason.OVERLOADED,
-                f"{self.count} subscriptions are served by this node, at most {SUBSCRIPTIONS_MAX}"
-                f" are{subscriptions.explain(user)}: ask another node",
+                f"{self.subscription_count} subscriptions are served by this node, at most {SUBSCRIPTIONS_MAX}"
+                f" are{subscriptions.explain_refusal(user)}: ask another node",
                 retry_after_ms=1_000,
             )
         subscriptions.take(user)
@@ -78,26 +79,32 @@ class SubscribeService:
             request = parse(SubscribeRequest, data or b"")
             if not request.topic:
                 raise StreamlogError(Reason.INVALID_REQUEST, "topic is empty; name one")
-            responses = self._responses(request, stream)
+            responses = self._create_response_sender(request, stream)
             async with self._make_consumer() as consumer:
                 subscription = _Subscription(request, consumer, self._view)
-                await subscription.begin()
-                await run_duplex(subscription.push(responses), subscription.follow(), drain=False)
+                await subscription.assign_and_seek()
+                await run_duplex(
+                    subscription.push_records(responses),
+                    subscription.follow_new_partitions(),
+                    drain=False,
+                )
         except ClientError as error:
             raise to_streamlog_error(error) from error
         except ValueError as error:
             raise StreamlogError(Reason.INVALID_REQUEST, str(error)) from error
         finally:
-            subscriptions.give(user)
+            subscriptions.release(user)
 
-    def _responses(self, request: SubscribeRequest, stream: ServerStream) -> Responses:
+    def _create_response_sender(
+        self, request: SubscribeRequest, stream: ServerStream
+    ) -> SubscribeResponseSender:
         message_bytes_max = request.max_message_bytes or self.message_bytes
         if message_bytes_max < MESSAGE_BYTES_MIN:
             raise StreamlogError(
                 Reason.INVALID_REQUEST,
                 f"max_message_bytes is {message_bytes_max}; it must be {MESSAGE_BYTES_MIN} or more",
             )
-        return Responses(
+        return SubscribeResponseSender(
             stream, self._decompressor, self._worker, self.large_budget, message_bytes_max
         )
 
@@ -111,25 +118,31 @@ class _Subscription:
         consumer: Consumer,
         view: ClusterView,
     ) -> None:
-        self._request, self._consumer, self._view = request, consumer, view
-        self._left: dict[TopicPartition, int] = {}
+        self._request = request
+        self._consumer = consumer
+        self._view = view
+        self._remaining_end_offsets: dict[TopicPartition, int] = {}
         """With `until_end`, the end offset of each partition that is not finished yet."""
 
-    async def begin(self) -> None:
+    async def assign_and_seek(self) -> None:
         """Assign the partitions, seek to their start offsets, and look up any end offsets."""
-        request, consumer = self._request, self._consumer
+        request = self._request
+        consumer = self._consumer
         numbers = list(request.partitions) or await consumer.partitions_for(request.topic)
         pairs = [TopicPartition(request.topic, number) for number in numbers]
-        starts = await self._starts(pairs)
+        starts = await self._start_offsets(pairs)
         if request.until_end:
             ends = await consumer.end_offsets(pairs)
-            self._left = {pair: end for pair, end in ends.items() if starts[pair] < end}
+            self._remaining_end_offsets = {
+                pair: end for pair, end in ends.items() if starts[pair] < end
+            }
         consumer.assign(pairs, start=0)
         for pair, offset in starts.items():
             await consumer.seek(pair, offset)
 
-    async def _starts(self, pairs: list[TopicPartition]) -> Mapping[TopicPartition, int]:
-        request, consumer = self._request, self._consumer
+    async def _start_offsets(self, pairs: list[TopicPartition]) -> Mapping[TopicPartition, int]:
+        request = self._request
+        consumer = self._consumer
         match request.start:
             case OffsetSpec.OFFSET_SPEC_EARLIEST:
                 starts = await consumer.beginning_offsets(pairs)
@@ -153,9 +166,9 @@ class _Subscription:
             starts[pair] = start.offset
         return starts
 
-    async def push(self, responses: Responses) -> None:
+    async def push_records(self, responses: SubscribeResponseSender) -> None:
         """Send records as they arrive, and stop at the end offsets if `until_end` is set."""
-        if self._request.until_end and not self._left:
+        if self._request.until_end and not self._remaining_end_offsets:
             return
         try:
             async for stored in self._consumer.stored_batches():
@@ -167,14 +180,15 @@ class _Subscription:
 
     def _is_read_to_the_end(self, stored: StoredBatch) -> bool:
         pair = TopicPartition(stored.topic, stored.partition)
-        end = self._left.get(pair)
+        end = self._remaining_end_offsets.get(pair)
         if end is not None and stored.end_offset >= end:
-            del self._left[pair]
-        return not self._left
+            del self._remaining_end_offsets[pair]
+        return not self._remaining_end_offsets
 
-    async def follow(self) -> None:
+    async def follow_new_partitions(self) -> None:
         """Subscribe to partitions that are added to the topic, from their first offset."""
-        name, known = self._request.topic, len(self._consumer.assignment)
+        name = self._request.topic
+        known = len(self._consumer.assignment)
         all_of_it = not self._request.partitions and not self._request.until_end
         while True:
             # Check before waiting, because partitions may have been added during the start.
@@ -183,4 +197,4 @@ class _Subscription:
                 known = len(topic.partitions)
                 pairs = [(name, number) for number in range(known)]
                 self._consumer.assign(pairs, start="earliest")
-            await self._view.changed()
+            await self._view.wait_for_change()

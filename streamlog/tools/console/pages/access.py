@@ -9,39 +9,43 @@ from typing import Final
 from starlette.responses import Response
 
 from streamlog.client import AccessChange, Acl, ApiKey, Operation, ResourceType, RoleMember, User
-from streamlog.model.access.entries import ANY, AccessEntry, Quota, resource_text
-from streamlog.tools.console.visit import Fields, Page, Visit
+from streamlog.model.access.entries import ANY, AccessEntry, Quota, describe_resource
+from streamlog.tools.console.visit import PageHandlers, PageVisit, RequestFields
 
 
-async def users(visit: Visit) -> Response:
+async def user_list(visit: PageVisit) -> Response:
     """List the users, including OpenID users and `*` if they have a role or a quota."""
     by_user: dict[str, dict[str, list[AccessEntry]]] = defaultdict(lambda: defaultdict(list))
     for entry in await visit.admin.describe_access():
         if isinstance(entry, User | RoleMember | ApiKey | Quota):
             name = entry.name if isinstance(entry, User) else entry.user
             by_user[name][type(entry).__name__].append(entry)
-    found = visit.matching(sorted(by_user.items()), lambda each: each[0])
+    found = visit.filter_by_search(sorted(by_user.items()), lambda each: each[0])
     return visit.page("users.html", users=visit.paged(found))
 
 
-async def acls(visit: Visit) -> Response:
+async def acl_list(visit: PageVisit) -> Response:
     """List the ACLs. If the query names a `user`, also show its permissions on one resource."""
     query = visit.query
     entries = [each for each in await visit.admin.describe_access() if isinstance(each, Acl)]
     decisions = None
     if query["user"]:
         name = query["name"].strip() or ANY
-        decisions = await visit.admin.check_access(_type(query), name, user=query["user"].strip())
+        decisions = await visit.admin.check_access(
+            _parse_resource_type(query), name, user=query["user"].strip()
+        )
     return visit.page(
         "acls.html",
-        acls=visit.paged(visit.matching(sorted(entries, key=lambda acl: acl.principal), str)),
+        acls=visit.paged(
+            visit.filter_by_search(sorted(entries, key=lambda acl: acl.principal), str)
+        ),
         decisions=decisions,
         operations=list(Operation),
-        resource_text=resource_text,
+        resource_text=describe_resource,
     )
 
 
-async def create_user(visit: Visit) -> Response:
+async def create_user(visit: PageVisit) -> Response:
     """Create a user with a password and roles."""
     form = visit.form
     # A role may have spaces, and commas if it is quoted, as the name of an LDAP group must be.
@@ -51,16 +55,16 @@ async def create_user(visit: Visit) -> Response:
         raise ValueError(f"roles is not a list of names separated by commas: {error}") from None
     roles = [role.strip() for role in typed if role.strip()]
     change = await visit.admin.create_user(form["name"].strip(), form["password"], roles=roles)
-    return _done(visit, change)
+    return _redirect_with_summary(visit, change)
 
 
-async def add_role(visit: Visit) -> Response:
+async def add_role(visit: PageVisit) -> Response:
     """Give a role to a user."""
     member = RoleMember(visit.form["role"].strip(), visit.form["member"].strip())
-    return _done(visit, await visit.admin.alter_access(put=[member]))
+    return _redirect_with_summary(visit, await visit.admin.alter_access(put=[member]))
 
 
-async def add_acl(visit: Visit) -> Response:
+async def add_acl(visit: PageVisit) -> Response:
     """Add an ACL. A name that ends with * is a prefix, and an empty name matches all resources."""
     form = visit.form
     if (operation := Operation.__members__.get(form["operation"])) is None:
@@ -70,31 +74,31 @@ async def add_acl(visit: Visit) -> Response:
     acl = Acl(
         form["principal"].strip(),
         operation,
-        _type(form),
+        _parse_resource_type(form),
         name[:-1] if prefixed else name,
         prefixed,
         deny=form["effect"] == "deny",
     )
-    return _done(visit, await visit.admin.alter_access(put=[acl]))
+    return _redirect_with_summary(visit, await visit.admin.alter_access(put=[acl]))
 
 
-async def remove(visit: Visit) -> Response:
+async def remove_entry(visit: PageVisit) -> Response:
     """Remove the entry that the form names. The node refuses a change that locks the visitor out."""
     key = visit.form["entry"]
     found = [each for each in await visit.admin.describe_access() if each.key == key]
     if not found:
         raise ValueError(f"there is no {key} any more")
     bare = [User(each.name) if isinstance(each, User) else each for each in found]
-    return _done(visit, await visit.admin.alter_access(remove=bare))
+    return _redirect_with_summary(visit, await visit.admin.alter_access(remove=bare))
 
 
-def _type(fields: Fields) -> ResourceType:
+def _parse_resource_type(fields: RequestFields) -> ResourceType:
     if (kind := ResourceType.__members__.get(fields["type"])) is None:
         raise ValueError(f"type must be one of {', '.join(ResourceType.__members__)}")
     return kind
 
 
-def _done(visit: Visit, change: AccessChange) -> Response:
+def _redirect_with_summary(visit: PageVisit, change: AccessChange) -> Response:
     """Redirect to the page, with a message that lists the added and removed entries."""
     sentences = [
         f"{verb}: {'; '.join(map(str, entries))}."
@@ -106,10 +110,12 @@ def _done(visit: Visit, change: AccessChange) -> Response:
         )
         if entries
     ]
-    return visit.done(" ".join(sentences) or "Nothing was changed.", visit.path)
+    return visit.redirect_with_message(" ".join(sentences) or "Nothing was changed.", visit.path)
 
 
 PAGES: Final = {
-    "/users": Page(users, {"create": create_user, "role": add_role, "remove": remove}),
-    "/users/acls": Page(acls, {"add": add_acl, "remove": remove}),
+    "/users": PageHandlers(
+        user_list, {"create": create_user, "role": add_role, "remove": remove_entry}
+    ),
+    "/users/acls": PageHandlers(acl_list, {"add": add_acl, "remove": remove_entry}),
 }

@@ -8,46 +8,51 @@ from typing import Any, Final
 from starlette.responses import Response
 
 from streamlog.client import GroupDescription, TopicPartition
-from streamlog.client.operate.places import bounds_of, offsets_at, outside, planned
-from streamlog.model.text import counted
-from streamlog.tools.console.charts import COUNT, SECONDS, chart, combined
-from streamlog.tools.console.cluster import by_lag, lags_of
-from streamlog.tools.console.decoding import Opened
-from streamlog.tools.console.group_state import stall_now, state_of
-from streamlog.tools.console.search import consumer_of, record_at
-from streamlog.tools.console.surveys import Survey
-from streamlog.tools.console.visit import Page, Visit
-from streamlog.tools.doctor.stalls import Stall, transaction_remark
+from streamlog.client.operate.places import (
+    bounds_of,
+    describe_out_of_range,
+    offsets_at,
+    plan_offset_reset,
+)
+from streamlog.model.text import format_count
+from streamlog.tools.console.charts import COUNT_SCALE, SECONDS_SCALE, build_chart, combine_series
+from streamlog.tools.console.cluster import lag_sort_key, lag_survey
+from streamlog.tools.console.decoding import DecodedRecord
+from streamlog.tools.console.group_state import current_stall, group_badge
+from streamlog.tools.console.search import page_consumer, record_at
+from streamlog.tools.console.surveys import ConsoleSurvey
+from streamlog.tools.console.visit import PageHandlers, PageVisit
+from streamlog.tools.doctor.stalls import GroupStall, transaction_remark
 
 
-async def group_list(visit: Visit) -> Response:
+async def group_list(visit: PageVisit) -> Response:
     """List the consumer groups. By default, the one that is furthest behind comes first."""
-    groups = visit.matching(await visit.admin.list_groups(), lambda group: group.name)
-    survey = await lags_of(visit)
+    groups = visit.filter_by_search(await visit.admin.list_groups(), lambda group: group.name)
+    survey = await lag_survey(visit)
     lags = survey.value or {}
     if visit.query["sort"] == "records":
-        groups.sort(key=lambda group: by_lag(lags.get(group.name))[1])
+        groups.sort(key=lambda group: lag_sort_key(lags.get(group.name))[1])
     elif visit.query["sort"] != "name":
-        groups.sort(key=lambda group: by_lag(lags.get(group.name)))
+        groups.sort(key=lambda group: lag_sort_key(lags.get(group.name)))
     most = max((lag.records or 0 for lag in lags.values()), default=0)
     return visit.page("groups.html", groups=visit.paged(groups), lags=lags, most=most)
 
 
-async def one_group(visit: Visit) -> Response:
+async def show_group(visit: PageVisit) -> Response:
     """Show one consumer group. The partitions with the oldest unread records come first."""
     name = visit.query["group"]
     group = await visit.admin.describe_group(name)
     partitions = sorted(group.partitions, key=lambda each: -(each.lag_seconds or 0))
-    stall = stall_now(group)
+    stall = current_stall(group)
     history, held = await asyncio.gather(
         visit.survey(("lag", name), lambda: visit.admin.metric_history(group=name)),
-        _held_record(visit, stall),
+        _read_held_record(visit, stall),
     )
     charts = {
-        title: chart({"Lag": combined(history.value or [], series, max)}, scale)
+        title: build_chart({"Lag": combine_series(history.value or [], series, max)}, scale)
         for title, series, scale in (
-            ("Lag in records", "lag_records", COUNT),
-            ("Lag in time", "lag_seconds", SECONDS),
+            ("Lag in records", "lag_records", COUNT_SCALE),
+            ("Lag in time", "lag_seconds", SECONDS_SCALE),
         )
     }
     return visit.page(
@@ -56,7 +61,7 @@ async def one_group(visit: Visit) -> Response:
         partitions=visit.paged(partitions),
         most=max((each.lag_records or 0 for each in partitions), default=0),
         stall=stall,
-        state=state_of(group, stall),
+        state=group_badge(group, stall),
         transaction_remark=transaction_remark(group),
         held=held,
         history=history,
@@ -64,17 +69,18 @@ async def one_group(visit: Visit) -> Response:
     )
 
 
-async def preview_reset(visit: Visit) -> Response:
+async def preview_reset(visit: PageVisit) -> Response:
     """Show the reset form, and a preview of the changes if the query has `to`.
 
     The form carries the previewed offsets, so the reset applies exactly those even if the logs
     grow.
     """
     group = await visit.admin.describe_group(visit.query["group"], lag=False)
-    changes, problem = None, None
+    changes = None
+    problem = None
     if visit.query["to"]:
         try:
-            changes = await _changes(visit, group)
+            changes = await _planned_offset_changes(visit, group)
         except ValueError as error:
             problem = error
     return visit.page(
@@ -87,7 +93,7 @@ async def preview_reset(visit: Visit) -> Response:
     )
 
 
-async def reset(visit: Visit) -> Response:
+async def reset_offsets(visit: PageVisit) -> Response:
     """Reset the group to the form's `offsets`, a list of TOPIC/PARTITION/OFFSET separated by
     spaces.
     """
@@ -95,11 +101,13 @@ async def reset(visit: Visit) -> Response:
     places = (word.split("/") for word in visit.form["offsets"].split())
     offsets = {(topic, int(partition)): int(offset) for topic, partition, offset in places}
     await visit.admin.reset_group_offsets(name, offsets)
-    notice = f"The group was reset in {counted(len(offsets), 'partition')}."
-    return visit.done(notice, "/group", group=name)
+    notice = f"The group was reset in {format_count(len(offsets), 'partition')}."
+    return visit.redirect_with_message(notice, "/group", group=name)
 
 
-async def _held_record(visit: Visit, stall: Stall) -> Survey[Opened | None] | None:
+async def _read_held_record(
+    visit: PageVisit, stall: GroupStall
+) -> ConsoleSurvey[DecodedRecord | None] | None:
     """Read the first record that a member holds unfinished, unless it holds none or a whole batch."""
     if not stall.holdings or not stall.holdings[0].is_one_record:
         return None
@@ -107,16 +115,19 @@ async def _held_record(visit: Visit, stall: Stall) -> Survey[Opened | None] | No
     pair = TopicPartition(held.topic, held.partition)
     offsets = range(held.start_offset, held.end_offset)
 
-    async def read() -> Opened | None:
+    async def read() -> DecodedRecord | None:
         record = await record_at(visit.client, pair, offsets)
-        return None if record is None else await visit.decoder().opened(record)
+        return None if record is None else await visit.new_decoder().opened(record)
 
     return await visit.reading_survey(("held", pair, offsets), read)
 
 
-async def _changes(visit: Visit, group: GroupDescription) -> list[dict[str, Any]]:
+async def _planned_offset_changes(
+    visit: PageVisit, group: GroupDescription
+) -> list[dict[str, Any]]:
     """Return a row for each partition whose committed offset the requested reset would change."""
-    topic, number = visit.query["topic"], visit.query.number("partition")
+    topic = visit.query["topic"]
+    number = visit.query.number("partition")
     place = visit.query.place("to")
     pairs = [
         (each.topic, each.partition)
@@ -126,16 +137,16 @@ async def _changes(visit: Visit, group: GroupDescription) -> list[dict[str, Any]
     if not pairs:
         raise ValueError("the group reads no such partition, and has no committed offset for it")
     bounds = await bounds_of(visit.admin, pairs)
-    async with visit.reading():
-        wanted = await offsets_at(visit.admin, lambda: consumer_of(visit.client), place, bounds)
-    if refused := outside(wanted, bounds):
+    async with visit.read_slot():
+        wanted = await offsets_at(visit.admin, lambda: page_consumer(visit.client), place, bounds)
+    if refused := describe_out_of_range(wanted, bounds):
         raise ValueError(f"out of range: offset {refused[0]}")
-    rows = planned(group.partitions, bounds, wanted)
+    rows = plan_offset_reset(group.partitions, bounds, wanted)
     return [row for row in rows if row["offset"] != row["new_offset"]]
 
 
 PAGES: Final = {
-    "/groups": Page(group_list),
-    "/group": Page(one_group),
-    "/group/reset": Page(preview_reset, {"reset": reset}),
+    "/groups": PageHandlers(group_list),
+    "/group": PageHandlers(show_group),
+    "/group/reset": PageHandlers(preview_reset, {"reset": reset_offsets}),
 }

@@ -7,8 +7,8 @@ from typing import Any, Final
 from starlette.responses import Response
 
 from streamlog.model.messaging.names import DEFAULT_VHOST
-from streamlog.model.text import counted
-from streamlog.tools.console.visit import Page, Visit
+from streamlog.model.text import format_count
+from streamlog.tools.console.visit import PageHandlers, PageVisit
 
 LISTED_MAX: Final = 1_000
 """A page fetches at most this many entries. Its search form finds the others."""
@@ -16,33 +16,36 @@ PREVIEW_BYTES: Final = 80
 PAYLOAD_BYTES: Final = 16 << 10
 
 
-async def overview(visit: Visit) -> Response:
+async def overview(visit: PageVisit) -> Response:
     """Show the totals, and the bindings between MQTT and topics."""
-    usage, bindings = await visit.admin.describe_mqtt(), await visit.admin.list_mqtt_bindings()
+    usage = await visit.admin.describe_mqtt()
+    bindings = await visit.admin.list_mqtt_bindings()
     return visit.page("mqtt_bindings.html", usage=usage, bindings=visit.paged(bindings))
 
 
-async def bind(visit: Visit) -> Response:
+async def bind(visit: PageVisit) -> Response:
     """Create a binding from an MQTT topic filter to a topic, or from a topic to MQTT."""
-    is_new = await visit.admin.bind_mqtt(**_binding(visit))
-    return visit.done(f"The binding {'was created' if is_new else 'exists already'}.", visit.path)
+    is_new = await visit.admin.bind_mqtt(**_binding_from_form(visit))
+    return visit.redirect_with_message(
+        f"The binding {'was created' if is_new else 'exists already'}.", visit.path
+    )
 
 
-async def unbind(visit: Visit) -> Response:
+async def unbind(visit: PageVisit) -> Response:
     """Delete the binding that the form's hidden fields describe."""
-    existed = await visit.admin.unbind_mqtt(**_binding(visit))
-    return visit.done(
+    existed = await visit.admin.unbind_mqtt(**_binding_from_form(visit))
+    return visit.redirect_with_message(
         f"The binding {'was removed' if existed else 'no longer exists'}.", visit.path
     )
 
 
-def _binding(visit: Visit) -> dict[str, Any]:
+def _binding_from_form(visit: PageVisit) -> dict[str, Any]:
     topics = {name: visit.form[name].strip() or None for name in ("to_topic", "from_topic")}
     vhost = visit.form["vhost"] or DEFAULT_VHOST
     return {"topic_filter": visit.form["topic_filter"] or None, "vhost": vhost, **topics}
 
 
-async def session_list(visit: Visit) -> Response:
+async def session_list(visit: PageVisit) -> Response:
     """List sessions. A search for one client id also shows all its subscriptions."""
     found = await visit.admin.list_mqtt_sessions(
         user=visit.query["user"] or None,
@@ -53,16 +56,18 @@ async def session_list(visit: Visit) -> Response:
     return visit.page("mqtt_sessions.html", sessions=visit.paged(found), most=LISTED_MAX)
 
 
-async def delete_session(visit: Visit) -> Response:
+async def delete_session(visit: PageVisit) -> Response:
     """Delete a session."""
     form = visit.form
     existed = await visit.admin.delete_mqtt_session(
         form["client"], user=form["user"], vhost=form["vhost"]
     )
-    return visit.done(f"The session {'was deleted' if existed else 'had ended'}.", visit.path)
+    return visit.redirect_with_message(
+        f"The session {'was deleted' if existed else 'had ended'}.", visit.path
+    )
 
 
-async def retained_list(visit: Visit) -> Response:
+async def retained_list(visit: PageVisit) -> Response:
     """List retained messages. A search for one topic shows more of its payload."""
     text = visit.query["q"] or "#"
     size = PREVIEW_BYTES if "+" in text or "#" in text else PAYLOAD_BYTES
@@ -70,18 +75,18 @@ async def retained_list(visit: Visit) -> Response:
     return visit.page("mqtt_retained.html", messages=visit.paged(found), most=LISTED_MAX)
 
 
-async def delete_retained(visit: Visit) -> Response:
+async def delete_retained(visit: PageVisit) -> Response:
     """Delete one retained message."""
     count = await visit.admin.delete_retained_messages(
         visit.form["topic"], vhost=visit.form["vhost"]
     )
-    return visit.done(
-        f"Deleted {counted(count, 'retained message')}.", visit.path, q=visit.query["q"]
+    return visit.redirect_with_message(
+        f"Deleted {format_count(count, 'retained message')}.", visit.path, q=visit.query["q"]
     )
 
 
 PAGES: Final = {
-    "/messaging/mqtt": Page(overview, {"bind": bind, "unbind": unbind}),
-    "/messaging/sessions": Page(session_list, {"delete": delete_session}),
-    "/messaging/retained": Page(retained_list, {"delete": delete_retained}),
+    "/messaging/mqtt": PageHandlers(overview, {"bind": bind, "unbind": unbind}),
+    "/messaging/sessions": PageHandlers(session_list, {"delete": delete_session}),
+    "/messaging/retained": PageHandlers(retained_list, {"delete": delete_retained}),
 }

@@ -16,26 +16,35 @@ from streamlog.client import (
     DeadLetterFilter,
     Series,
 )
-from streamlog.client.queues.admin import DEAD_LETTER_TOPIC
+from streamlog.client.queues.admin import DEAD_LETTER_TOPIC_SETTING
 from streamlog.client.queues.scheduled_count import scheduled_count
 from streamlog.client.queues.sqs_dead_letters import sqs_dead_letter_queue
 from streamlog.model.settings.queue import QUEUE_SETTINGS
-from streamlog.model.settings.setting import readable
-from streamlog.model.text import counted
-from streamlog.tools.console.charts import COUNT, STEP_MS, Chart, Points, chart, combined
+from streamlog.model.settings.setting import format_for_display
+from streamlog.model.text import format_count
+from streamlog.tools.console.charts import (
+    COUNT_SCALE,
+    STEP_MS,
+    Chart,
+    Points,
+    build_chart,
+    combine_series,
+)
 from streamlog.tools.console.decoding import Previews
-from streamlog.tools.console.visit import PAGE_ROWS, Page, Visit
+from streamlog.tools.console.visit import PAGE_ROWS, PageHandlers, PageVisit
 
-COUNTED_MAX: Final = 1_000
+DEAD_LETTERS_COUNTED_MAX: Final = 1_000
 """The most dead letters that are counted, because counting them means reading them."""
-REDRIVE_S: Final = 30
+REDRIVE_TIMEOUT_S: Final = 30
 FORM_SETTINGS: Final = ("lease.ms", "max.deliveries", "order")
 """The settings that the form for a new queue offers."""
 
 
-async def queue_list(visit: Visit) -> Response:
+async def queue_list(visit: PageVisit) -> Response:
     """List the queues, with their number of dead letters if the user may read those."""
-    queues = visit.paged(visit.matching(await visit.admin.list_queues(), lambda queue: queue.name))
+    queues = visit.paged(
+        visit.filter_by_search(await visit.admin.list_queues(), lambda queue: queue.name)
+    )
     names = [queue.name for queue in queues.rows if queue.totals.dead_letters]
 
     async def count() -> dict[str, int]:
@@ -43,7 +52,7 @@ async def queue_list(visit: Visit) -> Response:
         for name in names:
             with suppress(ClientError):
                 if (in_sqs := await sqs_dead_letter_queue(visit.admin, name)) is None:
-                    counts[name] = await _count(visit, name, DeadLetterFilter())
+                    counts[name] = await _count_dead_letters(visit, name, DeadLetterFilter())
                 elif in_sqs.messages is not None:
                     counts[name] = in_sqs.messages
         return counts
@@ -53,15 +62,16 @@ async def queue_list(visit: Visit) -> Response:
         "queues.html",
         queues=queues,
         dead=dead.value or {},
-        most=COUNTED_MAX,
-        defaults=_settings({}),
+        most=DEAD_LETTERS_COUNTED_MAX,
+        defaults=_readable_settings({}),
     )
 
 
-async def create(visit: Visit) -> Response:
+async def create_queue(visit: PageVisit) -> Response:
     """Create a queue. Without a topic in the form, it gets a topic of its own name."""
     form = visit.form
-    name, named_topic = form["name"].strip(), form["topic"].strip()
+    name = form["name"].strip()
+    named_topic = form["topic"].strip()
     is_new = await visit.admin.create_queue(
         name,
         topic=named_topic or name,
@@ -70,14 +80,15 @@ async def create(visit: Visit) -> Response:
         create_topic=not named_topic,
     )
     notice = f"Queue {name} was created." if is_new else f"Queue {name} exists already."
-    return visit.done(notice, "/queue", queue=name)
+    return visit.redirect_with_message(notice, "/queue", queue=name)
 
 
-async def one_queue(visit: Visit) -> Response:
+async def show_queue(visit: PageVisit) -> Response:
     """Show one queue, with its oldest dead letters whose error contains the query's `error`."""
-    name, error = visit.query["queue"], visit.query["error"]
+    name = visit.query["queue"]
+    error = visit.query["error"]
     queue = await visit.admin.describe_queue(name)
-    topic = queue.settings.get(DEAD_LETTER_TOPIC)
+    topic = queue.settings.get(DEAD_LETTER_TOPIC_SETTING)
     in_sqs = await sqs_dead_letter_queue(visit.admin, queue)
 
     async def find() -> tuple[list[tuple[DeadLetter, Previews]], int]:
@@ -85,9 +96,13 @@ async def one_queue(visit: Visit) -> Response:
             return [], 0
         where = DeadLetterFilter(error=error)
         letters = await visit.admin.list_dead_letters(name, where=where, limit=PAGE_ROWS)
-        count = len(letters) if len(letters) < PAGE_ROWS else await _count(visit, name, where)
-        previews = await visit.decoder().previews(letters)
-        return list(zip(map(_shortened, letters), previews, strict=True)), count
+        count = (
+            len(letters)
+            if len(letters) < PAGE_ROWS
+            else await _count_dead_letters(visit, name, where)
+        )
+        previews = await visit.new_decoder().previews(letters)
+        return list(zip(map(_without_contents, letters), previews, strict=True)), count
 
     dead, history, scheduled = await asyncio.gather(
         visit.reading_survey(("letters", name, error), find),
@@ -100,98 +115,104 @@ async def one_queue(visit: Visit) -> Response:
         dead=dead,
         dead_letter_topic=topic,
         in_sqs=in_sqs,
-        most=COUNTED_MAX,
-        settings=_settings(queue.settings),
+        most=DEAD_LETTERS_COUNTED_MAX,
+        settings=_readable_settings(queue.settings),
         history=history,
         scheduled=scheduled.value,
-        charts=_charts(history.value or [], queue.created_at_ms),
+        charts=_queue_charts(history.value or [], queue.created_at_ms),
     )
 
 
-async def peek(visit: Visit) -> Response:
+async def peek_messages(visit: PageVisit) -> Response:
     """Show the oldest messages, which stay in the queue."""
     queue = await visit.admin.describe_queue(visit.query["queue"])
-    async with visit.reading():
+    async with visit.read_slot():
         messages = await visit.admin.peek_queue(queue.name, PAGE_ROWS)
-        previews = await visit.decoder().previews(messages)
+        previews = await visit.new_decoder().previews(messages)
     return visit.page("queue_messages.html", queue=queue, messages=messages, previews=previews)
 
 
-async def pause(visit: Visit) -> Response:
+async def pause(visit: PageVisit) -> Response:
     """Stop deliveries. Workers may finish the messages that they have."""
     name = visit.query["queue"]
     await visit.admin.alter_queue(name, settings={"paused": "true"})
-    return visit.done(f"Queue {name} was paused.", visit.path, queue=name)
+    return visit.redirect_with_message(f"Queue {name} was paused.", visit.path, queue=name)
 
 
-async def resume(visit: Visit) -> Response:
+async def resume(visit: PageVisit) -> Response:
     """Resume deliveries, even if the queue's circuit breaker paused them."""
     name = visit.query["queue"]
     await visit.admin.alter_queue(name, reset=["paused"])
-    return visit.done(f"Queue {name} was resumed.", visit.path, queue=name)
+    return visit.redirect_with_message(f"Queue {name} was resumed.", visit.path, queue=name)
 
 
-async def purge(visit: Visit) -> Response:
+async def purge(visit: PageVisit) -> Response:
     """Drop all messages. The visitor must have typed the queue's name."""
     name = visit.query["queue"]
     if visit.form["confirm"].strip() != name:
         raise ValueError(f"type {name} to purge this queue; nothing was dropped")
     await visit.admin.purge_queue(name)
-    return visit.done(f"Queue {name} was purged.", visit.path, queue=name)
+    return visit.redirect_with_message(f"Queue {name} was purged.", visit.path, queue=name)
 
 
-async def redrive(visit: Visit) -> Response:
+async def redrive(visit: PageVisit) -> Response:
     """Redrive the dead letter with the form's `id`, or the oldest `count` that match the filter."""
-    name, error, form = visit.query["queue"], visit.query["error"], visit.form
+    name = visit.query["queue"]
+    error = visit.query["error"]
+    form = visit.form
     where = DeadLetterFilter(ids=[form["id"]] if form["id"] else None, error=error)
-    limit = form.number("count", 1, COUNTED_MAX) or 1
+    limit = form.number("count", 1, DEAD_LETTERS_COUNTED_MAX) or 1
     if in_sqs := await sqs_dead_letter_queue(visit.admin, name):
         raise ValueError(in_sqs.redrive_warning)
     try:
-        async with asyncio.timeout(REDRIVE_S):
+        async with asyncio.timeout(REDRIVE_TIMEOUT_S):
             count = await visit.admin.redrive_dead_letters(name, where=where, limit=limit)
     except TimeoutError:
         raise TimeoutError(
-            f"the redrive did not finish within {REDRIVE_S} s; the list shows the remaining dead letters"
+            f"the redrive did not finish within {REDRIVE_TIMEOUT_S} s; the list shows the remaining dead letters"
         ) from None
-    notice = f"Redrove {counted(count, 'dead letter')}."
-    return visit.done(notice, visit.path, queue=name, error=error)
+    notice = f"Redrove {format_count(count, 'dead letter')}."
+    return visit.redirect_with_message(notice, visit.path, queue=name, error=error)
 
 
-async def _count(visit: Visit, name: str, where: DeadLetterFilter) -> int:
+async def _count_dead_letters(visit: PageVisit, name: str, where: DeadLetterFilter) -> int:
     return await visit.admin.redrive_dead_letters(
-        name, where=where, limit=COUNTED_MAX, validate_only=True
+        name, where=where, limit=DEAD_LETTERS_COUNTED_MAX, validate_only=True
     )
 
 
-def _shortened(letter: DeadLetter) -> DeadLetter:
+def _without_contents(letter: DeadLetter) -> DeadLetter:
     """Drop a dead letter's contents, because the result of a background query stays in memory."""
     return replace(letter, key=None, value=None, headers=())
 
 
-def _settings(changed: Mapping[str, str]) -> dict[str, str]:
+def _readable_settings(changed: Mapping[str, str]) -> dict[str, str]:
     """Return all settings of a queue as people read them."""
     defaults = {key: each.format(each.default) for key, each in QUEUE_SETTINGS.items()}
     return {
-        key: readable(QUEUE_SETTINGS, key, text) for key, text in {**defaults, **changed}.items()
+        key: format_for_display(QUEUE_SETTINGS, key, text)
+        for key, text in {**defaults, **changed}.items()
     }
 
 
-def _charts(history: Sequence[Series], created_at_ms: int) -> dict[str, Chart | None]:
+def _queue_charts(history: Sequence[Series], created_at_ms: int) -> dict[str, Chart | None]:
     def points(name: str) -> Points:
         """Earlier points belong to a deleted queue of the same name."""
-        found = combined(history, f"queue_{name}", max)
+        found = combine_series(history, f"queue_{name}", max)
         return {at_ms: value for at_ms, value in found.items() if at_ms + STEP_MS > created_at_ms}
 
     depth = {"Backlog": points("backlog"), "Leased": points("leased")}
     rates = {"Acknowledged": points("acknowledged"), "Delivered": points("deliveries")}
-    return {"Depth": chart(depth, COUNT), "Messages per second": chart(rates, COUNT)}
+    return {
+        "Depth": build_chart(depth, COUNT_SCALE),
+        "Messages per second": build_chart(rates, COUNT_SCALE),
+    }
 
 
 PAGES: Final = {
-    "/queues": Page(queue_list, {"create": create}),
-    "/queue": Page(
-        one_queue, {"redrive": redrive, "pause": pause, "resume": resume, "purge": purge}
+    "/queues": PageHandlers(queue_list, {"create": create_queue}),
+    "/queue": PageHandlers(
+        show_queue, {"redrive": redrive, "pause": pause, "resume": resume, "purge": purge}
     ),
-    "/queue/messages": Page(peek),
+    "/queue/messages": PageHandlers(peek_messages),
 }

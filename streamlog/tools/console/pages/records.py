@@ -9,64 +9,77 @@ from starlette.responses import Response
 
 from streamlog.client import ConsumerRecord, TopicDescription, TopicPartition
 from streamlog.client.operate.places import bounds_of, offsets_at, readable_bounds
-from streamlog.model.places import clipped
-from streamlog.tools.console.pages.topics import figures, heading
+from streamlog.model.position_specs import clamp_offset
+from streamlog.tools.console.pages.topics import topic_heading_values, topic_size_and_rate
 from streamlog.tools.console.search import (
-    Filter,
-    Found,
-    Remaining,
-    consumer_of,
+    RemainingOffsets,
+    SearchFilter,
+    SearchPage,
     offsets_in,
+    page_consumer,
     record_at,
     search,
 )
-from streamlog.tools.console.visit import Page, Visit
+from streamlog.tools.console.visit import PageHandlers, PageVisit
 
-READ_S: Final = 10
+READ_TIMEOUT_S: Final = 10
 """The time limit for a read. Without it, a consumer would wait forever for a dead leader."""
-PRODUCE_MS: Final = 10_000
+PRODUCE_TIMEOUT_MS: Final = 10_000
 
 
-async def browse(visit: Visit) -> Response:
+async def browse(visit: PageVisit) -> Response:
     """Show one page of records, newest first, or oldest first if the query has `from`.
 
     The query's `cursor` names the offsets that the previous page left unsearched.
     """
-    top, query = await heading(visit), visit.query
+    top = await topic_heading_values(visit)
+    query = visit.query
     cursors = visit.session.cursors
 
-    async def find() -> tuple[Found, str, bool]:
+    async def find() -> tuple[SearchPage, str, bool]:
         is_held = False
         if not query["cursor"]:
-            remaining, is_held = await _chosen(visit, top["topic"])
+            remaining, is_held = await _offsets_to_search(visit, top["topic"])
         elif (kept := cursors.get(query["cursor"])) is not None:
             remaining = kept
         else:
             raise ValueError("this search has expired; search again")
         found = await search(
-            visit.client, visit.decoder(), remaining, _filter(visit), newest=not query["from"]
+            visit.client,
+            visit.new_decoder(),
+            remaining,
+            _filter_from_query(visit),
+            newest=not query["from"],
         )
         cursor = cursors.put(found.remaining, visit.caller) if found.remaining else ""
         return found, cursor, is_held
 
     result = await visit.reading_survey(visit.here(), find)
     return visit.page(
-        "topic_records.html", **top, **await figures(visit), result=result, offsets_in=offsets_in
+        "topic_records.html",
+        **top,
+        **await topic_size_and_rate(visit),
+        result=result,
+        offsets_in=offsets_in,
     )
 
 
-async def tail(visit: Visit) -> Response:
+async def tail(visit: PageVisit) -> Response:
     """Show the newest page of the records that arrived since `cursor`, and count the skipped ones.
 
     The browser polls once per second, so its traffic is bounded however fast the topic is written.
     """
     topic = await visit.admin.describe_topic(visit.query["topic"])
-    bounds = await readable_bounds(visit.admin, await bounds_of(visit.admin, _pairs(visit, topic)))
+    bounds = await readable_bounds(
+        visit.admin, await bounds_of(visit.admin, _selected_partitions(visit, topic))
+    )
     logs = {TopicPartition(*pair): range(*each) for pair, each in bounds.items()}
     before = visit.session.cursors.get(visit.query["cursor"]) or {}
     new = {pair: range(before.get(pair, log).stop, log.stop) for pair, log in logs.items()}
-    async with asyncio.timeout(READ_S), visit.reading():
-        found = await search(visit.client, visit.decoder(), new, _filter(visit), newest=True)
+    async with asyncio.timeout(READ_TIMEOUT_S), visit.read_slot():
+        found = await search(
+            visit.client, visit.new_decoder(), new, _filter_from_query(visit), newest=True
+        )
     visit.session.cursors.take(visit.query["cursor"])
     return visit.page(
         "tail.html",
@@ -78,30 +91,35 @@ async def tail(visit: Visit) -> Response:
     )
 
 
-async def one_record(visit: Visit) -> Response:
+async def show_record(visit: PageVisit) -> Response:
     """Show the first record at or after an offset."""
-    record = await _record(visit)
-    async with visit.reading():
-        opened = await visit.decoder().opened(record)
+    record = await _read_requested_record(visit)
+    async with visit.read_slot():
+        opened = await visit.new_decoder().opened(record)
     return visit.page("record.html", record=record, opened=opened)
 
 
-async def download(visit: Visit) -> Response:
+async def download_value(visit: PageVisit) -> Response:
     """Send a record's raw value, with a media type that browsers do not render."""
-    record = await _record(visit)
+    record = await _read_requested_record(visit)
     name = f"{record.topic}-{record.partition}-{record.offset}.bin"
     headers = {"Content-Disposition": f'attachment; filename="{name}"'}
     return Response(record.value or b"", headers=headers, media_type="application/octet-stream")
 
 
-async def new_record(visit: Visit) -> Response:
+async def show_produce_form(visit: PageVisit) -> Response:
     """Show the form that produces a record."""
-    return visit.page("topic_produce.html", **await heading(visit), **await figures(visit))
+    return visit.page(
+        "topic_produce.html",
+        **await topic_heading_values(visit),
+        **await topic_size_and_rate(visit),
+    )
 
 
-async def produce(visit: Visit) -> Response:
+async def produce(visit: PageVisit) -> Response:
     """Produce one record from the form."""
-    form, topic = visit.form, visit.query["topic"]
+    form = visit.form
+    topic = visit.query["topic"]
     headers = []
     for line in filter(str.strip, form["headers"].split("\n")):
         name, equals, text = line.partition("=")
@@ -116,46 +134,49 @@ async def produce(visit: Visit) -> Response:
             raise ValueError(
                 "the value is not hex; write two digits per byte, such as 00 ff 1a"
             ) from None
-    key, partition = form["key"].encode() or None, form.number("partition")
-    async with visit.client.producer(delivery_timeout_ms=PRODUCE_MS) as producer:
+    key = form["key"].encode() or None
+    partition = form.number("partition")
+    async with visit.client.producer(delivery_timeout_ms=PRODUCE_TIMEOUT_MS) as producer:
         at = await producer.send(topic, value, key=key, headers=headers, partition=partition)
     notice = f"The record is stored in partition {at.partition} at offset {at.offset}."
-    return visit.done(notice, "/topic", topic=topic)
+    return visit.redirect_with_message(notice, "/topic", topic=topic)
 
 
-def _filter(visit: Visit) -> Filter:
+def _filter_from_query(visit: PageVisit) -> SearchFilter:
     query = visit.query
-    return Filter(query["key"].encode(), query["value"].encode(), query["header"])
+    return SearchFilter(query["key"].encode(), query["value"].encode(), query["header"])
 
 
-def _pairs(visit: Visit, topic: TopicDescription) -> list[TopicPartition]:
+def _selected_partitions(visit: PageVisit, topic: TopicDescription) -> list[TopicPartition]:
     count = len(topic.partitions)
     number = visit.query.number("partition", 0, count - 1)
     return [TopicPartition(topic.name, n) for n in (range(count) if number is None else [number])]
 
 
-async def _chosen(visit: Visit, topic: TopicDescription) -> tuple[Remaining, bool]:
+async def _offsets_to_search(
+    visit: PageVisit, topic: TopicDescription
+) -> tuple[RemainingOffsets, bool]:
     """Return the offsets to search, and whether an open transaction holds further ones back."""
-    whole = await bounds_of(visit.admin, _pairs(visit, topic))
+    whole = await bounds_of(visit.admin, _selected_partitions(visit, topic))
     bounds = await readable_bounds(visit.admin, whole)
     starts = {}
     if visit.query["from"]:
         place = visit.query.place("from")
-        starts = await offsets_at(visit.admin, lambda: consumer_of(visit.client), place, bounds)
+        starts = await offsets_at(visit.admin, lambda: page_consumer(visit.client), place, bounds)
     remaining = {
-        TopicPartition(*pair): range(clipped(starts.get(pair, 0), log), log[1])
+        TopicPartition(*pair): range(clamp_offset(starts.get(pair, 0), log), log[1])
         for pair, log in bounds.items()
     }
     return remaining, bounds != whole
 
 
-async def _record(visit: Visit) -> ConsumerRecord:
+async def _read_requested_record(visit: PageVisit) -> ConsumerRecord:
     query = visit.query
     pair = TopicPartition(query["topic"], query.number("partition") or 0)
     offset = query.number("offset") or 0
     bounds = await bounds_of(visit.admin, [pair])
     (start, end), (_, stable) = bounds[pair], (await readable_bounds(visit.admin, bounds))[pair]
-    async with asyncio.timeout(READ_S), visit.reading():
+    async with asyncio.timeout(READ_TIMEOUT_S), visit.read_slot():
         record = (
             await record_at(visit.client, pair, range(offset, stable)) if offset >= start else None
         )
@@ -173,9 +194,9 @@ async def _record(visit: Visit) -> ConsumerRecord:
 
 
 PAGES: Final = {
-    "/topic": Page(browse),
-    "/topic/tail": Page(tail),
-    "/topic/produce": Page(new_record, {"produce": produce}),
-    "/record": Page(one_record),
-    "/record/value": Page(download),
+    "/topic": PageHandlers(browse),
+    "/topic/tail": PageHandlers(tail),
+    "/topic/produce": PageHandlers(show_produce_form, {"produce": produce}),
+    "/record": PageHandlers(show_record),
+    "/record/value": PageHandlers(download_value),
 }

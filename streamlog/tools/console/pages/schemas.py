@@ -19,62 +19,68 @@ from streamlog.client import (
     SubjectVersion,
 )
 from streamlog.model.errors import UNIMPLEMENTED, Reason
-from streamlog.model.subjects import NUMBER_MAX
+from streamlog.model.subjects import ID_AND_VERSION_MAX
 from streamlog.tools.console import schema_text
 from streamlog.tools.console.cluster import DESCRIBED_AT_ONCE
-from streamlog.tools.console.pages.topics import figures, heading
-from streamlog.tools.console.visit import Page, Visit
+from streamlog.tools.console.pages.topics import topic_heading_values, topic_size_and_rate
+from streamlog.tools.console.visit import PageHandlers, PageVisit
 
 FORMATS: Final = {"AVRO": "Avro", "PROTOBUF": "Protobuf", "JSON": "JSON Schema"}
 
 
 @dataclass(slots=True)
-class Details:
+class SubjectDetails:
     """The format and configuration of a subject, for the list of subjects. An unknown one is None."""
 
     format: str | None = None
     config: SubjectConfig | None = None
 
 
-async def subject_list(visit: Visit) -> Response:
+async def subject_list(visit: PageVisit) -> Response:
     """List the subjects that the visitor may describe."""
-    listed, unavailable = await _subjects(visit.admin)
-    rows = await _rows(visit, visit.matching(listed, lambda each: each.subject))
+    listed, unavailable = await _list_subjects(visit.admin)
+    rows = await _subject_list_values(
+        visit, visit.filter_by_search(listed, lambda each: each.subject)
+    )
     return visit.page("schemas.html", **rows, unavailable=unavailable)
 
 
-async def topic_subjects(visit: Visit) -> Response:
+async def topic_subjects(visit: PageVisit) -> Response:
     """List the subjects that serializers name after a topic, with or without a record's name."""
-    top = await heading(visit)
-    listed, unavailable = await _subjects(visit.admin, f"{top['topic'].name}-")
-    own = [each for each in listed if _belongs(each.subject, top["topic"].name)]
-    rows = await _rows(visit, own)
-    more = await figures(visit)
+    top = await topic_heading_values(visit)
+    listed, unavailable = await _list_subjects(visit.admin, f"{top['topic'].name}-")
+    own = [each for each in listed if _is_subject_of_topic(each.subject, top["topic"].name)]
+    rows = await _subject_list_values(visit, own)
+    more = await topic_size_and_rate(visit)
     return visit.page("topic_schemas.html", **top, **more, **rows, unavailable=unavailable)
 
 
-async def by_id(visit: Visit) -> Response:
+async def redirect_to_schema_id(visit: PageVisit) -> Response:
     """Redirect to a version that has the schema `id`. Subjects of the query's `topic` come first."""
-    schema_id = visit.query.number("id", 1, NUMBER_MAX)
+    schema_id = visit.query.number("id", 1, ID_AND_VERSION_MAX)
     if schema_id is None:
         raise ValueError("the address lacks the id of a schema")
     uses = await visit.admin.list_schema_uses(schema_id, include_deleted=True)
-    use = min(uses, key=lambda u: (not _belongs(u.subject, visit.query["topic"]), u.deleted))
+    use = min(
+        uses, key=lambda u: (not _is_subject_of_topic(u.subject, visit.query["topic"]), u.deleted)
+    )
     return RedirectResponse(visit.url("/subject", subject=use.subject, version=use.version), 303)
 
 
-async def one_subject(visit: Visit) -> Response:
+async def show_subject(visit: PageVisit) -> Response:
     """Show a subject's versions, and the schema of the query's `version` or the latest one."""
-    top = await _heading(visit)
-    number = visit.query.number("version", 1, NUMBER_MAX) or top["latest"].version
-    shown, refusal, lines = None, None, []
-    async with visit.reading():
+    top = await _subject_heading_values(visit)
+    number = visit.query.number("version", 1, ID_AND_VERSION_MAX) or top["latest"].version
+    shown = None
+    refusal = None
+    lines = []
+    async with visit.read_slot():
         try:
-            shown = await _version(visit, number)
-            lines = await asyncio.to_thread(schema_text.laid_out, shown.schema)
+            shown = await _fetch_version(visit, number)
+            lines = await asyncio.to_thread(schema_text.schema_lines, shown.schema)
         except PermissionDenied as error:
             refusal = error
-        return await _large_page(
+        return await _render_in_thread(
             visit,
             "subject_schema.html",
             **top,
@@ -86,23 +92,23 @@ async def one_subject(visit: Visit) -> Response:
         )
 
 
-async def compare(visit: Visit) -> Response:
+async def compare_versions(visit: PageVisit) -> Response:
     """Show what changed from the version `old` to `new`. The default is the latest change."""
-    top = await _heading(visit)
-    new = visit.query.number("new", 1, NUMBER_MAX) or top["latest"].version
+    top = await _subject_heading_values(visit)
+    new = visit.query.number("new", 1, ID_AND_VERSION_MAX) or top["latest"].version
     earlier = [each.version for each in top["versions"] if each.version < new]
-    old = visit.query.number("old", 1, NUMBER_MAX) or max(earlier, default=new)
-    async with visit.reading():
-        schemas = [(await _version(visit, number)).schema for number in (old, new)]
+    old = visit.query.number("old", 1, ID_AND_VERSION_MAX) or max(earlier, default=new)
+    async with visit.read_slot():
+        schemas = [(await _fetch_version(visit, number)).schema for number in (old, new)]
         lines = await asyncio.to_thread(
-            lambda: schema_text.changes(*map(schema_text.with_references, schemas))
+            lambda: schema_text.diff_lines(*map(schema_text.lines_with_references, schemas))
         )
-        return await _large_page(
+        return await _render_in_thread(
             visit, "subject_changes.html", **top, old=old, new=new, schemas=schemas, lines=lines
         )
 
 
-async def _subjects(admin: Admin, prefix: str = "") -> tuple[list[SubjectVersion], str]:
+async def _list_subjects(admin: Admin, prefix: str = "") -> tuple[list[SubjectVersion], str]:
     """Return the subjects, or the reason why this cluster cannot have any."""
     try:
         return await admin.list_subjects(prefix), ""
@@ -114,16 +120,19 @@ async def _subjects(admin: Admin, prefix: str = "") -> tuple[list[SubjectVersion
         raise
 
 
-def _belongs(subject: str, topic: str) -> bool:
+def _is_subject_of_topic(subject: str, topic: str) -> bool:
     """Return whether a subject is TOPIC-key, TOPIC-value or TOPIC-RECORD, with no hyphen in RECORD."""
     return subject.rpartition("-")[0] == topic
 
 
-async def _rows(visit: Visit, listed: Sequence[SubjectVersion]) -> dict[str, Any]:
+async def _subject_list_values(
+    visit: PageVisit, listed: Sequence[SubjectVersion]
+) -> dict[str, Any]:
     subjects = visit.paged(listed)
 
-    async def describe_all() -> dict[str, Details]:
-        pending, found = iter(subjects.rows), {each.subject: Details() for each in subjects.rows}
+    async def describe_all() -> dict[str, SubjectDetails]:
+        pending = iter(subjects.rows)
+        found = {each.subject: SubjectDetails() for each in subjects.rows}
 
         async def describe() -> None:
             for each in pending:
@@ -139,7 +148,7 @@ async def _rows(visit: Visit, listed: Sequence[SubjectVersion]) -> dict[str, Any
     return {"subjects": subjects, "details": details.value or {}}
 
 
-async def _heading(visit: Visit) -> dict[str, Any]:
+async def _subject_heading_values(visit: PageVisit) -> dict[str, Any]:
     """Return the values for the heading that the pages of a subject share. Raises SchemaUnknown."""
     name = visit.query["subject"]
     versions = await visit.admin.list_subject_versions(name, include_deleted=True)
@@ -151,12 +160,12 @@ async def _heading(visit: Visit) -> dict[str, Any]:
     }
 
 
-async def _version(visit: Visit, number: int) -> RegisteredSchema:
+async def _fetch_version(visit: PageVisit, number: int) -> RegisteredSchema:
     name = visit.query["subject"]
     return await visit.admin.get_subject_version(name, number, include_deleted=True)
 
 
-async def _large_page(visit: Visit, template: str, **values: object) -> Response:
+async def _render_in_thread(visit: PageVisit, template: str, **values: object) -> Response:
     """Render in a thread, because a schema may have thousands of lines."""
     return await asyncio.to_thread(
         visit.page, template, **values, formats=FORMATS, lines_max=schema_text.LINES_MAX
@@ -164,9 +173,9 @@ async def _large_page(visit: Visit, template: str, **values: object) -> Response
 
 
 PAGES: Final = {
-    "/schemas": Page(subject_list),
-    "/schema": Page(by_id),
-    "/subject": Page(one_subject),
-    "/subject/changes": Page(compare),
-    "/topic/schemas": Page(topic_subjects),
+    "/schemas": PageHandlers(subject_list),
+    "/schema": PageHandlers(redirect_to_schema_id),
+    "/subject": PageHandlers(show_subject),
+    "/subject/changes": PageHandlers(compare_versions),
+    "/topic/schemas": PageHandlers(topic_subjects),
 }

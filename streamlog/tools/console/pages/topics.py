@@ -11,25 +11,30 @@ from starlette.responses import Response
 from streamlog.client import ReplicaDescription, TopicRates
 from streamlog.client.operate.places import bounds_of
 from streamlog.model.internal_topics import is_internal
-from streamlog.model.settings.quantity import quantity_text
-from streamlog.model.settings.setting import readable
+from streamlog.model.settings.quantity import format_quantity
+from streamlog.model.settings.setting import format_for_display
 from streamlog.model.settings.topic import TOPIC_SETTINGS, TopicConfig
-from streamlog.tools.console.cluster import by_lag, lags_of, storage_of, traffic_charts
-from streamlog.tools.console.visit import PAGE_ROWS, Page, Visit
-from streamlog.tools.doctor.cleaning import holders_of, is_held, remarks, state_of
-from streamlog.tools.doctor.replicas import by_partition
+from streamlog.tools.console.cluster import lag_sort_key, lag_survey, storage_survey, traffic_charts
+from streamlog.tools.console.visit import PAGE_ROWS, PageHandlers, PageVisit
+from streamlog.tools.doctor.cleaning import (
+    cleaning_remarks,
+    cleaning_state,
+    is_postponed_by_queue,
+    queues_holding_retention,
+)
+from streamlog.tools.doctor.replicas import group_by_partition
 
 PARTITIONS_MAX: Final = 10_000
 REPLICAS_MAX: Final = 7
 
 
-async def topic_list(visit: Visit) -> Response:
+async def topic_list(visit: PageVisit) -> Response:
     """List the topics. Internal topics are omitted unless the query asks for them."""
     listed = await visit.admin.list_topics()
     listed = [each for each in listed if visit.query["internal"] or not is_internal(each.name)]
-    topics = visit.matching(listed, lambda topic: topic.name)
+    topics = visit.filter_by_search(listed, lambda topic: topic.name)
     rates, storage = await asyncio.gather(
-        visit.survey("rates", visit.admin.topic_rates), storage_of(visit)
+        visit.survey("rates", visit.admin.topic_rates), storage_survey(visit)
     )
     stored = storage.value.topics if storage.value else {}
     moving = {} if rates.value is None else defaultdict(TopicRates, rates.value)
@@ -40,38 +45,43 @@ async def topic_list(visit: Visit) -> Response:
     return visit.page("topics.html", topics=visit.paged(topics), stored=stored, rates=moving)
 
 
-async def new_topic(visit: Visit) -> Response:
+async def show_create_form(visit: PageVisit) -> Response:
     """Show the form that creates a topic."""
-    return visit.page("topic_new.html", retention=quantity_text(TopicConfig().retention_ms, "ms"))
+    return visit.page("topic_new.html", retention=format_quantity(TopicConfig().retention_ms, "ms"))
 
 
-async def create(visit: Visit) -> Response:
+async def create_topic(visit: PageVisit) -> Response:
     """Create a topic. An empty field gets the cluster's default."""
-    form, retention = visit.form, visit.form["retention.ms"].strip()
+    form = visit.form
+    retention = visit.form["retention.ms"].strip()
     topic = await visit.admin.create_topic(
         form["name"].strip(),
         partitions=form.number("partitions", 1, PARTITIONS_MAX) or 0,
         replication_factor=form.number("replicas", 1, REPLICAS_MAX) or 0,
         config={"retention.ms": retention} if retention else None,
     )
-    return visit.done(f"Topic {topic.name} was created.", "/topic", topic=topic.name)
+    return visit.redirect_with_message(
+        f"Topic {topic.name} was created.", "/topic", topic=topic.name
+    )
 
 
-async def heading(visit: Visit) -> dict[str, Any]:
+async def topic_heading_values(visit: PageVisit) -> dict[str, Any]:
     """Return the values for the heading that all pages of a topic share. Raises TopicUnknown."""
     topic = await visit.admin.describe_topic(visit.query["topic"])
-    config = {each.key: readable(TOPIC_SETTINGS, each.key, each.value) for each in topic.config}
+    config = {
+        each.key: format_for_display(TOPIC_SETTINGS, each.key, each.value) for each in topic.config
+    }
     return {"topic": topic, "config": config, "is_internal": is_internal(topic.name)}
 
 
-async def figures(visit: Visit) -> dict[str, Any]:
+async def topic_size_and_rate(visit: PageVisit) -> dict[str, Any]:
     """Return the topic's size and rate, for the heading of its pages.
 
     Call this last, so that the page's other requests do not wait behind these surveys.
     """
     name = visit.query["topic"]
     rates, storage = await asyncio.gather(
-        visit.survey("rates", visit.admin.topic_rates), storage_of(visit)
+        visit.survey("rates", visit.admin.topic_rates), storage_survey(visit)
     )
     return {
         "rate": None if rates.value is None else rates.value.get(name, TopicRates()),
@@ -79,10 +89,11 @@ async def figures(visit: Visit) -> dict[str, Any]:
     }
 
 
-async def partitions(visit: Visit) -> Response:
+async def show_partitions(visit: PageVisit) -> Response:
     """Show the topic's traffic, and the replicas of each partition with their compaction status."""
-    top = await heading(visit)
-    name, admin = top["topic"].name, visit.admin
+    top = await topic_heading_values(visit)
+    name = top["topic"].name
+    admin = visit.admin
     shown = visit.paged(top["topic"].partitions)
     pairs = [(name, each.partition) for each in shown.rows if each.leader_node_id]
 
@@ -93,13 +104,16 @@ async def partitions(visit: Visit) -> Response:
         visit.survey(("bounds", *pairs), lambda: bounds_of(admin, pairs)),
         visit.survey(("replicas", name), by_place),
         visit.survey(("traffic", name), lambda: admin.metric_history(topic=name)),
-        figures(visit),
+        topic_size_and_rate(visit),
     )
     stored = replicas.value or {}
     listed = [stored.get((p.partition, node)) for p in shown.rows for node in p.replica_node_ids]
-    peers, holders = by_partition(stored.values()), []
-    if is_held(stored.values()):
-        holders = holders_of(name, (await visit.survey("queues", admin.list_queues)).value or ())
+    peers = group_by_partition(stored.values())
+    holders = []
+    if is_postponed_by_queue(stored.values()):
+        holders = queues_holding_retention(
+            name, (await visit.survey("queues", admin.list_queues)).value or ()
+        )
     return visit.page(
         "topic_partitions.html",
         **top | more,
@@ -107,7 +121,7 @@ async def partitions(visit: Visit) -> Response:
         bounds=bounds.value or {},
         replicas=stored,
         cleaned=[
-            (r, state_of(r, peers[name, r.partition]), remarks(r.cleaning, holders))
+            (r, cleaning_state(r, peers[name, r.partition]), cleaning_remarks(r.cleaning, holders))
             for r in listed
             if r and r.cleaning
         ],
@@ -117,16 +131,18 @@ async def partitions(visit: Visit) -> Response:
     )
 
 
-async def readers(visit: Visit) -> Response:
+async def show_groups_and_queues(visit: PageVisit) -> Response:
     """Show the consumer groups and the queues that read the topic."""
-    top = await heading(visit)
+    top = await topic_heading_values(visit)
     lags, queues, more = await asyncio.gather(
-        lags_of(visit), visit.survey("queues", visit.admin.list_queues), figures(visit)
+        lag_survey(visit),
+        visit.survey("queues", visit.admin.list_queues),
+        topic_size_and_rate(visit),
     )
     name = top["topic"].name
     reading = [each for each in queues.value or () if name in [b.topic for b in each.bindings]]
     found = [lag for lag in (lags.value or {}).values() if name in lag.topics]
-    groups = visit.paged(sorted(found, key=by_lag))
+    groups = visit.paged(sorted(found, key=lag_sort_key))
     return visit.page(
         "topic_groups.html",
         queues=reading[:PAGE_ROWS],
@@ -137,15 +153,16 @@ async def readers(visit: Visit) -> Response:
     )
 
 
-async def settings(visit: Visit) -> Response:
+async def show_settings(visit: PageVisit) -> Response:
     """Show all settings of the topic, with their descriptions."""
-    top = await heading(visit) | await figures(visit)
+    top = await topic_heading_values(visit) | await topic_size_and_rate(visit)
     return visit.page("topic_settings.html", **top)
 
 
-async def alter(visit: Visit) -> Response:
+async def alter_settings(visit: PageVisit) -> Response:
     """Send only the settings that the visitor changed, because others may have changed the rest."""
-    form, name = visit.form, visit.query["topic"]
+    form = visit.form
+    name = visit.query["topic"]
     keys = [field.removeprefix("was:") for field in form if field.startswith("was:")]
     changed = {key: form[key].strip() for key in keys if form[key].strip() != form[f"was:{key}"]}
     if changed:
@@ -155,29 +172,34 @@ async def alter(visit: Visit) -> Response:
             unset=[key for key, text in changed.items() if not text],
         )
     notice = f"Saved: {', '.join(changed)}." if changed else "Nothing was changed."
-    return visit.done(notice, visit.path, topic=name)
+    return visit.redirect_with_message(notice, visit.path, topic=name)
 
 
-async def add_partitions(visit: Visit) -> Response:
+async def add_partitions(visit: PageVisit) -> Response:
     """Add partitions until the topic has the total that the form gives."""
-    name, count = visit.query["topic"], visit.form.number("partitions", 1, PARTITIONS_MAX) or 0
+    name = visit.query["topic"]
+    count = visit.form.number("partitions", 1, PARTITIONS_MAX) or 0
     await visit.admin.add_partitions(name, count)
-    return visit.done(f"{name} has {count} partitions now.", visit.path, topic=name)
+    return visit.redirect_with_message(
+        f"{name} has {count} partitions now.", visit.path, topic=name
+    )
 
 
-async def delete(visit: Visit) -> Response:
+async def delete_topic(visit: PageVisit) -> Response:
     """Delete the topic. The visitor must have typed its name."""
     name = visit.query["topic"]
     if visit.form["confirm"].strip() != name:
         raise ValueError(f"type {name} to delete this topic; nothing was deleted")
     await visit.admin.delete_topic(name)
-    return visit.done(f"Topic {name} was deleted.", "/topics")
+    return visit.redirect_with_message(f"Topic {name} was deleted.", "/topics")
 
 
 PAGES: Final = {
-    "/topics": Page(topic_list),
-    "/topics/new": Page(new_topic, {"create": create}),
-    "/topic/partitions": Page(partitions),
-    "/topic/groups": Page(readers),
-    "/topic/settings": Page(settings, {"alter": alter, "add": add_partitions, "delete": delete}),
+    "/topics": PageHandlers(topic_list),
+    "/topics/new": PageHandlers(show_create_form, {"create": create_topic}),
+    "/topic/partitions": PageHandlers(show_partitions),
+    "/topic/groups": PageHandlers(show_groups_and_queues),
+    "/topic/settings": PageHandlers(
+        show_settings, {"alter": alter_settings, "add": add_partitions, "delete": delete_topic}
+    ),
 }

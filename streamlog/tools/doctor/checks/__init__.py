@@ -1,4 +1,4 @@
-"""Decides what is wrong with a cluster, by a table of checks that are pure functions of `Facts`.
+"""Decides what is wrong with a cluster, by a table of checks that are pure functions of `ClusterFacts`.
 
 To add a check, write its function in this package, and add a row to `CHECKS` and to the table in
 docs/reference/doctor.md. Each command that it prints, also inside a sentence, needs a test that runs
@@ -28,7 +28,7 @@ from streamlog.tools.doctor.checks import (
     tiers,
     transactions,
 )
-from streamlog.tools.doctor.facts import Facts
+from streamlog.tools.doctor.facts import ClusterFacts
 from streamlog.tools.doctor.finding import Finding, Severity, Symptom
 
 FINDINGS_PER_CHECK_MAX: Final = 5
@@ -40,7 +40,7 @@ class Check:
     """One check of the doctor. Each has a row in the table in docs/reference/doctor.md."""
 
     severity: Severity
-    find: Callable[[Facts], Iterable[Symptom]]
+    find: Callable[[ClusterFacts], Iterable[Symptom]]
     """The function that yields the check's symptoms, worst first."""
     impact: str
 
@@ -189,7 +189,7 @@ CHECKS: Final = (
 # fmt: on
 
 
-def judge(facts: Facts) -> list[Finding]:
+def run_checks(facts: ClusterFacts) -> list[Finding]:
     """Run all checks on the facts, and return the findings in the order of CHECKS."""
     findings = []
     for check in CHECKS:

@@ -10,15 +10,21 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final
 
 from streamlog.model.errors import Reason
-from streamlog.model.text import duration_text, size_text
-from streamlog.tools.doctor.cleaning import State, holders_of, is_held, postponement, state_of
-from streamlog.tools.doctor.facts import Facts
+from streamlog.model.text import format_duration, format_size
+from streamlog.tools.doctor.cleaning import (
+    ReplicaCleaningState,
+    cleaning_state,
+    is_postponed_by_queue,
+    postponement_reason,
+    queues_holding_retention,
+)
+from streamlog.tools.doctor.facts import ClusterFacts
 from streamlog.tools.doctor.finding import Symptom, command
 
 if TYPE_CHECKING:
     from streamlog.client import ReplicaCleaning, ReplicaDescription
 
-_AFTER_FAILURE: Final = {
+_ADVICE_BY_FAILURE: Final = {
     Reason.DISK_FULL.name: (
         "Free disk space on the node. A pass needs room for one more file of the topic's"
         " segment.bytes, and frees space only after it has written that file."
@@ -32,22 +38,24 @@ _AFTER_FAILURE: Final = {
         " and trim the partition past the batch."
     ),
 }
-_AFTER_OTHER_FAILURE: Final = "Check the node's disk, and search its log for cleaning_failed."
+_DEFAULT_FAILURE_ADVICE: Final = "Check the node's disk, and search its log for cleaning_failed."
 
 
-def _in_state(facts: Facts, state: State) -> list[tuple[ReplicaDescription, ReplicaCleaning]]:
+def _replicas_in_state(
+    facts: ClusterFacts, state: ReplicaCleaningState
+) -> list[tuple[ReplicaDescription, ReplicaCleaning]]:
     """Return the replicas that are in this state, beginning with the one that has waited longest."""
-    found = [(r, r.cleaning) for r in facts.replicas if r.cleaning and state_of(r) is state]
+    found = [(r, r.cleaning) for r in facts.replicas if r.cleaning and cleaning_state(r) is state]
     return sorted(found, key=lambda each: -max(each[1].due_ms, each[1].postponed_ms))
 
 
-def _name(replica: ReplicaDescription) -> str:
+def _partition_name(replica: ReplicaDescription) -> str:
     return f"{replica.topic}/{replica.partition}"
 
 
-def _next_step(node_id: int, cleaning: ReplicaCleaning) -> str:
+def _cleaning_advice(node_id: int, cleaning: ReplicaCleaning) -> str:
     if cleaning.failure:
-        advice = _AFTER_FAILURE.get(cleaning.failure_reason, _AFTER_OTHER_FAILURE)
+        advice = _ADVICE_BY_FAILURE.get(cleaning.failure_reason, _DEFAULT_FAILURE_ADVICE)
         return f"{advice} The cleaner tries again by itself."
     if cleaning.waits_for_transaction:
         return f"End the open transaction of {cleaning.waits_for_transaction}, which the pass waits for."
@@ -62,11 +70,11 @@ def _next_step(node_id: int, cleaning: ReplicaCleaning) -> str:
     )
 
 
-def compaction_blocks_readers(facts: Facts) -> Iterator[Symptom]:
+def compaction_blocks_readers(facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the leaders that refuse readers of older records until they have compacted further."""
-    for replica, cleaning in _in_state(facts, State.BLOCKS_READERS):
+    for replica, cleaning in _replicas_in_state(facts, ReplicaCleaningState.BLOCKS_READERS):
         failure = f", and its cleaner fails: {cleaning.failure}" if cleaning.failure else ""
-        remedy = _next_step(replica.node_id, cleaning)
+        remedy = _cleaning_advice(replica.node_id, cleaning)
         if any(
             each.cleaning and not each.cleaning.refuses_readers
             for each in facts.partitions[replica.topic, replica.partition]
@@ -76,52 +84,56 @@ def compaction_blocks_readers(facts: Facts) -> Iterator[Symptom]:
                 f" ({command('node maintenance', replica.node_id, 'on')})."
             )
         yield Symptom(
-            f"node {replica.node_id} leads {_name(replica)}, but refuses readers of older records"
+            f"node {replica.node_id} leads {_partition_name(replica)}, but refuses readers of older records"
             f" until it has caught up with its compaction{failure}",
             remedy,
             command("topic describe", replica.topic),
         )
 
 
-def cleaner_failing(facts: Facts) -> Iterator[Symptom]:
+def cleaner_failing(facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the replicas whose last cleaning pass failed."""
-    for replica, cleaning in _in_state(facts, State.FAILING):
+    for replica, cleaning in _replicas_in_state(facts, ReplicaCleaningState.FAILING):
         yield Symptom(
-            f"node {replica.node_id} cannot clean {_name(replica)}: {cleaning.failure}",
-            _next_step(replica.node_id, cleaning),
+            f"node {replica.node_id} cannot clean {_partition_name(replica)}: {cleaning.failure}",
+            _cleaning_advice(replica.node_id, cleaning),
             command("topic describe", replica.topic),
         )
 
 
-def cleaner_behind(facts: Facts) -> Iterator[Symptom]:
+def cleaner_behind(facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the replicas whose cleaning pass is long overdue."""
-    for replica, cleaning in _in_state(facts, State.BEHIND):
+    for replica, cleaning in _replicas_in_state(facts, ReplicaCleaningState.BEHIND):
         yield Symptom(
-            f"the cleaning of {_name(replica)} on node {replica.node_id} has been due for"
-            f" {duration_text(cleaning.due_ms)}, with {size_text(cleaning.uncleaned_bytes)} uncleaned"
+            f"the cleaning of {_partition_name(replica)} on node {replica.node_id} has been due for"
+            f" {format_duration(cleaning.due_ms)}, with {format_size(cleaning.uncleaned_bytes)} uncleaned"
             + (
                 ", and the replica refuses readers of older records"
                 if cleaning.refuses_readers
                 else ""
             ),
-            _next_step(replica.node_id, cleaning),
+            _cleaning_advice(replica.node_id, cleaning),
             command("topic describe", replica.topic),
         )
 
 
-def compaction_postponed(facts: Facts) -> Iterator[Symptom]:
+def compaction_postponed(facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the partitions whose leader has long been unable to order a compaction."""
-    for replica, cleaning in _in_state(facts, State.POSTPONED):
-        holders = holders_of(replica.topic, facts.queues) if is_held([replica]) else []
+    for replica, cleaning in _replicas_in_state(facts, ReplicaCleaningState.POSTPONED):
+        holders = (
+            queues_holding_retention(replica.topic, facts.queues)
+            if is_postponed_by_queue([replica])
+            else []
+        )
         yield Symptom(
-            f"node {replica.node_id} has ordered no cleaning of {_name(replica)} for"
-            f" {duration_text(cleaning.postponed_ms)}, because {postponement(cleaning, holders)}",
-            _end_postponement(cleaning),
+            f"node {replica.node_id} has ordered no cleaning of {_partition_name(replica)} for"
+            f" {format_duration(cleaning.postponed_ms)}, because {postponement_reason(cleaning, holders)}",
+            _postponement_advice(cleaning),
             command("queue describe", holders[0]) if holders else "",
         )
 
 
-def _end_postponement(cleaning: ReplicaCleaning) -> str:
+def _postponement_advice(cleaning: ReplicaCleaning) -> str:
     if cleaning.postponed_by == "queue":
         return (
             "Start more workers for that queue, or unset its hold.retention if it may skip values"

@@ -4,15 +4,22 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from streamlog.model.access.entries import USER
-from streamlog.tools.doctor.facts import CLUSTER, DEAD_LETTERS, EXCHANGES, Cause, Facts, Gap
-from streamlog.tools.doctor.finding import Symptom, command, first_of
+from streamlog.model.access.entries import USER_PREFIX
+from streamlog.tools.doctor.facts import (
+    CLUSTER_SUBJECT,
+    DEAD_LETTERS_SUBJECT,
+    EXCHANGES_SUBJECT,
+    ClusterFacts,
+    GapCause,
+    SurveyGap,
+)
+from streamlog.tools.doctor.finding import Symptom, command, join_first_names
 
 
-def cluster_unreachable(facts: Facts) -> Iterator[Symptom]:
+def cluster_unreachable(facts: ClusterFacts) -> Iterator[Symptom]:
     """Report that no node answered the request to describe the cluster."""
     for gap in facts.gaps:
-        if (gap.subject, gap.cause) == (CLUSTER, Cause.FAILURE):
+        if (gap.subject, gap.cause) == (CLUSTER_SUBJECT, GapCause.FAILURE):
             yield Symptom(
                 f"no node answers ({gap.detail})",
                 "Check the addresses and TLS settings, and that the nodes are running. A node that has"
@@ -22,53 +29,53 @@ def cluster_unreachable(facts: Facts) -> Iterator[Symptom]:
             )
 
 
-def login_refused(facts: Facts) -> Iterator[Symptom]:
+def login_refused(facts: ClusterFacts) -> Iterator[Symptom]:
     """Report that the credentials are missing, wrong, expired or revoked."""
-    if refused := [gap for gap in facts.gaps if gap.cause is Cause.LOGIN]:
+    if refused := [gap for gap in facts.gaps if gap.cause is GapCause.LOGIN]:
         yield Symptom(
             f"the cluster requires a valid login ({refused[0].detail})",
             "Pass --user and --password-file, or --token-file, or use a profile that sets them.",
         )
 
 
-def not_permitted(facts: Facts) -> Iterator[Symptom]:
+def not_permitted(facts: ClusterFacts) -> Iterator[Symptom]:
     """Report the parts of the cluster that were not checked because the user may not see them."""
-    denied = [gap for gap in facts.gaps if gap.cause is Cause.RIGHTS]
-    if undescribed := [gap for gap in denied if not gap.subject.startswith(DEAD_LETTERS)]:
-        user = facts.principal.removeprefix(USER)
-        more = {"exchange": "*"} if any(gap.subject == EXCHANGES for gap in denied) else {}
+    denied = [gap for gap in facts.gaps if gap.cause is GapCause.RIGHTS]
+    if undescribed := [gap for gap in denied if not gap.subject.startswith(DEAD_LETTERS_SUBJECT)]:
+        user = facts.principal.removeprefix(USER_PREFIX)
+        more = {"exchange": "*"} if any(gap.subject == EXCHANGES_SUBJECT for gap in denied) else {}
         yield Symptom(
-            _unchecked(undescribed),
+            _not_permitted_text(undescribed),
             "An administrator can let this user describe the cluster, all topics and all groups."
             " An ACL that denies this must be removed, because it overrides one that allows it.",
             command("acl allow --cluster", user, operation="describe", topic="*", group="*", **more)
             if user
             else "",
         )
-    if unread := [gap for gap in denied if gap.subject.startswith(DEAD_LETTERS)]:
+    if unread := [gap for gap in denied if gap.subject.startswith(DEAD_LETTERS_SUBJECT)]:
         yield Symptom(
-            _unchecked(unread),
+            _not_permitted_text(unread),
             "Dead letters are counted by reading them. An administrator can let this user read the"
             " dead-letter topic.",
         )
 
 
-def _unchecked(denied: list[Gap]) -> str:
-    subjects = first_of(gap.subject for gap in denied)
+def _not_permitted_text(denied: list[SurveyGap]) -> str:
+    subjects = join_first_names(gap.subject for gap in denied)
     return f"not checked for lack of permissions: {subjects} ({denied[0].detail})"
 
 
-def not_checked(facts: Facts) -> Iterator[Symptom]:
+def not_checked(facts: ClusterFacts) -> Iterator[Symptom]:
     """Report failed requests, except those that `node_silent` already covers."""
     silent = {node.address for node in facts.nodes if facts.health.get(node.node_id) is None}
     if failed := [
         gap
         for gap in facts.gaps
-        if gap.cause is Cause.FAILURE
-        and gap.subject != CLUSTER
+        if gap.cause is GapCause.FAILURE
+        and gap.subject != CLUSTER_SUBJECT
         and gap.subject.split()[-1] not in silent
     ]:
-        subjects = first_of(dict.fromkeys(gap.subject for gap in failed))
+        subjects = join_first_names(dict.fromkeys(gap.subject for gap in failed))
         yield Symptom(
             f"not checked: {subjects} ({failed[0].detail})",
             "Fix any other problems in this report, and run the doctor again.",

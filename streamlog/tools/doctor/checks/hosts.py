@@ -7,13 +7,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from streamlog.model.text import counted
+from streamlog.model.text import format_count
 from streamlog.tools.doctor.checks.nodes import active_nodes, one_per_host
-from streamlog.tools.doctor.facts import Facts
-from streamlog.tools.doctor.finding import Symptom, command, first_of, nodes_named
+from streamlog.tools.doctor.facts import ClusterFacts
+from streamlog.tools.doctor.finding import Symptom, command, join_first_names, nodes_phrase
 
 
-def replicas_share_host(facts: Facts) -> Iterator[Symptom]:
+def replicas_share_host(facts: ClusterFacts) -> Iterator[Symptom]:
     """Report the partitions that have several replicas on one host."""
     factors = {topic.name: topic.replication_factor for topic in facts.topics}
     hosts = {node.node_id: node.host for node in facts.nodes if node.host}
@@ -25,15 +25,15 @@ def replicas_share_host(facts: Facts) -> Iterator[Symptom]:
             names.append(f"{topic}/{number}")
     if names:
         yield Symptom(
-            f"{counted(len(names), 'partition')} with several replicas on one host:"
-            f" {first_of(sorted(names))}",
+            f"{format_count(len(names), 'partition')} with several replicas on one host:"
+            f" {join_first_names(sorted(names))}",
             "Rebalancing moves them apart. If there are fewer hosts than replicas, first add a host"
             " or lower the topic's replication factor.",
             command("cluster rebalance --yes"),
         )
 
 
-def controllers_share_host(facts: Facts) -> Iterator[Symptom]:
+def controllers_share_host(facts: ClusterFacts) -> Iterator[Symptom]:
     """Report that several controllers run on one host."""
     controllers = [node.node_id for node in facts.nodes if node.controller]
     apart = one_per_host(facts, controllers)
@@ -42,7 +42,7 @@ def controllers_share_host(facts: Facts) -> Iterator[Symptom]:
     wanted = one_per_host(facts, [*apart, *active_nodes(facts)])[: len(controllers)]
     has_enough = len(wanted) == len(controllers)
     yield Symptom(
-        f"the controllers, {nodes_named(controllers)}, run on only {counted(len(apart), 'host')}",
+        f"the controllers, {nodes_phrase(controllers)}, run on only {format_count(len(apart), 'host')}",
         f"{'Choose' if has_enough else 'Add a host, and choose'} controllers on different hosts.",
         command("cluster controllers", *sorted(wanted)) if has_enough else "",
     )

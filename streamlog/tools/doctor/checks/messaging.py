@@ -6,11 +6,11 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final
 
 from streamlog.model.messaging.entities import is_dead_letter_queue
-from streamlog.model.messaging.mqtt_topics import filter_of_pattern, intended_key
-from streamlog.model.text import counted, duration_text, size_text
+from streamlog.model.messaging.mqtt_topics import filter_of_pattern, to_amqp_wildcards
+from streamlog.model.text import format_count, format_duration, format_size
 from streamlog.tools.doctor.checks.queues import UNATTENDED_MS
-from streamlog.tools.doctor.facts import Facts
-from streamlog.tools.doctor.finding import Symptom, command, first_of
+from streamlog.tools.doctor.facts import ClusterFacts
+from streamlog.tools.doctor.finding import Symptom, command, join_first_names
 
 if TYPE_CHECKING:
     from streamlog.client import Exchange, MessagingBinding, MessagingQueue
@@ -21,46 +21,46 @@ BLOCKED_MS: Final = 5_000
 CATALOG_PERCENT_MAX: Final = 80
 
 
-def queue_without_host(facts: Facts) -> Iterator[Symptom]:
+def queue_without_host(facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the queues that no node runs, including those of topic sources and delayed exchanges."""
     by_cause: dict[str, list[str]] = {}
-    for label, why, _ in _having(facts, "no_host"):
+    for label, why, _ in _objects_with_problem(facts, "no_host"):
         by_cause.setdefault(why, []).append(label)
     for why, labels in by_cause.items():
         yield Symptom(
-            f"{first_of(labels)}: {why}",
+            f"{join_first_names(labels)}: {why}",
             "A queue moves within seconds after a node has failed. If this lasts, remove the cause,"
             " and check that the partitions of __queues and __messaging have leaders.",
         )
 
 
-def messages_without_consumers(facts: Facts) -> Iterator[Symptom]:
+def messages_without_consumers(facts: ClusterFacts) -> Iterator[Symptom]:
     """Find old messages that nobody consumes, except in queues that are meant to let them expire."""
-    for queue, age_ms in _with_old_messages(facts):
+    for queue, age_ms in _queues_with_old_messages(facts):
         expires = queue.arguments.keys() & {"x-message-ttl", "x-expires"}
         if not queue.ready or queue.consumers or queue.unacknowledged or expires:
             continue
         if is_dead_letter_queue(queue.name):
             yield Symptom(
-                f"{_label('queue', queue)} has {counted(queue.ready, 'dead letter')}, the oldest"
-                f" from {duration_text(age_ms)} ago",
+                f"{_label('queue', queue)} has {format_count(queue.ready, 'dead letter')}, the oldest"
+                f" from {format_duration(age_ms)} ago",
                 "Receive them with a Service Bus client to see why they failed. If nobody needs"
                 " them, purge the queue. Do not delete it, because its entity needs it.",
                 command("messaging queue purge", queue.name, vhost=queue.vhost),
             )
         else:
             yield Symptom(
-                f"{_label('queue', queue)} has no consumers, and {counted(queue.ready, 'message')}"
-                f" ready, the oldest from {duration_text(age_ms)} ago",
+                f"{_label('queue', queue)} has no consumers, and {format_count(queue.ready, 'message')}"
+                f" ready, the oldest from {format_duration(age_ms)} ago",
                 "Start its consumers. If nobody needs the queue any more, delete it.",
                 command("messaging queue delete", queue.name, vhost=queue.vhost),
             )
 
 
-def old_message_holds_disk(facts: Facts) -> Iterator[Symptom]:
+def old_message_holds_disk(facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the queues in which one old message keeps many finished messages on disk."""
     leaders = {each.topic: each for each in facts.replicas if each.role == "leader"}
-    for queue, age_ms in _with_old_messages(facts):
+    for queue, age_ms in _queues_with_old_messages(facts):
         if queue.ready is None or (log := leaders.get(queue.topic)) is None:
             continue
         stored = max(1, log.committed_end_offset - log.start_offset)
@@ -68,8 +68,8 @@ def old_message_holds_disk(facts: Facts) -> Iterator[Symptom]:
         held_bytes = log.size_bytes * finished // stored
         if 2 * finished > stored and held_bytes >= HELD_BYTES_MIN:
             yield Symptom(
-                f"{_label('queue', queue)} has a message from {duration_text(age_ms)} ago, which keeps"
-                f" {counted(finished, 'finished message')} (about {size_text(held_bytes)}) on disk",
+                f"{_label('queue', queue)} has a message from {format_duration(age_ms)} ago, which keeps"
+                f" {format_count(finished, 'finished message')} (about {format_size(held_bytes)}) on disk",
                 "Find the consumer that does not acknowledge it, and run streamlog messaging"
                 " connection close ID. A message that is requeued forever, or whose priority is too"
                 " low to get a turn, has the same effect.",
@@ -77,9 +77,9 @@ def old_message_holds_disk(facts: Facts) -> Iterator[Symptom]:
             )
 
 
-def exchange_missing(facts: Facts) -> Iterator[Symptom]:
+def exchange_missing(facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the dead-letter exchanges and alternate exchanges that do not exist."""
-    for label, why, _ in _having(facts, "missing_exchange"):
+    for label, why, _ in _objects_with_problem(facts, "missing_exchange"):
         yield Symptom(
             f"{label}: {why}",
             "Start the application that declares the exchange, or run streamlog messaging exchange"
@@ -88,9 +88,9 @@ def exchange_missing(facts: Facts) -> Iterator[Symptom]:
         )
 
 
-def exchange_leads_nowhere(facts: Facts) -> Iterator[Symptom]:
+def exchange_leads_nowhere(facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the dead-letter exchanges and alternate exchanges that have no destination."""
-    for label, why, _ in _having(facts, "dead_end"):
+    for label, why, _ in _objects_with_problem(facts, "dead_end"):
         yield Symptom(
             f"{label}: {why}",
             "Create a queue for these messages if there is none. Unless they use the default exchange,"
@@ -99,7 +99,7 @@ def exchange_leads_nowhere(facts: Facts) -> Iterator[Symptom]:
         )
 
 
-def bound_topic_missing(facts: Facts) -> Iterator[Symptom]:
+def bound_topic_missing(facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the bindings whose topic was deleted."""
     for each in facts.messaging.topic_bindings:
         if why := each.problems.get("missing_topic"):
@@ -111,7 +111,7 @@ def bound_topic_missing(facts: Facts) -> Iterator[Symptom]:
             )
 
 
-def binding_key_mistaken(facts: Facts) -> Iterator[Symptom]:
+def binding_key_mistaken(facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the binding keys and record keys that are written with MQTT's slashes or NATS's `>`."""
     for each in facts.messaging.topic_bindings:
         if not (why := each.problems.get("mistaken_key")):
@@ -124,7 +124,7 @@ def binding_key_mistaken(facts: Facts) -> Iterator[Symptom]:
             )
         else:
             to = {"to_topic": each.destination, "vhost": each.vhost}
-            meant = filter_of_pattern(intended_key(each.key))
+            meant = filter_of_pattern(to_amqp_wildcards(each.key))
             yield Symptom(
                 problem,
                 f"Delete the binding with the command below. Then run {command('mqtt bind', meant, **to)}",
@@ -132,9 +132,9 @@ def binding_key_mistaken(facts: Facts) -> Iterator[Symptom]:
             )
 
 
-def owner_lacks_permission(facts: Facts) -> Iterator[Symptom]:
+def owner_lacks_permission(facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the bindings and dead-letter exchanges that their owners may no longer use."""
-    for label, why, _ in _having(facts, "owner_denied"):
+    for label, why, _ in _objects_with_problem(facts, "owner_denied"):
         yield Symptom(
             f"{label}: {why}",
             "Grant the permission again, or repeat the declaration as a user who has it. That user"
@@ -142,9 +142,9 @@ def owner_lacks_permission(facts: Facts) -> Iterator[Symptom]:
         )
 
 
-def messages_not_forwarded(facts: Facts) -> Iterator[Symptom]:
+def messages_not_forwarded(facts: ClusterFacts) -> Iterator[Symptom]:
     """Find dead letters, delayed messages and records that their destinations do not take."""
-    for label, why, _ in _having(facts, "not_forwarded"):
+    for label, why, _ in _objects_with_problem(facts, "not_forwarded"):
         yield Symptom(
             f"{label}: {why}",
             "Remove the cause, for example by consuming from a full queue. Forwarding then"
@@ -152,7 +152,7 @@ def messages_not_forwarded(facts: Facts) -> Iterator[Symptom]:
         )
 
 
-def subscriber_behind(facts: Facts) -> Iterator[Symptom]:
+def subscriber_behind(facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the subscriptions of STOMP and JMS clients that have used up half of their memory."""
     for queue in facts.messaging.queues:
         if why := queue.problems.get("subscriber_behind"):
@@ -164,7 +164,7 @@ def subscriber_behind(facts: Facts) -> Iterator[Symptom]:
             )
 
 
-def connections_blocked(facts: Facts) -> Iterator[Symptom]:
+def connections_blocked(facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the connections whose current publish has waited for several seconds."""
     by_cause: dict[str, list[str]] = {}
     for each in facts.messaging.connections:
@@ -172,13 +172,13 @@ def connections_blocked(facts: Facts) -> Iterator[Symptom]:
             by_cause.setdefault(each.blocked_reason, []).append(each.name or each.address)
     for why, names in by_cause.items():
         yield Symptom(
-            f"{counted(len(names), 'connection')} ({first_of(names)}) cannot publish: {why}",
+            f"{format_count(len(names), 'connection')} ({join_first_names(names)}) cannot publish: {why}",
             "Raise the user's quota, or fix the problems of disks and nodes in this report.",
             command("messaging connection list"),
         )
 
 
-def messaging_near_limit(facts: Facts) -> Iterator[Symptom]:
+def messaging_near_limit(facts: ClusterFacts) -> Iterator[Symptom]:
     """Report that the catalog of definitions is nearly full."""
     if (usage := facts.messaging.usage) is None:
         return
@@ -199,15 +199,15 @@ def messaging_near_limit(facts: Facts) -> Iterator[Symptom]:
             )
 
 
-def _with_old_messages(facts: Facts) -> list[tuple[MessagingQueue, int]]:
+def _queues_with_old_messages(facts: ClusterFacts) -> list[tuple[MessagingQueue, int]]:
     """Return stored queues with the age of their oldest message, which their native queues know."""
     ages = {e.name: e.oldest_age_ms for e in facts.queues if e.oldest_age_ms >= UNATTENDED_MS}
     found = [(each, ages[each.topic]) for each in facts.messaging.queues if each.topic in ages]
     return sorted(found, key=lambda each: -each[1])
 
 
-def _having(
-    facts: Facts, kind: str
+def _objects_with_problem(
+    facts: ClusterFacts, kind: str
 ) -> list[tuple[str, str, Exchange | MessagingQueue | MessagingBinding]]:
     """Return the label, the explanation and the object for each thing with this kind of problem."""
     labelled: list[tuple[str, Exchange | MessagingQueue | MessagingBinding]] = [

@@ -5,20 +5,20 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from streamlog.model.text import counted, size_text
-from streamlog.tools.doctor.facts import Facts
-from streamlog.tools.doctor.finding import Symptom, command, first_of
+from streamlog.model.text import format_count, format_size
+from streamlog.tools.doctor.facts import ClusterFacts
+from streamlog.tools.doctor.finding import Symptom, command, join_first_names
 
 USED_PERCENT_MAX: Final = 80
 
 
-def mqtt_sessions_full(facts: Facts) -> Iterator[Symptom]:
+def mqtt_sessions_full(facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the sessions that are full, or soon will be."""
     if sessions := sorted(facts.messaging.full_sessions, key=lambda each: -each.dropped):
-        names = first_of([repr(each.client_id) for each in sessions])
-        dropped = counted(sum(each.dropped for each in sessions), "message")
+        names = join_first_names([repr(each.client_id) for each in sessions])
+        dropped = format_count(sum(each.dropped for each in sessions), "message")
         yield Symptom(
-            f"there is little or no room in {counted(len(sessions), 'MQTT session')} ({names}), with"
+            f"there is little or no room in {format_count(len(sessions), 'MQTT session')} ({names}), with"
             f" {dropped} dropped so far",
             "Unless mqtt.backlog.overflow is drop, the publishers of a full session are refused."
             " Connect these clients and check that they keep up, or raise mqtt.backlog.max.bytes."
@@ -27,7 +27,7 @@ def mqtt_sessions_full(facts: Facts) -> Iterator[Symptom]:
         )
 
 
-def mqtt_not_forwarded(facts: Facts) -> Iterator[Symptom]:
+def mqtt_not_forwarded(facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the QoS 2 messages and wills that a bound topic or queue does not take."""
     for why in facts.messaging.mqtt.problems if facts.messaging.mqtt else ():
         yield Symptom(
@@ -36,14 +36,14 @@ def mqtt_not_forwarded(facts: Facts) -> Iterator[Symptom]:
         )
 
 
-def mqtt_near_limit(facts: Facts) -> Iterator[Symptom]:
+def mqtt_near_limit(facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the limits on sessions and their messages that are nearly reached."""
     if (usage := facts.messaging.mqtt) is None:
         return
     for name, limit in usage.limits.items():
         if 100 * usage.used[name] < USED_PERCENT_MAX * limit:
             continue
-        text = size_text if name.endswith("_bytes") else "{:,}".format
+        text = format_size if name.endswith("_bytes") else "{:,}".format
         yield Symptom(
             f"MQTT's {name.replace('_bytes', ' messages')} have reached {text(usage.used[name])}, and"
             f" the limit is {text(limit)}",

@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING, Final
 
 from streamlog.model.messaging.names import STORED_PREFIX
 from streamlog.model.settings.quantity import MIB
-from streamlog.model.text import size_text
-from streamlog.tools.doctor.facts import Facts
-from streamlog.tools.doctor.finding import Symptom, command, first_of, nodes_named
+from streamlog.model.text import format_size
+from streamlog.tools.doctor.facts import ClusterFacts
+from streamlog.tools.doctor.finding import Symptom, command, join_first_names, nodes_phrase
 
 if TYPE_CHECKING:
     from streamlog.client import NodeDescription
@@ -20,23 +20,23 @@ if TYPE_CHECKING:
 FREE_BYTES_MIN: Final = 256 * MIB
 FREE_SHARE_MIN: Final = 0.1
 """The doctor warns when a node's free space is below this share of what it stores."""
-NODES_FOR_A_FAILURE: Final = 3
+FAULT_TOLERANT_NODES_MIN: Final = 3
 """The smallest number of nodes that keeps a majority when one fails."""
-_DISK_FULL: Final = ("disk_full",)
-_CLOCKS: Final = ("clock_wrong", "clocks_disagree")
-_MAKE_ROOM: Final = (
+_DISK_FULL_PROBLEMS: Final = ("disk_full",)
+_CLOCK_PROBLEMS: Final = ("clock_wrong", "clocks_disagree")
+_FREE_DISK_ADVICE: Final = (
     "Add disk space, or delete old records from the largest topics, which the command lists. To"
     " delete records, lower the topic's retention.ms or retention.bytes, or run"
     " streamlog topic trim TOPIC --before OFFSET. Never delete files in the data directory."
 )
 
 
-def active_nodes(facts: Facts) -> list[int]:
+def active_nodes(facts: ClusterFacts) -> list[int]:
     """Return the ids of the nodes that are live and accept new replicas."""
     return [node.node_id for node in facts.nodes if node.live and node.condition == "active"]
 
 
-def one_per_host(facts: Facts, node_ids: Iterable[int]) -> list[int]:
+def one_per_host(facts: ClusterFacts, node_ids: Iterable[int]) -> list[int]:
     """Return the first of these nodes on each host."""
     hosts = {node.node_id: node.host for node in facts.nodes if node.host}
     first: dict[str | int, int] = {}
@@ -45,7 +45,9 @@ def one_per_host(facts: Facts, node_ids: Iterable[int]) -> list[int]:
     return list(first.values())
 
 
-def _whole_hosts(facts: Facts, applies: Callable[[NodeDescription], bool]) -> dict[str, list[int]]:
+def _hosts_where_all_nodes(
+    facts: ClusterFacts, applies: Callable[[NodeDescription], bool]
+) -> dict[str, list[int]]:
     """Return the hosts with several nodes that all meet a condition, and the ids of those nodes."""
     hosts: dict[str, list[NodeDescription]] = {}
     for node in facts.nodes:
@@ -57,7 +59,7 @@ def _whole_hosts(facts: Facts, applies: Callable[[NodeDescription], bool]) -> di
     }
 
 
-def no_majority(facts: Facts) -> Iterator[Symptom]:
+def no_majority(facts: ClusterFacts) -> Iterator[Symptom]:
     """Report that the metadata has no leader."""
     if facts.cluster is None or facts.cluster.metadata_leader_node_id:
         return
@@ -73,19 +75,19 @@ def no_majority(facts: Facts) -> Iterator[Symptom]:
     left = [node.address for node in controllers if node.live]
     yield Symptom(
         f"the metadata has no leader: {len(down)} of {len(controllers)} controllers are down",
-        f"Start {nodes_named(down)}, or fix the network. Consider a forced recovery only if"
+        f"Start {nodes_phrase(down)}, or fix the network. Consider a forced recovery only if"
         " their disks are permanently lost. A dry run shows what it would keep. If the cluster"
         " is secured, run it on that node's machine, and add the option --node-certs-dir.",
         command("cluster force-recover --dry-run", node=left[0]) if left else "",
     )
 
 
-def node_down(facts: Facts) -> Iterator[Symptom]:
+def node_down(facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the nodes with which the responding node has lost contact."""
-    hosts = _whole_hosts(facts, lambda node: not node.live)
+    hosts = _hosts_where_all_nodes(facts, lambda node: not node.live)
     for host, node_ids in hosts.items():
         yield Symptom(
-            f"host {host} is down or unreachable, with {nodes_named(node_ids)}",
+            f"host {host} is down or unreachable, with {nodes_phrase(node_ids)}",
             "Start its service. If its disk is lost, start a new host, and run this for each node:"
             " streamlog node replace OLD --with NEW",
         )
@@ -98,7 +100,7 @@ def node_down(facts: Facts) -> Iterator[Symptom]:
             )
 
 
-def node_silent(facts: Facts) -> Iterator[Symptom]:
+def node_silent(facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the nodes that are in contact with the cluster, but do not answer this client."""
     for node in facts.nodes:
         if node.live and facts.health.get(node.node_id) is None:
@@ -110,19 +112,21 @@ def node_silent(facts: Facts) -> Iterator[Symptom]:
             )
 
 
-def disk_full(facts: Facts) -> Iterator[Symptom]:
+def disk_full(facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the nodes that report a full disk."""
-    for node in facts.answers:
+    for node in facts.health_reports:
         for each in node.problems:
-            if each.name in _DISK_FULL:
+            if each.name in _DISK_FULL_PROBLEMS:
                 yield Symptom(
                     f"node {each.node_id}: {each.detail}",
-                    _MAKE_ROOM + _about_compaction(facts, each.node_id) + _about_queues(facts),
+                    _FREE_DISK_ADVICE
+                    + _compacted_topics_warning(facts, each.node_id)
+                    + _stored_queues_warning(facts),
                     command("topic list --size"),
                 )
 
 
-def _about_compaction(facts: Facts, node_id: int) -> str:
+def _compacted_topics_warning(facts: ClusterFacts, node_id: int) -> str:
     """Return a warning about the node's compacted topics, largest first, or "" if it has none."""
     replicas = facts.stored[node_id].replicas if node_id in facts.stored else ()
     largest = sorted(replicas, key=lambda each: -each.size_bytes)
@@ -130,13 +134,13 @@ def _about_compaction(facts: Facts, node_id: int) -> str:
     if not names:
         return ""
     return (
-        f" Do not trim a compacted topic ({first_of(names)}), because that deletes the latest values"
+        f" Do not trim a compacted topic ({join_first_names(names)}), because that deletes the latest values"
         " of keys. Lower its min.cleanable.dirty.ratio instead. Compaction needs free space for one"
         " segment."
     )
 
 
-def _about_queues(facts: Facts) -> str:
+def _stored_queues_warning(facts: ClusterFacts) -> str:
     """Return a warning about the topics of stored queues, or "" if there are none."""
     if not any(each.topic.startswith(STORED_PREFIX) for each in facts.replicas):
         return ""
@@ -146,67 +150,74 @@ def _about_queues(facts: Facts) -> str:
     )
 
 
-def clock_wrong(facts: Facts) -> Iterator[Symptom]:
+def clock_wrong(facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the nodes that report a clock that differs from the others."""
-    for name, problem in _reported(facts):
-        if name in _CLOCKS:
+    for name, problem in _reported_problems(facts):
+        if name in _CLOCK_PROBLEMS:
             yield Symptom(
                 problem,
                 "Enable NTP on each machine whose clock is wrong. You need not restart the node.",
             )
 
 
-def node_problem(facts: Facts) -> Iterator[Symptom]:
+def node_problem(facts: ClusterFacts) -> Iterator[Symptom]:
     """Report all other problems of nodes, including kinds that a later release adds."""
-    for name, problem in _reported(facts):
-        if name not in _DISK_FULL + _CLOCKS:
+    for name, problem in _reported_problems(facts):
+        if name not in _DISK_FULL_PROBLEMS + _CLOCK_PROBLEMS:
             yield Symptom(
                 problem, f"Follow the node's advice. For details, search its log for {name}."
             )
 
 
-def _reported(facts: Facts) -> list[tuple[str, str]]:
+def _reported_problems(facts: ClusterFacts) -> list[tuple[str, str]]:
     return [
         (each.name, f"node {each.node_id}: {each.detail}")
-        for node in facts.answers
+        for node in facts.health_reports
         for each in node.problems
     ]
 
 
-def disk_low(facts: Facts) -> Iterator[Symptom]:
+def disk_low(facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the nodes whose disk is nearly full, but not full yet."""
-    full = {each.node_id for n in facts.answers for each in n.problems if each.name in _DISK_FULL}
+    full = {
+        each.node_id
+        for n in facts.health_reports
+        for each in n.problems
+        if each.name in _DISK_FULL_PROBLEMS
+    }
     for node in sorted(facts.stored.values(), key=lambda each: each.disk_free_bytes):
         size_bytes = sum(replica.size_bytes for replica in node.replicas)
         needed_bytes = max(FREE_BYTES_MIN, FREE_SHARE_MIN * size_bytes)
         if node.disk_free_bytes < needed_bytes and node.node_id not in full:
             yield Symptom(
-                f"node {node.node_id} has only {size_text(node.disk_free_bytes)} free on its disk,"
-                f" and stores {size_text(size_bytes)}",
-                _MAKE_ROOM + _about_compaction(facts, node.node_id) + _about_queues(facts),
+                f"node {node.node_id} has only {format_size(node.disk_free_bytes)} free on its disk,"
+                f" and stores {format_size(size_bytes)}",
+                _FREE_DISK_ADVICE
+                + _compacted_topics_warning(facts, node.node_id)
+                + _stored_queues_warning(facts),
                 command("topic list --size"),
             )
 
 
-def few_controllers(facts: Facts) -> Iterator[Symptom]:
+def few_controllers(facts: ClusterFacts) -> Iterator[Symptom]:
     """Report that the metadata would not survive a failure, although there are enough nodes."""
     controllers = [node.node_id for node in facts.nodes if node.controller]
     active = sorted(active_nodes(facts), key=lambda node_id: node_id not in controllers)
     active = one_per_host(facts, active)
-    if len(controllers) < NODES_FOR_A_FAILURE <= len(active):
+    if len(controllers) < FAULT_TOLERANT_NODES_MIN <= len(active):
         yield Symptom(
-            f"the metadata is stored only on {nodes_named(controllers)}",
+            f"the metadata is stored only on {nodes_phrase(controllers)}",
             "Make three nodes controllers.",
-            command("cluster controllers", *sorted(active[:NODES_FOR_A_FAILURE])),
+            command("cluster controllers", *sorted(active[:FAULT_TOLERANT_NODES_MIN])),
         )
 
 
-def node_out_of_service(facts: Facts) -> Iterator[Symptom]:
+def node_out_of_service(facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the nodes that an operator took out of service, and may have forgotten."""
-    hosts = _whole_hosts(facts, lambda node: node.condition == "maintenance")
+    hosts = _hosts_where_all_nodes(facts, lambda node: node.condition == "maintenance")
     for host, node_ids in hosts.items():
         yield Symptom(
-            f"host {host} is in maintenance, with {nodes_named(node_ids)}",
+            f"host {host} is in maintenance, with {nodes_phrase(node_ids)}",
             "When the maintenance is finished, return the host to service.",
             command("node maintenance", host, "off"),
         )
@@ -220,13 +231,13 @@ def node_out_of_service(facts: Facts) -> Iterator[Symptom]:
         elif node.condition == "draining":
             yield Symptom(
                 f"node {node.node_id} is draining or drained",
-                f"Once it is empty, {_removal(facts, node)}. To return it to service"
+                f"Once it is empty, {_removal_advice(facts, node)}. To return it to service"
                 " instead, run the command.",
                 command("node undrain", node.node_id),
             )
 
 
-def _removal(facts: Facts, node: NodeDescription) -> str:
+def _removal_advice(facts: ClusterFacts, node: NodeDescription) -> str:
     """Return the steps that remove an empty node. A controller must first be replaced in that role."""
     removal = f"remove it ({command('node remove', node.node_id)})"
     if not node.controller:
@@ -239,7 +250,7 @@ def _removal(facts: Facts, node: NodeDescription) -> str:
     return f"choose other controllers ({command('cluster controllers', *others)}) and {removal}"
 
 
-def version_not_raised(facts: Facts) -> Iterator[Symptom]:
+def version_not_raised(facts: ClusterFacts) -> Iterator[Symptom]:
     """Report that all nodes were upgraded, but the cluster version was not raised."""
     cluster = facts.cluster
     if cluster and cluster.newest_cluster_version > cluster.cluster_version:

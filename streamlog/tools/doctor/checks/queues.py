@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final
 
-from streamlog.model.access.entries import USER
+from streamlog.model.access.entries import USER_PREFIX
 from streamlog.model.messaging.names import STORED_PREFIX
-from streamlog.model.settings.queue import ORPHAN_LABEL
-from streamlog.model.text import counted, duration_text
-from streamlog.tools.doctor.checks.transactions import first_step
-from streamlog.tools.doctor.facts import DEAD_LETTERS_MAX, Facts
-from streamlog.tools.doctor.finding import Symptom, command, first_of
-from streamlog.tools.doctor.subscriptions import HELD_MS
+from streamlog.model.settings.queue import TOPIC_DELETED_LABEL
+from streamlog.model.text import format_count, format_duration
+from streamlog.tools.doctor.checks.transactions import lagging_reader_advice
+from streamlog.tools.doctor.facts import DEAD_LETTERS_MAX, ClusterFacts
+from streamlog.tools.doctor.finding import Symptom, command, join_first_names
+from streamlog.tools.doctor.subscriptions import SUBSCRIPTION_STALLED_MS
 
 if TYPE_CHECKING:
     from streamlog.client import QueueDescription
@@ -23,7 +23,7 @@ RETENTION_PERCENT_MAX: Final = 50
 """The doctor warns when a queue's oldest message has used up more of its retention than this."""
 
 
-def queue_problem(facts: Facts) -> Iterator[Symptom]:
+def queue_problem(facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the queues whose coordinator reports a problem."""
     for queue in facts.queues:
         if queue.problems:
@@ -35,28 +35,28 @@ def queue_problem(facts: Facts) -> Iterator[Symptom]:
             )
 
 
-def queue_near_retention(facts: Facts) -> Iterator[Symptom]:
+def queue_near_retention(facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the queues whose oldest message has used up more than half of its topic's retention."""
     for queue in sorted(facts.queues, key=lambda each: -each.retention_used_percent):
         if queue.retention_used_percent > RETENTION_PERCENT_MAX and not queue.holds_retention:
             bound = "up to " if queue.backlog_is_upper_bound else ""
             has_work = queue.ready or queue.leased or queue.delayed
             awaited = [] if has_work else [each.topic for each in queue.bindings]
-            lost = f"; it has had {counted(queue.totals.deleted, 'message')} deleted before their delivery"
+            lost = f"; it has had {format_count(queue.totals.deleted, 'message')} deleted before their delivery"
             yield Symptom(
-                f"queue {queue.name} has a backlog of {bound}{counted(queue.backlog, 'message')}, and the"
+                f"queue {queue.name} has a backlog of {bound}{format_count(queue.backlog, 'message')}, and the"
                 f" oldest has used up {queue.retention_used_percent}% of its topic's retention"
                 + (lost if queue.totals.deleted else ""),
-                first_step(facts, awaited, "Start more workers.")
+                lagging_reader_advice(facts, awaited, "Start more workers.")
                 + " Until the workers have caught up, set hold.retention if the disks"
                 " have room, so that retention does not delete the queue's messages.",
                 command("queue alter", queue.name, set="hold.retention=true"),
             )
 
 
-def queue_without_owner(facts: Facts) -> Iterator[Symptom]:
+def queue_without_owner(facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the queues that have no owner, and so escape permission checks, in a cluster with logins."""
-    for queue in _of_users(facts) if facts.principal.startswith(USER) else ():
+    for queue in _user_queues(facts) if facts.principal.startswith(USER_PREFIX) else ():
         if not queue.owner:
             yield Symptom(
                 f"queue {queue.name} has no owner",
@@ -65,10 +65,10 @@ def queue_without_owner(facts: Facts) -> Iterator[Symptom]:
             )
 
 
-def queue_paused(facts: Facts) -> Iterator[Symptom]:
+def queue_paused(facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the queues that are paused by their setting or by their circuit breaker."""
     for queue in facts.queues:
-        if queue.paused and ORPHAN_LABEL in queue.labels:
+        if queue.paused and TOPIC_DELETED_LABEL in queue.labels:
             yield Symptom(
                 f"the Pub/Sub subscription {queue.name} is paused, because its topic was deleted",
                 "Delete the subscription. To read a new topic of that name, create it again.",
@@ -77,26 +77,26 @@ def queue_paused(facts: Facts) -> Iterator[Symptom]:
         elif queue.paused:
             yield Symptom(
                 f"queue {queue.name} is paused {queue.paused}",
-                f"When its workers can process messages again, resume the queue. {_risk(queue)}",
+                f"When its workers can process messages again, resume the queue. {_waiting_risk_text(queue)}",
                 command("queue alter", queue.name, unset="paused"),
             )
 
 
-def queue_without_workers(facts: Facts) -> Iterator[Symptom]:
+def queue_without_workers(facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the queues whose messages are ready while no worker holds or requests any."""
-    for queue in sorted(_of_users(facts), key=lambda each: -each.oldest_age_ms):
+    for queue in sorted(_user_queues(facts), key=lambda each: -each.oldest_age_ms):
         attended = queue.leased or queue.delayed or queue.waiting_receivers
         if queue.ready and not (attended or queue.paused) and queue.oldest_age_ms >= UNATTENDED_MS:
             bound = "up to " if queue.ready_is_upper_bound else ""
             yield Symptom(
-                f"queue {queue.name} has no workers, and {bound}{counted(queue.ready, 'message')} ready,"
-                f" the oldest from {duration_text(queue.oldest_age_ms)} ago",
-                f"Start its workers. {_risk(queue)} If nobody needs the queue any more, delete it.",
+                f"queue {queue.name} has no workers, and {bound}{format_count(queue.ready, 'message')} ready,"
+                f" the oldest from {format_duration(queue.oldest_age_ms)} ago",
+                f"Start its workers. {_waiting_risk_text(queue)} If nobody needs the queue any more, delete it.",
                 command("queue delete", queue.name),
             )
 
 
-def _of_users(facts: Facts) -> list[QueueDescription]:
+def _user_queues(facts: ClusterFacts) -> list[QueueDescription]:
     """Return the users' queues, without the messaging core's, which have no owners or workers."""
     return [
         each
@@ -107,7 +107,7 @@ def _of_users(facts: Facts) -> list[QueueDescription]:
     ]
 
 
-def _risk(queue: QueueDescription) -> str:
+def _waiting_risk_text(queue: QueueDescription) -> str:
     """Return a sentence that says what happens while the queue's messages wait."""
     if queue.holds_retention:
         return (
@@ -117,25 +117,25 @@ def _risk(queue: QueueDescription) -> str:
     return "Until then, retention or compaction may remove the waiting messages."
 
 
-def subscription_held(facts: Facts) -> Iterator[Symptom]:
+def subscription_held(facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the SNS subscriptions that have not delivered a message for several minutes."""
     for topic, held in facts.held_subscriptions.items():
         for each in held:
             yield Symptom(
                 f"the subscription of the SQS queue {each.queue} to {topic} is more than"
-                f" {duration_text(HELD_MS)} behind",
+                f" {format_duration(SUBSCRIPTION_STALLED_MS)} behind",
                 "Check that an SQS gateway is running. Then call GetSubscriptionAttributes with the"
                 f" SubscriptionArn {each.arn}. Its attribute DeliveryProblem says what to fix.",
             )
 
 
-def dead_letters(facts: Facts) -> Iterator[Symptom]:
+def dead_letters(facts: ClusterFacts) -> Iterator[Symptom]:
     """Find dead letters that were neither redriven nor purged, or are in an SQS dead-letter queue."""
     for name, count in sorted(facts.dead_letters.items(), key=lambda each: -each[1]):
         if count:
             at_least = "at least " if count >= DEAD_LETTERS_MAX else ""
             yield Symptom(
-                f"queue {name} has {at_least}{counted(count, 'dead letter')}",
+                f"queue {name} has {at_least}{format_count(count, 'dead letter')}",
                 f"See why they failed ({command('queue dlq list', name)}), fix the cause, and"
                 " redrive them. To discard them instead, use streamlog queue dlq purge.",
                 command("queue dlq redrive", name),
@@ -144,8 +144,8 @@ def dead_letters(facts: Facts) -> Iterator[Symptom]:
         if target.messages:
             sources = (k for k, each in facts.sqs_dead_letters.items() if each.name == target.name)
             yield Symptom(
-                f"queue {target.name}, the SQS dead-letter queue of {first_of(sources)}, holds"
-                f" {counted(target.messages, 'message')}",
+                f"queue {target.name}, the SQS dead-letter queue of {join_first_names(sources)}, holds"
+                f" {format_count(target.messages, 'message')}",
                 f"Look at the messages and fix the cause of their failure. {target.advice}"
                 " To discard them, call PurgeQueue.",
                 command("queue receive", target.name, number=10),

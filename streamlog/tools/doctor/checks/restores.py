@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from streamlog.tools.doctor.facts import Facts
+from streamlog.tools.doctor.facts import ClusterFacts
 from streamlog.tools.doctor.finding import Symptom
 
 
-def restore_unfinished(facts: Facts) -> Iterator[Symptom]:
+def restore_unfinished(facts: ClusterFacts) -> Iterator[Symptom]:
     """Report the topics that a restore has begun and not finished."""
     for topic in facts.topics:
         if topic.restore_in_progress:

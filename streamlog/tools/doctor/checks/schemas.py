@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from streamlog.tools.doctor.facts import Facts
+from streamlog.tools.doctor.facts import ClusterFacts
 from streamlog.tools.doctor.finding import Symptom
 
 
-def subject_missing(facts: Facts) -> Iterator[Symptom]:
+def subject_missing(facts: ClusterFacts) -> Iterator[Symptom]:
     """Report the topics that validate keys or values against a subject without versions."""
     for topic, part in facts.missing_subjects:
         subject = f"{topic}-{part}"

@@ -4,29 +4,33 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from streamlog.model.text import duration_text
-from streamlog.tools.doctor.facts import Facts
+from streamlog.model.text import format_duration
+from streamlog.tools.doctor.facts import ClusterFacts
 from streamlog.tools.doctor.finding import Symptom, command
-from streamlog.tools.doctor.protection import Protection
+from streamlog.tools.doctor.protection import ClusterProtection
 
 
-def certificate_expired(facts: Facts) -> Iterator[Symptom]:
+def certificate_expired(facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the nodes that still answer, but have an expired certificate."""
-    for left_ms, node_id in _due(facts):
+    for left_ms, node_id in _certificates_due(facts):
         if left_ms <= 0:
-            yield _renew(f"a certificate of node {node_id} expired {duration_text(-left_ms)} ago")
+            yield _renewal_symptom(
+                f"a certificate of node {node_id} expired {format_duration(-left_ms)} ago"
+            )
 
 
-def certificate_expiring(facts: Facts) -> Iterator[Symptom]:
+def certificate_expiring(facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the nodes that report a certificate that is due for renewal."""
-    for left_ms, node_id in _due(facts):
+    for left_ms, node_id in _certificates_due(facts):
         if left_ms > 0:
-            yield _renew(f"a certificate of node {node_id} expires in {duration_text(left_ms)}")
+            yield _renewal_symptom(
+                f"a certificate of node {node_id} expires in {format_duration(left_ms)}"
+            )
 
 
-def certificate_refused(facts: Facts) -> Iterator[Symptom]:
+def certificate_refused(facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the nodes that keep an old certificate, because they cannot use the changed files."""
-    for node in facts.answers:
+    for node in facts.health_reports:
         if node.security and (why := node.security.refused_certificate):
             yield Symptom(
                 f"node {node.node_id} refuses its changed certificate files: {why}",
@@ -34,16 +38,16 @@ def certificate_refused(facts: Facts) -> Iterator[Symptom]:
             )
 
 
-def _due(facts: Facts) -> list[tuple[int, int]]:
+def _certificates_due(facts: ClusterFacts) -> list[tuple[int, int]]:
     """Return the milliseconds left and the node id of each certificate that is due for renewal."""
     return sorted(
         (node.security.certificate_expires_at_ms - facts.now_ms, node.node_id)
-        for node in facts.answers
+        for node in facts.health_reports
         if node.security and node.security.renewal_due
     )
 
 
-def _renew(problem: str) -> Symptom:
+def _renewal_symptom(problem: str) -> Symptom:
     return Symptom(
         problem,
         "Renew the certificate with your own CA, or with the command, in which certs stands for the"
@@ -53,11 +57,11 @@ def _renew(problem: str) -> Symptom:
     )
 
 
-def cluster_open(facts: Facts) -> Iterator[Symptom]:
+def cluster_open(facts: ClusterFacts) -> Iterator[Symptom]:
     """Report that a step of docs/operators/securing-a-cluster.md remains to be done."""
-    protection = Protection.of(facts)
+    protection = ClusterProtection.of(facts)
     remedy = f"To secure the cluster, take this step next: {protection.next_step}."
-    if protection.is_open:
+    if protection.is_unsecured:
         yield Symptom(
             "the cluster is unsecured: anyone who can reach it can read and change everything",
             remedy,

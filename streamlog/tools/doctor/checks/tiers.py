@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Final
 
-from streamlog.model.text import counted, duration_text, size_text
-from streamlog.tools.doctor.facts import Facts
+from streamlog.model.text import format_count, format_duration, format_size
+from streamlog.tools.doctor.facts import ClusterFacts
 from streamlog.tools.doctor.finding import Symptom
 
 if TYPE_CHECKING:
@@ -14,11 +14,11 @@ if TYPE_CHECKING:
 
 FAILING_MS: Final = 10_000
 """How long a store must fail to be reported. A replica with a stale catalog fails briefly too."""
-LATE_MS: Final = 120_000
+UPLOAD_OVERDUE_MS: Final = 120_000
 
 
-def _by_node(
-    facts: Facts, is_affected: Callable[[ReplicaTier], bool]
+def _affected_tiers_by_node(
+    facts: ClusterFacts, is_affected: Callable[[ReplicaTier], bool]
 ) -> Iterator[tuple[int, str, list[ReplicaTier]]]:
     """Yield each node that has affected replicas, with their names and their states."""
     found: dict[int, dict[str, ReplicaTier]] = {}
@@ -26,15 +26,17 @@ def _by_node(
         if each.tier and is_affected(each.tier):
             found.setdefault(each.node_id, {})[f"{each.topic}/{each.partition}"] = each.tier
     for node_id, tiers in sorted(found.items()):
-        more = f" and {counted(len(tiers) - 1, 'other partition')}" if len(tiers) > 1 else ""
+        more = f" and {format_count(len(tiers) - 1, 'other partition')}" if len(tiers) > 1 else ""
         yield node_id, next(iter(tiers)) + more, list(tiers.values())
 
 
-def object_store_failing(facts: Facts) -> Iterator[Symptom]:
+def object_store_failing(facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the nodes that cannot write to the object store or read from it."""
-    for node_id, names, tiers in _by_node(facts, lambda tier: tier.failing_ms >= FAILING_MS):
+    for node_id, names, tiers in _affected_tiers_by_node(
+        facts, lambda tier: tier.failing_ms >= FAILING_MS
+    ):
         yield Symptom(
-            f"the object store has failed on node {node_id} for {duration_text(tiers[0].failing_ms)},"
+            f"the object store has failed on node {node_id} for {format_duration(tiers[0].failing_ms)},"
             f" which affects {names}: {tiers[0].failure}",
             "Check that the store is running and has room, and that all nodes have the same"
             " remote.storage.location and valid credentials. The node keeps trying by itself. A missing"
@@ -42,19 +44,21 @@ def object_store_failing(facts: Facts) -> Iterator[Symptom]:
         )
 
 
-def object_store_slow(facts: Facts) -> Iterator[Symptom]:
+def object_store_slow(facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the nodes whose uploads do not keep up, or whose requests take long."""
 
     def is_slow(tier: ReplicaTier) -> bool:
-        return tier.failing_ms < FAILING_MS and (tier.due_ms >= LATE_MS or tier.slow_request_ms > 0)
+        return tier.failing_ms < FAILING_MS and (
+            tier.due_ms >= UPLOAD_OVERDUE_MS or tier.slow_request_ms > 0
+        )
 
-    for node_id, names, tiers in _by_node(facts, is_slow):
+    for node_id, names, tiers in _affected_tiers_by_node(facts, is_slow):
         signs = []
         if slow_ms := tiers[0].slow_request_ms:
-            signs.append(f"a request has taken {duration_text(slow_ms)}")
+            signs.append(f"a request has taken {format_duration(slow_ms)}")
         if due_bytes := sum(each.due_bytes for each in tiers):
-            due = duration_text(max(each.due_ms for each in tiers))
-            signs.append(f"uploads have been behind for {due}, now by {size_text(due_bytes)}")
+            due = format_duration(max(each.due_ms for each in tiers))
+            signs.append(f"uploads have been behind for {due}, now by {format_size(due_bytes)}")
         yield Symptom(
             f"the object store is slow on node {node_id}, which affects {names}: {', and '.join(signs)}",
             "Check the load of the store and the network to it. Uploads are also behind for a while"

@@ -9,72 +9,76 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING, Final
 
-from streamlog.model.text import counted, duration_text
-from streamlog.tools.doctor.facts import Facts
-from streamlog.tools.doctor.finding import Symptom, command, first_of
+from streamlog.model.text import format_count, format_duration
+from streamlog.tools.doctor.facts import ClusterFacts
+from streamlog.tools.doctor.finding import Symptom, command, join_first_names
 
 if TYPE_CHECKING:
     from streamlog.client import ReplicaDescription, ReplicaTransactions
 
-HELD_MS: Final = 300_000
+LONG_TRANSACTION_MS: Final = 300_000
 """A transaction that has been open for this long needs attention."""
 ABORTED_SHARE_MAX: Final = 0.5
 """The doctor warns when a partition has more than this share of its limit of aborted transactions."""
 
 
-def _leaders(facts: Facts) -> list[tuple[ReplicaDescription, ReplicaTransactions]]:
+def _leaders_with_transactions(
+    facts: ClusterFacts,
+) -> list[tuple[ReplicaDescription, ReplicaTransactions]]:
     """Return the leader replicas that have transactions, the one with the oldest open one first."""
     found = [(r, r.transactions) for r in facts.replicas if r.transactions and r.role == "leader"]
     return sorted(found, key=lambda each: -each[1].oldest_open_ms)
 
 
-def _held(facts: Facts) -> dict[str, list[tuple[ReplicaDescription, ReplicaTransactions]]]:
+def _blocked_leaders_by_id(
+    facts: ClusterFacts,
+) -> dict[str, list[tuple[ReplicaDescription, ReplicaTransactions]]]:
     """Return, for each transactional id, the leaders at which it is the oldest open transaction."""
     found: dict[str, list[tuple[ReplicaDescription, ReplicaTransactions]]] = {}
-    for replica, transactions in _leaders(facts):
+    for replica, transactions in _leaders_with_transactions(facts):
         if transactions.oldest_id:
             found.setdefault(transactions.oldest_id, []).append((replica, transactions))
     return found
 
 
-def _names(leaders: Iterable[tuple[ReplicaDescription, ReplicaTransactions]]) -> str:
-    return first_of(f"{replica.topic}/{replica.partition}" for replica, _ in leaders)
+def _partition_names(leaders: Iterable[tuple[ReplicaDescription, ReplicaTransactions]]) -> str:
+    return join_first_names(f"{replica.topic}/{replica.partition}" for replica, _ in leaders)
 
 
-def first_step(facts: Facts, topics: Iterable[str], otherwise: str) -> str:
+def lagging_reader_advice(facts: ClusterFacts, topics: Iterable[str], otherwise: str) -> str:
     """Return the advice to end a transaction that has long blocked these topics, or `otherwise`."""
     read = set(topics)
-    for replica, each in _leaders(facts):
-        if replica.topic in read and each.oldest_open_ms >= HELD_MS:
+    for replica, each in _leaders_with_transactions(facts):
+        if replica.topic in read and each.oldest_open_ms >= LONG_TRANSACTION_MS:
             return f"End the transaction of {each.oldest_id}, which holds the readers up."
     return otherwise
 
 
-def transaction_lost(facts: Facts) -> Iterator[Symptom]:
+def transaction_lost(facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the transactions that are open where their coordinator will never end them."""
     for each in sorted(facts.transactions, key=lambda each: -each.open_ms):
         if each.state == "lost":
             counts = ((each.partition_count, "partition"), (each.group_count, "consumer group"))
-            places = " and ".join(counted(count, noun) for count, noun in counts if count)
+            places = " and ".join(format_count(count, noun) for count, noun in counts if count)
             yield Symptom(
                 f"a transaction of {each.transactional_id} has been open in {places} for"
-                f" {duration_text(each.open_ms)}, and its coordinator has lost it",
+                f" {format_duration(each.open_ms)}, and its coordinator has lost it",
                 "End it. A forced recovery causes this, and the transaction may have been committed"
                 " in other partitions, so check the application's data afterwards.",
                 command("transaction abort --lost", each.transactional_id),
             )
 
 
-def transaction_holds_readers(facts: Facts) -> Iterator[Symptom]:
+def transaction_holds_readers(facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the transactions that have held committed readers up for minutes."""
     known = {each.transactional_id: each for each in facts.transactions}
     lost = {each.transactional_id for each in facts.transactions if each.state == "lost"}
-    for name, leaders in _held(facts).items():
-        if (open_ms := leaders[0][1].oldest_open_ms) < HELD_MS or name in lost:
+    for name, leaders in _blocked_leaders_by_id(facts).items():
+        if (open_ms := leaders[0][1].oldest_open_ms) < LONG_TRANSACTION_MS or name in lost:
             continue
         problem = (
-            f"the transaction of {name} has held up the committed readers of {_names(leaders)} for"
-            f" {duration_text(open_ms)}"
+            f"the transaction of {name} has held up the committed readers of {_partition_names(leaders)} for"
+            f" {format_duration(open_ms)}"
         )
         if (listed := known.get(name)) is not None and listed.state != "open":
             yield Symptom(
@@ -86,7 +90,7 @@ def transaction_holds_readers(facts: Facts) -> Iterator[Symptom]:
             continue
         timeout = "If its coordinator has no leader, fix that first."
         if listed is not None:
-            left = duration_text(max(0, listed.timeout_ms - listed.open_ms))
+            left = format_duration(max(0, listed.timeout_ms - listed.open_ms))
             timeout = f"Otherwise it times out in {left}."
         yield Symptom(
             problem,
@@ -96,9 +100,9 @@ def transaction_holds_readers(facts: Facts) -> Iterator[Symptom]:
         )
 
 
-def aborted_transactions_near_limit(facts: Facts) -> Iterator[Symptom]:
+def aborted_transactions_near_limit(facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the partitions whose cleaner does not remove aborted transactions fast enough."""
-    for replica, each in _leaders(facts):
+    for replica, each in _leaders_with_transactions(facts):
         if each.aborted_count > ABORTED_SHARE_MAX * each.aborted_limit:
             yield Symptom(
                 f"{replica.topic}/{replica.partition} has {each.aborted_count:,} of at most"

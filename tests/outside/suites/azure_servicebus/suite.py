@@ -9,7 +9,7 @@ from socketserver import ThreadingMixIn
 from xmlrpc.server import SimpleXMLRPCServer
 
 from streamlog.client import Acl, Admin, Operation, ResourceType, User
-from streamlog.model.messaging.entities import dead_letter_queue
+from streamlog.model.messaging.entities import dead_letter_queue_name
 from streamlog.tools.local_cluster import ADMIN, HOST
 from streamlog.tools.servicebus.apply import apply
 from streamlog.tools.servicebus.config import parse_config
@@ -37,7 +37,7 @@ class Resources:
         self._run(apply(self._admin, config))
 
     def delete(self, queue):
-        for each in queue, dead_letter_queue(queue):
+        for each in queue, dead_letter_queue_name(queue):
             self._run(self._admin.delete_messaging_queue(each))
 
     def create_key(self, user, operations=(), prefix=""):

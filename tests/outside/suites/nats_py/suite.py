@@ -8,7 +8,13 @@ from contextlib import ExitStack
 from benchmarks.peers import nats
 from streamlog.client import Acl, Admin, Operation, ResourceType
 from streamlog.tools.certs import directory
-from streamlog.tools.local_cluster import ADMIN, ENTRY, HOST, LISTENERS, LocalCluster
+from streamlog.tools.local_cluster import (
+    ADMIN,
+    HOST,
+    LISTENERS_VARIABLE,
+    NODE_ENTRY_SCRIPT,
+    LocalCluster,
+)
 from tests.outside.python_suites import download_source, install_requirements, run_pytest
 from tests.outside.suite import Original, Suite
 
@@ -35,7 +41,7 @@ class Cluster(LocalCluster):
         self._listeners = listeners
 
     def _listeners_of(self, node):
-        return {LISTENERS: self._listeners(node)}
+        return {LISTENERS_VARIABLE: self._listeners(node)}
 
 
 def start_clusters(job, stack):
@@ -65,7 +71,7 @@ def start_clusters(job, stack):
         "tls": [tls] * 3,
         "optional": [optional] * 3,
         "certs": str(secured.certs),
-        "node": [sys.executable, "-P", str(ENTRY), "server"],
+        "node": [sys.executable, "-P", str(NODE_ENTRY_SCRIPT), "server"],
     }
 
 

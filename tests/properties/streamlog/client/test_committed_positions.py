@@ -26,10 +26,10 @@ from streamlog.client import (
     TopicPartition,
 )
 from streamlog.client.consume.record_source import RecordSource
-from streamlog.client.groups.commits import Commit, Commits
-from streamlog.client.groups.committing import Committing
-from streamlog.client.groups.member import Member, PartitionId
-from streamlog.client.groups.progress import Progress
+from streamlog.client.groups.commits import OffsetCommitQueue, PendingCommit
+from streamlog.client.groups.committing import ConsumerCommitter
+from streamlog.client.groups.member import LocalMemberState, PartitionId
+from streamlog.client.groups.progress import ConsumerProgress
 from streamlog.model.errors import Reason
 from streamlog.v1 import group_service_pb2 as pb
 
@@ -67,7 +67,7 @@ class Log:
     def state_of(self, pair: TopicPartition) -> State | None:
         return self.states.get(pair)
 
-    def current(self) -> tuple[State, None] | None:
+    def peek_batch(self) -> tuple[State, None] | None:
         held = list(self.states.values())
         self.turn += 1
         return (held[self.turn % len(held)], None) if held else None
@@ -107,13 +107,13 @@ class Known:
 
 
 @dataclass
-class Noted(Commits):
+class Noted(OffsetCommitQueue):
     """Knows why each position was sent."""
 
     note: Callable[[TopicPartition, int], Why] | None = None
     why: dict[tuple[int, PartitionId], Why] = field(default_factory=dict)
 
-    def add(self, epoch: int, offsets: Any, *args: Any, **options: Any) -> Commit:
+    def add(self, epoch: int, offsets: Any, *args: Any, **options: Any) -> PendingCommit:
         commit = super().add(epoch, offsets, *args, **options)
         assert self.note is not None
         for key, at in offsets.items():
@@ -128,15 +128,15 @@ class CommittedPositions(RuleBasedStateMachine):
         super().__init__()
         self.loop = asyncio.new_event_loop()
         self.log = Log()
-        self.on_the_way: Commit | None = None
+        self.on_the_way: PendingCommit | None = None
         self.automatic = False
         self.source = Source(cast("Any", self.log), None, None)
-        self.progress = self.source.gate = Progress(self.source, lambda: True)
+        self.progress = self.source.gate = ConsumerProgress(self.source, lambda: True)
         self.commits = Noted()
         self.commits.note = self.why
-        self.member = Member(lambda: "m")
+        self.member = LocalMemberState(lambda: "m")
         nothing, metadata = cast("Any", None), cast("Any", SimpleNamespace(policy=CallPolicy()))
-        self.committing = Committing(
+        self.committing = ConsumerCommitter(
             "g",
             self.commits,
             self.progress,
@@ -159,10 +159,10 @@ class CommittedPositions(RuleBasedStateMachine):
     def give(self, committed: dict[TopicPartition, int | None]) -> None:
         """The coordinator gives these anew; nothing of earlier grants is on the way."""
         self.epoch += 1
-        self.member.joining(0)
+        self.member.on_join_sent(0)
         told = pb.MemberAssignment(member_epoch=self.epoch)
         for pair in PAIRS:
-            hold = self.member.by_pair.get(pair)
+            hold = self.member.owned_by_name.get(pair)
             grant = self.epoch if pair in committed or hold is None else hold.grant_epoch
             told.assigned.add(topic_id=7, topic="t", partition=pair.partition, grant_epoch=grant)
         self.member.apply_assignment(told, 0)
@@ -170,7 +170,7 @@ class CommittedPositions(RuleBasedStateMachine):
             begin = 0 if offset is None else offset
             self.log.states[pair] = State("t", pair.partition, begin)
             self.known[pair] = Known(begin, begin, -1 if offset is None else offset)
-            self.progress.begin(pair, begin, offset)
+            self.progress.start_partition(pair, begin, offset)
 
     def why(self, pair: TopicPartition, offset: int) -> Why:
         known = self.known[pair]
@@ -186,7 +186,7 @@ class CommittedPositions(RuleBasedStateMachine):
         self.loop.run_until_complete(run())
 
     def asked(self) -> None:
-        self.progress.asked()
+        self.progress.on_read_requested()
         for known in self.known.values():
             known.through = known.handed
 
@@ -203,7 +203,7 @@ class CommittedPositions(RuleBasedStateMachine):
 
         def work() -> None:
             self.asked()
-            batch = self.source.take(limit)
+            batch = self.source.take_batch(limit)
             self.hand(batch.records if batch else [])
 
         self.do(work)
@@ -228,9 +228,9 @@ class CommittedPositions(RuleBasedStateMachine):
     @rule(pair=pairs, offset=offsets)
     def seek(self, pair: TopicPartition, offset: int) -> None:
         def work() -> None:
-            self.source.settle()
+            self.source.end_iteration()
             self.log.states[pair].position = offset
-            self.progress.moved(pair)
+            self.progress.on_seek(pair)
 
         self.do(work)
         self.known[pair].moves += 1
@@ -241,11 +241,11 @@ class CommittedPositions(RuleBasedStateMachine):
         """By a policy: the position was not in the log."""
 
         def work() -> None:
-            self.source.settle()
+            self.source.end_iteration()
             self.log.states[pair].position = offset
-            self.progress.begin(pair, offset, None)
+            self.progress.start_partition(pair, offset, None)
 
-        in_hand = self.progress.is_in_hand(pair)
+        in_hand = self.progress.has_records_in_process(pair)
         self.do(work)
         known = self.known[pair]
         known.moves, known.handed = known.moves + 1, offset
@@ -265,11 +265,11 @@ class CommittedPositions(RuleBasedStateMachine):
 
     @rule()
     def commit_automatically(self) -> None:
-        offered = self.progress.unsent(PAIRS)
+        offered = self.progress.unsent_offsets(PAIRS)
         for pair, offset in offered.items():
             assert offset <= next_record(self.known[pair].through), "records in hand are committed"
         self.automatic = True
-        self.do(lambda: self.committing.commit_done(PAIRS))
+        self.do(lambda: self.committing.commit_processed(PAIRS))
         self.automatic = False
 
     @rule()
@@ -285,14 +285,14 @@ class CommittedPositions(RuleBasedStateMachine):
         if "stored" in fate:
             self.store(commit)
         if "lost" in fate:
-            self.do(self.commits.stream_lost)  # it is sent again
+            self.do(self.commits.on_stream_lost)  # it is sent again
         else:
             refused = Reason.METADATA_TOO_LARGE
             error = ClientError("no", reason=refused.name, code=refused.info.code)
             answer = error if fate == "refused" else None
-            self.do(lambda: self.commits.answered(commit.sequence, answer))
+            self.do(lambda: self.commits.on_response(commit.sequence, answer))
 
-    def store(self, commit: Commit) -> None:
+    def store(self, commit: PendingCommit) -> None:
         for key, at in commit.offsets.items():
             known, why = self.known[PAIRS[key[1]]], self.commits.why[id(commit), key]
             if why.automatic and why.moves == known.stored_moves:
@@ -308,9 +308,9 @@ class CommittedPositions(RuleBasedStateMachine):
 
         def work() -> None:
             self.commits.refuse_all(error)
-            self.source.settle()
-            self.source.forget(pair)
-            self.progress.drop(pair)
+            self.source.end_iteration()
+            self.source.drop_leftovers(pair)
+            self.progress.drop_partition(pair)
             self.give({pair: max(self.known[pair].stored, 0)})
 
         self.on_the_way = None
@@ -319,7 +319,7 @@ class CommittedPositions(RuleBasedStateMachine):
     @invariant()
     def done_is_not_beyond_what_was_handed_out(self) -> None:
         for pair in PAIRS:
-            done, handed = self.progress.done(pair), self.progress.handed(pair)
+            done, handed = self.progress.done_offset(pair), self.progress.returned_offset(pair)
             assert done is not None
             assert handed is not None
             if not self.progress._moved:

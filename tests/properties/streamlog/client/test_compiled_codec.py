@@ -25,7 +25,7 @@ from streamlog.client.connections.backoff import Backoff
 from streamlog.client.consume.columns import decode_columns
 from streamlog.client.consume.decoding import decode_records
 from streamlog.client.errors import DataCorrupt
-from streamlog.client.produce.partition_queue import Batch, PartitionQueue
+from streamlog.client.produce.partition_queue import OutgoingRecordBatch, PartitionQueue
 from streamlog.client.produce.record_encoder import RECORDS_MAX, TIMESTAMP_MS_MAX
 from streamlog.client.records import ConsumerRecord
 from streamlog.client.transport import Environment
@@ -243,7 +243,7 @@ def test_each_unusual_record_is_sent_or_refused_alike():
 
 def open_queue():
     queue = PartitionQueue(TOPIC, 1, 0, True, 1, Backoff(1, 1, random.Random(1)))
-    queue.open_batch = Batch(queue, 0, 5_000, reserved_bytes=1 << 30)
+    queue.open_batch = OutgoingRecordBatch(queue, 0, 5_000, reserved_bytes=1 << 30)
     return queue
 
 

@@ -11,7 +11,7 @@ from streamlog.client import compiled
 from streamlog.client.records import ConsumerRecord
 from streamlog.model import kafka_records as python
 from streamlog.model.record_set import MalformedPayload
-from streamlog.partitions.keys import NONE, reference_first_without_key
+from streamlog.partitions.keys import ALL_HAVE_KEYS, reference_first_without_key
 from streamlog.v1.record_pb2 import Record, RecordSet
 from tests.support.codecs import needs_codec
 from tests.support.kafka_batches import Event, record
@@ -44,7 +44,7 @@ def test_both_agree_on_sound_and_on_damaged_records(events):
 @given(st.lists(st.builds(Event, contents, contents, headers, times), min_size=1, max_size=3))
 def test_both_find_the_first_record_without_a_key(events):
     assert compiled.codec is not None
-    expected = next((index for index, each in enumerate(events) if each.key is None), NONE)
+    expected = next((index for index, each in enumerate(events) if each.key is None), ALL_HAVE_KEYS)
     plain = b"".join(record(each, number, 0) for number, each in enumerate(events))
     for payload, is_kafka in ((plain, True), (python.kafka_to_native(plain, 0)[0], False)):
         assert compiled.codec.first_without_key(payload, is_kafka) == expected

@@ -40,8 +40,8 @@ from consumer_groups.types import (
     TopicPartition,
     TopicView,
 )
-from streamlog.client.groups.member import Change, Hold, Member
-from streamlog.groups.codec import to_assignment
+from streamlog.client.groups.member import AssignmentChange, LocalMemberState, OwnedPartition
+from streamlog.groups.codec import assignment_to_proto
 from streamlog.v1 import group_service_pb2 as pb
 from tests.support.tiers import tiered
 
@@ -57,13 +57,13 @@ STEPS: Final = 400
 class Process:
     """A member, and its stream if it has one."""
 
-    member: Member
+    member: LocalMemberState
     connected: bool = False
     up: deque[pb.MemberRequest] = field(default_factory=deque)
     down: deque[pb.MemberResponse] = field(default_factory=deque)
-    taken: list[tuple[Hold, int]] = field(default_factory=list)
+    taken: list[tuple[OwnedPartition, int]] = field(default_factory=list)
     """Positions that were read, with the epoch under which they are to be committed."""
-    on_the_way: deque[tuple[Hold, int]] = field(default_factory=deque)
+    on_the_way: deque[tuple[OwnedPartition, int]] = field(default_factory=deque)
     """The commits among `up`."""
 
 
@@ -77,7 +77,9 @@ class MembersAndCoordinator:
         self.now_ms = 1_000_000
         self.ids = 0
         self.heard_ms: dict[str, int] = {}
-        self.processes = [Process(Member(self.new_id, SESSION_MS, 60_000)) for _ in range(3)]
+        self.processes = [
+            Process(LocalMemberState(self.new_id, SESSION_MS, 60_000)) for _ in range(3)
+        ]
 
     def new_id(self) -> str:
         self.ids += 1
@@ -107,8 +109,8 @@ class MembersAndCoordinator:
         if self.owner(process) is None:
             process.connected = False  # The stream ends with UNKNOWN_MEMBER.
             return
-        told = queries.assignment(self.state, GROUP, MemberId(process.member.member_id))
-        message = to_assignment(told, self.info(process), {TOPIC: "t"})
+        told = queries.current_assignment(self.state, GROUP, MemberId(process.member.member_id))
+        message = assignment_to_proto(told, self.info(process), {TOPIC: "t"})
         if process.down and process.down[-1].HasField("assignment"):
             process.down.pop()  # It is made when it is sent: a slow member is told the newest.
         process.down.append(pb.MemberResponse(assignment=message))
@@ -116,7 +118,7 @@ class MembersAndCoordinator:
     def info(self, process: Process) -> MemberInfo:
         return MemberInfo(
             MemberId(process.member.member_id),
-            Subscription.to("t"),
+            Subscription.of("t"),
             InstanceId(""),
             "",
             "",
@@ -141,10 +143,10 @@ class MembersAndCoordinator:
     def connect(self, process: Process) -> None:
         """A new stream: what was on the way in both directions is gone."""
         if not process.connected and self.owner(process) is None:
-            self.change(process, process.member.forget())
+            self.change(process, process.member.reset_membership())
         for queue in (process.up, process.down, process.on_the_way):
             queue.clear()
-        process.member.joining(self.now_ms)
+        process.member.on_join_sent(self.now_ms)
         command = Join(GROUP, self.info(process), CATALOG, self.now_ms, Epoch(process.member.epoch))
         process.connected = True
         self.decide(command)
@@ -169,22 +171,22 @@ class MembersAndCoordinator:
             assert process is not None
             response = process.down.popleft()
             if response.HasField("heartbeat"):
-                process.member.confirmed(response.heartbeat.sequence)
+                process.member.on_heartbeat_answered(response.heartbeat.sequence)
             else:
                 self.change(
                     process, process.member.apply_assignment(response.assignment, self.now_ms)
                 )
 
-    def change(self, process: Process, change: Change) -> None:
+    def change(self, process: Process, change: AssignmentChange) -> None:
         process.taken = [(hold, at) for hold, at in process.taken if hold not in change.lost]
         if change.given_up:
             self.acknowledge(process, list(change.given_up))
 
     def beat(self, who: int) -> None:
         """A heartbeat is sent."""
-        process = self.pick(who, lambda process: process.member.joined and process.connected)
+        process = self.pick(who, lambda process: process.member.is_joined and process.connected)
         if process is not None:
-            sequence, epoch, count = process.member.beat(self.now_ms)
+            sequence, epoch, count = process.member.next_heartbeat(self.now_ms)
             process.up.append(
                 pb.MemberRequest(
                     heartbeat=pb.MemberHeartbeat(
@@ -195,12 +197,12 @@ class MembersAndCoordinator:
 
     def take(self, who: int, number: int) -> None:
         """The application reads: its position is one to be committed, some time."""
-        process = self.pick(who, lambda process: (TOPIC, number) in process.member.holds)
-        hold = None if process is None else process.member.holds[TOPIC, number]
+        process = self.pick(who, lambda process: (TOPIC, number) in process.member.owned_by_id)
+        hold = None if process is None else process.member.owned_by_id[TOPIC, number]
         if (
             process is not None
             and hold is not None
-            and not hold.revoking
+            and not hold.is_revoking
             and not process.member.is_fenced(self.now_ms)
         ):
             process.taken.append((hold, hold.epoch))
@@ -208,7 +210,7 @@ class MembersAndCoordinator:
     def commit(self, who: int) -> None:
         """What was taken is sent, under the epoch that its hold has by then."""
         process = self.pick(
-            who, lambda process: process.taken and process.connected and process.member.joined
+            who, lambda process: process.taken and process.connected and process.member.is_joined
         )
         if process is not None:
             hold, _ = process.taken.pop(0)
@@ -227,7 +229,7 @@ class MembersAndCoordinator:
     def give_up(self, who: int) -> None:
         """One of those that are revoking is acknowledged."""
         process = self.pick(who, lambda process: process.connected and _revoking(process))
-        if process is not None and process.member.joined:
+        if process is not None and process.member.is_joined:
             revoking = _revoking(process)[:1]
             process.taken = [(hold, at) for hold, at in process.taken if hold not in revoking]
             self.acknowledge(process, process.member.give_up(revoking))
@@ -260,10 +262,10 @@ class MembersAndCoordinator:
         match request.WhichOneof("request"):
             case "heartbeat":
                 beat = request.heartbeat
-                answer = queries.heartbeat(
+                answer = queries.check_heartbeat(
                     self.state, GROUP, member_id, Epoch(beat.member_epoch), beat.assigned_count
                 )
-                if not answer.current:
+                if not answer.is_up_to_date:
                     self.push(process)
                 process.down.append(
                     pb.MemberResponse(heartbeat=pb.MemberHeartbeatAnswer(sequence=beat.sequence))
@@ -315,8 +317,8 @@ class MembersAndCoordinator:
         """Two that hold a partition in their own eyes hold it in epochs that do not touch; and only
         one of them is not fenced, or is being asked to give it up."""
         for one, other in combinations(self.processes, 2):
-            for key in one.member.holds.keys() & other.member.holds.keys():
-                a, b = one.member.holds[key], other.member.holds[key]
+            for key in one.member.owned_by_id.keys() & other.member.owned_by_id.keys():
+                a, b = one.member.owned_by_id[key], other.member.owned_by_id[key]
                 assert a.epoch < b.grant_epoch or b.epoch < a.grant_epoch
 
     def come_to_rest(self) -> None:
@@ -331,16 +333,16 @@ class MembersAndCoordinator:
         assert self.group is not None
         for process in self.processes:
             member = self.group.members[MemberId(process.member.member_id)]
-            held = {key: hold.grant_epoch for key, hold in process.member.holds.items()}
+            held = {key: hold.grant_epoch for key, hold in process.member.owned_by_id.items()}
             assert held == {tuple(p): grant for p, grant in member.owned.items()}
             assert not member.revoking
             assert process.member.epoch == member.epoch
-        held_by_all = [key for process in self.processes for key in process.member.holds]
+        held_by_all = [key for process in self.processes for key in process.member.owned_by_id]
         assert sorted(held_by_all) == [(TOPIC, number) for number in range(5)]
 
 
-def _revoking(process: Process) -> list[Hold]:
-    return [hold for hold in process.member.holds.values() if hold.revoking]
+def _revoking(process: Process) -> list[OwnedPartition]:
+    return [hold for hold in process.member.owned_by_id.values() if hold.is_revoking]
 
 
 def _partition(number: int) -> TopicPartition:

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 
 from streamlog.client.groups.worker_lanes import KeyLanes
-from streamlog.client.groups.worker_progress import PartitionProgress, Taken
+from streamlog.client.groups.worker_progress import PartitionProgress, TrackedRecord
 
 Work = tuple[str, str | None, int]
 """Partition, key, number."""
@@ -20,19 +20,19 @@ def test_only_the_done_prefix_counts(gaps: list[int], order: object) -> None:
     """Records finish in any order: after each, the position is that of a list that is searched
     from its start, and the window and the unfinished ones are those behind it."""
     progress = PartitionProgress()
-    taken: list[Taken] = []
+    taken: list[TrackedRecord] = []
     offset = 0
     for gap in gaps:
         offset += gap
-        taken.append(progress.take(offset))
+        taken.append(progress.track(offset))
     assert progress.position is None
     assert progress.resume_at == taken[0].offset
     shuffled = list(taken)
     order.shuffle(shuffled)  # type: ignore[attr-defined]
-    finished: list[Taken] = []
+    finished: list[TrackedRecord] = []
     before: int | None = None
     for each in shuffled:
-        moved = progress.finish(each)
+        moved = progress.mark_done(each)
         finished.append(each)
         prefix = 0
         while prefix < len(taken) and taken[prefix] in finished:
@@ -40,7 +40,7 @@ def test_only_the_done_prefix_counts(gaps: list[int], order: object) -> None:
         assert progress.position == (taken[prefix - 1].offset + 1 if prefix else None)
         assert moved == (progress.position != before)
         before = progress.position
-        assert progress.window == len(taken) - prefix
+        assert progress.window_size == len(taken) - prefix
         assert sum(not each.is_done for each in progress._window) == len(taken) - len(finished)
         left = [record.offset for record in taken if record not in finished]
         assert progress.resume_at == (left[0] if left else taken[-1].offset + 1)
@@ -91,11 +91,11 @@ class Lanes(RuleBasedStateMachine):
         unwanted: Callable[[Work], bool] = lambda work: work[0] == partition and work[2] < below  # noqa: E731
         dropped = [work for work in self.waiting if unwanted(work)]
         self.waiting = [work for work in self.waiting if not unwanted(work)]
-        assert self.lanes.drop(unwanted) == len(dropped)
+        assert self.lanes.drop_matching(unwanted) == len(dropped)
 
     @invariant()
     def counts(self) -> None:
-        assert self.lanes.queued == len(self.waiting)
+        assert self.lanes.queued_count == len(self.waiting)
         assert self.lanes.ready == len(self.may_begin())
 
     def teardown(self) -> None:

@@ -21,7 +21,12 @@ from hypothesis.stateful import (
 
 from replication.raft import membership_change
 from replication.types import DirectoryId, Membership, NodeId, Position, Replica, ReplicaId
-from streamlog.cluster.membership_steps import Change, Done, HandOver, next_step
+from streamlog.cluster.membership_steps import (
+    ChangeMembers,
+    HandOverLeadership,
+    MembersReached,
+    next_membership_step,
+)
 from streamlog.cluster.metadata import moves
 from streamlog.cluster.metadata.machine import MetadataMachine
 from streamlog.cluster.metadata.records import (
@@ -148,22 +153,22 @@ class Moves(RuleBasedStateMachine):
     @precondition(lambda self: self.members.voters)
     @rule()
     def step(self) -> None:
-        """What `PartitionMoves` does on the leader's node, with what that one knows."""
+        """What `PartitionMover` does on the leader's node, with what that one knows."""
         partition = self.partition(self.leader)
         assert partition is not None
         if not partition.moving:
             return
         target = partition.membership()
         own = self.hosted[self.leader].replica_id
-        step = next_step(self.members, target, own, self.is_hosted)
+        step = next_membership_step(self.members, target, own, self.is_hosted)
         match step:
-            case Change(to):
+            case ChangeMembers(to):
                 following = [each.replica_id for each in self.hosted.values()]
-                if membership_change.refusal(self.members, to, following) is None:
+                if membership_change.change_refusal_reason(self.members, to, following) is None:
                     self.members = to
-            case HandOver(to):
+            case HandOverLeadership(to):
                 self.leader = to[0].node_id
-            case Done():
+            case MembersReached():
                 ids = tuple(each.replica_id for each in target.voters)
                 self.reports.append(SettledGroup(partition.topic_id, 0, target.version, ids))
             case _:
@@ -247,13 +252,13 @@ def test_an_older_assignment_that_undoes_a_newer_one_is_caught(
 ) -> None:
     """Planted: the group takes changes of any version. A leader that knows an old wish brings back
     a replica that is deleted once the newer wish is settled."""
-    original = membership_change.refusal
+    original = membership_change.change_refusal_reason
 
     def careless(current: Membership, target: Membership, following: list[ReplicaId]) -> str | None:
         again = Membership(target.voters, (), target.learners, version=current.version)
         return original(current, again, following)
 
-    monkeypatch.setattr(membership_change, "refusal", careless)
+    monkeypatch.setattr(membership_change, "change_refusal_reason", careless)
     assert is_caught()
 
 

@@ -10,7 +10,7 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from replication.types import DirectoryId, Membership, NodeId, Position, Replica, ReplicaId
-from streamlog.cluster.drain import Drain, assignments
+from streamlog.cluster.drain import ClusterBalancer, moves_to_assignments
 from streamlog.cluster.metadata.machine import MetadataMachine
 from streamlog.cluster.metadata.records import (
     AddPartitions,
@@ -22,13 +22,13 @@ from streamlog.cluster.metadata.records import (
     SetNodeCondition,
     SetReplicationFactor,
 )
-from streamlog.cluster.metadata.relocation import Relocation, undrained
+from streamlog.cluster.metadata.relocation import MovePlanner, undrained_nodes
 from streamlog.cluster.metadata.state import BootstrapRecord, NodeCondition
-from streamlog.model.cluster_version import HOSTS
+from streamlog.model.cluster_version import VERSION_WITH_HOSTS
 from streamlog.model.errors import StreamlogError
 
 VOTER = Replica(ReplicaId(1), NodeId(1), DirectoryId(1))
-MACHINE = MetadataMachine(BootstrapRecord(77, Membership((VOTER,)), HOSTS))
+MACHINE = MetadataMachine(BootstrapRecord(77, Membership((VOTER,)), VERSION_WITH_HOSTS))
 
 
 class Layout:
@@ -55,24 +55,24 @@ class Layout:
                     DirectoryId(node),
                     1,
                     5,
-                    supported_version=HOSTS,
+                    supported_version=VERSION_WITH_HOSTS,
                     host=self.hosts.get(node, ""),
                 )
             )
 
     def move(self, moves):
-        self.do(ReassignPartitions(assignments(self.state, moves)))
+        self.do(ReassignPartitions(moves_to_assignments(self.state, moves)))
         moving = tuple((each.topic_id, each.number) for each in self.state.moving.values())
         self.state = MACHINE.replay(self.state, PartitionsSettled(moving), Position(0))
 
     def balance(self):
-        while moves := Relocation(self.state).balance(1_000):
+        while moves := MovePlanner(self.state).plan_balance(1_000):
             self.move(moves)
 
     def drain(self, nodes):
         for node in nodes:
             self.do(SetNodeCondition(node, NodeCondition.DRAINING))
-        while moves := Drain._drain(self.state, nodes, ()):
+        while moves := ClusterBalancer._plan_drain_moves(self.state, nodes, ()):
             self.move(moves)
         assert not set(nodes) & set(self.state.loads)
 
@@ -92,7 +92,7 @@ class Layout:
     @property
     def loads(self):
         held = Counter(node for nodes in self.sets for node in nodes)
-        return [held[node.node_id] for node in undrained(self.state)]
+        return [held[node.node_id] for node in undrained_nodes(self.state)]
 
     def check(self, partners, spread):
         assert max(map(len, self.partners.values())) <= partners
@@ -181,7 +181,7 @@ def test_no_plan_puts_two_replicas_on_one_host(sizes, racks, data):
         lambda: layout.add(2),
         layout.balance,
         lambda: layout.do(SetNodeCondition(NodeId(1), NodeCondition.DRAINING, NodeId(len(hosts)))),
-        lambda: layout.move(Drain._drain(layout.state, [NodeId(1)], ())),
+        lambda: layout.move(ClusterBalancer._plan_drain_moves(layout.state, [NodeId(1)], ())),
         lambda: layout.drain(range(1, sizes[0] + 1)),
     ):
         step()
@@ -200,6 +200,6 @@ def test_the_nodes_of_large_hosts_have_few_partners_too(hosts, processes):
 
 def test_a_node_with_a_host_cannot_join_a_cluster_that_would_ignore_it():
     layout = Layout(1, 1, "aa")
-    layout.state = replace(layout.state, cluster_version=HOSTS - 1)
+    layout.state = replace(layout.state, cluster_version=VERSION_WITH_HOSTS - 1)
     with pytest.raises(StreamlogError, match="need cluster version 13"):
         layout.add(1)

@@ -21,7 +21,7 @@ from replication.types import EntryMeta, GroupCreation, GroupId, Membership, Rep
 from streamlog.extensions import compiled_frames
 from streamlog.model import batch
 from streamlog.model.batch import BatchDraft, BatchHeader, CorruptFrame
-from streamlog.protocols.kafka.records.batches import served_run
+from streamlog.protocols.kafka.records.batches import convert_to_kafka_batches
 from streamlog.storage.entry_codec import BatchEntryCodec
 from tests.support.codecs import using
 
@@ -124,7 +124,9 @@ def compiled_split(frames):
 
 
 def served(frames, position=0, room_bytes=1 << 20, takes_first=False, frames_max=9):
-    return served_run(frames, position, room_bytes, takes_first=takes_first, frames_max=frames_max)
+    return convert_to_kafka_batches(
+        frames, position, room_bytes, takes_first=takes_first, frames_max=frames_max
+    )
 
 
 @given(st.integers(0, 9), st.integers(0, 64) | st.integers(0, len(NOISE) - 9))
@@ -228,10 +230,10 @@ def test_frames_with_slots_have_their_positions_and_offsets(entries, slot_bits, 
         visible += frames[-1:] if offset > before else []
         expected.append((base, offset * 2**slot_bits + slot))
         assert batch.read_header(frames[-1]).base_offset == before
-        assert batch.read_positions(frames[-1], 0)[1:] == expected[-1]
+        assert batch.read_size_and_positions(frames[-1], 0)[1:] == expected[-1]
     run = b"".join(frames)
     assert [(each.base, each.end) for each in agreed(ENTRIES.split, group, run)[0]] == expected
-    assert agreed(batch.with_offsets, run, slot_bits) == b"".join(visible)
+    assert agreed(batch.drop_offsetless_frames, run, slot_bits) == b"".join(visible)
     if frames:
         assert "slot bits, not 0" in agreed(ENTRIES.split, GROUP, run)
 

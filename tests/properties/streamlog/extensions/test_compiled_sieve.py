@@ -20,7 +20,7 @@ from hypothesis import strategies as st
 from streamlog.extensions import compiled_sieve
 from streamlog.model import batch
 from streamlog.model.batch import BatchDraft, iterate_frames
-from streamlog.model.kafka_records import KafkaRecord, kafka_record_bytes, records_of
+from streamlog.model.kafka_records import KafkaRecord, encode_kafka_record, records_of
 from streamlog.model.record_set import MalformedPayload
 from streamlog.storage.history import rewriter as rewriting
 from streamlog.storage.history import sieve
@@ -70,7 +70,7 @@ class Stored:
             record = Record.FromString(each.SerializeToString())
             record.offset_delta = delta
             native = RecordSet(records=[record]).SerializeToString()
-            parts.append(kafka_record_bytes(in_kafka(record)) if self.is_kafka else native)
+            parts.append(encode_kafka_record(in_kafka(record)) if self.is_kafka else native)
         return b"".join(parts)
 
     def draft(self, plain=None):
@@ -142,14 +142,16 @@ class Pass:
     tombstones_below: int = 0
     erasures: tuple[tuple[int, Erasure], ...] = ()
     frames_per_call: int = 100
-    call_bytes: int = sieve.CALL_BYTES
+    call_bytes: int = sieve.BYTES_PER_CALL
     merged_bytes: int = rewriting.MERGED_BYTES
-    span_max: int = rewriting.SPAN_MAX
+    span_max: int = rewriting.BATCH_OFFSETS_MAX
     memory_bytes: int = 1 << 20
 
 
 offsets = st.integers(0, 12) | st.just(10**6)
-erasures = st.builds(Erasure.of, st.lists(st.sampled_from(KEYS), max_size=3), st.just(b"salt"))
+erasures = st.builds(
+    Erasure.from_keys, st.lists(st.sampled_from(KEYS), max_size=3), st.just(b"salt")
+)
 passes = st.builds(
     Pass,
     st.sampled_from([0, 0, 1, 2]),
@@ -167,12 +169,9 @@ passes = st.builds(
 def limited(given_pass, codec):
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(compiled_sieve, "codec", codec)
-        for name in ("call_bytes", "merged_bytes", "span_max"):
-            patch.setattr(
-                sieve if name == "call_bytes" else rewriting,
-                name.upper(),
-                getattr(given_pass, name),
-            )
+        patch.setattr(sieve, "BYTES_PER_CALL", given_pass.call_bytes)
+        patch.setattr(rewriting, "MERGED_BYTES", given_pass.merged_bytes)
+        patch.setattr(rewriting, "BATCH_OFFSETS_MAX", given_pass.span_max)
         yield patch
 
 
@@ -192,13 +191,13 @@ def cleaned(frames, given_pass):
         while offset < min(end, ends[-1]) and not keys.is_full:
             offset = keys.add(read(offset), offset)
     rules = sieve.Rules(start, keys, given_pass.tombstones_below, given_pass.erasures)
-    survives = [rules.survives_to(read(offset)) for offset in (0, *ends[:-1])]
+    survives = [rules.end_if_all_kept(read(offset)) for offset in (0, *ends[:-1])]
     rewriter, written = rewriting.Rewriter(rules, IDENTITY, start, 1), []
     while rewriter.end < ends[-1]:
         written.append(rewriter.feed(read(rewriter.end)))
     written.append(rewriter.finish())
     costs = [sieve.cost_bytes(read(offset)) for offset in (0, *ends[:-1])]
-    return costs, survives, rewriter.removed, rewriter.first_tombstone, written
+    return costs, survives, rewriter.removed_count, rewriter.first_tombstone, written
 
 
 def outcome(frames, given_pass, codec):
@@ -221,7 +220,7 @@ def contents(frames):
         (
             header.base_offset + record.offset_delta,
             header.max_timestamp_ms
-            if header.append_time
+            if header.has_append_time
             else header.first_timestamp_ms + record.timestamp_delta_ms,
             *in_kafka(record)[2:],
         )
@@ -253,7 +252,7 @@ def test_every_bound_gives_the_same_result_at_every_offset(is_kafka):
     records = [Record(key=key, value=value) for key, value in zip(KEYS, values, strict=False)]
     records[0].offset_delta = 1  # A start within this hole removes no record of the batch.
     frames = frames_of([Stored(records, is_kafka).draft()] * 3)
-    erasure = Erasure.of(KEYS, b"salt")
+    erasure = Erasure.from_keys(KEYS, b"salt")
     for at in range(13):
         bounds: list[dict[str, Any]] = [
             {"start": at},
@@ -374,7 +373,7 @@ def test_erasure_finds_keys_of_every_length():
     keys = [hashlib.shake_128(b"key").digest(size) for size in range(200)]
     frames = frames_of([Stored([Record(key=key, value=b"") for key in keys]).draft()])
     for erased, kept in ((keys[::2], keys[1::2]), (keys[1::2], keys[::2])):
-        given_pass = Pass(erasures=((200, Erasure.of(erased, SECRET)),))
+        given_pass = Pass(erasures=((200, Erasure.from_keys(erased, SECRET)),))
         written = b"".join(only_compiled(frames, given_pass)[-1])
         assert [key for _, _, key, _, _ in contents(written)] == kept
 

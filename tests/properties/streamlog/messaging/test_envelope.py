@@ -40,8 +40,8 @@ headers = st.none() | st.dictionaries(names, values, max_size=4)
 @given(st.builds(Envelope, texts, texts, properties, headers, st.booleans()), st.binary())
 @example(Envelope(headers={str(number): number for number in range(300)}), b"")
 def test_a_message_returns_as_it_was_sent(sent, body):
-    record = Record.FromString(sent.record(body))
-    read = Envelope.of(record)
+    record = Record.FromString(sent.serialize_record(body))
+    read = Envelope.from_record(record)
     assert (read, record.value) == (sent, body)
     assert all(repr(v) == repr(sent.headers[name]) for name, v in (read.headers or {}).items())
     assert len(record.headers) <= 255
@@ -57,13 +57,15 @@ foreign = st.sampled_from(
 @given(kinds, foreign, st.sampled_from(["h", *TAKEN[1:]]))
 def test_a_producers_record_cannot_break_a_consumer(kind, value, name):
     types = {"name": "streamlog.types", "value": json.dumps({name: kind}).encode()}
-    read = Envelope.of(Record(key=b"k" * 300, headers=[types, {"name": name, "value": value}]))
-    assert Envelope.of(Record.FromString(read.record(b""))) == read
+    read = Envelope.from_record(
+        Record(key=b"k" * 300, headers=[types, {"name": name, "value": value}])
+    )
+    assert Envelope.from_record(Record.FromString(read.serialize_record(b""))) == read
 
 
 def test_kafkas_clients_see_plain_headers():
     sent = Envelope("orders", "eu.paid", {"expiration": "5"}, {"tenant": "acme", "tries": 3})
-    record = Record.FromString(sent.record(b"body"))
+    record = Record.FromString(sent.serialize_record(b"body"))
     assert (record.key, expiration_ms(record)) == (b"eu.paid", 5)
     assert {each.name: each.value for each in record.headers} == {
         "streamlog.expiration": b"5",

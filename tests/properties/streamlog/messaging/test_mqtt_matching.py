@@ -3,11 +3,11 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from streamlog.messaging.catalog.matchers import Topic
-from streamlog.messaging.catalog.state import Stored
+from streamlog.messaging.catalog.matchers import TopicMatcher
+from streamlog.messaging.catalog.state import CatalogState
 from streamlog.messaging.hub.retained import RetainedMessages
-from streamlog.messaging.hub.rows import Message, Retained, Rows
-from streamlog.model.messaging.entries import Binding
+from streamlog.messaging.hub.rows import HubMessage, HubRetainedMessage, HubRows
+from streamlog.model.messaging.entries import CatalogBinding
 from streamlog.model.messaging.mqtt_topics import key_of_topic, pattern_of_filter, topic_of_key
 
 LEVELS = ["", "a", "a.", "a-", "a0", ".", "*"]
@@ -27,10 +27,14 @@ def matches(wanted, levels):
 
 @given(st.sets(topics, min_size=20), filters)
 def test_a_filter_finds_exactly_its_topics(names, text):
-    retained, trie, pattern = RetainedMessages(Rows(Stored())), Topic(), pattern_of_filter(text)
-    trie.add(Binding("/", "", "", "", pattern))
+    retained, trie, pattern = (
+        RetainedMessages(HubRows(CatalogState())),
+        TopicMatcher(),
+        pattern_of_filter(text),
+    )
+    trie.add(CatalogBinding("/", "", "", "", pattern))
     for each in names:
-        retained.put(Retained("/", key_of_topic(each), "", Message(b""), 0))
+        retained.put(HubRetainedMessage("/", key_of_topic(each), "", HubMessage(b""), 0))
     expected = sorted(each for each in names if matches(text.split("/"), each.split("/")))
     assert sorted(topic_of_key(r.key) for r in retained.matching("/", pattern) if r) == expected
     assert sorted(each for each in names if trie.match(key_of_topic(each), {})) == expected

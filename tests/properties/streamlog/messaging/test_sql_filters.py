@@ -8,9 +8,9 @@ from contextlib import closing
 import pytest
 
 from streamlog.model.errors import StreamlogError
-from streamlog.model.messaging.conditions import CORRELATION_FILTER, binding_condition
+from streamlog.model.messaging.conditions import CORRELATION_FILTER, compile_binding_filter
 from streamlog.model.messaging.envelope import Envelope
-from streamlog.model.messaging.sql_filters import compile_filter
+from streamlog.model.messaging.sql_filters import compile_sql_filter
 from streamlog.model.messaging.values import Scalar
 
 MESSAGE = Envelope(
@@ -33,8 +33,8 @@ RESULTS = {
 
 
 def result_of(text, message=MESSAGE):
-    return compile_filter(text)(message) or (
-        False if compile_filter(f"NOT ({text})")(message) else None
+    return compile_sql_filter(text)(message) or (
+        False if compile_sql_filter(f"NOT ({text})")(message) else None
     )
 
 
@@ -57,12 +57,12 @@ def test_filters_are_true_false_or_unknown():
 )
 def test_mistakes_are_named(text, why):
     with pytest.raises(StreamlogError, match=f"invalid SQL filter.*{why}"):
-        compile_filter(text)
+        compile_sql_filter(text)
 
 
 def test_a_correlation_filter_needs_every_value():
     def matches(**given):
-        condition = binding_condition(json.dumps({CORRELATION_FILTER: given}))
+        condition = compile_binding_filter(json.dumps({CORRELATION_FILTER: given}))
         return condition and condition(MESSAGE)
 
     assert matches(Label="order", To="shop", Properties={"colour": "red", "n": 7})
@@ -70,7 +70,7 @@ def test_a_correlation_filter_needs_every_value():
     assert not matches(Label="order", Properties={"colour": "red", "n": "7"})
     for wrong in ("{}", "5", '{"To":1}', '{"Too":""}', '{"Properties":{"a":[]}}'):
         with pytest.raises(StreamlogError, match="invalid correlation filter"):
-            binding_condition(f'{{"{CORRELATION_FILTER}":{wrong}}}')
+            compile_binding_filter(f'{{"{CORRELATION_FILTER}":{wrong}}}')
 
 
 @pytest.mark.parametrize("seed", range(3))
@@ -107,7 +107,9 @@ def test_a_damaged_filter_is_refused_or_evaluates(seed):
     for _ in range(3_000):
         at = pick(range(len(text := pick(texts)) + 1))
         try:
-            matches = compile_filter(text[:at] + pick(pieces) + text[at + pick((0, 1, 3, 99)) :])
+            matches = compile_sql_filter(
+                text[:at] + pick(pieces) + text[at + pick((0, 1, 3, 99)) :]
+            )
         except StreamlogError:
             continue
         assert matches(MESSAGE) in (True, False)

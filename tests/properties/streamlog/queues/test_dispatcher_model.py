@@ -12,9 +12,9 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
 from replication.types import Position
-from streamlog.queues.core.dispatcher import Dispatcher, Now, allows_runs
-from streamlog.queues.core.open_messages import Lessee
-from streamlog.queues.core.state import DEAD, DELAYED, LEASED, READY, Message, QueueMachine
+from streamlog.queues.core.dispatcher import ClockReading, QueueDispatcher, allows_runs
+from streamlog.queues.core.open_messages import LeaseOptions
+from streamlog.queues.core.state import DEAD, DELAYED, LEASED, READY, MessageRange, QueueMachine
 from streamlog.queues.v1.owner_pb2 import Owner
 from streamlog.queues.v1.queues_pb2 import QueueChange, QueueHead
 from streamlog.v1 import queue_service_pb2 as pb
@@ -134,7 +134,7 @@ class Model:
                 chosen.append(job)
         told = [(job.id, job.attempts + 1, job.was_delivered) for job in chosen[:count]]
         for job in chosen[:count]:
-            job.session, job.was_delivered = lessee.session, True
+            job.session, job.was_delivered = lessee.stream_id, True
             self.deliveries += 1
             self.redeliveries += job.attempts > 0
             job.attempts, job.lease = job.attempts + 1, lease
@@ -171,12 +171,12 @@ class DispatcherAgainstModel(RuleBasedStateMachine):
         self.machine, self.now_ms, self.receipts = QueueMachine(), 0, []
         created = QueueChange(head=QueueHead(name="q", revision=1), definition=rules.definition())
         self.state = self.machine.replay({}, created, Position(0))
-        self.dispatcher = Dispatcher(self.state["q"], self.now, lambda: 0.0)
+        self.dispatcher = QueueDispatcher(self.state["q"], self.now, lambda: 0.0)
         self.model, self.committed = Model(rules), Model(rules)
 
     @property
     def now(self):
-        return Now(self.now_ms, self.now_ms + WALL_AHEAD_MS)
+        return ClockReading(self.now_ms, self.now_ms + WALL_AHEAD_MS)
 
     @rule(
         jobs=st.lists(
@@ -189,20 +189,22 @@ class DispatcherAgainstModel(RuleBasedStateMachine):
         for key, priority, life_ms in jobs:
             id_, self.model.admitted = self.model.admitted, self.model.admitted + 1
             expires_at_ms = self.now.wall_ms + life_ms if life_ms else 0
-            self.dispatcher.admit(Message(1, 0, id_, 10, key, priority, 0, expires_at_ms), self.now)
+            self.dispatcher.admit(
+                MessageRange(1, 0, id_, 10, key, priority, 0, expires_at_ms), self.now
+            )
             self.model.jobs.append(Job(id_, key, priority, self.now_ms + (life_ms or 1e9)))
 
     @precondition(lambda self: allows_runs(self.dispatcher.config))
     @rule(keys=st.lists(st.integers(0, 2), min_size=1, max_size=7))
     def admit_a_run(self, keys):
         first, self.model.admitted = self.model.admitted, self.model.admitted + len(keys)
-        self.dispatcher.admit(Message(1, 0, first, 10, 0, 0, 0, 0, len(keys)), self.now)
+        self.dispatcher.admit(MessageRange(1, 0, first, 10, 0, 0, 0, 0, len(keys)), self.now)
         self.model.jobs += [Job(id_, key, 0, 1e9) for id_, key in enumerate(keys, first)]
 
     @rule(duration_ms=st.sampled_from([0, 99, 100, 200, 400]))
     def pass_time(self, duration_ms):
         self.now_ms += duration_ms
-        self.dispatcher.tick(self.now)
+        self.dispatcher.process_timers(self.now)
         self.model.tick(self.now_ms)
 
     @rule(
@@ -215,7 +217,7 @@ class DispatcherAgainstModel(RuleBasedStateMachine):
         self.pass_time(0)
         lease, lessee = (
             self.dispatcher.head.revision + 1,
-            Lessee(lease_ms, None, several_per_key, session),
+            LeaseOptions(lease_ms, None, several_per_key, session),
         )
         told = [
             (id_, each.delivery.attempts, each.is_redelivery)
@@ -251,7 +253,7 @@ class DispatcherAgainstModel(RuleBasedStateMachine):
 
     @rule(session=st.integers(1, 2))
     def disconnect(self, session):
-        self.dispatcher.end_session(session, self.now)
+        self.dispatcher.end_session_leases(session, self.now)
         for job in self.model.jobs:
             if job.phase == LEASED and job.session == session:
                 self.model.fail(job, 0, self.now_ms)
@@ -285,17 +287,19 @@ class DispatcherAgainstModel(RuleBasedStateMachine):
 
     @rule(rules=RULES)
     def alter(self, rules):
-        held = self.dispatcher.open
+        held = self.dispatcher.open_messages
         for job in () if rules.levels == 1 and not rules.by_key else self.model.jobs:
             row = held.row_of(job.id)
             assert row is not None
             if held.messages[row].run:
                 held.isolate(row, job.id, 1)
-                held.describe(job.id, held.messages[job.id]._replace(key_hash=job.key, run=0))
+                held.replace_with_message(
+                    job.id, held.messages[job.id]._replace(key_hash=job.key, run=0)
+                )
         self.dispatcher.redefine(rules.definition(), Owner())
         self.model.rules = rules
         if not rules.has_dead_letter_topic:
-            self.dispatcher.revive(self.now)
+            self.dispatcher.revive_dead_messages(self.now)
             for job in self.model.jobs:
                 job.phase = READY if job.phase == DEAD else job.phase
             self.model.expire(self.now_ms)
@@ -312,7 +316,7 @@ class DispatcherAgainstModel(RuleBasedStateMachine):
         """What was not committed is lost, and each lease or delay gets its whole length again."""
         if from_snapshot:
             self.state = self.machine.restore(self.machine.snapshot(self.state))
-        self.dispatcher = Dispatcher(self.state["q"], self.now, lambda: 0.0)
+        self.dispatcher = QueueDispatcher(self.state["q"], self.now, lambda: 0.0)
         self.model = deepcopy(self.committed)
         for job in self.model.jobs:
             job.until_ms, job.session = self.now_ms + job.duration_ms, 0
@@ -320,7 +324,7 @@ class DispatcherAgainstModel(RuleBasedStateMachine):
 
     @invariant()
     def every_message_is_in_the_same_phase(self):
-        held = self.dispatcher.open
+        held = self.dispatcher.open_messages
 
         def ids_of(rows):
             return [row + n for row in rows for n in range(held.messages[row].length)]
@@ -328,13 +332,13 @@ class DispatcherAgainstModel(RuleBasedStateMachine):
         assert all(row == each.offset for row, each in held.messages.items())
         rows = {id_: row for row in held.messages for id_ in ids_of([row])}
         assert {id_: held.row_of(id_) for id_ in rows} == rows
-        assert {id_: held.delivery(row)[:3] for id_, row in rows.items()} == {
+        assert {id_: held.delivery_of(row)[:3] for id_, row in rows.items()} == {
             job.id: (job.phase, job.attempts, job.lease) for job in self.model.jobs
         }
         for phase, ids in enumerate(held.by_phase):
             expected = [job.id for job in self.model.jobs if job.phase == phase]
             assert (ids_of(sorted(ids)), held.counts[phase]) == (expected, len(expected))
-        offered = ids_of(held.in_turn(frozenset({(1, 0)}), several_per_key=False))
+        offered = ids_of(held.in_delivery_order(frozenset({(1, 0)}), several_per_key=False))
         assert offered == [job.id for job in self.model.offered()]
         assert held.has_offers() == bool(offered)
 
@@ -344,7 +348,7 @@ class DispatcherAgainstModel(RuleBasedStateMachine):
         for name in ("acknowledged", "expired", "deliveries", "redeliveries"):
             assert getattr(totals, name) == getattr(model, name), name
         done = totals.acknowledged + totals.expired + model.deleted
-        assert done + self.dispatcher.open.count == model.admitted
+        assert done + self.dispatcher.open_messages.count == model.admitted
 
 
 DispatcherAgainstModel.TestCase.settings = settings(max_examples=60, stateful_step_count=40)

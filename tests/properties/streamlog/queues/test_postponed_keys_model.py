@@ -10,15 +10,15 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
 
 from replication.types import Position
-from streamlog.model.settings.queue import PRIORITIES
-from streamlog.queues.core.dispatcher import Dispatcher, Now
-from streamlog.queues.core.open_messages import Lessee
-from streamlog.queues.core.state import LEASED, Message, QueueMachine
+from streamlog.model.settings.queue import PRIORITY_LEVELS_MAX
+from streamlog.queues.core.dispatcher import ClockReading, QueueDispatcher
+from streamlog.queues.core.open_messages import LeaseOptions
+from streamlog.queues.core.state import LEASED, MessageRange, QueueMachine
 from streamlog.queues.v1.owner_pb2 import Owner
 from streamlog.queues.v1.queues_pb2 import QueueChange, QueueHead
 from streamlog.v1 import queue_service_pb2 as pb
 
-AT, NOW = (1, 0), Now(0, 0)
+AT, NOW = (1, 0), ClockReading(0, 0)
 
 
 def definition(max_open):
@@ -32,28 +32,28 @@ class PostponingAgainstLog(RuleBasedStateMachine):
         head = QueueHead(name="q", revision=1)
         created = QueueChange(head=head, definition=definition(max_open))
         self.state = self.machine.replay({}, created, Position(0))
-        self.queue = Dispatcher(self.state["q"], NOW, lambda: 0.0)
-        self.queue.move(AT, (0,) * PRIORITIES)
+        self.queue = QueueDispatcher(self.state["q"], NOW, lambda: 0.0)
+        self.queue.set_cursor(AT, (0,) * PRIORITY_LEVELS_MAX)
         self.commit()
 
     @rule(sent=st.lists(st.tuples(st.integers(1, 3), st.integers(0, 1)), min_size=3, max_size=9))
     def send(self, sent):
         for key, priority in sent:
-            self.log.append(Message(*AT, len(self.log), 10, key, priority, 0, 0))
+            self.log.append(MessageRange(*AT, len(self.log), 10, key, priority, 0, 0))
             self.read()
 
     @rule()
     def read(self):
         offset = self.queue.cursors[AT][0]
-        rows = self.log[offset:][: self.queue.open.room(0, is_wanted=True)]
+        rows = self.log[offset:][: self.queue.open_messages.room(0, is_wanted=True)]
         self.queue.admit_or_postpone(rows, NOW)
-        self.queue.advance(AT, (offset + len(rows),) * PRIORITIES, len(rows))
+        self.queue.advance_cursor(AT, (offset + len(rows),) * PRIORITY_LEVELS_MAX, len(rows))
 
     @rule(length=st.integers(1, 6))
     def read_again(self, length):
         postponed = self.queue.postponed
-        if key := next(postponed.due(), None):
-            postponed.begin_turn(key)
+        if key := next(postponed.keys_with_room(), None):
+            postponed.move_to_back(key)
             start, admit = postponed.start_of(key), partial(self.queue.admit, now=NOW)
             assert start is not None
             offsets = range(start, start + length)
@@ -61,15 +61,15 @@ class PostponingAgainstLog(RuleBasedStateMachine):
 
     @rule(stuck=st.integers(0, 3))
     def work(self, stuck):
-        for each in self.queue.lease(3, Lessee(1_000), NOW):
+        for each in self.queue.lease(3, LeaseOptions(1_000), NOW):
             key = each.message.key_hash
             waiting = (m for m in self.log if m.key_hash == key and m.offset not in self.done)
             assert each.message == next(waiting)
-        for id_ in list(self.queue.open.by_phase[LEASED]):
-            if (message := self.queue.open.messages[id_]).key_hash != stuck:
+        for id_ in list(self.queue.open_messages.by_phase[LEASED]):
+            if (message := self.queue.open_messages.messages[id_]).key_hash != stuck:
                 how, lease = (
                     pb.Settlement(disposition="DISPOSITION_ACK"),
-                    self.queue.open.delivery(id_).lease,
+                    self.queue.open_messages.delivery_of(id_).lease,
                 )
                 self.queue.settle(range(id_, id_ + 1), lease, how, NOW)
                 self.done.add(message.offset)
@@ -90,12 +90,15 @@ class PostponingAgainstLog(RuleBasedStateMachine):
     def fail_over(self, from_snapshot):
         if from_snapshot:
             self.state = self.machine.restore(self.machine.snapshot(self.state))
-        self.queue, self.done = Dispatcher(self.state["q"], NOW, lambda: 0.0), set(self.committed)
+        self.queue, self.done = (
+            QueueDispatcher(self.state["q"], NOW, lambda: 0.0),
+            set(self.committed),
+        )
 
     @invariant()
     def every_message_is_counted_once(self):
-        unread = self.queue.unread(AT, len(self.log))
-        assert len(self.done) + self.queue.open.count + unread == len(self.log)
+        unread = self.queue.unread_count(AT, len(self.log))
+        assert len(self.done) + self.queue.open_messages.count + unread == len(self.log)
 
     def teardown(self):
         for _ in range(2 * len(getattr(self, "log", ()))):

@@ -132,14 +132,14 @@ def offer(cluster: Cluster, log: Log, *, unconfirmed: bool) -> InstallProgress:
     group = node.group(SEVEN)
     group.add_observer(recorder)
     bulk = ScriptedBulk(unconfirmed=unconfirmed)
-    cluster.run(2, node.host.install_received(NodeId(LEADER), bulk))
+    cluster.run(2, node.host.receive_install(NodeId(LEADER), bulk))
     answer = bulk.answers[-1]
     now = node.store.log(SEVEN).now
     assert answer.done != bool(answer.failure)
     assert (("replaced",) in recorder.heard) == answer.done
     assert (now.start, now.entries) == ((START, COPIED) if answer.done else (log.start, held))
     assert group.commit_end == (END if answer.done else log.start.end)
-    assert (group.term, group.leader, group.installing) == (LEADERS_TERM, 1, False)
+    assert (group.term, group.leader, group.is_installing) == (LEADERS_TERM, 1, False)
     return answer
 
 
@@ -233,12 +233,12 @@ def break_off(cluster: Cluster, log: Log, breaks: str) -> tuple[list[Entry], Rec
 
     async def receive() -> None:
         coming = asyncio.ensure_future(
-            node.host.install_received(NodeId(LEADER), BrokenBulk(breaks))
+            node.host.receive_install(NodeId(LEADER), BrokenBulk(breaks))
         )
         await asyncio.wait([coming], timeout=0.1)
         coming.cancel()
         await asyncio.wait([coming])
-        while group.installing:
+        while group.is_installing:
             await asyncio.sleep(0.001)
 
     cluster.run(2, receive())

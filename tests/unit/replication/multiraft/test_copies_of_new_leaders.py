@@ -9,7 +9,7 @@ import pytest
 
 from replication.group import ReplicatedGroup
 from replication.raft.effects import Role
-from replication.raft.events import CopyWanted
+from replication.raft.events import InstallRequested
 from replication.transport.messages import BulkReceiver, InstallBegin
 from replication.types import GroupId, LogPosition, NodeId, Position
 from tests.support.simulated.multiraft_cluster import Cluster, Node, Recorder
@@ -48,7 +48,7 @@ def cut_off(cluster: Cluster, node_id: int, *, blocked: bool = True) -> None:
 def note_copies(node: Node) -> list[InstallBegin]:
     """What comes to a node from now on: the beginnings of copies."""
     begun: list[InstallBegin] = []
-    host, receives = node.host, node.host.install_received
+    host, receives = node.host, node.host.receive_install
 
     async def noted(node_id: NodeId, bulk: BulkReceiver) -> None:
         takes = bulk.receive
@@ -62,7 +62,7 @@ def note_copies(node: Node) -> list[InstallBegin]:
         bulk.receive = receive  # type: ignore[method-assign, assignment]
         await receives(node_id, bulk)
 
-    host.install_received = noted  # type: ignore[method-assign]
+    host.receive_install = noted  # type: ignore[method-assign]
     return begun
 
 
@@ -213,16 +213,16 @@ def test_nothing_is_asked_for_without_a_leader_elsewhere(three: Cluster) -> None
     gone.count_events = True
 
     async def ask_of_what_is_gone() -> None:
-        group.ask_for_copy()
+        group.request_install()
 
     three.run(3, ask_of_what_is_gone())
     three.sleep(1.0)
-    assert not any(isinstance(event, CopyWanted) for event in gone.events)
+    assert not any(isinstance(event, InstallRequested) for event in gone.events)
     assert begun == [[], [], []]
 
 
 def ask(cluster: Cluster, node_id: int) -> None:
     async def on_its_loop() -> None:
-        cluster.nodes[node_id].group(7).ask_for_copy()
+        cluster.nodes[node_id].group(7).request_install()
 
     cluster.run(node_id, on_its_loop())

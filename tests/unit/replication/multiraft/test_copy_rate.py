@@ -6,18 +6,18 @@ import asyncio
 
 from jepsen_like.sim.ports.clock import SimClock
 from jepsen_like.sim.ports.scheduler import Scheduler
-from replication.multiraft.copy_rate import CopyRate
+from replication.multiraft.copy_rate import CopyRateLimiter
 
 
 def seconds_for(rate: int, pieces: list[int], *, copies: int = 1, pause_s: float = 0.0) -> float:
     """How long so many copies of these pieces take together, after a pause."""
     scheduler = Scheduler(1)
     loop = scheduler.new_loop("node")
-    pace = CopyRate(SimClock(loop), lambda: rate)
+    pace = CopyRateLimiter(SimClock(loop), lambda: rate)
 
     async def copy() -> None:
         for size in pieces:
-            await pace.take(size)
+            await pace.wait_to_send(size)
 
     async def work() -> None:
         await asyncio.sleep(pause_s)

@@ -82,7 +82,7 @@ def test_an_old_pause_is_not_blamed(three, caplog):
 def test_a_later_term_is_named(three, caplog):
     async def hear_of_a_later_term():
         group = three.nodes[1].group(7)
-        group.higher_term_seen(group.term + 1)
+        group.on_higher_term_seen(group.term + 1)
 
     three.run(1, hear_of_a_later_term())
     three.sleep(2)

@@ -38,7 +38,7 @@ def _create_many(cluster: Cluster, count: int) -> None:
 def _led(cluster: Cluster) -> dict[int, int]:
     """How many groups each node leads, established."""
     return {
-        node_id: sum(group.established for group in node.host.groups.values())
+        node_id: sum(group.is_established_leader for group in node.host.groups.values())
         for node_id, node in cluster.nodes.items()
     }
 
@@ -80,7 +80,7 @@ def test_a_killed_nodes_groups_are_led_anew_within_two_seconds() -> None:
         group.group_id: group.term
         for node_id in (2, 3)
         for group in cluster.nodes[node_id].host.groups.values()
-        if group.established
+        if group.is_established_leader
     }
     assert 100 < len(kept) < 600
     cluster.kill(1)
@@ -109,7 +109,10 @@ def test_a_node_that_goes_silent_is_replaced_too() -> None:
         cluster.fabric.block(f"node{other}", "node1")
     survivors = (cluster.nodes[2], cluster.nodes[3])
     took = cluster.until(
-        lambda: sum(g.established for n in survivors for g in n.host.groups.values()) == 60, 5.0
+        lambda: (
+            sum(g.is_established_leader for n in survivors for g in n.host.groups.values()) == 60
+        ),
+        5.0,
     )
     assert took < 2.0
     cluster.fabric.unblock_all()
@@ -134,7 +137,7 @@ def test_a_paused_node_does_not_depose_leaders_that_live() -> None:
     cluster.scheduler.pause(node.loop)
     cluster.sleep(5.0)
     others = (cluster.nodes[2], cluster.nodes[3])
-    assert sum(g.established for n in others for g in n.host.groups.values()) == 30
+    assert sum(g.is_established_leader for n in others for g in n.host.groups.values()) == 30
     terms = {g: group.term for g, group in others[0].host.groups.items()}
     cluster.scheduler.resume(node.loop)
     cluster.sleep(5.0)

@@ -79,7 +79,7 @@ class Life:
         elif what == "transfer":
             for node_id, node in cluster.nodes.items():
                 group = node.group(rng.choice(GROUPS))
-                if group.established:
+                if group.is_established_leader:
                     node.loop.create_task(self._transfer(node_id, int(group.group_id)))
 
     async def _transfer(self, node_id: int, group_id: int) -> None:

@@ -128,7 +128,9 @@ def test_entries_wait_while_a_followers_disk_is_behind(three, refusals):
     flow = type(three.nodes[leader].group(7).core._leadership.flow)
     with (
         patch.object(three.nodes[follower].group(7).log, "check_room", side_effect=behind),
-        patch.object(flow, "refused", autospec=True, side_effect=flow.refused) as refused,
+        patch.object(
+            flow, "on_append_rejected", autospec=True, side_effect=flow.on_append_rejected
+        ) as refused,
     ):
         for value in values:
             three.write(leader, 7, value)
@@ -371,15 +373,15 @@ def test_how_far_a_copy_is_can_be_seen(three: Cluster) -> None:
     seen: dict[int, None] = {}
 
     def is_done() -> bool:
-        if ReplicaId(4) in group.copied:
-            seen[group.copied[ReplicaId(4)]] = None
+        if ReplicaId(4) in group.install_progress:
+            seen[group.install_progress[ReplicaId(4)]] = None
         return group.replica_progress().get(ReplicaId(4)) == group.log.end.end
 
     three.until(is_done, 5.0)
     assert list(seen) == sorted(seen)
     assert len(seen) > 2
-    assert group.copied == {}
-    assert three.nodes[4].group(7).copied == {}
+    assert group.install_progress == {}
+    assert three.nodes[4].group(7).install_progress == {}
 
 
 def test_a_snapshot_travels_with_the_copy(three: Cluster) -> None:

@@ -83,7 +83,7 @@ def test_a_replica_that_comes_back_does_no_harm(three: Cluster) -> None:
     for node_id in (1, 2):
         group = three.nodes[node_id].group(7)
         assert group.role is not Role.LEADER
-        assert group.core.left_behind
+        assert group.core.is_left_behind_by_recovery
         known = three.nodes[node_id].host.leader_of(SEVEN)
         assert known is not None
         assert known.node_id == 3
@@ -130,7 +130,7 @@ def test_it_is_refused_while_a_majority_lives(three: Cluster) -> None:
     with pytest.raises(RecoveryRefused, match="replica 9 is not a member"):
         force(three, 3, 3, 9)
     with pytest.raises(UnknownGroup):
-        three.nodes[3].host.forced_recovery(GroupId(8), [ReplicaId(3)])
+        three.nodes[3].host.plan_forced_recovery(GroupId(8), [ReplicaId(3)])
     three.kill(3)
     three.boot(1, disk)
     with pytest.raises(RecoveryRefused, match="started too recently to know"):

@@ -8,7 +8,7 @@ from typing import cast
 import pytest
 
 from replication.errors import NotLeader, StorageFailed
-from replication.multiraft.group import Group
+from replication.multiraft.group import RaftGroup
 from replication.raft.effects import (
     AppendControl,
     AppendProposal,
@@ -62,7 +62,7 @@ class ScriptedCore:
     def __init__(self) -> None:
         self.script: dict[type[Event], list[list[Effect]]] = {}
         self.events: list[Event] = []
-        self.live: frozenset[ReplicaId] = frozenset()
+        self.live_peers: frozenset[ReplicaId] = frozenset()
         self.accepts_proposals = True
         self.membership_committed = True
 
@@ -82,7 +82,7 @@ class Bench:
         self.cluster = Cluster(3)
         self.node = self.cluster.boot(1)
         self.cluster.create(7, [1, 2, 3], on=[1])
-        self.group: Group = self.node.group(7)
+        self.group: RaftGroup = self.node.group(7)
         self.core = ScriptedCore()
         self.group.core = cast("RaftReplica", self.core)
         self.sent: list[Message] = []
@@ -164,7 +164,7 @@ def test_events_of_effects_are_queued_and_observers_told_afterwards(bench: Bench
     heard: list[str] = []
 
     class Proposer(Recorder):
-        def committed(self, end: Position) -> None:
+        def on_commit_advanced(self, end: Position) -> None:
             heard.append(f"committed {end}")
             if end == 1:
                 bench.core.on(
@@ -214,7 +214,7 @@ def test_effects_that_can_not_be_stop_the_group_and_tell_the_server(bench: Bench
 
 def test_a_leader_is_told_which_peers_live(bench: Bench) -> None:
     """The core hears of live peers when that differs from what it was told, and only then."""
-    bench.core.live = frozenset({TWO})
+    bench.core.live_peers = frozenset({TWO})
     bench.lead()
     assert bench.core.events[-1] == LivePeersChanged(frozenset())
 
@@ -224,14 +224,14 @@ def test_a_probe_is_missed_when_its_stream_breaks_after_a_late_refusal(bench: Be
     what is on its way now is still awaited, and is asked again once the stream stands."""
     bench.lead()
     sender, peers = bench.group.sender, bench.node.host._peers
-    peers.appends_up = lambda node_id: True  # type: ignore[method-assign]
+    peers.is_append_stream_up = lambda node_id: True  # type: ignore[method-assign]
     probe = AppendEntries(ONE, TWO, Term(3), ZERO, Position(0), Position(0))
     late = AppendEntriesResponse(TWO, ONE, Term(3), False, refused_end=Position(9))
 
     async def on_loop() -> None:
         sender.send_empty(probe, NodeId(2))
-        sender.answered(late)
-        sender.stream_changed(NodeId(2))
+        sender.on_response(late)
+        sender.on_stream_changed(NodeId(2))
 
     bench.cluster.run(1, on_loop())
     assert bench.core.events[-1] == PeerDisconnected(TWO)

@@ -9,13 +9,13 @@ import pytest
 
 from replication.multiraft import directory as directory_module
 from replication.multiraft.directory import LeaderDirectory, decode_feed
-from replication.multiraft.mesh import FALLBACK_NEIGHBOURS_PER_BEAT, Mesh
+from replication.multiraft.mesh import FALLBACK_NEIGHBOURS_PER_BEAT, NeighbourMesh
 from replication.multiraft.reports import (
     LEADERS_OVER_BUDGET,
     LEADERS_PER_BEAT,
     LEADERS_PER_REPORT,
-    ReportReader,
-    ReportWriter,
+    ClusterReportReader,
+    ClusterReportWriter,
 )
 from replication.multiraft.settings import ReplicationSettings
 from replication.transport.messages import Announcement
@@ -43,20 +43,20 @@ def mesh_of(node_id):
     """Return the mesh of one of 100 nodes, of which node 1 is the controller."""
     others = [each for each in NODES if each != node_id]
     addresses = SimpleNamespace(nodes=lambda: others)
-    mesh = Mesh(node_id, addresses, ReplicationSettings(), lambda: True, ())
+    mesh = NeighbourMesh(node_id, addresses, ReplicationSettings(), lambda: True, ())
     voter = Replica(ReplicaId(1), CONTROLLER, DirectoryId(1))
-    mesh.members_changed(METADATA_GROUP, Membership((voter,)))
+    mesh.on_members_changed(METADATA_GROUP, Membership((voter,)))
     return mesh
 
 
 def beat(mesh, times, heard=()):
     for _ in range(times):
-        mesh.beat(heard, leads_metadata=False)
+        mesh.update_neighbours(heard, leads_metadata=False)
 
 
 def test_the_bytes_of_the_feed():
     directory = LeaderDirectory(10)
-    directory.take(elected(7, 258, 3))
+    directory.record_announcement(elected(7, 258, 3))
     data = bytes.fromhex("0700000000000000 0201000000000000 03000000")
     assert directory.read_feed(0, 10) == (data, 1)
     with pytest.raises(ProtocolError, match="19 bytes"):
@@ -67,21 +67,21 @@ def test_the_bytes_of_the_feed():
 def test_a_reader_catches_up_despite_delays_losses_compactions_and_restarts(seed, monkeypatch):
     monkeypatch.setattr(directory_module, "FEED_SLACK", 3)
     rng = random.Random(seed)
-    reader, copy = ReportReader(), LeaderDirectory(100)
+    reader, copy = ClusterReportReader(), LeaderDirectory(100)
 
     def answer(cursor):
-        report = writer.write(cursor, 0)
+        report = writer.build_report(cursor, 0)
         for announcement in decode_feed(report.leaders):
-            copy.take(announcement)
-        reader.take(CONTROLLER, report, 0)
+            copy.record_announcement(announcement)
+        reader.record_report(CONTROLLER, report, 0)
 
     for term in range(300):
         if term % 100 == 0:
             directory, in_flight = LeaderDirectory(100), []
-            writer = ReportWriter(1 + term, directory)
-        directory.take(elected(rng.randrange(12), term, rng.choice(NODES)))
+            writer = ClusterReportWriter(1 + term, directory)
+        directory.record_announcement(elected(rng.randrange(12), term, rng.choice(NODES)))
         live = {CONTROLLER, rng.choice(NODES[1:3])}
-        writer.beat(live)
+        writer.begin_interval(live)
         in_flight.append(reader.cursor(CONTROLLER))
         if rng.random() < 0.1:
             reader.expire(1)
@@ -90,11 +90,12 @@ def test_a_reader_catches_up_despite_delays_losses_compactions_and_restarts(seed
         if rng.random() < 0.2:
             in_flight.clear()
             answer(reader.cursor(CONTROLLER))
-            assert reader.live == live
+            assert reader.live_nodes == live
             assert all(
-                directory.find(each) in {None, copy.find(each)} for each in map(GroupId, range(12))
+                directory.find_leader(each) in {None, copy.find_leader(each)}
+                for each in map(GroupId, range(12))
             )
-            idle = writer.write(reader.cursor(CONTROLLER), 0)
+            idle = writer.build_report(reader.cursor(CONTROLLER), 0)
             assert not idle.leaders
             assert not idle.live_node_ids
 
@@ -102,18 +103,18 @@ def test_a_reader_catches_up_despite_delays_losses_compactions_and_restarts(seed
 def test_the_feed_drops_deleted_groups():
     directory = LeaderDirectory(10_000, lambda groups: [each for each in groups if each != 5])
     for group_id in range(directory_module.FEED_SLACK):
-        directory.take(elected(group_id, 1, 1))
+        directory.record_announcement(elected(group_id, 1, 1))
     assert decode_feed(directory.read_feed(0, 10_000)[0]) == [elected(5, 1, 1)]
 
 
 def test_many_new_readers_share_a_budget():
     directory = LeaderDirectory(10_000)
     for group_id in range(LEADERS_PER_REPORT + 1):
-        directory.take(elected(group_id, 1, 1))
-    writer, full = ReportWriter(1, directory), LEADERS_PER_BEAT // LEADERS_PER_REPORT
+        directory.record_announcement(elected(group_id, 1, 1))
+    writer, full = ClusterReportWriter(1, directory), LEADERS_PER_BEAT // LEADERS_PER_REPORT
     for _ in range(2):
-        writer.beat([CONTROLLER])
-        ends = [writer.write(None, 0).cursor.leaders_end for _ in range(full + 1)]
+        writer.begin_interval([CONTROLLER])
+        ends = [writer.build_report(None, 0).cursor.leaders_end for _ in range(full + 1)]
         assert ends == [*full * [LEADERS_PER_REPORT], LEADERS_OVER_BUDGET]
 
 
@@ -121,15 +122,15 @@ def test_a_controller_reports_only_after_it_has_heard_half_of_the_nodes_for_a_ti
     mesh = mesh_of(1)
     beat(mesh, 2 * BEATS_PER_TIMEOUT, NODES[1:49])
     beat(mesh, BEATS_PER_TIMEOUT - 1, NODES[1:50])
-    assert not mesh.reports_to(2)
+    assert not mesh.should_report_to(2)
     beat(mesh, 1, NODES[1:50])
-    assert mesh.reports_to(2)
+    assert mesh.should_report_to(2)
 
 
 def test_a_node_without_reports_adds_neighbours_gradually():
-    mesh, writer = mesh_of(50), ReportWriter(1, LeaderDirectory(1))
-    writer.beat(NODES)
-    mesh.report_received(1, writer.write(None, 0))
+    mesh, writer = mesh_of(50), ClusterReportWriter(1, LeaderDirectory(1))
+    writer.begin_interval(NODES)
+    mesh.on_report_received(1, writer.build_report(None, 0))
     beat(mesh, BEATS_PER_TIMEOUT + 1)
     assert mesh.neighbours() == [1, *range(51, 51 + FALLBACK_NEIGHBOURS_PER_BEAT)]
     assert mesh.live_nodes(()) == set(NODES)

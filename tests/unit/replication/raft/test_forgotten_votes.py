@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from replication.raft.effects import PersistHardState
-from replication.raft.events import LeaderHeard, LogInstalled
+from replication.raft.events import LeaderHeartbeatReceived, LogInstalled
 from replication.raft.replica import RaftReplica
 from replication.types import HardState, LogPosition, Position, ReplicaId, Term
 from tests.scenarios.raft.raft_cluster import members
@@ -23,7 +23,7 @@ def test_the_leader_that_sent_the_copy_has_its_vote(needs_install: bool) -> None
     replica = RaftReplica(
         TWO, HardState(Term(3), None), START, START, (), memberships, needs_install
     )
-    replica.step(LeaderHeard(ONE, Term(4)))
+    replica.step(LeaderHeartbeatReceived(ONE, Term(4)))
     installed = LogInstalled(START, END, ((Term(4), Position(0)),), memberships)
     effects = replica.step(installed)
     persisted = [e.state for e in effects if isinstance(e, PersistHardState)]

@@ -9,7 +9,7 @@ from replication.raft.effects import AppendControl, PersistHardState, Role, Role
 from replication.raft.events import (
     ElectionTimeout,
     ForceMembership,
-    LeaderHeard,
+    LeaderHeartbeatReceived,
     LogInstalled,
     MessageReceived,
     WriteCompleted,
@@ -75,7 +75,7 @@ def test_it_acknowledges_and_confirms_nothing(lost: RaftReplica) -> None:
 
 def test_a_copy_does_not_bring_it_back(lost: RaftReplica) -> None:
     """The driver refuses copies; one that came would be a defect."""
-    lost.step(LeaderHeard(ONE, Term(4)))
+    lost.step(LeaderHeartbeatReceived(ONE, Term(4)))
     memberships = ((Position(0), members([1, 2, 3])),)
     with pytest.raises(InvariantViolation, match="a lost replica took a copy"):
         lost.step(LogInstalled(START, END, ((Term(2), Position(0)),), memberships))
@@ -100,4 +100,4 @@ def test_nothing_is_forced_of_which_nothing_is_left() -> None:
     """There is no log to go on with."""
     memberships = ((Position(0), members([3])),)
     blank = RaftReplica(THREE, HardState(Term(2), None), START, START, (), memberships, lost=True)
-    assert blank.force_refusal((THREE,)) == "nothing of its log is left"
+    assert blank.forced_recovery_refusal((THREE,)) == "nothing of its log is left"

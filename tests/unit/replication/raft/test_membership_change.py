@@ -6,9 +6,9 @@ import pytest
 
 from replication.raft.membership_change import (
     MembershipHistory,
-    enter_change,
+    change_refusal_reason,
+    first_membership_of_change,
     leave_joint,
-    refusal,
 )
 from replication.types import DirectoryId, Membership, NodeId, Position, Replica, ReplicaId
 
@@ -36,7 +36,7 @@ THREE = Membership(_replicas(1, 2, 3), (), _replicas(4, 5))
 )
 def test_a_bad_target_is_refused_with_the_reason(target: Membership, reason: str) -> None:
     """Replica 4 follows the log, replica 5 does not yet, replica 6 is nobody."""
-    said = refusal(THREE, target, [ReplicaId(2), ReplicaId(3), ReplicaId(4)])
+    said = change_refusal_reason(THREE, target, [ReplicaId(2), ReplicaId(3), ReplicaId(4)])
     assert said is not None
     assert reason in said
 
@@ -44,25 +44,25 @@ def test_a_bad_target_is_refused_with_the_reason(target: Membership, reason: str
 def test_voters_change_jointly_and_learners_alone() -> None:
     """Another set of voters goes through a joint configuration and out of it; learners do not."""
     target = Membership(_replicas(1, 2, 4), (), _replicas(3))
-    assert refusal(THREE, target, [ReplicaId(4)]) is None
-    joint = enter_change(THREE, target)
+    assert change_refusal_reason(THREE, target, [ReplicaId(4)]) is None
+    joint = first_membership_of_change(THREE, target)
     assert joint == Membership(target.voters, THREE.voters, target.learners)
     assert leave_joint(joint) == target
     more = Membership(THREE.voters, (), _replicas(4, 5, 6))
-    assert enter_change(THREE, more) == more
+    assert first_membership_of_change(THREE, more) == more
 
 
 def test_an_older_wish_does_not_undo_a_newer_one() -> None:
     """The version stays through the joint configuration, and what has a lower one is refused: a
     leader that has not heard of the newest wish might bring back replicas that are deleted."""
     newer = Membership(_replicas(1, 2, 4), version=2)
-    joint = enter_change(THREE, newer)
+    joint = first_membership_of_change(THREE, newer)
     assert joint.version == 2
     assert leave_joint(joint) == newer
     older = Membership(THREE.voters, version=1)
-    said = refusal(newer, older, [ReplicaId(3)])
+    said = change_refusal_reason(newer, older, [ReplicaId(3)])
     assert said == "version 2 is in force, 1 is older"
-    assert refusal(newer, Membership(THREE.voters, version=2), [ReplicaId(3)]) is None
+    assert change_refusal_reason(newer, Membership(THREE.voters, version=2), [ReplicaId(3)]) is None
 
 
 def test_a_truncation_takes_back_what_is_not_committed() -> None:
@@ -72,13 +72,13 @@ def test_a_truncation_takes_back_what_is_not_committed() -> None:
     history.append(Position(7), joint)
     assert history.current == joint
     assert history.before_current == THREE
-    assert not history.settled
+    assert not history.is_committed
     assert not history.truncate(Position(8))
     assert history.truncate(Position(7))
     assert history.current == THREE
     history.append(Position(7), joint)
     assert not history.commit(Position(7))
     assert history.commit(Position(8))
-    assert history.settled
+    assert history.is_committed
     assert history.committed == history.before_current == joint
     assert not history.truncate(Position(0))

@@ -43,7 +43,7 @@ class KeepsEveryLog:
 
 @given(STEPS)
 def test_only_bytes_that_are_still_the_logs_are_durable(steps: list[tuple[str, int]]) -> None:
-    """The durable end is what disk and log share; `covering` names the first write after which
+    """The durable end is what disk and log share; `write_covering` names the first write after which
     an end is on the disk."""
     writes, duplicate = PendingWrites(Position(0)), KeepsEveryLog()
     for what, number in steps:
@@ -56,7 +56,7 @@ def test_only_bytes_that_are_still_the_logs_are_durable(steps: list[tuple[str, i
             writes.truncate(Position(cut))
             duplicate.truncate(cut)
         elif what == "other":
-            writes.issue()
+            writes.next_write_number()
             duplicate.logs.append(duplicate.logs[-1])
         else:
             duplicate.done = min(duplicate.done + number, len(duplicate.logs) - 1)
@@ -68,7 +68,7 @@ def test_only_bytes_that_are_still_the_logs_are_durable(steps: list[tuple[str, i
                 for n in range(duplicate.done, len(duplicate.logs))
                 if duplicate.shared_after(n) >= end
             )
-            assert writes.covering(Position(end)) == (0 if first == duplicate.done else first)
+            assert writes.write_covering(Position(end)) == (0 if first == duplicate.done else first)
 
 
 def test_what_was_never_asked_for_can_not_complete() -> None:
@@ -78,4 +78,4 @@ def test_what_was_never_asked_for_can_not_complete() -> None:
     with pytest.raises(InvariantViolation):
         writes.complete(WriteSequence(2))
     with pytest.raises(InvariantViolation):
-        writes.covering(Position(6))
+        writes.write_covering(Position(6))

@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from replication.raft.quorum import has_quorum, joint_end, majority_end
+from replication.raft.quorum import has_quorum, joint_majority_end, majority_end
 from replication.types import DirectoryId, Membership, NodeId, Position, Replica, ReplicaId
 
 ENDS = st.lists(st.integers(0, 9).map(Position), min_size=1, max_size=7)
@@ -35,8 +35,8 @@ def test_a_majority_has_reached_the_end(ends: list[Position]) -> None:
 @given(ENDS, ENDS)
 def test_a_joint_end_needs_both_majorities(ends: list[Position], old_ends: list[Position]) -> None:
     """Neither configuration decides alone; without an old one the new one does."""
-    assert joint_end(list(ends), list(old_ends)) == counted_end(ends, old_ends)
-    assert joint_end(list(ends), []) == counted_end(ends)
+    assert joint_majority_end(list(ends), list(old_ends)) == counted_end(ends, old_ends)
+    assert joint_majority_end(list(ends), []) == counted_end(ends)
 
 
 @given(IDS, IDS, st.booleans(), st.sets(st.integers(1, 7)))

@@ -14,7 +14,7 @@ from replication.raft.effects import (
 from replication.raft.events import (
     ForceMembership,
     LeaderAnnounced,
-    LeaderHeard,
+    LeaderHeartbeatReceived,
     MessageReceived,
     WriteCompleted,
 )
@@ -101,7 +101,7 @@ def test_term_vote_and_entry_are_written_first() -> None:
 def test_refusals(replica: RaftReplica, survivors: tuple[ReplicaId, ...], reason: str) -> None:
     """Nothing is written then, and the reason is told."""
     assert replica.step(ForceMembership(survivors)) == [MembershipChangeRejected(reason)]
-    assert replica.force_refusal(survivors) == reason
+    assert replica.forced_recovery_refusal(survivors) == reason
 
 
 def test_one_that_was_left_behind_does_not_begin_an_era_of_its_own() -> None:
@@ -109,7 +109,8 @@ def test_one_that_was_left_behind_does_not_begin_an_era_of_its_own() -> None:
     replica = core()
     replica.step(LeaderAnnounced(first_term_after(Term(2), ONE)))
     assert (
-        replica.force_refusal((THREE,)) == "an earlier forced recovery has already left it behind"
+        replica.forced_recovery_refusal((THREE,))
+        == "an earlier forced recovery has already left it behind"
     )
 
 
@@ -117,7 +118,7 @@ def test_an_announcement_within_the_era_means_nothing() -> None:
     """Terms of announcements are not adopted."""
     replica = core()
     assert replica.step(LeaderAnnounced(Term(900))) == []
-    assert (replica.term, replica.left_behind) == (2, False)
+    assert (replica.term, replica.is_left_behind_by_recovery) == (2, False)
 
 
 def test_the_version_of_the_wish_is_kept() -> None:
@@ -152,7 +153,7 @@ def test_a_change_that_was_under_way_ends_with_the_recovery() -> None:
     effects = replica.step(ForceMembership((THREE,)))
     while writes := [e.write for e in effects if isinstance(e, PersistHardState | AppendControl)]:
         effects = replica.step(WriteCompleted(writes[-1]))
-    assert replica.established
+    assert replica.is_established_leader
     assert (replica.membership, replica.membership_committed) == (members([3]), True)
     assert replica.commit_end == replica.end.end == 7
 
@@ -168,7 +169,7 @@ def test_a_log_that_starts_above_what_the_era_has_asks_for_a_copy() -> None:
     would leave a hole that nobody sees."""
     replica = core(start=3, end=5)
     term = first_term_after(Term(2), ONE)
-    replica.step(LeaderHeard(ONE, term))
+    replica.step(LeaderHeartbeatReceived(ONE, term))
     probe = AppendEntries(
         ONE, THREE, term, LogPosition(Term(1), Position(2)), Position(0), Position(0)
     )

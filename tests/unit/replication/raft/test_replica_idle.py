@@ -11,7 +11,7 @@ from replication.raft.events import (
     EntriesSent,
     HigherTermSeen,
     InstallFailed,
-    LeaderHeard,
+    LeaderHeartbeatReceived,
     LivePeersChanged,
     MessageReceived,
     PeerDisconnected,
@@ -68,7 +68,7 @@ def test_events_that_no_longer_fit_are_ignored() -> None:
 def test_an_impossible_world_stops_the_replica() -> None:
     """Two leaders in one term, a match beyond the log, a committed entry overwritten."""
     with pytest.raises(InvariantViolation, match="two leaders"):
-        led_by_one().nodes[2].step(LeaderHeard(ReplicaId(3), Term(1)))
+        led_by_one().nodes[2].step(LeaderHeartbeatReceived(ReplicaId(3), Term(1)))
     beyond = AppendEntriesResponse(ReplicaId(2), ReplicaId(1), Term(1), True, Position(99))
     with pytest.raises(InvariantViolation, match="beyond its leader's log"):
         led_by_one().nodes[1].step(MessageReceived(beyond))

@@ -57,7 +57,7 @@ def test_lookups_truncation_and_release_agree_with_the_twin(
     table.truncate(cut.end)
     assert table.end == cut
     start = data.draw(st.integers(0, cut.end))
-    left = table.released(Position(start))
+    left = table.without_positions_below(Position(start))
     for end in range(len(plain) + 2):
         inside = start <= end <= cut.end
         expected = None if not inside else 0 if end == 0 else plain[end - 1]
@@ -93,13 +93,13 @@ def test_a_leader_finds_the_greatest_common_point(logs: tuple[Entries, Entries])
     common = [p for p in boundaries(logs[0]) if p in boundaries(logs[1])]
     foreign = {term for term, _ in logs[1]} - {term for term, _ in logs[0]}
     asked, rounds = leader.end, 0
-    while not follower.holds(asked):
+    while not follower.has_position(asked):
         rounds += 1
         hint = follower.latest_at_or_below(asked)
         assert hint is not None
         assert hint.end <= asked.end
         assert hint.term <= asked.term
-        point = leader.greatest_common(hint)
+        point = leader.next_probe_position(hint)
         assert point is not None
         assert point < asked
         asked = point
@@ -112,12 +112,12 @@ def test_a_leader_finds_the_greatest_common_point(logs: tuple[Entries, Entries])
 
 def test_a_divergence_below_the_start_has_no_common_point() -> None:
     """A leader that trimmed what it shares with a follower must copy its log."""
-    leader = table_of([(1, 5), (3, 5)]).released(Position(5))
-    assert leader.greatest_common(at(0, 0)) is None
-    assert leader.greatest_common(at(1, 4)) is None
-    assert leader.greatest_common(at(1, 5)) == at(1, 5)
-    assert leader.greatest_common(at(2, 9)) == at(1, 5)
-    assert leader.greatest_common(at(3, 7)) == at(3, 7)
+    leader = table_of([(1, 5), (3, 5)]).without_positions_below(Position(5))
+    assert leader.next_probe_position(at(0, 0)) is None
+    assert leader.next_probe_position(at(1, 4)) is None
+    assert leader.next_probe_position(at(1, 5)) == at(1, 5)
+    assert leader.next_probe_position(at(2, 9)) == at(1, 5)
+    assert leader.next_probe_position(at(3, 7)) == at(3, 7)
 
 
 def test_terms_that_fall_are_refused() -> None:

@@ -25,7 +25,7 @@ from replication.errors import (
 )
 from replication.runtime import applied
 from replication.runtime.limits import RuntimeLimits
-from replication.runtime.machine import Decision, StateMachine
+from replication.runtime.machine import CommandDecision, StateMachine
 from replication.runtime.runtime import StateMachineRuntime
 from replication.types import (
     DirectoryId,
@@ -59,13 +59,13 @@ class Counter(StateMachine[Counts, str, str]):
     def initial(self) -> Counts:
         return {}
 
-    def decide(self, state: Counts, command: str) -> Decision[str]:
+    def decide(self, state: Counts, command: str) -> CommandDecision[str]:
         kind, key = command[0], command[1:]
         if kind == "!":
             raise RefusedByMachine(state.get(key, 0))
         if kind == "?":
-            return Decision((), state.get(key, 0))
-        return Decision((key,) if key else (), state.get(key, 0) + 1)
+            return CommandDecision((), state.get(key, 0))
+        return CommandDecision((key,) if key else (), state.get(key, 0) + 1)
 
     def replay(self, state: Counts, record: str, offset: Position) -> Counts:
         if record == "boom":
@@ -100,12 +100,12 @@ class Ends:
     def __init__(self) -> None:
         self.seen: list[Position] = []
 
-    def records_applied(
+    def on_records_applied(
         self, records: Sequence[tuple[Position, str]], state: Counts, end: Position
     ) -> None:
         self.seen.append(end)
 
-    def state_replaced(self, state: Counts, end: Position) -> None:
+    def on_state_replaced(self, state: Counts, end: Position) -> None:
         self.seen.append(end)
 
 
@@ -454,7 +454,7 @@ async def test_snapshots_trim_the_log_and_restart_from_there() -> None:
 async def test_a_damaged_snapshot_is_saved_anew(more: int) -> None:
     """At once, also where nothing was applied since; once for each time that it is asked for."""
     bench = await started(RuntimeLimits(snapshot_records=5))
-    assert not bench.group.ask_for_snapshot(Position(bench.runtime.applied + 1))
+    assert not bench.group.request_snapshot(Position(bench.runtime.applied + 1))
     for _ in range(5 + more):
         tasks = bench.send("+a")
         await settle()
@@ -464,7 +464,7 @@ async def test_a_damaged_snapshot_is_saved_anew(more: int) -> None:
     before = bench.group.log.snapshot
     assert before is not None
     bench.group.log.snapshot = None
-    assert bench.group.ask_for_snapshot(before[0].end)
+    assert bench.group.request_snapshot(before[0].end)
     await settle()
     after = bench.group.log.snapshot
     assert after is not None
@@ -473,7 +473,7 @@ async def test_a_damaged_snapshot_is_saved_anew(more: int) -> None:
     await settle()
     assert bench.group.log.snapshot is None
     await bench.runtime.stop()
-    assert not bench.group.ask_for_snapshot(Position(0))
+    assert not bench.group.request_snapshot(Position(0))
 
 
 async def test_a_full_disk_takes_the_snapshot_when_it_is_asked_for_again(
@@ -486,10 +486,10 @@ async def test_a_full_disk_takes_the_snapshot_when_it_is_asked_for_again(
 
     with monkeypatch.context() as full:
         full.setattr(bench.group.log, "save_snapshot", is_full)
-        assert bench.group.ask_for_snapshot(Position(0))
+        assert bench.group.request_snapshot(Position(0))
         await settle()
     assert bench.group.log.snapshot is None
-    assert bench.group.ask_for_snapshot(Position(0))
+    assert bench.group.request_snapshot(Position(0))
     await settle()
     assert bench.group.log.snapshot is not None
     await bench.runtime.stop()
@@ -551,10 +551,10 @@ async def test_a_copy_is_waited_for_that_is_not_told_of_yet(
     log.start, log.snapshot = through, (through, b"x=7")
     for _ in range(20):
         await asyncio.sleep(0.001)
-        bench.runtime.committed(log.end.end)
+        bench.runtime.on_commit_advanced(log.end.end)
     assert (bench.runtime.applied, bench.failures) == (0, [])
     for observer in bench.group.observers:
-        observer.log_replaced()
+        observer.on_log_replaced()
     await until(lambda: bench.runtime.applied == 3)
     assert bench.runtime.state == {"x": 7, "c": 1, "last": 2}
     assert not bench.failures
@@ -581,7 +581,7 @@ async def test_a_copy_that_has_what_was_applied_leaves_the_state(same: bool) -> 
     if not same:
         bench.group.receive(2, [b"x"])
     for observer in bench.group.observers:
-        observer.log_replaced()
+        observer.on_log_replaced()
     bench.group.receive(2, [b"x"])
     bench.group.commit()
     await settle()
@@ -798,11 +798,11 @@ async def test_a_damaged_snapshot_is_waited_for_where_others_have_another(
         bench.group.commit()
         await settle()
         assert (bench.runtime.state, bench.runtime.applied, bench.failures) == ({}, 0, [])
-        assert not bench.group.ask_for_snapshot(Position(0))
+        assert not bench.group.request_snapshot(Position(0))
     bench.group.install(LogPosition(Term(4), Position(100)), b"x=7")
     await settle()
     assert (bench.runtime.state, bench.runtime.applied) == ({"x": 7}, 100)
-    assert bench.group.ask_for_snapshot(Position(100))
+    assert bench.group.request_snapshot(Position(100))
     await bench.runtime.stop()
 
 

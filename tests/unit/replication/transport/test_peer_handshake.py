@@ -7,7 +7,11 @@ import re
 import pytest
 
 from replication.group import MembershipClaim
-from replication.transport.handshake import claim_of, hello_of, refusal
+from replication.transport.handshake import (
+    build_hello,
+    handshake_refusal_reason,
+    membership_claim_in,
+)
 from replication.transport.identity import NodeIdentity
 from replication.types import DirectoryId, NodeId
 
@@ -20,9 +24,9 @@ def _they(node_id: int = 2, directory_id: int = 22, cluster_id: int = 0xC1) -> N
 
 def test_a_member_and_a_newcomer_are_welcome() -> None:
     """A known directory, an unknown node, and one that has not joined a cluster yet."""
-    assert refusal(hello_of(_they()), US, NodeId(2), (DirectoryId(22),)) is None
-    assert refusal(hello_of(_they()), US, None, ()) is None
-    assert refusal(hello_of(_they(cluster_id=0)), US, None, ()) is None
+    assert handshake_refusal_reason(build_hello(_they()), US, NodeId(2), (DirectoryId(22),)) is None
+    assert handshake_refusal_reason(build_hello(_they()), US, None, ()) is None
+    assert handshake_refusal_reason(build_hello(_they(cluster_id=0)), US, None, ()) is None
 
 
 @pytest.mark.parametrize(
@@ -41,16 +45,16 @@ def test_others_are_refused_with_the_reason(
     reason: str,
 ) -> None:
     """Another cluster, a foreign disk, a doubled id, a wrong address."""
-    found = refusal(hello_of(they), US, expected, known)
+    found = handshake_refusal_reason(build_hello(they), US, expected, known)
     assert found is not None
     assert re.search(reason, found)
 
 
 def test_another_protocol_version_is_refused() -> None:
     """The reason names both versions."""
-    hello = hello_of(_they())
+    hello = build_hello(_they())
     hello.protocol_version = 9
-    assert "version 9" in str(refusal(hello, US, None, ()))
+    assert "version 9" in str(handshake_refusal_reason(hello, US, None, ()))
 
 
 def test_a_member_is_claimed_by_another_cluster_only() -> None:
@@ -58,9 +62,9 @@ def test_a_member_is_claimed_by_another_cluster_only() -> None:
     neither does one of no cluster. A blank node is claimed by whatever cluster calls it a member."""
     stranger, blank = _they(cluster_id=0xBAD), NodeIdentity(NodeId(1), DirectoryId(12), 0, 5)
     claim = MembershipClaim(NodeId(2), 0xBAD)
-    assert claim_of(hello_of(stranger, NodeId(1)), US) == claim
-    assert claim_of(hello_of(stranger, NodeId(1)), blank) == claim
-    assert claim_of(hello_of(_they(), NodeId(1)), US) is None
-    assert claim_of(hello_of(stranger), US) is None
-    assert claim_of(hello_of(stranger, NodeId(3)), US) is None
-    assert claim_of(hello_of(_they(cluster_id=0), NodeId(1)), US) is None
+    assert membership_claim_in(build_hello(stranger, NodeId(1)), US) == claim
+    assert membership_claim_in(build_hello(stranger, NodeId(1)), blank) == claim
+    assert membership_claim_in(build_hello(_they(), NodeId(1)), US) is None
+    assert membership_claim_in(build_hello(stranger), US) is None
+    assert membership_claim_in(build_hello(stranger, NodeId(3)), US) is None
+    assert membership_claim_in(build_hello(_they(cluster_id=0), NodeId(1)), US) is None

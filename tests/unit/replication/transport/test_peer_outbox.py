@@ -23,29 +23,29 @@ async def test_appends_of_many_groups_leave_together_up_to_a_size() -> None:
     outbox = AppendOutbox(queue_bytes_max=1_000, message_bytes_max=100)
     for size in (30, 30, 30, 150, 20):
         outbox.put(GroupId(size), APPEND, b"x" * size)
-    assert [_sizes(outbox.take()) for _ in range(3)] == [[30, 30, 30], [150], [20]]
-    assert outbox.take() is None
+    assert [_sizes(outbox.take_next_message()) for _ in range(3)] == [[30, 30, 30], [150], [20]]
+    assert outbox.take_next_message() is None
     assert outbox.queued_bytes == 0
 
 
 async def test_a_full_queue_lets_groups_wait_for_room() -> None:
-    """At the bound `full` is true; the oldest waiter resumes first, as long as there is room."""
+    """At the bound `is_full` is true; the oldest waiter resumes first, as long as there is room."""
     outbox = AppendOutbox(queue_bytes_max=100, message_bytes_max=60)
     resumed: list[int] = []
     outbox.put(GroupId(1), APPEND, b"x" * 60)
-    assert not outbox.full
+    assert not outbox.is_full
     outbox.put(GroupId(2), APPEND, b"x" * 60)
-    assert outbox.full
+    assert outbox.is_full
 
     def refill() -> None:
         resumed.append(1)
         outbox.put(GroupId(3), APPEND, b"x" * 60)
 
-    outbox.when_room(refill)
-    outbox.when_room(lambda: resumed.append(2))
-    outbox.take()
+    outbox.call_when_room(refill)
+    outbox.call_when_room(lambda: resumed.append(2))
+    outbox.take_next_message()
     assert resumed == [1]
-    outbox.take()
+    outbox.take_next_message()
     assert resumed == [1, 2]
 
 
@@ -59,10 +59,10 @@ async def test_control_is_bounded_and_a_newer_heartbeat_replaces() -> None:
     for term in (3, 4):
         outbox.announce(Announcement(GroupId(1), Term(term), NodeId(2)))
     assert outbox.dropped == 3
-    data = outbox.take()
+    data = outbox.take_next_message()
     assert data is not None
     request = wire.parse(pb.ControlRequest(), data)
     assert request.heartbeat.set_version == 2
     assert len(request.timeout_nows) == 2
     assert [a.term for a in request.announcements] == [4]
-    assert outbox.take() is None
+    assert outbox.take_next_message() is None

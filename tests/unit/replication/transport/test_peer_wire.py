@@ -83,7 +83,7 @@ def test_appends_written_by_hand_are_what_protobuf_reads() -> None:
             b"y" * 70_000,
         ),
     ]
-    read = wire.parse(pb.AppendRequest(), wire.append_request(appends))
+    read = wire.parse(pb.AppendRequest(), wire.encode_append_request(appends))
     assert [wire.read_append(append) for append in read.appends] == appends
 
 
@@ -146,9 +146,9 @@ def test_bulk_messages(snapshot_bytes: int | None) -> None:
     )
     chunk = InstallChunk(GROUP, B, 9, snapshot=False, data=b"abc", last=True)
     for message in (begin, chunk):
-        assert wire.read_bulk_request(wire.bulk_request(message)) == message
+        assert wire.read_bulk_request(wire.encode_bulk_request(message)) == message
     progress = InstallProgress(GROUP, B, 9, Term(3), 3, done=True, end=Position(5), failure="why")
-    assert wire.read_bulk_response(wire.bulk_response(progress)) == progress
+    assert wire.read_bulk_response(wire.encode_bulk_response(progress)) == progress
 
 
 def test_garbage_is_refused() -> None:

@@ -11,7 +11,7 @@ from streamlog.cluster.metadata.records import AlterAccess
 from streamlog.cluster.metadata.replay import replay
 from streamlog.cluster.metadata.stored_access import entries_from_proto
 from streamlog.model.access.entries import ApiKey, Quota, RoleMember, User
-from streamlog.model.cluster_version import ACCESS
+from streamlog.model.cluster_version import VERSION_WITH_ACLS
 from streamlog.model.errors import StreamlogError
 from tests.support.simulated.closed_world import acl, credentials
 
@@ -109,7 +109,7 @@ def test_a_check_says_who_may_and_why(world):
 
 
 def test_nothing_is_written_that_an_older_node_would_stop_at(world):
-    state = replace(world.parts(1).cluster.view.state, cluster_version=ACCESS - 1)
+    state = replace(world.parts(1).cluster.view.state, cluster_version=VERSION_WITH_ACLS - 1)
     with pytest.raises(StreamlogError, match="raise-version"):
         access.alter_access(state, AlterAccess((User("a"),)))
 

@@ -29,7 +29,7 @@ def test_logins_refusals_and_changes_are_recorded(world):
 
 
 def test_a_flood_of_refusals_is_counted_and_hides_nothing(world, monkeypatch):
-    monkeypatch.setattr(audit, "DISTINCT_MAX", 5)
+    monkeypatch.setattr(audit, "DISTINCT_EVENTS_MAX", 5)
     token = world.user("alice")
     world.call("GetMetadata", token, topics=["same"] * 100 + [f"t{n}" for n in range(100)])
     assert len(world.events("access_denied")) == 5

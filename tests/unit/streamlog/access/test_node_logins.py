@@ -4,8 +4,8 @@ import pytest
 
 from jepsen_like.sim.ports.network import SimNetwork
 from replication.ports import CallFailed
-from streamlog.access.login import FAILURE_PAUSE_MS, LOGINS_PER_ADDRESS_MAX, TIMEOUT_MS
-from streamlog.access.ports import Claims, KeysUnavailable, TokenRefused
+from streamlog.access.login import FAILURE_PAUSE_MS, LOGIN_TIMEOUT_MS, LOGINS_PER_ADDRESS_MAX
+from streamlog.access.ports import JwtClaims, KeysUnavailable, TokenRefused
 from streamlog.model.access import scram
 from streamlog.model.access.entries import User
 from tests.support.simulated.closed_world import PASSWORD, acl, credentials, salted
@@ -14,7 +14,7 @@ from tests.support.simulated.closed_world import PASSWORD, acl, credentials, sal
 def begin(world, user, node=1):
     client = scram.ScramClient(scram.SHA_256, user, bytes(18))
     stream = world.open("Login", "", node)
-    return client, stream, stream.ask(mechanism=scram.SHA_256, message=client.first)
+    return client, stream, stream.ask(mechanism=scram.SHA_256, message=client.first_message)
 
 
 @pytest.mark.parametrize("mechanism", scram.MECHANISMS)
@@ -33,8 +33,10 @@ def test_an_unknown_user_looks_like_a_wrong_password(make_world):
             world.login(user, "wrong")
         times_ms.append(1_000 * (world.scheduler.now - began))
         exchanges = [begin(world, user, node) for node in (1, 1, 2, 3)]
-        ((salt, iterations),) = {client.challenge(first.message) for client, _, first in exchanges}
-        assert salt != scram.decoy(scram.SHA_256, user, b"").salt
+        ((salt, iterations),) = {
+            client.read_challenge(first.message) for client, _, first in exchanges
+        }
+        assert salt != scram.decoy_credential(scram.SHA_256, user, b"").salt
         answers.add((str(refused.value), refused.value.details, len(salt), iterations))
     assert len(answers) == 1
     assert FAILURE_PAUSE_MS <= min(times_ms) <= max(times_ms) < 1.5 * FAILURE_PAUSE_MS
@@ -43,7 +45,9 @@ def test_an_unknown_user_looks_like_a_wrong_password(make_world):
 
 def test_a_recorded_login_can_not_be_replayed(world):
     client, stream, first = begin(world, "admin")
-    final = client.final(salted(scram.SHA_256, PASSWORD, *client.challenge(first.message)))
+    final = client.final_message(
+        salted(scram.SHA_256, PASSWORD, *client.read_challenge(first.message))
+    )
     assert stream.ask(message=final).session_token
     assert begin(world, "admin")[1].ask(message=final) == "AUTHENTICATION_FAILED"
 
@@ -51,7 +55,9 @@ def test_a_recorded_login_can_not_be_replayed(world):
 def test_a_password_that_is_changed_during_a_login_gives_no_session(world):
     client, stream, first = begin(world, "admin")
     world.alter(User("admin", credentials("new")), replace_users=True)
-    final = client.final(salted(scram.SHA_256, PASSWORD, *client.challenge(first.message)))
+    final = client.final_message(
+        salted(scram.SHA_256, PASSWORD, *client.read_challenge(first.message))
+    )
     assert stream.ask(message=final) == "AUTHENTICATION_FAILED"
 
 
@@ -66,7 +72,7 @@ def test_an_address_has_few_logins_at_a_time(world):
     world.channels[1] = SimNetwork(world.fabric, "other", world.loop).connect(world.node(1).address)
     assert world.login("admin")
     world.channels[1] = own
-    world.run(1 + TIMEOUT_MS / 1_000)
+    world.run(1 + LOGIN_TIMEOUT_MS / 1_000)
     assert {each.end for each in streams} == {"SESSION_EXPIRED"}
     assert world.login("admin")
 
@@ -100,7 +106,7 @@ def test_a_provider_can_not_name_a_user_of_the_cluster(make_world):
         asked.append(token)
         if token != "good":
             raise TokenRefused("of another issuer") if token == "bad" else KeysUnavailable("down")
-        return Claims("admin", ("operators",), now_ms + 5_000, lambda: True)
+        return JwtClaims("admin", ("operators",), now_ms + 5_000, lambda: True)
 
     world = make_world(verify_jwt=verify)
     assert world.call("WhoAmI", "good").principal == "User:oidc:admin"
@@ -130,12 +136,12 @@ def test_the_steps_from_open_to_closed(make_world, authentication, outcomes):
 
 
 def test_the_remembered_tokens_are_bounded_by_their_size(make_world, monkeypatch):
-    monkeypatch.setattr("streamlog.access.authenticator.REMEMBERED_CHARACTERS_MAX", 250)
+    monkeypatch.setattr("streamlog.access.authenticator.CACHED_JWT_CHARACTERS_MAX", 250)
     asked = []
 
     async def verify(token, now_ms):
         asked.append(token[0])
-        return Claims("ann", (), now_ms + 60_000, lambda: True)
+        return JwtClaims("ann", (), now_ms + 60_000, lambda: True)
 
     world = make_world(verify_jwt=verify)
     for letter in "abacba":

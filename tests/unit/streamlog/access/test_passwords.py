@@ -5,19 +5,19 @@ import random
 
 import pytest
 
-from replication.ports import Worker
+from replication.ports import ComputeWorker
 from replication.tasks import TaskOwner
 from streamlog.access import passwords
-from streamlog.model.access.scram import SHA_256, derive
+from streamlog.model.access.scram import SHA_256, derive_credential
 
-OLD, NEW = (derive(SHA_256, password, b"salt", 1) for password in ("old", "new"))
+OLD, NEW = (derive_credential(SHA_256, password, b"salt", 1) for password in ("old", "new"))
 
 
-class Checker(Worker):
+class Checker(ComputeWorker):
     def __init__(self):
         self.jobs, self.may_hash = 0, asyncio.Event()
         self.may_hash.set()
-        self.passwords = passwords.Passwords(
+        self.passwords = passwords.PasswordChecker(
             random.Random(1), self, TaskOwner(lambda error: pytest.fail(str(error)))
         )
 
@@ -31,7 +31,7 @@ class Checker(Worker):
 
 
 async def test_only_the_current_password_is_remembered(monkeypatch):
-    monkeypatch.setattr(passwords, "REMEMBERED_MAX", 1)
+    monkeypatch.setattr(passwords, "CACHED_PASSWORDS_MAX", 1)
     check = Checker()
     assert [await check(OLD, "old"), await check(OLD, "old")] == [(True, 1), (True, 1)]
     assert [await check(NEW, "old"), await check(NEW, "old")] == [(False, 2), (False, 3)]

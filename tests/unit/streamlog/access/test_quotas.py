@@ -11,7 +11,7 @@ from replication.ports import CallFailed
 from streamlog.access.quotas import KEEP_ALIVE_METHODS
 from streamlog.cluster.calls import refusal_of
 from streamlog.model.access.entries import Quota
-from streamlog.model.access.rules import KAFKA_RULES, RULES, Usage
+from streamlog.model.access.rules import KAFKA_RULES, RULES, QuotaKind
 from tests.support.processes.raw_client import good_batch
 from tests.support.simulated.queue_world import QueueWorld
 
@@ -121,7 +121,7 @@ def test_a_member_joins_while_its_user_is_over_the_quota(world):
     world.call("FindCoordinator", world.admin, group="g")
     world.run(3)
     world.alter(Quota("alice", calls_per_second=1))
-    world.parts(1).access.quotas.charge("alice", Usage.CALL, 1_000)
+    world.parts(1).access.quotas.charge("alice", QuotaKind.CALL, 1_000)
     assert world.outcome("ListTopics", token) == "QUOTA_EXCEEDED"
     began = world.scheduler.now
     world.call("Handshake", token, min_protocol_version=1, max_protocol_version=1)

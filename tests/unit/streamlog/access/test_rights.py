@@ -15,7 +15,7 @@ def test_a_method_without_a_rule_is_not_served(make_world):
     async def handler(_call, request):
         return request
 
-    guarded = make_world(authentication="off").parts(1).access.control.guarded
+    guarded = make_world(authentication="off").parts(1).access.control.wrap_service
     with pytest.raises(InvariantViolation, match="no rule"):
         guarded(Service("streamlog.v1.LogService", {"Forgotten": handler}, {}))
 
@@ -122,7 +122,7 @@ def test_one_user_can_not_take_all_streams(world, monkeypatch):
 
 
 def test_refusals_of_a_fetch_stream_do_not_pile_up(world, monkeypatch):
-    monkeypatch.setattr(fetch, "FAILURES_MAX", 10)
+    monkeypatch.setattr(fetch, "UNSENT_ERRORS_MAX", 10)
     wanted = [{"topic_id": world.topic("secret")}] * 11
     stream = world.open("Fetch", world.user("alice"))
     stream.send(partitions=wanted)

@@ -64,12 +64,15 @@ def test_a_user_who_has_all_groups_leaves_room_for_others(world, monkeypatch, cr
     assert [create(world, world.ann, f"a{n}") for n in range(9)] == [True] * 8 + [False]
     assert [create(world, world.bob, f"b{n}") for n in range(2)] == [True, False]
     state = world.parts(1).consumer_groups.coordinators()[0].state
-    assert {user: each.groups for user, each in state.holdings.items()} == {"ann": 8, "bob": 1}
+    assert {user: each.groups for user, each in state.usage_by_creator.items()} == {
+        "ann": 8,
+        "bob": 1,
+    }
     assert codec.decode_snapshot(codec.encode_snapshot(state)) == state
 
 
 def test_a_user_who_has_all_offsets_leaves_room_for_others(world, monkeypatch):
-    monkeypatch.setattr(offsets, "COMMITS_MAX", 8)
+    monkeypatch.setattr(offsets, "COMMITTED_OFFSETS_MAX", 8)
     assert all(commit(world, world.ann, f"a{n}", (0, 1)) for n in range(4))
     with pytest.raises(CallFailed, match="the groups of ann hold 8"):
         world.call("CommitOffsets", world.ann, group="a4", offsets=[{"topic_id": world.ids["t"]}])
@@ -95,4 +98,6 @@ def test_a_user_who_has_all_member_streams_leaves_room_for_others(world):
 
 def test_the_coordinator_follows_the_same_rule_as_the_node():
     cases = [(40, used, held) for used in range(60) for held in range(used + 1)]
-    assert [limits.room(*each) for each in cases] == [shares.room(*each) for each in cases]
+    assert [limits.available_to_user(*each) for each in cases] == [
+        shares.available_to_user(*each) for each in cases
+    ]

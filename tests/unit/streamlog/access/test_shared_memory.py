@@ -7,12 +7,12 @@ from typing import Any
 import pytest
 
 from jepsen_like.sim.ports.scheduler import silence
-from replication.ports import ANONYMOUS, Call
+from replication.ports import ANONYMOUS, IncomingCall
 from streamlog.access import login
 from streamlog.model.errors import StreamlogError
 from streamlog.partitions import record_ids
 from streamlog.protocols.kafka import service
-from streamlog.protocols.kafka.connection import SMALL_BYTES, Connection
+from streamlog.protocols.kafka.connection import SMALL_FRAME_BYTES, KafkaServerConnection
 from streamlog.protocols.kafka.messages.api_versions import ApiVersionsRequest
 from streamlog.protocols.kafka.messages.fetch import FetchRequest
 from streamlog.protocols.native.records import subscribe
@@ -30,9 +30,9 @@ def make(monkeypatch):
 
     def connection(stream, session, handshake, shared):
         worlds[-1].connections.append((stream, shared))
-        return Connection(stream, session, handshake, shared)
+        return KafkaServerConnection(stream, session, handshake, shared)
 
-    monkeypatch.setattr(service, "Connection", connection)
+    monkeypatch.setattr(service, "KafkaServerConnection", connection)
 
     def making(**settings):
         world: Any = ClosedKafkaWorld(**settings)
@@ -76,10 +76,13 @@ BUDGETS = {
         kafka_sending(producing(batch())),
     ),
     "Kafka's fetch": (lambda world: world.parts(1).data.fetch_budget, kafka_sending(fetching(0))),
-    "Kafka's answers": (lambda world: kafka_budgets(world).answers, kafka_sending(fetching(0))),
+    "Kafka's answers": (
+        lambda world: kafka_budgets(world).response_budget,
+        kafka_sending(fetching(0)),
+    ),
     "Kafka's requests": (
-        lambda world: kafka_budgets(world).requests,
-        kafka_sending(producing(bytes(2 * SMALL_BYTES))),
+        lambda world: kafka_budgets(world).request_budget,
+        kafka_sending(producing(bytes(2 * SMALL_FRAME_BYTES))),
     ),
 }
 
@@ -92,7 +95,7 @@ def test_a_user_who_holds_a_whole_budget_holds_up_only_itself(make, name):
     of_ann, of_bob = send(world, world.ann), send(world, world.bob)
     world.run(2)
     assert (len(of_ann), len(of_bob)) == (0, 1)
-    world.loop.call_soon(budget.give, budget.limit + 1, "ann")
+    world.loop.call_soon(budget.give_back, budget.limit + 1, "ann")
     world.run(2)
     assert (len(of_ann), budget.used) == (1, 0)
 
@@ -174,7 +177,7 @@ def test_a_few_addresses_cannot_take_all_logins(make, monkeypatch):
         with ExitStack() as under_way:
             for address in addresses:
                 under_way.enter_context(
-                    logins.limited(Call("Login", ANONYMOUS, "", f"{address}:1"))
+                    logins.occupy_slot(IncomingCall("Login", ANONYMOUS, "", f"{address}:1"))
                 )
 
     world.complete(begin("a" * 20 + "b" * 20 + "c" * 5))

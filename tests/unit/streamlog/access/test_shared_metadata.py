@@ -37,7 +37,7 @@ def test_partitions_count_against_the_user_who_adds_them(make_world, monkeypatch
 def test_an_administrator_can_always_add_a_denial(world, monkeypatch):
     ann = world.user("ann", "ALL topic *")
     monkeypatch.setattr(access, "ENTRIES_MAX", len(world.parts(1).cluster.view.state.access))
-    monkeypatch.setattr(access, "EXTRA_DENIALS_MAX", 2, raising=False)
+    monkeypatch.setattr(access, "EXTRA_DENIALS_MAX", 2)
     a, b, c = (acl("ann", f"CREATE topic {name}", deny=True) for name in "abc")
     with pytest.raises(CallFailed, match="at most"):
         world.alter(a, User("new"))

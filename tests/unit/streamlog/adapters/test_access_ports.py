@@ -11,15 +11,15 @@ from typing import Any
 import pytest
 
 from streamlog.access.ports import AccessPorts
-from streamlog.adapters.identity.access import access_ports
-from streamlog.model.access.scram import MECHANISMS, derive
+from streamlog.adapters.identity.access import open_access_ports
+from streamlog.model.access.scram import MECHANISMS, derive_credential
 from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.node import NodeConfig
-from streamlog.node.process.life_cycle import NodeEnded, serve
+from streamlog.node.process.life_cycle import NodeFatalError, serve_node
 
 
 async def ports_of(**settings: Any) -> AccessPorts:
-    async with access_ports(NodeConfig(**settings)) as ports:
+    async with open_access_ports(NodeConfig(**settings)) as ports:
         return ports
 
 
@@ -33,7 +33,7 @@ def private(folder: Path, content: bytes) -> str:
 async def test_what_editors_add_is_no_part_of_the_password(tmp_path: Path, text: str) -> None:
     ports = await ports_of(admin_password_file=private(tmp_path, text.encode()))
     for mechanism, credential in zip(MECHANISMS, ports.admin_credentials, strict=True):
-        assert credential == derive(mechanism, " pä ", credential.salt)
+        assert credential == derive_credential(mechanism, " pä ", credential.salt)
 
 
 @pytest.mark.parametrize("content", [b"", b"\r\n", b"MARKER\nMARKER\n", b"MARKER\xff"])
@@ -48,7 +48,7 @@ async def test_a_space_in_the_password_is_logged(tmp_path, caplog):
         admin_password_file=private(tmp_path, "MARKER \r\n\r\n".encode("utf-16"))
     )
     credential = ports.admin_credentials[0]
-    assert credential == derive(credential.mechanism, "MARKER ", credential.salt)
+    assert credential == derive_credential(credential.mechanism, "MARKER ", credential.salt)
     (record,) = [each for each in caplog.records if each.msg == "password_file_suspicious"]
     assert "has a space" in record.note
     assert "MARKER" not in record.note
@@ -67,8 +67,8 @@ async def test_unusable_files_are_named_with_their_setting(tmp_path: Path) -> No
 
 async def test_an_audit_file_in_the_data_directory_is_refused(tmp_path: Path) -> None:
     config = NodeConfig(audit_file=str(tmp_path / "audit"))
-    with pytest.raises(NodeEnded, match=r"audit\.file.*outside"):
-        await serve(config, tmp_path, asyncio.Event())
+    with pytest.raises(NodeFatalError, match=r"audit\.file.*outside"):
+        await serve_node(config, tmp_path, asyncio.Event())
     assert not (tmp_path / "audit").exists()
 
 

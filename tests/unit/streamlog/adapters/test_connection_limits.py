@@ -12,10 +12,10 @@ from typing import Any
 import grpc
 import pytest
 
-from replication.ports import Call, CallFailed, ServerStream, Service, StatusCode
+from replication.ports import CallFailed, IncomingCall, ServerStream, Service, StatusCode
 from streamlog.adapters.grpc import connection_limits
 from streamlog.adapters.grpc import server as grpc_server
-from streamlog.adapters.grpc.accepted_sockets import AcceptedSockets
+from streamlog.adapters.grpc.accepted_sockets import AcceptedSocketFinder
 from tests.support.patience import PATIENCE_S, until
 
 LOGIN = (("authorization", "Bearer good"),)
@@ -25,13 +25,13 @@ PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\4\0\0\0\0\0"
 """With empty settings: all that an idle client has sent."""
 
 
-async def admit(call: Call) -> str:
+async def admit(call: IncomingCall) -> str:
     if not call.authorization and call.method.endswith("Private"):
         raise CallFailed(StatusCode.UNAUTHENTICATED, "log in")
     return call.authorization.removeprefix("Bearer ")
 
 
-async def tell_peer(call: Call, _: bytes) -> bytes:
+async def tell_peer(call: IncomingCall, _: bytes) -> bytes:
     return call.peer.encode()
 
 
@@ -86,7 +86,7 @@ def reasons(caplog: pytest.LogCaptureFixture) -> list[str]:
 
 @pytest.fixture
 async def world(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[World]:
-    monkeypatch.setattr(connection_limits, "SWEEP_S", (0.02, 0.02))
+    monkeypatch.setattr(connection_limits, "SWEEP_PAUSE_RANGE_S", (0.02, 0.02))
     monkeypatch.setattr(connection_limits, "ANONYMOUS_BYTES_MAX", 4 << 20)
     monkeypatch.setattr(connection_limits, "ANONYMOUS_IDLE_S", 600)
     monkeypatch.setattr("streamlog.adapters.grpc.options.KEEPALIVE_INTERVAL_MS", 600_000)
@@ -122,9 +122,9 @@ async def test_one_user_cannot_take_all_calls(world: World, monkeypatch) -> None
 
 async def test_one_user_cannot_take_all_connections(world: World, caplog, monkeypatch) -> None:
     def without_grace(name, **limits):
-        return connection_limits.ConnectionLimits(name, **limits | {"spared_ms": 0})
+        return connection_limits.GrpcConnectionLimiter(name, **limits | {"spared_ms": 0})
 
-    monkeypatch.setattr(grpc_server, "ConnectionLimits", without_grace)
+    monkeypatch.setattr(grpc_server, "GrpcConnectionLimiter", without_grace)
     await world.listen(connections_max=10)
     channels = [world.channel() for _ in range(8)]
     peers = [await peer(each, LOGIN) for each in channels]
@@ -168,10 +168,10 @@ async def test_bytes_before_a_login_are_bounded(
 async def test_open_anonymous_calls_start_a_sweep_at_once(
     world: World, monkeypatch: pytest.MonkeyPatch, share: float, growth_bytes: int
 ) -> None:
-    monkeypatch.setattr(connection_limits, "ACTIVE_SHARE", share)
-    monkeypatch.setattr(connection_limits, "GROWTH_BYTES", growth_bytes)
-    monkeypatch.setattr(connection_limits, "SWEEP_S", (600, 600))
-    monkeypatch.setattr(connection_limits, "CALL_BYTES", 1 << 30)
+    monkeypatch.setattr(connection_limits, "ACTIVE_SWEEP_TIME_SHARE", share)
+    monkeypatch.setattr(connection_limits, "SWEEP_AT_GROWTH_BYTES", growth_bytes)
+    monkeypatch.setattr(connection_limits, "SWEEP_PAUSE_RANGE_S", (600, 600))
+    monkeypatch.setattr(connection_limits, "BYTES_PER_OPEN_CALL", 1 << 30)
     await world.listen()
     await asyncio.sleep(0.1)  # Past the first sweep.
     call: Any = world.channel().stream_stream("/anybody/Probe")()
@@ -235,8 +235,8 @@ async def test_only_the_socket_that_was_found_is_shut_down() -> None:
         server.accept()[0] as accepted,
         accepted.dup() as kept,
     ):
-        assert not await AcceptedSockets(["127.0.0.2"], address[1]).find()
-        (found,) = await AcceptedSockets(["::"], address[1]).find()
+        assert not await AcceptedSocketFinder(["127.0.0.2"], address[1]).find_connections()
+        (found,) = await AcceptedSocketFinder(["::"], address[1]).find_connections()
         assert found.peer == client.getsockname()
         found.descriptor = os.dup2(client.fileno(), accepted.fileno())
         found.shut_down()

@@ -22,15 +22,19 @@ def pool_of(*protocols):
 
 
 def test_grpc_keeps_a_fixed_share():
-    assert [pool_of(*each).grpc_share for each in ([], ["kafka"], ["mqtt"])] == [1_000, 500, 250]
+    assert [pool_of(*each).grpc_connections_max for each in ([], ["kafka"], ["mqtt"])] == [
+        1_000,
+        500,
+        250,
+    ]
 
 
 def test_one_listener_may_take_all_but_the_reserves_of_the_others():
     shared = pool_of("mqtt", "mqtt-ws", "amqp", "kafka")
-    for name in shared.open:
+    for name in shared.open_by_listener:
         while shared.has_room(name):
-            shared.open[name] += 1
-    assert list(shared.open.values()) == [740, 20, 20, 20]
+            shared.open_by_listener[name] += 1
+    assert list(shared.open_by_listener.values()) == [740, 20, 20, 20]
 
 
 async def test_handshakes_wait_their_turn_and_other_addresses_pass(server, monkeypatch):
@@ -38,7 +42,7 @@ async def test_handshakes_wait_their_turn_and_other_addresses_pass(server, monke
     await server.start("kafka-tls", 100)
     await server.send()
     server.writers[0].write(b"\x16")
-    await until(lambda: HOST in server.listener._pool.tls_turns)
+    await until(lambda: HOST in server.listener._pool.tls_handshake_slots)
     tls = server.tls()
     waiting = [asyncio.ensure_future(server.ask(ssl=tls)) for _ in range(5)]
     for _ in range(2):
@@ -51,7 +55,7 @@ async def test_handshakes_wait_their_turn_and_other_addresses_pass(server, monke
 async def test_silent_sockets_give_way(server):
     await server.start("kafka-tls")
     other = await server.send(local_addr=("127.0.0.2", 0))
-    silent = [await server.send() for _ in range(pool.OPENING_MIN)]
+    silent = [await server.send() for _ in range(pool.PENDING_HANDSHAKES_MIN)]
     await until(silent[0].at_eof)
     assert await server.ask(ssl=server.tls())
     assert not other.at_eof()

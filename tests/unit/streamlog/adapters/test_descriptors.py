@@ -15,7 +15,11 @@ import pytest
 from streamlog.adapters.disk.disk import RealDisk
 from streamlog.adapters.grpc.options import CONNECTIONS_MAX
 from streamlog.adapters.http.operations_server import OperationsServer
-from streamlog.adapters.process import TooFewDescriptors, open_connections, reserve_descriptors
+from streamlog.adapters.process import (
+    TooFewDescriptors,
+    count_open_connections,
+    reserve_descriptors,
+)
 from tests.support.processes.descriptors import no_free_descriptor
 
 PATIENCE_S = 60
@@ -116,12 +120,12 @@ def test_connections_of_a_port_are_counted(host: str) -> None:
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     with socket.create_server((host, 0), family=family) as server:
         port = server.getsockname()[1]
-        assert open_connections([port]) == 0
+        assert count_open_connections([port]) == 0
         clients = [socket.create_connection((host, port)) for _ in range(3)]
         accepted = [server.accept()[0] for _ in clients]
-        assert open_connections([port]) == 3
+        assert count_open_connections([port]) == 3
         accepted.pop().close()
-        assert open_connections([port]) == 2
+        assert count_open_connections([port]) == 2
         assert accepted[0].getpeername() == clients[0].getsockname()
         for each in (*clients, *accepted):
             each.close()

@@ -5,7 +5,7 @@ import sys
 
 PROGRAM = """
 import gc, sys
-from streamlog.adapters.garbage_collection import shorten_pauses
+from streamlog.adapters.garbage_collection import install_gc_policy
 
 def cycles():
     made = [[] for _ in range(100_000)]
@@ -13,7 +13,7 @@ def cycles():
         each.append(each)
     return made
 
-shorten_pauses()
+install_gc_policy()
 blocks, visited = [], []
 for _ in range(12):
     topic = cycles()
@@ -24,11 +24,11 @@ print(max(visited), max(blocks) / blocks[0])
 """
 GROWING = """
 import gc
-from streamlog.adapters.garbage_collection import allow_for_replicas, shorten_pauses
+from streamlog.adapters.garbage_collection import set_replica_counter, install_gc_policy
 
 replicas, frozen = [], []
-shorten_pauses()
-allow_for_replicas(lambda: len(replicas))
+install_gc_policy()
+set_replica_counter(lambda: len(replicas))
 gc.collect()
 gc.callbacks.append(lambda *_: frozen.append(gc.get_freeze_count()))
 for _ in range(500):

@@ -22,12 +22,12 @@ import pytest
 import uvloop
 
 from replication.ports import (
-    Call,
     CallFailed,
-    Channel,
     ClientStream,
-    Listener,
+    IncomingCall,
     Network,
+    NetworkChannel,
+    NetworkListener,
     Principal,
     PrincipalKind,
     ServerStream,
@@ -37,7 +37,7 @@ from replication.ports import (
 from streamlog.adapters.network import NodeNetwork
 from streamlog.adapters.peers import client as peer_client
 from streamlog.adapters.peers import server as peer_server
-from streamlog.adapters.peers.endpoints import ENDPOINT, SERVICE
+from streamlog.adapters.peers.endpoints import PEER_ENDPOINT_METHOD, PEER_SERVICE_NAME
 from streamlog.client.connections import grpc_transport
 from streamlog.cluster.calls import to_call_failed
 from streamlog.model import status_details
@@ -67,7 +67,7 @@ def patient(monkeypatch: pytest.MonkeyPatch) -> None:
         grpc_transport, "CHANNEL_OPTIONS", (*grpc_transport.CHANNEL_OPTIONS, patient)
     )
     monkeypatch.setattr(peer_client, "CONNECT_TIMEOUT_MS", PATIENCE_MS)
-    monkeypatch.setattr(peer_client, "TURN_TIMEOUT_MS", PATIENCE_MS)
+    monkeypatch.setattr(peer_client, "TLS_OPEN_TIMEOUT_MS", PATIENCE_MS)
     monkeypatch.setattr(peer_server, "PREFACE_TIMEOUT_MS", PATIENCE_MS)
 
 
@@ -81,15 +81,15 @@ class Recorder:
         self.go_on = asyncio.Event()
 
 
-async def _reversed(_: Call, request: bytes) -> bytes:
+async def _reversed(_: IncomingCall, request: bytes) -> bytes:
     return request[::-1]
 
 
-async def _refused(_: Call, request: bytes) -> bytes:
+async def _refused(_: IncomingCall, request: bytes) -> bytes:
     raise CallFailed(StatusCode.FAILED_PRECONDITION, request.decode(), b"\x08\x09details")
 
 
-async def _defect(_: Call, _request: bytes) -> bytes:
+async def _defect(_: IncomingCall, _request: bytes) -> bytes:
     secret = "a secret in a traceback"
     raise KeyError(secret)
 
@@ -105,7 +105,7 @@ def network_of(name: str, message_bytes_max: int = LIMIT) -> NodeNetwork:
     return NodeNetwork(config, message_bytes_max=message_bytes_max)
 
 
-def channel_to(address: str, name: str, message_bytes_max: int = LIMIT) -> Channel:
+def channel_to(address: str, name: str, message_bytes_max: int = LIMIT) -> NetworkChannel:
     """As who calls the service of this name."""
     if name == CLIENTS:
         return GrpcChannel(address)
@@ -113,8 +113,10 @@ def channel_to(address: str, name: str, message_bytes_max: int = LIMIT) -> Chann
 
 
 @asynccontextmanager
-async def serving(recorder: Recorder, name: str) -> AsyncIterator[tuple[Listener, Channel]]:
-    async def hang(_: Call, request: bytes) -> bytes:
+async def serving(
+    recorder: Recorder, name: str
+) -> AsyncIterator[tuple[NetworkListener, NetworkChannel]]:
+    async def hang(_: IncomingCall, request: bytes) -> bytes:
         recorder.entered.set()
         try:
             await asyncio.Event().wait()
@@ -211,13 +213,15 @@ def recorder() -> Recorder:
 
 
 @pytest.fixture
-async def server(recorder: Recorder, name: str) -> AsyncIterator[tuple[Listener, Channel]]:
+async def server(
+    recorder: Recorder, name: str
+) -> AsyncIterator[tuple[NetworkListener, NetworkChannel]]:
     async with serving(recorder, name) as pair:
         yield pair
 
 
 @pytest.fixture
-def channel(server: tuple[Listener, Channel]) -> Channel:
+def channel(server: tuple[NetworkListener, NetworkChannel]) -> NetworkChannel:
     return server[1]
 
 
@@ -234,7 +238,7 @@ async def failure_of(attempt: Awaitable[object]) -> CallFailed:
     return caught.value
 
 
-async def test_unary(channel: Channel, name: str) -> None:
+async def test_unary(channel: NetworkChannel, name: str) -> None:
     """Bytes go to the handler of the service that was named, and bytes come back."""
     assert await channel.unary(f"/{name}/Reverse", b"abc", PATIENCE_MS) == b"cba"
     assert await channel.unary("/test.Other/Reverse", b"abc", PATIENCE_MS) == b"cbarehto"
@@ -243,9 +247,9 @@ async def test_unary(channel: Channel, name: str) -> None:
 
 async def test_handlers_are_told_who_calls(name: str) -> None:
     """Where from, by which listener, and what it proved to be; clients also how long they wait."""
-    calls: list[Call] = []
+    calls: list[IncomingCall] = []
 
-    async def hear(call: Call, _request: bytes) -> bytes:
+    async def hear(call: IncomingCall, _request: bytes) -> bytes:
         calls.append(call)
         return b""
 
@@ -279,7 +283,7 @@ async def test_a_further_listener_is_for_clients_only() -> None:
     """Calls bear its name; what nodes call is not there, nor where their port is."""
     heard: list[str] = []
 
-    async def hear(call: Call, _request: bytes) -> bytes:
+    async def hear(call: IncomingCall, _request: bytes) -> bytes:
         heard.append(call.listener)
         return b""
 
@@ -290,7 +294,7 @@ async def test_a_further_listener_is_for_clients_only() -> None:
     listener = await NodeNetwork().listen("127.0.0.1:0", services, "outside")
     channel = GrpcChannel(listener.address)
     await channel.unary(f"/{CLIENTS}/Hear", b"", PATIENCE_MS)
-    for method in ("/test.Nodes/Hear", f"/{SERVICE}/{ENDPOINT}"):
+    for method in ("/test.Nodes/Hear", f"/{PEER_SERVICE_NAME}/{PEER_ENDPOINT_METHOD}"):
         failure = await failure_of(channel.unary(method, b"", PATIENCE_MS))
         assert failure.code is StatusCode.UNIMPLEMENTED
     assert heard == ["outside"]
@@ -298,7 +302,9 @@ async def test_a_further_listener_is_for_clients_only() -> None:
     await listener.close(0)
 
 
-async def test_a_failure_carries_code_message_and_details(channel: Channel, name: str) -> None:
+async def test_a_failure_carries_code_message_and_details(
+    channel: NetworkChannel, name: str
+) -> None:
     """What a handler raises arrives whole, from unary calls and from streams."""
     failure = await failure_of(channel.unary(f"/{name}/Refuse", "väl".encode(), PATIENCE_MS))
     assert failure.code is StatusCode.FAILED_PRECONDITION
@@ -323,7 +329,7 @@ async def test_a_stream_gets_its_status_after_its_first_send_was_cancelled(chann
 
 @pytest.mark.parametrize("streaming", [False, True])
 async def test_a_defect_is_logged_and_not_told(
-    channel: Channel, caplog: pytest.LogCaptureFixture, streaming: bool, name: str
+    channel: NetworkChannel, caplog: pytest.LogCaptureFixture, streaming: bool, name: str
 ) -> None:
     """An unexpected exception is INTERNAL for the client, and an event with its traceback in
     the log; the server lives on."""
@@ -342,7 +348,7 @@ async def test_a_defect_is_logged_and_not_told(
     assert await channel.unary(f"/{name}/Reverse", b"ab", PATIENCE_MS) == b"ba"
 
 
-async def test_unknown_methods_are_unimplemented(channel: Channel, name: str) -> None:
+async def test_unknown_methods_are_unimplemented(channel: NetworkChannel, name: str) -> None:
     """Neither an unknown service nor an unknown method reaches a handler."""
     for method in (f"/{name}/Nothing", "/test.None/Reverse"):
         failure = await failure_of(channel.unary(method, b"", PATIENCE_MS))
@@ -351,7 +357,7 @@ async def test_unknown_methods_are_unimplemented(channel: Channel, name: str) ->
         assert failure.code is StatusCode.UNIMPLEMENTED
 
 
-async def test_stream_both_ways(channel: Channel, name: str) -> None:
+async def test_stream_both_ways(channel: NetworkChannel, name: str) -> None:
     """Messages come back in order, and the half-close ends the call with OK."""
     stream = channel.stream(f"/{name}/Echo")
     for number in range(50):
@@ -360,7 +366,7 @@ async def test_stream_both_ways(channel: Channel, name: str) -> None:
     assert await all_of(stream) == [b"%d" % number for number in range(50)]
 
 
-async def test_messages_outlive_the_end_of_the_call(channel: Channel, name: str) -> None:
+async def test_messages_outlive_the_end_of_the_call(channel: NetworkChannel, name: str) -> None:
     """What the server sent before it ended the call is received, however late one looks."""
     stream = channel.stream(f"/{name}/Burst")
     assert await stream.receive() == b"0"
@@ -371,7 +377,7 @@ async def test_messages_outlive_the_end_of_the_call(channel: Channel, name: str)
 
 @pytest.mark.long
 async def test_a_slow_reader_holds_its_sender_back(
-    channel: Channel, recorder: Recorder, name: str
+    channel: NetworkChannel, recorder: Recorder, name: str
 ) -> None:
     """While nobody receives, sends come to wait, with little more than a window under way; when
     reading begins, everything arrives."""
@@ -398,7 +404,7 @@ async def test_a_slow_reader_holds_its_sender_back(
 
 
 async def test_a_wait_for_a_message_may_be_given_up(
-    channel: Channel, recorder: Recorder, name: str
+    channel: NetworkChannel, recorder: Recorder, name: str
 ) -> None:
     """A cancelled receive cancels its task, not more: the call fails, the channel lives on."""
     stream = channel.stream(f"/{name}/Slow")
@@ -414,7 +420,7 @@ async def test_a_wait_for_a_message_may_be_given_up(
 
 
 async def test_the_handler_of_a_call_that_is_given_up_is_cancelled(
-    channel: Channel, recorder: Recorder, name: str
+    channel: NetworkChannel, recorder: Recorder, name: str
 ) -> None:
     """Cancelling the task that waits in a unary call cancels its handler."""
     calling = asyncio.ensure_future(channel.unary(f"/{name}/Hang", b"", PATIENCE_MS))
@@ -425,7 +431,7 @@ async def test_the_handler_of_a_call_that_is_given_up_is_cancelled(
     await asyncio.wait_for(recorder.cancelled.wait(), PATIENCE_S)
 
 
-async def test_cancelling_a_stream(channel: Channel, recorder: Recorder, name: str) -> None:
+async def test_cancelling_a_stream(channel: NetworkChannel, recorder: Recorder, name: str) -> None:
     """The handler is cancelled; here, waiting and later operations fail with CANCELLED instead
     of pretending that the task was cancelled."""
     stream = channel.stream(f"/{name}/Hang")
@@ -441,7 +447,7 @@ async def test_cancelling_a_stream(channel: Channel, recorder: Recorder, name: s
     await asyncio.wait_for(recorder.cancelled.wait(), PATIENCE_S)
 
 
-async def test_a_deadline(channel: Channel, recorder: Recorder, name: str) -> None:
+async def test_a_deadline(channel: NetworkChannel, recorder: Recorder, name: str) -> None:
     """A unary call ends when its time is up, for both sides."""
     for timeout_ms in (50, 500, 5_000, 50_000):
         failure = await failure_of(channel.unary(f"/{name}/Hang", b"", timeout_ms))
@@ -452,7 +458,7 @@ async def test_a_deadline(channel: Channel, recorder: Recorder, name: str) -> No
 
 
 async def test_closing_the_channel_ends_its_calls(
-    server: tuple[Listener, Channel], recorder: Recorder, name: str
+    server: tuple[NetworkListener, NetworkChannel], recorder: Recorder, name: str
 ) -> None:
     """Calls under way, and new ones, fail with CANCELLED."""
     listener, _ = server
@@ -551,7 +557,9 @@ async def test_addresses_that_can_not_be_bound(address: str, number: int) -> Non
     assert caught.value.errno == number
 
 
-async def test_a_message_over_the_limit(server: tuple[Listener, Channel], name: str) -> None:
+async def test_a_message_over_the_limit(
+    server: tuple[NetworkListener, NetworkChannel], name: str
+) -> None:
     """Either way it is RESOURCE_EXHAUSTED with the limit, and the server goes on; a message of
     exactly the limit passes."""
     listener, channel = server
@@ -574,7 +582,9 @@ async def test_a_message_over_the_limit(server: tuple[Listener, Channel], name: 
 
 @pytest.mark.long
 @pytest.mark.parametrize("text", ["x", "Öl", "漢", "100 % "])
-async def test_long_texts_do_not_break_the_trailers(channel: Channel, name: str, text: str) -> None:
+async def test_long_texts_do_not_break_the_trailers(
+    channel: NetworkChannel, name: str, text: str
+) -> None:
     """A status message of any length arrives, cut, with its code."""
     request = (text * 50_000).encode()
     failure = await failure_of(channel.unary(f"/{name}/Refuse", request, PATIENCE_MS))
@@ -590,7 +600,7 @@ async def test_clients_of_any_language_get_the_longest_error(text: str) -> None:
     long = text * 50_000
     refusal = StreamlogError(Reason.INVALID_REQUEST, long, {"value": long, "allowed": "1 to 5"})
 
-    async def refuse(_: Call, _request: bytes) -> bytes:
+    async def refuse(_: IncomingCall, _request: bytes) -> bytes:
         raise to_call_failed(refusal)
 
     listener = await NodeNetwork().listen("127.0.0.1:0", [Service("s", {"Refuse": refuse}, {})])

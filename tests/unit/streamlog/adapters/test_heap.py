@@ -8,7 +8,7 @@ import pytest
 
 PROGRAM = """
 from resource import RUSAGE_SELF, getrusage
-from streamlog.adapters.process import run
+from streamlog.adapters.process import run_event_loop
 
 async def main():
     for _ in range(5):
@@ -16,7 +16,7 @@ async def main():
         [b"x" * 2**20 for _ in range(8)]
     print(getrusage(RUSAGE_SELF).ru_minflt - before)
 
-run(main)
+run_event_loop(main)
 """
 
 

@@ -14,7 +14,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from jwt.utils import base64url_encode
 
 from streamlog.access.ports import TokenRefused
-from streamlog.adapters.identity.jwt_keys import JwtVerifier, Keys, parse_keys
+from streamlog.adapters.identity.jwt_keys import JwtVerifier, SigningKeys, parse_keys
 from streamlog.model.settings.node import NodeConfig
 from tests.support.fakes.oidc_provider import AUDIENCE, claims_of, jwk
 
@@ -25,13 +25,13 @@ RSA, OTHER = (rsa.generate_private_key(65_537, 2_048) for _ in range(2))
 PUBLISHED = jwk(RSA, "k", "RS256")
 
 
-def keys(*listed: object) -> Keys:
+def keys(*listed: object) -> SigningKeys:
     return parse_keys(json.dumps({"keys": listed}).encode())
 
 
 def verifier(*listed: object, **settings: Any) -> JwtVerifier:
     made = JwtVerifier(NodeConfig(oidc_issuer=ISSUER, oidc_audience=AUDIENCE, **settings))
-    made.trust(keys(*listed or [PUBLISHED]))
+    made.set_trusted_keys(keys(*listed or [PUBLISHED]))
     return made
 
 
@@ -139,9 +139,9 @@ def test_keys_that_prove_nothing_are_left_out() -> None:
 def test_trust_in_a_token_ends_when_its_key_id_names_another_key() -> None:
     made = verifier()
     claims = made.verify(token(), NOW_MS)
-    made.trust(keys(PUBLISHED, jwk(OTHER, "next", "RS256")))
+    made.set_trusted_keys(keys(PUBLISHED, jwk(OTHER, "next", "RS256")))
     assert claims.is_trusted()
-    made.trust(keys(jwk(OTHER, "k", "RS256")))
+    made.set_trusted_keys(keys(jwk(OTHER, "k", "RS256")))
     assert not claims.is_trusted()
 
 

@@ -10,7 +10,7 @@ import grpc
 import pytest
 from typer.testing import CliRunner
 
-from streamlog.adapters.tls.certificates import Certificates
+from streamlog.adapters.tls.certificates import NodeCertificates
 from streamlog.cli.main import build
 from streamlog.client import Admin, NodeDamage, Security, TlsFailed
 from streamlog.client.connections import tls as client_tls
@@ -20,7 +20,7 @@ from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.node import NodeConfig
 from streamlog.tools.certs.inspection import inspect
 from streamlog.tools.doctor.checks import security
-from streamlog.tools.doctor.facts import Facts
+from streamlog.tools.doctor.facts import ClusterFacts
 from tests.support.patience import PATIENCE_S
 from tests.support.processes.openssl_certificates import KEYS, certify
 
@@ -36,7 +36,7 @@ CA, NODE = Path("ca"), Path("node")
 @pytest.fixture(autouse=True)
 def folder(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(client_tls, "DIAGNOSIS_S", PATIENCE_S)
+    monkeypatch.setattr(client_tls, "DIAGNOSIS_TIMEOUT_S", PATIENCE_S)
     certify(CA)
     certify(NODE, ca=CA)
 
@@ -86,7 +86,7 @@ async def grpc_can_serve():
 
 def refusal(settings=SETTINGS):
     try:
-        Certificates(NodeConfig.from_text(settings))
+        NodeCertificates(NodeConfig.from_text(settings))
     except StreamlogError as error:
         return error.message
     return ""
@@ -126,7 +126,7 @@ def test_a_ca_of_clients_is_refused_only_where_grpc_would_verify_with_it():
 
 
 async def test_the_last_good_certificate_stays_when_a_renewed_one_is_refused(caplog):
-    certificates = Certificates(NodeConfig.from_text(SETTINGS))
+    certificates = NodeCertificates(NodeConfig.from_text(SETTINGS))
     good = certificates.listener
     certify(NODE, "ECDSA P-521", CA)
     await certificates.reload()
@@ -134,7 +134,7 @@ async def test_the_last_good_certificate_stays_when_a_renewed_one_is_refused(cap
     (failed,) = [each for each in caplog.records if each.msg == "certificate_reload_failed"]
     assert "ECDSA P-256 and ECDSA P-384" in failed.reason
     health = NodeDamage(1, 0, (), (), certificates.describe())
-    (found,) = security.certificate_refused(Facts(0, health={1: health}))
+    (found,) = security.certificate_refused(ClusterFacts(0, health={1: health}))
     assert failed.reason in found.problem
     certify(NODE, "ECDSA P-256", CA)
     await certificates.reload()
@@ -184,7 +184,7 @@ async def test_the_client_names_the_key_type_of_its_own_certificate(key):
 
 
 async def test_the_client_keeps_its_last_good_certificate(monkeypatch):
-    monkeypatch.setattr(client_tls, "LOOK_MS", 0)
+    monkeypatch.setattr(client_tls, "REREAD_INTERVAL_MS", 0)
     files = client_tls.TlsFiles("ca.crt", "node.crt", "node.key")
     good = files.pem
     for key in ("Ed25519", "Ed448"):

@@ -11,9 +11,9 @@ from typing import Any
 
 import pytest
 
-from streamlog.access.ports import Claims, KeysUnavailable, TokenRefused
+from streamlog.access.ports import JwtClaims, KeysUnavailable, TokenRefused
 from streamlog.adapters.identity import oidc
-from streamlog.adapters.identity.access import access_ports
+from streamlog.adapters.identity.access import open_access_ports
 from streamlog.adapters.tls.certificates import load_listener_tls
 from streamlog.model.settings.node import NodeConfig
 from streamlog.tools.certs import directory
@@ -25,7 +25,7 @@ OK = b"HTTP/1.0 200 OK\r\n\r\n"
 
 @pytest.fixture(autouse=True)
 def patient(monkeypatch: pytest.MonkeyPatch) -> None:
-    for bound in ("TOKEN_WAIT_S", "FETCH_S", "ASK_AGAIN_S"):
+    for bound in ("TOKEN_WAIT_S", "FETCH_TIMEOUT_S", "REFETCH_PAUSE_S"):
         monkeypatch.setattr(oidc, bound, PATIENCE_S)
 
 
@@ -39,9 +39,9 @@ def provider() -> Iterator[Provider]:
 @asynccontextmanager
 async def node_of(
     provider: Provider, **settings: Any
-) -> AsyncIterator[Callable[[str], Awaitable[Claims]]]:
+) -> AsyncIterator[Callable[[str], Awaitable[JwtClaims]]]:
     config = NodeConfig(oidc_issuer=provider.issuer, oidc_audience=AUDIENCE, **settings)
-    async with access_ports(config) as ports:
+    async with open_access_ports(config) as ports:
         verify = ports.verify_jwt
         assert verify is not None
         yield lambda token: verify(token, int(time.time() * 1_000))
@@ -83,19 +83,19 @@ async def test_unknown_key_ids_ask_the_provider_once(provider: Provider) -> None
 async def test_keys_outlast_an_outage_but_not_for_ever(
     provider: Provider, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    for pause in ("REFRESH_S", "RETRY_S", "ASK_AGAIN_S"):
+    for pause in ("REFRESH_INTERVAL_S", "FIRST_RETRY_PAUSE_S", "REFETCH_PAUSE_S"):
         monkeypatch.setattr(oidc, pause, 0.01)
     async with node_of(provider) as verify:
         claims = await verify(provider.token())
         provider.fault = list
         await until(lambda: "oidc_keys_unavailable" in caplog.messages)
         await verify(provider.token())
-        monkeypatch.setattr(oidc, "KEEP_S", 0)
+        monkeypatch.setattr(oidc, "STALE_KEYS_LIFETIME_S", 0)
         await until(lambda: not claims.is_trusted())
         provider.fault, asked = None, len(provider.asked)
         await until(lambda: len(provider.asked) > asked + 2)
         claims = await verify(provider.token())
-        monkeypatch.setattr(oidc, "KEEP_S", 1e6)
+        monkeypatch.setattr(oidc, "STALE_KEYS_LIFETIME_S", 1e6)
         provider.keys.clear()  # No outage: it withdraws its last key.
         await until(lambda: not claims.is_trusted())
 
@@ -126,7 +126,7 @@ async def test_an_absent_provider_is_named(provider: Provider) -> None:
 async def test_a_slow_answer_has_a_deadline_as_a_whole(
     provider: Provider, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(oidc, "FETCH_S", 0.2)
+    monkeypatch.setattr(oidc, "FETCH_TIMEOUT_S", 0.2)
     provider.fault = dripping
     await fails(provider, "no complete answer")
 

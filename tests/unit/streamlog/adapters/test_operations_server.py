@@ -57,7 +57,7 @@ def node() -> Node:
 @pytest.fixture
 async def server(node: Node, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[OperationsServer]:
     """It waits long enough for tests on a busy machine, unless one says otherwise."""
-    for bound in ("REQUEST_SECONDS", "LOOP_SECONDS", "RESPONSE_SECONDS"):
+    for bound in ("REQUEST_TIMEOUT_SECONDS", "LOOP_TIMEOUT_SECONDS", "RESPONSE_TIMEOUT_SECONDS"):
         monkeypatch.setattr(operations_server, bound, float(PATIENCE_S))
     made = OperationsServer((HOST, 0), node.answer)
     made.start()
@@ -144,11 +144,11 @@ async def test_what_is_no_request_is_refused(
 ) -> None:
     """An error of HTTP or the end of the connection; the node is not asked, and the next client is
     served."""
-    monkeypatch.setattr(operations_server, "REQUEST_SECONDS", 0.3)
+    monkeypatch.setattr(operations_server, "REQUEST_TIMEOUT_SECONDS", 0.3)
     answer = await asyncio.to_thread(raw, server, sent)
     assert b" 200 " not in answer
     assert node.asked == []
-    monkeypatch.setattr(operations_server, "REQUEST_SECONDS", float(PATIENCE_S))
+    monkeypatch.setattr(operations_server, "REQUEST_TIMEOUT_SECONDS", float(PATIENCE_S))
     response, _ = await asyncio.to_thread(request, server, "GET", "/metrics")
     assert response.status == 200
 
@@ -158,7 +158,7 @@ async def test_a_loop_that_hangs_is_told(
 ) -> None:
     """The loop is blocked, as by a defect: 503 with the reason, in bounded time; afterwards it is
     well again."""
-    monkeypatch.setattr(operations_server, "LOOP_SECONDS", 0.1)
+    monkeypatch.setattr(operations_server, "LOOP_TIMEOUT_SECONDS", 0.1)
     answers: list[tuple[int, bytes]] = []
 
     def probe() -> None:
@@ -171,7 +171,7 @@ async def test_a_loop_that_hangs_is_told(
     ((status, body),) = answers
     assert status == 503
     assert json.loads(body)["reasons"] == ["the event loop did not answer within 0.1 s"]
-    monkeypatch.setattr(operations_server, "LOOP_SECONDS", float(PATIENCE_S))
+    monkeypatch.setattr(operations_server, "LOOP_TIMEOUT_SECONDS", float(PATIENCE_S))
     response, _ = await asyncio.to_thread(request, server, "GET", "/metrics")
     assert response.status == 200
     assert node.asked == ["/metrics"]
@@ -195,7 +195,7 @@ async def test_a_slow_client_is_let_go(
 ) -> None:
     """Silence, half a request, or a byte now and then do not keep a thread: the whole request has
     one deadline."""
-    monkeypatch.setattr(operations_server, "REQUEST_SECONDS", 0.3)
+    monkeypatch.setattr(operations_server, "REQUEST_TIMEOUT_SECONDS", 0.3)
     assert (
         await asyncio.wait_for(asyncio.to_thread(raw, server, *sent, pause_s=0.05), PATIENCE_S)
         == b""

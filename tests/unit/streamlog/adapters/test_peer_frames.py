@@ -21,8 +21,8 @@ from streamlog.adapters.peers.frames import (
     client_preface,
     end_frame,
     frame_header,
+    parse_end_payload,
     read_client_preface,
-    read_end,
 )
 
 LIMIT = 1 << 20
@@ -102,7 +102,7 @@ def test_a_preface_is_whole_or_more_must_come(cut: int, rest: bytes) -> None:
 @given(data=st.binary(max_size=400))
 def test_no_bytes_break_the_reader(data: bytes) -> None:
     """Whatever comes is a preface, the start of one, or MalformedStream; so with frames and ends."""
-    for read in (read_client_preface, lambda d: list(FrameReader(100).feed(d)), read_end):
+    for read in (read_client_preface, lambda d: list(FrameReader(100).feed(d)), parse_end_payload):
         with contextlib.suppress(MalformedStream):
             read(data)
 
@@ -116,7 +116,7 @@ def test_a_status_comes_back(code: StatusCode, text: str, details: bytes) -> Non
     """Code, message (cut at its bound) and details."""
     ((kind, payload),) = FrameReader(0).feed(end_frame(CallFailed(code, text, details)))
     assert kind is FrameType.END
-    failure = read_end(payload)
+    failure = parse_end_payload(payload)
     assert failure is not None
     expected = text[:MESSAGE_CHARACTERS_MAX].encode("utf-8", "replace").decode()
     assert (failure.code, failure.message, failure.details) == (code, expected, details)
@@ -126,7 +126,7 @@ def test_details_that_are_too_long_are_left_out() -> None:
     """As over gRPC; the status itself arrives."""
     long = bytes(DETAILS_BYTES_MAX + 1)
     ((_, payload),) = FrameReader(0).feed(end_frame(CallFailed(StatusCode.ABORTED, "x", long)))
-    failure = read_end(payload)
+    failure = parse_end_payload(payload)
     assert failure is not None
     assert (failure.code, failure.details) == (StatusCode.ABORTED, b"")
 

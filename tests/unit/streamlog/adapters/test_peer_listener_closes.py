@@ -7,7 +7,7 @@ import pytest
 import uvloop
 
 from streamlog.adapters.network import NodeNetwork
-from streamlog.adapters.peers.server import NodeListener
+from streamlog.adapters.peers.server import PeerPortListener
 from streamlog.model.settings.node import NodeConfig
 from tests.support.patience import PATIENCE_S
 
@@ -15,7 +15,7 @@ from tests.support.patience import PATIENCE_S
 @pytest.mark.parametrize("new_loop", [asyncio.SelectorEventLoop, uvloop.new_event_loop])
 def test_at_every_turn_of_an_accept(new_loop):
     async def close_after(turns):
-        listener = NodeListener({}, {}, 1_000, NodeNetwork(NodeConfig()).trust, 60_000)
+        listener = PeerPortListener({}, {}, 1_000, NodeNetwork(NodeConfig()).trust, 60_000)
         port = await listener.acceptor.bind("127.0.0.1", 0)
         with socket.create_connection(("127.0.0.1", port)):
             for _ in range(turns):

@@ -16,7 +16,14 @@ from typing import Any
 import pytest
 import uvloop
 
-from replication.ports import Call, CallFailed, ClientStream, ServerStream, Service, StatusCode
+from replication.ports import (
+    CallFailed,
+    ClientStream,
+    IncomingCall,
+    ServerStream,
+    Service,
+    StatusCode,
+)
 from replication.v1 import peer_service_pb2 as pb
 from streamlog.adapters.grpc import client as grpc_client
 from streamlog.adapters.grpc import server as grpc_server
@@ -27,7 +34,7 @@ from streamlog.adapters.peers import protocol as peer_protocol
 from streamlog.adapters.peers import server as peer_server
 from streamlog.adapters.peers.client import PeerChannel
 from streamlog.adapters.peers.client_connection import ClientConnection
-from streamlog.adapters.peers.endpoints import SERVICE
+from streamlog.adapters.peers.endpoints import PEER_SERVICE_NAME
 from streamlog.adapters.peers.frames import (
     SERVER_PREFACE,
     VERSION,
@@ -108,14 +115,14 @@ class Node:
     def endpoint(self) -> pb.PeerEndpointResponse:
         """Where it takes calls of nodes."""
         endpoint = pb.PeerEndpointResponse()
-        endpoint.CopyFrom(self.listener.bound)
+        endpoint.CopyFrom(self.listener.peer_endpoint)
         return endpoint
 
     def knows(self, server: asyncio.Server) -> None:
         """Its channel takes this for the node's."""
         port = server.sockets[0].getsockname()[1]
         endpoint = pb.PeerEndpointResponse(port=port, version=VERSION)
-        self.network._endpoints.known[self.address] = endpoint
+        self.network._endpoints.cached[self.address] = endpoint
 
     def preface(self, method: str) -> bytes:
         """What a caller says first."""
@@ -169,10 +176,10 @@ async def running(network: NodeNetwork | None = None) -> AsyncIterator[Node]:
 async def telling(endpoint: pb.PeerEndpointResponse) -> AsyncIterator[PeerChannel]:
     """A channel to a server that tells this, and is nothing else."""
 
-    async def tell(_: Call, _request: bytes) -> bytes:
+    async def tell(_: IncomingCall, _request: bytes) -> bytes:
         return endpoint.SerializeToString()
 
-    service = Service(SERVICE, {"PeerEndpoint": tell}, {})
+    service = Service(PEER_SERVICE_NAME, {"PeerEndpoint": tell}, {})
     listener = await grpc_server.listen("127.0.0.1:0", [service], LIMIT)
     channel = NodeNetwork().connect(listener.address)
     try:
@@ -261,14 +268,14 @@ async def test_a_port_that_can_not_be_reached(caplog: pytest.LogCaptureFixture) 
         port = unused.getsockname()[1]
         async with running() as node:
             true = node.endpoint
-            node.listener.bound.port = port
+            node.listener.peer_endpoint.port = port
             assert node.network.unreachable_port is None
             for _ in range(2):
                 failure = await failure_of(node.channel.stream(ECHO).receive())
                 assert failure.code is StatusCode.UNAVAILABLE
                 assert f"its port for other nodes, {port}" in failure.message
             assert node.network.unreachable_port == port
-            node.listener.bound.CopyFrom(true)
+            node.listener.peer_endpoint.CopyFrom(true)
             assert await node.works()
     told = [r.getMessage() for r in caplog.records if r.name == peer_client.__name__]
     assert told == ["peer_direct_unreachable"] * 2
@@ -286,9 +293,9 @@ async def test_a_restarted_peer_is_found_on_its_new_port() -> None:
         squatter.bind(("127.0.0.1", old.port))
         await again.listen(address)
         again.channel = caller.connect(address)
-        caller._endpoints.known[address] = old
+        caller._endpoints.cached[address] = old
         assert await again.works()
-        assert caller._endpoints.known[address] == again.endpoint != old
+        assert caller._endpoints.cached[address] == again.endpoint != old
     await again.close()
 
 
@@ -298,7 +305,7 @@ async def test_a_port_that_another_node_has_by_now() -> None:
         moved = pb.PeerEndpointResponse(
             port=other.endpoint.port, version=VERSION, listener_id=node.endpoint.listener_id
         )
-        node.network._endpoints.known[node.address] = moved
+        node.network._endpoints.cached[node.address] = moved
         failure = await failure_of(node.channel.stream(ECHO).receive())
         assert failure.code is StatusCode.UNAVAILABLE
         assert await node.works()
@@ -309,7 +316,7 @@ async def test_a_node_that_moved_is_found_under_its_name(monkeypatch: pytest.Mon
     """With the next call: no address is kept."""
     if isinstance(asyncio.get_running_loop(), uvloop.Loop):
         pytest.skip("uvloop asks the system itself")
-    look_up, ask = socket.getaddrinfo, grpc_client.ask
+    look_up, ask = socket.getaddrinfo, grpc_client.call_once
     async with running() as node, running() as caller:
         port = int(node.address.rpartition(":")[2])
         addresses = {"node-1.test": "127.0.0.1"}
@@ -322,7 +329,7 @@ async def test_a_node_that_moved_is_found_under_its_name(monkeypatch: pytest.Mon
             return await ask(f"{addresses[host]}:{port}", *rest)
 
         monkeypatch.setattr(socket, "getaddrinfo", look)
-        monkeypatch.setattr(peer_endpoints, "ask", ask_there)
+        monkeypatch.setattr(peer_endpoints, "call_once", ask_there)
         caller.channel = caller.network.connect(f"node-1.test:{port}")
         assert await caller.works()
         await node.close()
@@ -597,12 +604,12 @@ async def test_a_call_may_be_given_up_before_it_has_a_way() -> None:
     """While the channel still asks where to go: by cancel, by a cancelled wait, by its close."""
     hold = asyncio.Event()
 
-    async def endpoint(_: Call, _request: bytes) -> bytes:
+    async def endpoint(_: IncomingCall, _request: bytes) -> bytes:
         await hold.wait()
         return b""
 
     listener = await grpc_server.listen(
-        "127.0.0.1:0", [Service(SERVICE, {"PeerEndpoint": endpoint}, {})], LIMIT
+        "127.0.0.1:0", [Service(PEER_SERVICE_NAME, {"PeerEndpoint": endpoint}, {})], LIMIT
     )
     channel = NodeNetwork().connect(listener.address)
     cancelled, timed_out, closed = (channel.stream(ECHO) for _ in range(3))
@@ -681,7 +688,7 @@ async def test_no_connection_is_left_behind(node: Node) -> None:
     await asyncio.gather(*(connection.closed for connection in left))
     await asyncio.sleep(0)
     assert not node.channel._connections
-    assert not node.channel._streams
+    assert not node.channel._opening_streams
 
 
 @pytest.mark.parametrize("how", ["result", "exception"])
@@ -689,7 +696,7 @@ async def test_receiving_in_callbacks_stops_at_a_result_and_keeps_the_rest(node,
     """The messages that follow in the same read must wait for the next call, in their order."""
     assert await node.works()
     stream, taken = node.channel.stream(ECHO), []
-    await stream.opened()
+    await stream.wait_until_open()
 
     def take(message):
         taken.append((message, asyncio.current_task()))
@@ -712,7 +719,7 @@ async def test_receiving_in_callbacks_stops_at_a_result_and_keeps_the_rest(node,
 
 async def test_sending_without_waiting_is_refused_when_the_other_end_does_not_read(node):
     stream = node.channel.stream(STUCK)
-    await stream.opened()
+    await stream.wait_until_open()
     assert not all(stream.send_nowait(bytes(100_000)) for _ in range(1_000))
 
 
@@ -720,7 +727,7 @@ async def test_sending_without_waiting_is_refused_when_the_other_end_does_not_re
 async def test_writing_to_a_connection_that_was_just_reset_only_fails_the_call(node, size):
     """The loop reports the loss later. An exception of another kind would stop a Raft group."""
     stream = node.channel.stream(STUCK)
-    connection = await stream.opened()
+    connection = await stream.wait_until_open()
     await node.entered.wait()
     raw = connection._transport.get_extra_info("socket")
     with socket.fromfd(raw.fileno(), raw.family, raw.type) as same:

@@ -21,15 +21,26 @@ from typing import Any
 import pytest
 import uvloop
 
-from replication.ports import Call, CallFailed, ClientStream, ServerStream, Service, StatusCode
+from replication.ports import (
+    CallFailed,
+    ClientStream,
+    IncomingCall,
+    ServerStream,
+    Service,
+    StatusCode,
+)
 from replication.v1 import peer_service_pb2 as pb
-from streamlog.adapters.grpc.client import ask
+from streamlog.adapters.grpc.client import call_once
 from streamlog.adapters.network import NodeAndClientListener, NodeNetwork
 from streamlog.adapters.peers import client as peer_client
 from streamlog.adapters.peers import reuse
 from streamlog.adapters.peers import server as peer_server
 from streamlog.adapters.peers import trust as peer_trust
-from streamlog.adapters.peers.endpoints import ENDPOINT, OPENING_MAX, SERVICE
+from streamlog.adapters.peers.endpoints import (
+    CONCURRENT_TLS_OPENS_MAX,
+    PEER_ENDPOINT_METHOD,
+    PEER_SERVICE_NAME,
+)
 from streamlog.adapters.peers.frames import SERVER_PREFACE, client_preface
 from streamlog.adapters.tcp import acceptor as peer_acceptor
 from streamlog.client.connections import grpc_transport
@@ -69,14 +80,14 @@ class Node:
         self.go_on = asyncio.Event()
 
     async def listen(self, address: str = f"{HOST}:0") -> None:
-        async def who(call: Call, _request: bytes) -> bytes:
+        async def who(call: IncomingCall, _request: bytes) -> bytes:
             return str(call.principal).encode()
 
         async def echo(stream: ServerStream) -> None:
             while (message := await stream.receive()) is not None:
                 await stream.send(message)
 
-        async def port(call: Call, request: bytes) -> bytes:
+        async def port(call: IncomingCall, request: bytes) -> bytes:
             self.requests.append(request)
             if request == b"refuse":
                 raise CallFailed(StatusCode.NOT_FOUND, call.peer, b"details")
@@ -115,15 +126,17 @@ class Node:
     @property
     def connections(self) -> int:
         """The number of open TLS connections, in both directions."""
-        return len(self.network.trust._verified)
+        return len(self.network.trust._verified_peers)
 
     async def reload(self) -> None:
         await self.network.certificates.reload()
-        self.network.trust.review()
+        self.network.trust.close_untrusted_connections()
 
     async def connection(self, sent: bytes = b"", **options: Any) -> asyncio.StreamReader:
         """To its port for nodes, not by a node."""
-        reader, writer = await asyncio.open_connection(HOST, self.listener.bound.port, **options)
+        reader, writer = await asyncio.open_connection(
+            HOST, self.listener.peer_endpoint.port, **options
+        )
         self._undo.callback(lambda: None if writer.is_closing() else writer.transport.abort())
         writer.write(sent)
         return reader
@@ -131,7 +144,7 @@ class Node:
     async def serves(self, context: ssl.SSLContext | None) -> bool:
         """It begins a call for such a caller."""
         with suppress(OSError):
-            preface = client_preface(self.listener.bound.listener_id, ECHO)
+            preface = client_preface(self.listener.peer_endpoint.listener_id, ECHO)
             return await answer(await self.connection(preface, ssl=context)) == SERVER_PREFACE
         return False
 
@@ -160,14 +173,14 @@ class World:
         stem = self.root / kept.get(kind, "made")
         if kind not in kept:
             foreign = kind == "another cluster"
-            pair = authority.issue(
+            pair = authority.issue_certificate(
                 authority.make_ca() if foreign else directory.load_ca(self.root, "peer-ca"),
                 "somebody",
-                authority.PEER,
+                authority.PEER_USAGES,
                 node_id=None if kind == "no node id" else 2,
                 validity=timedelta(days=-1 if kind == "expired" else 1),
             )
-            directory.write_pair(stem, pair)
+            directory.write_key_and_certificate(stem, pair)
         if kind != "none":
             context.load_cert_chain(stem.with_suffix(".crt"), stem.with_suffix(".key"))
         return context
@@ -194,10 +207,10 @@ async def world(
     options = (("grpc.min_reconnect_backoff_ms", PATIENCE_MS), *grpc_transport.CHANNEL_OPTIONS)
     monkeypatch.setattr(grpc_transport, "CHANNEL_OPTIONS", options)
     monkeypatch.setattr(peer_client, "CONNECT_TIMEOUT_MS", PATIENCE_MS)
-    monkeypatch.setattr(peer_client, "TURN_TIMEOUT_MS", PATIENCE_MS)
+    monkeypatch.setattr(peer_client, "TLS_OPEN_TIMEOUT_MS", PATIENCE_MS)
     monkeypatch.setattr(peer_server, "PREFACE_TIMEOUT_MS", PATIENCE_MS)
     monkeypatch.setattr(reuse, "ACCEPT_TIMEOUT_MS", PATIENCE_MS)
-    monkeypatch.setattr(reuse, "REUSE_MS", 10 * PATIENCE_MS)
+    monkeypatch.setattr(reuse, "REUSE_LIFETIME_MS", 10 * PATIENCE_MS)
     monkeypatch.setattr(log_limit, "LOG_WINDOW_S", 10 * PATIENCE_S)
     caplog.set_level(logging.INFO, "streamlog.adapters")
     errors: list[object] = []
@@ -298,7 +311,7 @@ async def test_nothing_is_sent_to_who_is_no_node(world: World, kind: str) -> Non
     server = await asyncio.get_running_loop().create_server(Hearing, HOST, 0, ssl=context)
     world.undo.callback(server.close)
     caller, called = await world.node(1), await world.node(2)
-    called.listener.bound.port = server.sockets[0].getsockname()[1]
+    called.listener.peer_endpoint.port = server.sockets[0].getsockname()[1]
     with pytest.raises(CallFailed, match=f"UNAVAILABLE.*{NO_NODES[kind]}"):
         await caller.call(called)
     await world.logs(NO_NODES[kind])
@@ -356,9 +369,17 @@ async def test_a_removed_node_can_only_learn_that_it_is(world: World) -> None:
 async def test_strangers_can_not_make_a_closed_node_unready(world: World) -> None:
     """By telling it that its port can not be reached."""
     node = await world.node(1)
-    request = pb.PeerEndpointRequest(unreachable_port=node.listener.bound.port).SerializeToString()
-    ca = node.network.certificates.for_listeners().ca
-    await ask(node.listener.address, f"/{SERVICE}/{ENDPOINT}", request, PATIENCE_MS, ca)
+    request = pb.PeerEndpointRequest(
+        unreachable_port=node.listener.peer_endpoint.port
+    ).SerializeToString()
+    ca = node.network.certificates.listener_tls().ca
+    await call_once(
+        node.listener.address,
+        f"/{PEER_SERVICE_NAME}/{PEER_ENDPOINT_METHOD}",
+        request,
+        PATIENCE_MS,
+        ca,
+    )
     assert node.network.unreachable_port is None
 
 
@@ -366,7 +387,7 @@ async def test_a_known_node_is_reached_while_its_bind_is_not(world: World) -> No
     """As when clients have taken all of its connections."""
     caller, called = await world.node(1), await world.node(2)
     await caller.call(called)
-    await called.listener._public.close(0)
+    await called.listener._client_listener.close(0)
     caller.network._endpoints.forget(called.listener.address)
     assert await caller.call(called) == "Node:1"
 
@@ -402,7 +423,7 @@ async def test_stalled_handshakes_give_way_to_nodes(
 @pytest.mark.long
 async def test_a_burst_of_calls_takes_turns(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     """As when many subscribers start: a node does not crowd its own handshakes out."""
-    monkeypatch.setattr(peer_acceptor, "HANDSHAKES_PER_ADDRESS_MAX", 3 * OPENING_MAX)
+    monkeypatch.setattr(peer_acceptor, "HANDSHAKES_PER_ADDRESS_MAX", 3 * CONCURRENT_TLS_OPENS_MAX)
     caller, called = await world.node(1), await world.node(2)
     await caller.call(called)
     await asyncio.gather(*(caller.call(called) for _ in range(80)))
@@ -432,7 +453,9 @@ async def test_connections_that_end_in_order_leave_nothing(world: World) -> None
         stream = await caller.stream_to(called)
         await stream.done_sending()
         assert await stream.receive() is None
-    await until(lambda: not (caller.network.trust._verified or called.network.trust._verified))
+    await until(
+        lambda: not (caller.network.trust._verified_peers or called.network.trust._verified_peers)
+    )
 
 
 @pytest.mark.long
@@ -444,8 +467,8 @@ async def test_certificates_and_cas_change_without_a_restart(world: World) -> No
         step(world.root)
         for node in (one, two):
             await node.reload()
-            node.network._endpoints.known.clear()
-            node.network._endpoints.last.clear()
+            node.network._endpoints.cached.clear()
+            node.network._endpoints.last_known.clear()
             assert (await one.call(two), await two.call(one)) == ("Node:1", "Node:2")
             assert [await lives(each) for each in streams] == [True, True]
     assert await one.serves(old)
@@ -485,9 +508,9 @@ async def test_a_node_that_is_down_is_not_tried_in_clear_text(
 
     async def recorded(*arguments: Any) -> bytes:
         with_tls.append(arguments[-1] is not None)
-        return await ask(*arguments)
+        return await call_once(*arguments)
 
-    monkeypatch.setattr("streamlog.adapters.peers.endpoints.ask", recorded)
+    monkeypatch.setattr("streamlog.adapters.peers.endpoints.call_once", recorded)
     with pytest.raises(CallFailed, match="Connection refused"):
         await one.call(two)
     assert with_tls == [True]
@@ -499,10 +522,10 @@ async def test_a_starting_node_without_tls_is_not_blamed_for_its_certificate(
     async def starting(*arguments: Any) -> bytes:
         if arguments[-1] is None:
             raise CallFailed(StatusCode.UNAVAILABLE, "Socket closed")
-        return await ask(*arguments)
+        return await call_once(*arguments)
 
     one, two = [await world.node(n, certs_dir="") for n in (1, 2)]
-    monkeypatch.setattr("streamlog.adapters.peers.endpoints.ask", starting)
+    monkeypatch.setattr("streamlog.adapters.peers.endpoints.call_once", starting)
     with pytest.raises(CallFailed, match="Socket closed"):
         await one.call(two)
 
@@ -524,16 +547,16 @@ async def test_idle_connections_are_bounded_and_closed(
 ) -> None:
     """A burst leaves only a few. They end with their channel, or when they are old."""
     one, two = await world.node(1), await world.node(2)
-    call, many = one.caller_of(two), reuse.IDLE_MAX + 2
+    call, many = one.caller_of(two), reuse.IDLE_CONNECTIONS_MAX + 2
     burst = asyncio.gather(*(call(b"wait") for _ in range(many)))
     await until(lambda: len(two.requests) == many)
     two.go_on.set()
     assert len(set(await burst)) == many
-    await until(lambda: one.connections == two.connections == reuse.IDLE_MAX)
+    await until(lambda: one.connections == two.connections == reuse.IDLE_CONNECTIONS_MAX)
     await one.channel.close()
     assert one.connections == 0
     await until(lambda: two.connections == 0)
-    monkeypatch.setattr(reuse, "REUSE_MS", 100)
+    monkeypatch.setattr(reuse, "REUSE_LIFETIME_MS", 100)
     await one.caller_of(two)()
     await until(lambda: one.connections == two.connections == 0)
 
@@ -591,8 +614,8 @@ async def test_a_silent_connection_gets_no_request(
     one, two = await world.node(1), await world.node(2)
     call = one.caller_of(two)
     before = await call(b"before")
-    (silent,) = two.network.trust._verified
-    monkeypatch.setattr(silent, "_take", lambda _kind, payload: arrived.append(payload))
+    (silent,) = two.network.trust._verified_peers
+    monkeypatch.setattr(silent, "_handle_frame", lambda _kind, payload: arrived.append(payload))
     monkeypatch.setattr(reuse, "ACCEPT_TIMEOUT_MS", 20)
     arrived: list[bytes] = []
     assert await call(b"once") != before
@@ -614,7 +637,7 @@ async def test_a_cancelled_call_does_not_answer_the_next_one(world: World) -> No
 async def test_a_node_of_an_older_release_is_called_without_reuse(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(peer_server, "UNARY_CALLS", "unknown to it")
+    monkeypatch.setattr(peer_server, "UNARY_CALLS_METHOD", "unknown to it")
     one, two = await world.node(1), await world.node(2)
     call = one.caller_of(two)
     assert await call(b"a") != await call(b"b")

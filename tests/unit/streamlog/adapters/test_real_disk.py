@@ -18,8 +18,13 @@ import pytest
 from replication.ports import Disk
 from streamlog.adapters.disk.disk import RealDisk
 from streamlog.adapters.disk.file import RealFile
-from streamlog.adapters.disk.io_threads import Job
-from streamlog.adapters.disk.syscalls import IOV_MAX, PortableCalls, gathered, platform_calls
+from streamlog.adapters.disk.io_threads import DiskJob
+from streamlog.adapters.disk.syscalls import (
+    IOV_MAX,
+    PortableSyscalls,
+    coalesce_buffers,
+    platform_syscalls,
+)
 
 PATIENCE_S = 60
 """Far more than anything here takes on a busy machine."""
@@ -29,7 +34,7 @@ class GatedCalls:
     """The platform's calls, where writes wait at a gate, and which can be made to fail."""
 
     def __init__(self) -> None:
-        self.real = platform_calls()
+        self.real = platform_syscalls()
         self.gate = threading.Event()
         self.gate.set()
         self.fail_with: int | None = None
@@ -59,8 +64,8 @@ class GatedCalls:
     def sync_directory(self, descriptor: int) -> None:
         self.real.sync_directory(descriptor)
 
-    def read_at_hand(self, descriptor: int, offset: int, length: int) -> bytes | None:
-        return self.real.read_at_hand(descriptor, offset, length)
+    def read_cached(self, descriptor: int, offset: int, length: int) -> bytes | None:
+        return self.real.read_cached(descriptor, offset, length)
 
 
 @pytest.fixture
@@ -87,10 +92,10 @@ async def gated(tmp_path: Path, calls: GatedCalls) -> AsyncIterator[RealDisk]:
 
 async def until_pending(file: RealFile, count: int) -> None:
     for _ in range(1000):
-        if len(file._pending) == count:
+        if len(file._pending_operations) == count:
             return
         await asyncio.sleep(0)
-    pytest.fail(f"{len(file._pending)} operations are pending, not {count}")
+    pytest.fail(f"{len(file._pending_operations)} operations are pending, not {count}")
 
 
 async def test_bytes_come_back(disk: RealDisk) -> None:
@@ -124,9 +129,9 @@ async def test_more_buffers_than_one_call_takes(disk: RealDisk, journal: bool) -
 def test_gathering_keeps_large_buffers_apart() -> None:
     """Up to the limit no buffer is copied; above it neighbours are joined."""
     few = [b"a", b"b"]
-    assert gathered(few) is few
-    assert gathered([b"", b"a"]) == [b"a"]
-    many = gathered([b"xy"] * (IOV_MAX + 1))
+    assert coalesce_buffers(few) is few
+    assert coalesce_buffers([b"", b"a"]) == [b"a"]
+    many = coalesce_buffers([b"xy"] * (IOV_MAX + 1))
     assert len(many) <= IOV_MAX
     assert b"".join(many) == b"xy" * (IOV_MAX + 1)
 
@@ -386,7 +391,7 @@ async def test_the_portable_way_keeps_the_same_promises(
     synced: list[int] = []
     monkeypatch.setattr(fcntl, "F_FULLFSYNC", 51, raising=False)
     monkeypatch.setattr(fcntl, "fcntl", lambda _fd, command: synced.append(command))
-    disk = RealDisk(tmp_path, calls=PortableCalls())
+    disk = RealDisk(tmp_path, calls=PortableSyscalls())
     file = await disk.open("a", create=True, journal=True)
     await file.write_durable(0, [b"abc", b"def"])
     assert synced == [51]
@@ -417,7 +422,7 @@ async def test_the_loop_is_woken_once_for_results_that_come_together(
     assert disk._threads is not None
     passed = threading.Barrier(3)
     for _ in range(2):
-        disk._threads.writes.submit(Job(passed.wait, loop.create_future(), lambda: None))
+        disk._threads.writes.submit(DiskJob(passed.wait, loop.create_future(), lambda: None))
     # Blocks the loop until both threads that write are behind all of the writes.
     passed.wait(PATIENCE_S)
     await asyncio.gather(*writes)
@@ -456,10 +461,10 @@ async def test_a_durable_write_does_without_the_flag(disk: RealDisk, monkeypatch
 async def test_a_lost_lock_is_noticed(disk: RealDisk, tmp_path: Path, monkeypatch):
     """A lock file that somebody deletes is made anew; whoever was faster, or another directory in the
     place of this one, is a reason to end."""
-    monkeypatch.setattr("streamlog.adapters.disk.disk.LOCK_LOOK_SECONDS", 0.01)
+    monkeypatch.setattr("streamlog.adapters.disk.disk.LOCK_CHECK_INTERVAL_SECONDS", 0.01)
     await disk.lock()
     data, lock = tmp_path / "data", tmp_path / "data" / "lock"
-    lost = asyncio.ensure_future(disk.lost_lock())
+    lost = asyncio.ensure_future(disk.wait_for_lock_loss())
     lock.unlink()
     while not lock.exists() or not lock.read_text():
         await asyncio.sleep(0.01)
@@ -470,10 +475,10 @@ async def test_a_lost_lock_is_noticed(disk: RealDisk, tmp_path: Path, monkeypatc
     with lock.open("w") as other:
         # As a node of an older version does, which looks at the file only.
         fcntl.flock(other, fcntl.LOCK_EX)
-        assert isinstance(await disk.lost_lock(), BlockingIOError)
+        assert isinstance(await disk.wait_for_lock_loss(), BlockingIOError)
     data.rename(tmp_path / "moved")
     data.mkdir()
-    assert isinstance(await disk.lost_lock(), FileNotFoundError)
+    assert isinstance(await disk.wait_for_lock_loss(), FileNotFoundError)
 
 
 async def test_a_python_without_the_rwf_flags_writes_durably(tmp_path, monkeypatch):

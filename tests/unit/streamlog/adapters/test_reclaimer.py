@@ -13,11 +13,11 @@ import pytest
 
 from streamlog.adapters.disk import reclaimer
 from streamlog.adapters.disk.disk import RealDisk
-from streamlog.adapters.disk.reclaimer import STEP_BYTES, WAITING_FILES_MAX
+from streamlog.adapters.disk.reclaimer import TRUNCATE_STEP_BYTES, WAITING_FILES_MAX
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="Only Linux has file leases.")
 
-DATA = b"x" * (3 * STEP_BYTES + 5)
+DATA = b"x" * (3 * TRUNCATE_STEP_BYTES + 5)
 
 
 @pytest.fixture
@@ -65,7 +65,7 @@ async def test_a_large_file_loses_its_name_at_once_and_its_space_in_steps(
         assert (tmp_path / "a").exists() != tree
         wait_until_freed()
         assert held(tmp_path) == 0
-    assert steps == [2 * STEP_BYTES + 5, STEP_BYTES + 5, 5] * 2
+    assert steps == [2 * TRUNCATE_STEP_BYTES + 5, TRUNCATE_STEP_BYTES + 5, 5] * 2
 
 
 @pytest.mark.parametrize("tree", [False, True])

@@ -70,7 +70,7 @@ async def test_connections_are_bounded_in_all_and_by_address(server):
     answers = [await server.ask(local_addr=(f"127.0.0.{n}", 0)) for n in (1, 1, 1, 2, 3)]
     assert answers == [b"!", b"!", None, b"!", None]
     server.writers[0].close()
-    await until(lambda: server.listener._hosts[HOST] == 1)
+    await until(lambda: server.listener._connections_by_host[HOST] == 1)
     assert await server.ask()
 
 
@@ -91,7 +91,7 @@ async def test_one_user_cannot_take_all_connections(server):
     assert await ask(b"bob")
     for writer in server.writers:
         writer.close()
-    await until(lambda: not server.listener._hosts)
+    await until(lambda: not server.listener._connections_by_host)
     assert [await ask(b"ann") for _ in range(8)] == [True] * 8
 
 

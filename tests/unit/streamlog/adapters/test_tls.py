@@ -17,7 +17,7 @@ from cryptography.hazmat.primitives import serialization
 
 from streamlog.adapters.secret_file import FILE_BYTES_MAX
 from streamlog.adapters.tls import certificates as tls
-from streamlog.adapters.tls.certificates import Certificates, node_named
+from streamlog.adapters.tls.certificates import NodeCertificates, node_id_in_uris
 from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.node import NodeConfig
 from streamlog.tools.certs import authority, directory
@@ -33,7 +33,7 @@ def config(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> NodeConfig:
 
 def refusal(config: NodeConfig) -> str:
     with pytest.raises(StreamlogError) as caught:
-        Certificates(config)
+        NodeCertificates(config)
     assert "-----" not in caught.value.message
     return caught.value.message
 
@@ -86,18 +86,20 @@ def test_a_key_that_others_can_read_is_refused(config: NodeConfig) -> None:
     Path("server.key").chmod(0o644)
     assert refusal(config).endswith("(mode 644): chmod 600 ./server.key")
     Path("server.key").chmod(0o440)
-    assert "-----" not in repr(vars(Certificates(config)))
+    assert "-----" not in repr(vars(NodeCertificates(config)))
 
 
 def test_a_certificate_that_others_would_refuse(config: NodeConfig, tmp_path: Path) -> None:
     """It has expired, or is for servers only."""
     ca = directory.load_ca(tmp_path, "peer-ca")
     for usages, days, words in (
-        (authority.PEER, -1, "expired at 20"),
-        (authority.SERVER, 1, "purpose"),
+        (authority.PEER_USAGES, -1, "expired at 20"),
+        (authority.SERVER_USAGES, 1, "purpose"),
     ):
-        pair = authority.issue(ca, "n", usages, node_id=1, validity=timedelta(days=days))
-        directory.write_pair(Path("peer"), pair)
+        pair = authority.issue_certificate(
+            ca, "n", usages, node_id=1, validity=timedelta(days=days)
+        )
+        directory.write_key_and_certificate(Path("peer"), pair)
         assert words in refusal(config)
 
 
@@ -118,14 +120,14 @@ def test_files_that_went_through_windows(config: NodeConfig) -> None:
     """A byte order mark and CRLF."""
     for path in Path().iterdir():
         path.write_bytes(codecs.BOM_UTF8 + path.read_bytes().replace(b"\n", b"\r\n"))
-    assert Certificates(config).for_listeners().key.startswith(b"-----BEGIN")
+    assert NodeCertificates(config).listener_tls().key.startswith(b"-----BEGIN")
 
 
 def test_a_certificate_names_one_node() -> None:
     """In one way; other URIs may stand beside it."""
-    assert node_named(["spiffe://example/a", "streamlog:node:12"]) == 12
+    assert node_id_in_uris(["spiffe://example/a", "streamlog:node:12"]) == 12
     for ends in ([], ["1", "2"], ["0"], ["01"], ["1x"], ["1\n"], ["9" * 5_000]):
-        assert node_named(f"streamlog:node:{end}" for end in ends) is None
+        assert node_id_in_uris(f"streamlog:node:{end}" for end in ends) is None
 
 
 async def test_the_last_good_set_stays(
@@ -133,12 +135,14 @@ async def test_the_last_good_set_stays(
 ) -> None:
     """While a copy is half done. The log says so once, and the other set is renewed all the same."""
     caplog.set_level(logging.INFO, tls.__name__)
-    certificates = Certificates(config)
+    certificates = NodeCertificates(config)
     peer, listener = certificates.peer, certificates.listener
     await certificates.reload()
     assert certificates.listener is listener
     directory.renew(tmp_path)
-    pair = authority.issue(directory.load_ca(tmp_path, "peer-ca"), "n", authority.PEER, node_id=1)
+    pair = authority.issue_certificate(
+        directory.load_ca(tmp_path, "peer-ca"), "n", authority.PEER_USAGES, node_id=1
+    )
     (tmp_path / "node-1/peer.key").write_bytes(pair.key_pem)
     for _ in range(2):
         await certificates.reload()
@@ -158,8 +162,8 @@ async def test_files_are_read_again_in_time_or_when_asked(
     asked: bool,
 ) -> None:
     """And a certificate in the last part of its life is warned of, once."""
-    monkeypatch.setattr(tls, "RELOAD_S", 3_600 if asked else 0.01)
-    certificates, looked = Certificates(replace(config, peer_tls="off")), asyncio.Event()
+    monkeypatch.setattr(tls, "RELOAD_INTERVAL_S", 3_600 if asked else 0.01)
+    certificates, looked = NodeCertificates(replace(config, peer_tls="off")), asyncio.Event()
     keeping = asyncio.ensure_future(certificates.keep_current(looked.set))
     await looked.wait()
     assert not certificates.describe().renewal_due
@@ -187,8 +191,8 @@ async def test_a_reload_must_not_lose_an_advertised_host(
     tmp_path, caplog, advertised, before, after, is_taken
 ):
     def install(host):
-        pair = authority.issue(
-            directory.load_ca(tmp_path, "ca"), "n", authority.SERVER, hosts=[host]
+        pair = authority.issue_certificate(
+            directory.load_ca(tmp_path, "ca"), "n", authority.SERVER_USAGES, hosts=[host]
         )
         (tmp_path / "node-1/server.key").write_bytes(pair.key_pem)
         (tmp_path / "node-1/server.crt").write_bytes(pair.certificate_pem)
@@ -196,11 +200,11 @@ async def test_a_reload_must_not_lose_an_advertised_host(
     directory.init(tmp_path, {1: ["127.0.0.1"]})
     install(before)
     config = NodeConfig(certs_dir=str(tmp_path / "node-1"), advertised=f"{advertised}:9092")
-    certificates = Certificates(config)
+    certificates = NodeCertificates(config)
     held = certificates.listener
     install(after)
     await certificates.reload()
     assert (certificates.listener is not held) == is_taken
     reasons = [each.reason for each in caplog.records if each.msg == "certificate_reload_failed"]
     assert [f"advertised host {advertised}" in each for each in reasons] == [True] * (not is_taken)
-    assert Certificates(config).listener != held  # A start accepts the new certificate.
+    assert NodeCertificates(config).listener != held  # A start accepts the new certificate.

@@ -11,7 +11,7 @@ from websockets.frames import Frame, Opcode
 
 from streamlog.adapters.tcp.streams import SocketStream
 from streamlog.adapters.tcp.websocket import FRAMES_PER_TURN, WebSocket
-from streamlog.adapters.tcp.websocket_upgrade import Upgrades
+from streamlog.adapters.tcp.websocket_upgrade import WebSocketUpgrader
 from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.address import ListenerConfig
 from streamlog.model.settings.node import NodeConfig
@@ -41,8 +41,8 @@ class Wire(asyncio.Transport):
 
     def __init__(self, protocol="mqtt-ws", has_text=False, **settings):
         listener = ListenerConfig("w", protocol, f"{HOST}:8083", "node.test:8083")
-        upgrades = Upgrades(listener, NodeConfig(**settings))
-        upgrades.rules = replace(upgrades.rules, has_text=has_text)
+        upgrades = WebSocketUpgrader(listener, NodeConfig(**settings))
+        upgrades.rules = replace(upgrades.rules, allows_text_messages=has_text)
         self.stream, self.sent, self.faults = SocketStream(), [], []
         self.closed = self.paused = False
         self.layer = WebSocket(self.stream, upgrades, self.faults.append)

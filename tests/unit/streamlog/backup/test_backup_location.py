@@ -9,21 +9,21 @@ from streamlog.backup import frames
 from streamlog.model.command_failure import CommandFailed
 from streamlog.model.object_store import StoreFailed, StoreUnavailable
 from streamlog.tools.backup import following, partition_copy, repository, saving
-from streamlog.tools.backup.housekeeping import Catalog, held, locked
-from streamlog.tools.backup.patient_store import PATIENCE_S, PatientStore
-from streamlog.tools.backup.repository import Damaged, manifest_name, object_name, parts_of
-from streamlog.tools.backup.tally import Tally
-from streamlog.tools.backup.verifying import damaged_objects
+from streamlog.tools.backup.housekeeping import BackupCatalog, hold_backup, lock_location
+from streamlog.tools.backup.progress import BackupProgress
+from streamlog.tools.backup.repository import BackupDamaged, manifest_name, object_name, parts_of
+from streamlog.tools.backup.retrying_store import RETRY_TIMEOUT_S, RetryingStore
+from streamlog.tools.backup.verifying import find_damaged_objects
 
 
 @pytest.fixture(autouse=True)
 def each_part_has_an_object(monkeypatch):
-    monkeypatch.setattr(repository, "PACKED_BYTES_MAX", 0)
+    monkeypatch.setattr(repository, "PACKED_PART_BYTES_MAX", 0)
 
 
 def manifests(world):
-    numbers = world.complete(world.repository.numbers())
-    return [world.complete(world.repository.manifest(each)) for each in numbers]
+    numbers = world.complete(world.repository.backup_numbers())
+    return [world.complete(world.repository.read_manifest(each)) for each in numbers]
 
 
 def listed_objects(world):
@@ -42,12 +42,14 @@ def test_a_bad_object_stops_a_restore_before_it_changes_anything(world, fault):
         world.topics(),
         f"{name} in memory {fault}; it holds records of partition 0 of topic c",
     )
-    with pytest.raises(Damaged, match=why):
+    with pytest.raises(BackupDamaged, match=why):
         world.saved()
     assert world.topics() == before
-    assert why in str(*world.complete(damaged_objects(world.repository, manifest, Tally())))
+    assert why in str(
+        *world.complete(find_damaged_objects(world.repository, manifest, BackupProgress()))
+    )
     if fault != "fails its checksum":
-        with pytest.raises(Damaged, match="--full"):
+        with pytest.raises(BackupDamaged, match="--full"):
             world.save()
     world.save(full=True)
     assert world.saved() == world.read()
@@ -59,18 +61,18 @@ def test_a_damaged_manifest_affects_only_its_own_backup(world):
         world.save()
     world.store.content[manifest_name(2)] += b"?"
     for attempt in (world.save, world.saved):
-        with pytest.raises(Damaged, match="000000000002 in memory fails its checksum"):
+        with pytest.raises(BackupDamaged, match="000000000002 in memory fails its checksum"):
             attempt()
     assert len(world.saved(number=1)) == 1
     world.save(full=True)
-    kinds = [each.kind for each in world.complete(Catalog(world.repository).summaries())]
+    kinds = [each.kind for each in world.complete(BackupCatalog(world.repository).summaries())]
     assert kinds == ["regular", "damaged", "regular"]
 
 
 def test_a_backup_that_found_the_store_full_does_not_exist_and_continues_later(world, monkeypatch):
     monkeypatch.setattr(partition_copy, "CHUNK_BYTES", 1)
     monkeypatch.setattr(frames, "READ_BYTES", 1)
-    monkeypatch.setattr(saving, "PROGRESS_S", 0.5)
+    monkeypatch.setattr(saving, "PROGRESS_SAVE_INTERVAL_S", 0.5)
     for number in range(10):
         world.put((b"k", Random(number).randbytes(10_000)))
     room = 9
@@ -92,7 +94,7 @@ def test_a_backup_that_found_the_store_full_does_not_exist_and_continues_later(w
 
 def test_a_second_writer_is_refused_while_the_first_one_lives(world):
     async def write(token, seconds=0):
-        async with locked(world.store, token, f"process {token}", world.notes.append):
+        async with lock_location(world.store, token, f"process {token}", world.notes.append):
             await asyncio.sleep(seconds)
 
     world.complete(world.store.put("locks/killed", b""))
@@ -113,7 +115,7 @@ def test_a_renewal_that_is_under_way_does_not_bring_a_released_lock_back(world, 
         await put(*arguments)
 
     async def write():
-        async with locked(world.store, "a", "process", world.notes.append):
+        async with lock_location(world.store, "a", "process", world.notes.append):
             # Like a thread or a server, it goes on after a cancellation.
             monkeypatch.setattr(world.store, "put", lambda *each: asyncio.shield(slowly(*each)))
             await asyncio.sleep(10.5)
@@ -125,7 +127,7 @@ def test_a_renewal_that_is_under_way_does_not_bring_a_released_lock_back(world, 
 
 def test_a_backup_that_is_repeated_at_once_waits_out_the_lock_of_the_killed_one(world):
     async def write():
-        async with locked(world.store, "second", "process", world.notes.append):
+        async with lock_location(world.store, "second", "process", world.notes.append):
             return world.loop.time() - killed_s
 
     world.complete(world.store.put("locks/killed", b""))
@@ -147,13 +149,13 @@ def test_a_busy_store_is_waited_for_once(world):
                 await store.delete(name)
         return world.loop.time() - began_s
 
-    store, world.store.before = PatientStore(world.store, world.notes.append), before
+    store, world.store.before = RetryingStore(world.store, world.notes.append), before
     busy_until_s = world.loop.time() + 70
     world.scheduler.complete(world.loop.create_task(store.put("data/1", b"1")), 80)
     assert (world.store.content, len(world.notes)) == ({"data/1": b"1"}, 1)
     busy_until_s += 1_000
     waited_s = world.scheduler.complete(world.loop.create_task(seconds_until_it_gives_up()), 300)
-    assert PATIENCE_S <= waited_s < PATIENCE_S + 10
+    assert RETRY_TIMEOUT_S <= waited_s < RETRY_TIMEOUT_S + 10
 
 
 def test_a_writer_that_lost_its_lock_stores_no_backup(world):
@@ -161,7 +163,7 @@ def test_a_writer_that_lost_its_lock_stores_no_backup(world):
     world.complete(late.save())
     for _ in range(2):
         world.save(interim=True)
-    assert world.complete(Catalog(world.repository).prune(None)) == [2]
+    assert world.complete(BackupCatalog(world.repository).prune(None)) == [2]
     with pytest.raises(CommandFailed, match="another process"):
         world.complete(late.save())
     assert [each.number for each in manifests(world)] == [1, 3]
@@ -170,7 +172,7 @@ def test_a_writer_that_lost_its_lock_stores_no_backup(world):
 def test_another_cluster_cannot_add_to_the_location(world):
     manifest = world.save().manifest
     manifest.number, manifest.cluster_id = 2, "lost"
-    world.complete(world.repository.commit(manifest))
+    world.complete(world.repository.commit_manifest(manifest))
     before = dict(world.store.content)
     with pytest.raises(CommandFailed, match="has the backups of cluster lost"):
         world.save(full=True)
@@ -179,12 +181,12 @@ def test_another_cluster_cannot_add_to_the_location(world):
 
 def test_pruning_leaves_exactly_what_the_kept_backups_and_other_people_need(world):
     async def interrupted_restore():
-        async with held(world.store, 2, "restore", until_success=True):
+        async with hold_backup(world.store, 2, "restore", until_success=True):
             raise InterruptedError
 
     foreign, catalog = (
         ["data/000000000099-0123456789abcdef", "data/holiday.jpg"],
-        Catalog(world.repository),
+        BackupCatalog(world.repository),
     )
     for name in foreign:
         world.complete(world.store.put(name, b""))
@@ -207,11 +209,13 @@ def test_following_stays_seconds_behind_and_outlasts_outages(world, monkeypatch)
     async def away(*_):
         raise StoreFailed("away")
 
-    monkeypatch.setattr(following, "PRUNE_S", 0)
-    monkeypatch.setattr(following, "REGULAR_S", 50)
+    monkeypatch.setattr(following, "PRUNE_INTERVAL_S", 0)
+    monkeypatch.setattr(following, "REGULAR_BACKUP_INTERVAL_S", 50)
     reports, usual = list[object](), world.store.before
     task = world.loop.create_task(
-        following.follow(world.saver(), Catalog(world.repository), 2, None, reports.append)
+        following.back_up_continuously(
+            world.saver(), BackupCatalog(world.repository), 2, None, reports.append
+        )
     )
     world.run(5)
     world.store.before = away

@@ -6,10 +6,10 @@ import json
 import pytest
 
 from streamlog.backup import sources
-from streamlog.backup.cuts import Cuts
+from streamlog.backup.cuts import CutTaker
 from streamlog.backup.v1.state_pb2 import State
 from streamlog.client import ClientError
-from streamlog.model.cluster_version import RESTORE
+from streamlog.model.cluster_version import VERSION_WITH_RESTORE
 from streamlog.model.command_failure import CommandFailed
 from streamlog.tools.backup import restoring
 from tests.support.cluster_versions import release_with
@@ -94,14 +94,14 @@ def test_offsets_scheduled_messages_and_users_come_back_through_many_pages(
 
 
 def test_neither_a_queue_nor_a_group_is_saved_ahead_of_the_records(make_world, world, monkeypatch):
-    bounds, delays_s = Cuts._bounds, [2]
+    bounds, delays_s = CutTaker._fetch_bounds, [2]
 
     async def slowly(self, metadata, partitions, *, is_probe=False):
         found = await bounds(self, metadata, partitions, is_probe=is_probe)
         await asyncio.sleep(delays_s.pop() if delays_s and found and not is_probe else 0)
         return found
 
-    monkeypatch.setattr(Cuts, "_bounds", slowly)
+    monkeypatch.setattr(CutTaker, "_fetch_bounds", slowly)
     world.create()
     saving = world.loop.create_task(world.saver().save())
     world.wait(lambda: not delays_s)
@@ -142,7 +142,7 @@ def test_schemas_keep_their_ids_and_a_deleted_id_is_not_used_again(make_world, w
     target = make_world(source=world)
     target.restore()
     states = [
-        each.complete(each.calls.cut([], {})).state("__schemas/0") for each in (world, target)
+        each.complete(each.calls.take_cut([], {})).state("__schemas/0") for each in (world, target)
     ]
     assert states[0] == states[1]
     assert register(target, "new") == 11
@@ -209,8 +209,8 @@ def test_a_restore_that_is_interrupted_after_each_change_ends_like_any_other(
 
         return calling
 
-    target.calls.at_any, target.calls.at_leader = map(
-        interrupted, (target.calls.at_any, target.calls.at_leader)
+    target.calls.call_any_node, target.calls.call_leader = map(
+        interrupted, (target.calls.call_any_node, target.calls.call_leader)
     )
     while "restore.in.progress" in target.topics().get("t", "restore.in.progress"):
         if "t" in target.topics():
@@ -280,7 +280,7 @@ def test_a_queue_that_could_not_be_replayed_is_refused(world):
 
 
 def test_an_older_cluster_erases_without_the_list_and_refuses_backups(make_world, monkeypatch):
-    release_with(monkeypatch, RESTORE - 1)
+    release_with(monkeypatch, VERSION_WITH_RESTORE - 1)
     world = make_world()
     world.complete(world.client.admin().erase_keys("c", [b"k"]))
     assert world.parts(1).cluster.view.topic("__erasures") is None

@@ -5,17 +5,17 @@ import asyncio
 import pytest
 
 from jepsen_like.sim.ports.scheduler import silence
-from streamlog.backup.cuts import Cuts
+from streamlog.backup.cuts import CutTaker
 from streamlog.backup.v1.backup_service_pb2 import RestoreStateRequest, RestoreStateResponse
 from streamlog.backup.v1.state_pb2 import State
 from streamlog.client import ClientError
 from streamlog.messaging.catalog.state import encode_entry
-from streamlog.messaging.hosts.storage import Storage
-from streamlog.model.cluster_version import MESSAGING
+from streamlog.messaging.hosts.storage import QueueStorage
+from streamlog.model.cluster_version import VERSION_WITH_MESSAGING
 from streamlog.model.command_failure import CommandFailed
-from streamlog.model.messaging.entries import Binding, Member, Queue
+from streamlog.model.messaging.entries import CatalogBinding, CatalogMember, CatalogQueue
 from streamlog.queues.core.sessions import STATE_BYTES_MAX, STATES_BYTES_MAX
-from streamlog.queues.trim_holds import HOLD_S
+from streamlog.queues.trim_holds import HOLD_TIMEOUT_S
 from tests.support.cluster_versions import release_with
 from tests.support.simulated.backup_world import BackupWorld
 from tests.support.simulated.messaging_world import Client, MessagingWorld
@@ -31,9 +31,9 @@ class World(BackupWorld, MessagingWorld):  # type: ignore[misc]  # `session` rep
     def entries(self):
         found = self.parts(1).messaging.core.mirror.topology.entries.values()
         return {
-            each._replace(queue_id=0) if isinstance(each, Queue) else each
+            each._replace(queue_id=0) if isinstance(each, CatalogQueue) else each
             for each in found
-            if not isinstance(each, Member)
+            if not isinstance(each, CatalogMember)
         }
 
 
@@ -112,10 +112,10 @@ def test_messages_do_not_expire_before_their_bindings_are_back(
     client.publish(b"expired", key="wait")
     world.save()
     target = make_world(source=world)
-    at_any = target.calls.at_any
+    at_any = target.calls.call_any_node
 
     async def interrupted(request, *arguments, **options):
-        if encode_entry(Binding("/", "x", "queue", "q", owner="admin")) in getattr(
+        if encode_entry(CatalogBinding("/", "x", "queue", "q", owner="admin")) in getattr(
             request, "state", b""
         ):
             raise CommandFailed("interrupted")
@@ -123,7 +123,7 @@ def test_messages_do_not_expire_before_their_bindings_are_back(
 
     with monkeypatch.context() as patch:
         patch.setattr("streamlog.tools.backup.restoring.PIECES_MAX", 1)
-        patch.setattr(target.calls, "at_any", interrupted)
+        patch.setattr(target.calls, "call_any_node", interrupted)
         with pytest.raises(CommandFailed, match="interrupted"):
             target.restore()
     target.run(20)
@@ -134,7 +134,7 @@ def test_messages_do_not_expire_before_their_bindings_are_back(
 
 @pytest.mark.long
 def test_a_queue_keeps_its_messages_until_a_slow_backup_has_them(world, client):
-    world.save_around(lambda: (client.drain(), world.run(1.5 * HOLD_S)))
+    world.save_around(lambda: (client.drain(), world.run(1.5 * HOLD_TIMEOUT_S)))
     assert [value for *_, value in world.saved(TOPIC)] == [b"a", b"b"]
     world.run(1)
     assert world.read(TOPIC) == []
@@ -142,9 +142,9 @@ def test_a_queue_keeps_its_messages_until_a_slow_backup_has_them(world, client):
 
 @pytest.mark.long
 def test_the_hold_of_a_killed_backup_expires(world, client):
-    world.complete(world.calls.cut([], {}, hold_id=7))
+    world.complete(world.calls.take_cut([], {}, hold_id=7))
     client.drain()
-    world.run(HOLD_S - 10)
+    world.run(HOLD_TIMEOUT_S - 10)
     assert len(world.read(TOPIC)) == 2
     world.run(15)
     assert world.read(TOPIC) == []
@@ -155,7 +155,7 @@ def test_the_hold_of_a_killed_backup_expires(world, client):
 def test_a_queue_is_deleted_during_every_attempt(world, client, make_world, monkeypatch, moment):
     """Each time that the backup turns to a short-lived queue, another one has just replaced it."""
     calls, method = (
-        (world.calls, "at_leader")
+        (world.calls, "call_leader")
         if moment == "copy"
         else (world.parts(1).data.leader_calls, "call")
     )
@@ -190,7 +190,7 @@ def test_a_queue_is_deleted_during_every_attempt(world, client, make_world, monk
 def test_what_deleted_queues_have_left_is_not_restored(world, client, make_world, monkeypatch):
     world.call("CreateTopic", world.admin, name="mq.of.user", partition_count=1)
     client.bind("streamlog.topic.t", "exchange", "x", "")
-    monkeypatch.setattr(Storage, "delete", lambda *_: asyncio.sleep(1))
+    monkeypatch.setattr(QueueStorage, "delete", lambda *_: asyncio.sleep(1))
     client.delete_queue("q")
     client.delete_exchange("x")
     assert TOPIC in [each.topic.name for each in world.save().manifest.topics]
@@ -217,7 +217,7 @@ def test_a_cluster_that_cannot_take_the_catalog_gets_nothing(world, make_world, 
     target.session().declare_exchange("x", "topic")
     with pytest.raises(CommandFailed, match="inequivalent arg 'type' for exchange 'x'"):
         target.restore()
-    release_with(monkeypatch, MESSAGING - 1)
+    release_with(monkeypatch, VERSION_WITH_MESSAGING - 1)
     old = make_world(source=world)
     with pytest.raises(CommandFailed, match="need cluster version 14"):
         old.restore()
@@ -228,15 +228,15 @@ def test_a_cluster_that_cannot_take_the_catalog_gets_nothing(world, make_world, 
 
 def test_invalid_entries_are_refused(world):
     entries = (
-        Member(1),
-        Queue("/", "q"),
-        Queue("/", "q", 1, arguments="[]"),
-        Binding("/", "", "?", "q"),
+        CatalogMember(1),
+        CatalogQueue("/", "q"),
+        CatalogQueue("/", "q", 1, arguments="[]"),
+        CatalogBinding("/", "", "?", "q"),
     )
     for data in (b"", b"\xff", *(encode_entry(each) for each in entries)):
         request = RestoreStateRequest(state=State(messaging=[data]).SerializeToString())
         with pytest.raises(ClientError, match=r"cannot be read|is not a valid"):
-            world.complete(world.calls.at_any(request, RestoreStateResponse))
+            world.complete(world.calls.call_any_node(request, RestoreStateResponse))
 
 
 def test_message_sessions_get_back_their_states_but_not_their_locks(world, make_world):
@@ -248,7 +248,7 @@ def test_message_sessions_get_back_their_states_but_not_their_locks(world, make_
     world.save()
     (target := make_world(source=world)).restore()
     client = target.session()
-    assert client.do(client.accept().state) == state
+    assert client.do(client.accept().get_state) == state
     assert [(each.body, each.failures) for each in client.take()] == [(b"m", 0)]
 
 
@@ -258,7 +258,7 @@ def test_a_backup_has_a_commit_with_its_acknowledgement_or_neither(
 ):
     client.queue("r")
     client.do(commit, client, "r", acknowledged=[client.get()])
-    taken, between = [client.get()], Cuts._between_commits
+    taken, between = [client.get()], CutTaker._pin_with_commits_paused
     if moment == "undecided":
         held = hold_commits(monkeypatch)
         begin(client, 1, "r", acknowledged=taken)
@@ -269,7 +269,7 @@ def test_a_backup_has_a_commit_with_its_acknowledgement_or_neither(
             await commit(client, "r", acknowledged=[taken.pop()])
         return await between(*arguments)
 
-    monkeypatch.setattr(Cuts, "_between_commits", after_a_commit)
+    monkeypatch.setattr(CutTaker, "_pin_with_commits_paused", after_a_commit)
     world.save()
     (target := make_world(source=world)).restore()
     expected = ([b"b"], [b"r"]) if moment == "undecided" else ([], [b"r", b"r"])

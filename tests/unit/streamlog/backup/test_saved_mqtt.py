@@ -6,9 +6,9 @@ from streamlog.backup.v1.backup_service_pb2 import RestoreStateRequest, RestoreS
 from streamlog.backup.v1.state_pb2 import State
 from streamlog.client import ClientError
 from streamlog.messaging.hub import chunks, spill
-from streamlog.messaging.hub.rows import Chunk
+from streamlog.messaging.hub.rows import MailboxChunk
 from streamlog.model.command_failure import CommandFailed
-from streamlog.model.internal_topics import MAILBOXES
+from streamlog.model.internal_topics import MAILBOXES_TOPIC
 from tests.support.cluster_versions import release_with
 from tests.support.simulated.devices import Device, hub_state, will
 from tests.support.simulated.messaging_world import Client, subscribe_durably
@@ -20,11 +20,11 @@ make_world = test_saved_messaging.make_world
 
 def send(world, pieces):
     request = RestoreStateRequest(state=State(hub=pieces).SerializeToString())
-    world.complete(world.calls.at_any(request, RestoreStateResponse))
+    world.complete(world.calls.call_any_node(request, RestoreStateResponse))
 
 
 def test_sessions_continue_in_a_new_cluster(world, make_world, monkeypatch):
-    monkeypatch.setattr("streamlog.messaging.hub.saved.COPIES_PER_PIECE", 2)
+    monkeypatch.setattr("streamlog.messaging.hub.backup.COPIES_PER_PIECE", 2)
     lamp, worker = Device(world, will=will("a"), receive_max=1), Device(world, "worker")
     brief, early = Device(world, "brief", expiry_s=0), Device(world, "early")
     for each, group in ((lamp, ""), (early, ""), (worker, "g"), (brief, "g")):
@@ -91,8 +91,8 @@ def test_durable_subscriptions_and_delayed_messages_return_with_their_user(world
 def test_backlogs_on_disk_are_saved_while_their_subscribers_take_them(
     world, make_world, monkeypatch
 ):
-    monkeypatch.setattr(spill, "SPILL_BYTES", 4_000)
-    monkeypatch.setattr(chunks, "CHUNK_COPIES", 7)
+    monkeypatch.setattr(spill, "SPILL_THRESHOLD_BYTES", 4_000)
+    monkeypatch.setattr(chunks, "CHUNK_COPIES_MAX", 7)
     for name, group in (("one", ""), ("two", ""), ("worker", "g")):
         offline(world, name, group=group)
     (sender := Device(world)).publish(*(sent := incompressible(30)))
@@ -106,11 +106,11 @@ def test_backlogs_on_disk_are_saved_while_their_subscribers_take_them(
     world.save_around(take_all)
     target = make_world(source=world)
     notes = str(target.restore().notes)
-    largest = max(each.size_bytes for each in hub_state(target).mailboxes.with_messages)
+    largest = max(each.size_bytes for each in hub_state(target).mailboxes.non_empty)
     assert f"the largest MQTT backlog has {largest:,} bytes" in notes
-    assert MAILBOXES not in target.topics()
+    assert MAILBOXES_TOPIC not in target.topics()
     target.run(1)
-    assert rows_of(target, Chunk)
+    assert rows_of(target, MailboxChunk)
     for name in ("one", "two", "worker"):
         assert Device(target, name).drain() == [*sent, b"in memory"]
 
@@ -130,7 +130,7 @@ def test_a_restore_stops_at_a_full_backlog_although_the_cluster_may_drop(world, 
 @pytest.mark.long
 @pytest.mark.parametrize("partitions", [0, 2])
 def test_spread_sessions_return_with_any_number_of_hubs(make_world, monkeypatch, partitions):
-    monkeypatch.setattr(spill, "SPILL_BYTES", 4_000)
+    monkeypatch.setattr(spill, "SPILL_THRESHOLD_BYTES", 4_000)
     world, names = make_world(nodes=3, mqtt_session_partitions=3), list("abcdef")
     for name in names:
         offline(world, name)
@@ -140,7 +140,7 @@ def test_spread_sessions_return_with_any_number_of_hubs(make_world, monkeypatch,
     worker.drop()
     sender.publish(b"own", key="own")
     world.run(1)
-    assert len(world.parts(1).cluster.view.topic(MAILBOXES).partitions) > 2
+    assert len(world.parts(1).cluster.view.topic(MAILBOXES_TOPIC).partitions) > 2
     world.save()
 
     target = make_world(source=world, nodes=3, mqtt_session_partitions=partitions)

@@ -90,7 +90,7 @@ def test_an_empty_partition_with_a_huge_start_keeps_it(world):
     bounds = manifest.topics[0].topic.partitions[0]
     bounds.start = bounds.end = 10**12
     del world.store.content[manifest_name(1)]
-    world.complete(world.repository.commit(manifest))
+    world.complete(world.repository.commit_manifest(manifest))
     world.delete("c")
     world.restore(topics=["c"])
     world.send(b"next", topic="c")
@@ -165,7 +165,7 @@ def test_offsets_of_another_recovery_epoch_are_copied_again(world):
     before = saved.topic.partitions[0]
     after = type(before)(end=5, recovery_epoch=1)
     kept = [
-        partition_copy.still_valid(saved.partitions[0], before, now, compacts=False)
+        partition_copy.reusable_chunks(saved.partitions[0], before, now, compacts=False)
         for now in (before, after)
     ]
     assert [len(each.chunks) for each in kept] == [1, 0]
@@ -234,8 +234,12 @@ def test_a_restored_cluster_remembers_the_erasures_for_older_backups(
     elsewhere = dict(world.store.content)
     erase(world, b"k")
     world.save()
-    new_record = membership_rules.new_record  # All simulated clusters would draw the same id.
-    monkeypatch.setattr(membership_rules, "new_record", lambda _, *rest: new_record(7, *rest))
+    new_record = (
+        membership_rules.new_bootstrap_record
+    )  # All simulated clusters would draw the same id.
+    monkeypatch.setattr(
+        membership_rules, "new_bootstrap_record", lambda _, *rest: new_record(7, *rest)
+    )
     target = make_world(source=world)
     assert len(target.restore().state.erasures) == 1
     assert not target.restore(topics=["c"], new_name="again", kinds=()).state.erasures

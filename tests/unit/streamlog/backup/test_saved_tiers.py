@@ -58,21 +58,21 @@ def test_a_restore_moves_records_to_the_store_before_it_has_finished(make_world,
     move_to_store(world)
     world.save()
     target = make_world(source=world, tiered=True)
-    at_any = target.calls.at_any
+    at_any = target.calls.call_any_node
 
     def interrupted(request, *arguments, **options):
         if type(request).__name__ == "AlterTopicRequest":
             raise InterruptedError
         return at_any(request, *arguments, **options)
 
-    vars(target.calls)["at_any"] = interrupted
+    vars(target.calls)["call_any_node"] = interrupted
     with pytest.raises(InterruptedError):
         target.restore()
     target.topic_id = target.id_of("c")
     target.wait(lambda: target.replica(1).log.records.remote_end > 0)
     assert "restore.in.progress" in target.topics()["c"]
 
-    del vars(target.calls)["at_any"]
+    del vars(target.calls)["call_any_node"]
     target.restore(settings={"local.retention.ms": "1000"})
     assert target.topics()["c"]["local.retention.ms"] == "1000"
 
@@ -93,7 +93,7 @@ def test_a_backup_fails_rather_than_skip_what_the_store_cannot_deliver(world):
     world.tiers.faults[AWAY] = 1
     with pytest.raises(ClientError, match=r"cannot be read from the object store.*topic c"):
         world.scheduler.complete(world.loop.create_task(world.saver().save()), 600)
-    assert world.complete(world.repository.numbers()) == []
+    assert world.complete(world.repository.backup_numbers()) == []
     world.tiers.faults.clear()
     world.save()
     assert world.saved() == world.read()

@@ -6,9 +6,9 @@ from random import Random
 
 import pytest
 
-from streamlog.backup.cuts import Cuts
+from streamlog.backup.cuts import CutTaker
 from streamlog.client import ClientError
-from streamlog.transactions.markers import Markers
+from streamlog.transactions.markers import TransactionMarkers
 from streamlog.transactions.pause import PAUSE_S_MAX
 from tests.support.tiers import tiered
 
@@ -47,27 +47,27 @@ def test_an_open_transaction_belongs_to_the_next_backup_if_it_commits(world, com
 
 
 def test_a_cut_waits_for_the_markers_of_a_decided_commit(world, monkeypatch):
-    producer, send = running(world), Markers._send
+    producer, send = running(world), TransactionMarkers._send_until_stored
 
     async def slowly(self, partition, marker):
         await asyncio.sleep(6 * (partition == (world.topic_id, 0)))
         await send(self, partition, marker)
 
-    monkeypatch.setattr(Markers, "_send", slowly)
+    monkeypatch.setattr(TransactionMarkers, "_send_until_stored", slowly)
     assert producer.commit() == 0
     assert parts_saved(world, world.save().manifest) == [True] * 3
 
 
 @pytest.mark.parametrize("delay_s", [2, 3 * PAUSE_S_MAX])
 def test_a_commit_during_a_cut_waits_for_it_or_makes_it_fail(world, monkeypatch, delay_s):
-    producer, bounds, delays_s = running(world), Cuts._bounds, [delay_s]
+    producer, bounds, delays_s = running(world), CutTaker._fetch_bounds, [delay_s]
 
     async def slowly(self, metadata, partitions, *, is_probe=False):
         if delays_s and not is_probe:  # The groups are pinned by now.
             await asyncio.sleep(delays_s.pop())
         return await bounds(self, metadata, partitions, is_probe=is_probe)
 
-    monkeypatch.setattr(Cuts, "_bounds", slowly)
+    monkeypatch.setattr(CutTaker, "_fetch_bounds", slowly)
     saving = world.loop.create_task(world.saver().save())
     world.wait(lambda: not delays_s)
     began_s = world.scheduler.now
@@ -78,14 +78,14 @@ def test_a_commit_during_a_cut_waits_for_it_or_makes_it_fail(world, monkeypatch,
 
 
 def test_the_first_transaction_of_a_partition_during_a_cut_is_not_torn(world, monkeypatch):
-    between, delays_s = Cuts._between_commits, [5]
+    between, delays_s = CutTaker._pin_with_commits_paused, [5]
 
     async def slowly(*arguments):
         bounds = await between(*arguments)
         await asyncio.sleep(delays_s.pop() if delays_s else 0)
         return bounds
 
-    monkeypatch.setattr(Cuts, "_between_commits", slowly)
+    monkeypatch.setattr(CutTaker, "_pin_with_commits_paused", slowly)
     saving = world.loop.create_task(world.saver().save())
     world.wait(lambda: not delays_s)
     assert running(world).commit() == 0
@@ -118,7 +118,7 @@ def test_backups_under_power_cuts_and_compaction_are_consistent(make_world, seed
     world = make_world(cleaning, nodes=3, slot_bits=random.choice([0, 12]))
     world.call("AlterTopic", world.admin, name="t", set={"retention.ms": "-1"})
     world.store.before = lambda *_: asyncio.sleep(random.random() / 4)
-    acknowledged, aborted, promised, at_leader = set(), set(), {}, world.calls.at_leader
+    acknowledged, aborted, promised, at_leader = set(), set(), {}, world.calls.call_leader
 
     async def slowly(*arguments):
         await asyncio.sleep(random.choice([0, 0, 0, 3]))
@@ -145,7 +145,7 @@ def test_backups_under_power_cuts_and_compaction_are_consistent(make_world, seed
             before = set(acknowledged)
             promised[(await saver.save()).manifest.number] = before
 
-    world.calls.at_leader = slowly
+    world.calls.call_leader = slowly
     writers = [world.loop.create_task(write(name)) for name in "abc"]
     saving = world.loop.create_task(save())
     while not saving.done():
@@ -156,7 +156,7 @@ def test_backups_under_power_cuts_and_compaction_are_consistent(make_world, seed
     saving.result()
     for each in writers:
         each.cancel()
-    world.calls.at_leader = at_leader
+    world.calls.call_leader = at_leader
     world.run(5)
     assert promised[6]
     for number, expected in promised.items():

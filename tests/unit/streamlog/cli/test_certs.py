@@ -126,9 +126,9 @@ def test_an_interrupted_step_is_repeated_and_not_skipped(monkeypatch):
     def write(*arguments):
         if next(left) == 0:
             raise CommandFailed("interrupted")
-        files.write(*arguments)
+        files.write_atomically(*arguments)
 
-    monkeypatch.setattr(directory, "write", write)
+    monkeypatch.setattr(directory, "write_atomically", write)
     for step, following in zip(STEPS, ("reissue", "drop", "reissue"), strict=True):
         for written in count():
             left = count(written, -1)

@@ -15,12 +15,12 @@ import pytest
 from streamlog.cli.completion import (
     CLUSTER_TIMEOUT_S,
     complete_groups,
-    complete_keys,
     complete_profiles,
+    complete_setting_keys,
     complete_settings,
     complete_topics,
 )
-from streamlog.cli.profiles import Profiles, profiles_file, save
+from streamlog.cli.profiles import Profiles, profiles_file, save_profiles
 
 
 class Given:
@@ -62,12 +62,12 @@ def test_profiles_and_settings(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) 
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
     assert complete_profiles("") == []
     path = profiles_file(os.environ)
-    save(path, Profiles({"prod": "h:1", "proof": "h:2", "test": "h:3"}))
+    save_profiles(path, Profiles({"prod": "h:1", "proof": "h:2", "test": "h:3"}))
     assert complete_profiles("pro") == ["prod", "proof"]
     path.write_text("= no TOML")
     assert complete_profiles("") == []
     assert complete_settings("retention.") == ["retention.bytes=", "retention.ms="]
-    assert complete_keys("retention.m") == ["retention.ms"]
+    assert complete_setting_keys("retention.m") == ["retention.ms"]
 
 
 @pytest.mark.long
@@ -78,7 +78,7 @@ def test_bash_completes(tmp_path: Path) -> None:
         "XDG_CONFIG_HOME": str(tmp_path),
         "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
     }
-    save(profiles_file(environment), Profiles({"prod": "h:1"}))
+    save_profiles(profiles_file(environment), Profiles({"prod": "h:1"}))
     script = """
         source <(streamlog --show-completion bash)
         COMP_WORDS=(streamlog topic list --profile pr) COMP_CWORD=4

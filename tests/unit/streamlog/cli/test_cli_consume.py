@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from streamlog.cli.records.consume import note_assignment, note_reset
-from streamlog.cli.records.positions import first_position, parse_range
+from streamlog.cli.records.positions import group_start_policy, parse_range
 from streamlog.client import PositionReset, TopicPartition
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 
@@ -25,14 +25,14 @@ def test_records_that_were_deleted_are_told(capsys: pytest.CaptureFixture[str]) 
 
 def test_where_a_group_begins() -> None:
     """Places that make sense for partitions that have no position yet."""
-    assert first_position(parse_range("--from", "start")) == "earliest"
-    assert first_position(parse_range("--from", "end")) == "latest"
-    ago = first_position(parse_range("--from", "@-1h"))
+    assert group_start_policy(parse_range("--from", "start")) == "earliest"
+    assert group_start_policy(parse_range("--from", "end")) == "latest"
+    ago = group_start_policy(parse_range("--from", "@-1h"))
     assert isinstance(ago, timedelta)
     assert timedelta(hours=1) <= ago < timedelta(hours=2)
     for text in ("5", "-5", "start:end", "@2999-01-01", "@-2h:@-1h"):
         with pytest.raises(CommandFailed) as caught:
-            first_position(parse_range("--from", text))
+            group_start_policy(parse_range("--from", text))
         assert caught.value.exit_code == EXIT_USAGE
 
 

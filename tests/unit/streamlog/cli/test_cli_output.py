@@ -13,11 +13,19 @@ import pytest
 import typer
 
 from streamlog.cli.confirm import confirm
-from streamlog.cli.names import hint
-from streamlog.cli.output import Cell, Output, counted, duration_text, show, size_text, table
-from streamlog.cli.progress import Progress
+from streamlog.cli.names import unknown_name_hint
+from streamlog.cli.output import (
+    Cell,
+    OutputFormat,
+    format_count,
+    format_duration,
+    format_size,
+    format_table,
+    print_rows,
+)
+from streamlog.cli.progress import ProgressDisplay
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
-from streamlog.model.text import nearest
+from streamlog.model.text import similar_names
 
 
 def test_a_table_is_never_cut() -> None:
@@ -26,7 +34,7 @@ def test_a_table_is_never_cut() -> None:
         {"topic": "x" * 200, "set_at": None, "live": True, "replicas": [1, 2]},
         {"topic": "y", "set_at": 5, "live": False, "replicas": []},
     ]
-    lines = table(rows).splitlines()
+    lines = format_table(rows).splitlines()
     assert lines[0].split() == ["topic", "set", "at", "live", "replicas"]
     assert lines[1].split() == ["x" * 200, "-", "yes", "1,2"]
     assert lines[2].split() == ["y", "5", "NO"]
@@ -43,15 +51,15 @@ def test_one_row_for_people_and_programs(capsys: pytest.CaptureFixture[str]) -> 
         "moving": Cell(value=True, text="yes, leaves 3"),
         "id": "f00",
     }
-    show([row], Output.JSON, none="nothing")
+    print_rows([row], OutputFormat.JSON, none="nothing")
     assert json.loads(capsys.readouterr().out) == [{**row, "moving": True}]
-    show([row], Output.TABLE, columns=list(row)[:-1], none="nothing")
+    print_rows([row], OutputFormat.TABLE, columns=list(row)[:-1], none="nothing")
     assert capsys.readouterr().out == (
         "topic   size      lag  lag time  committed             moving\n"
         "orders  1.50 KiB  4    12.3 s    2026-01-31T00:00:00Z  yes, leaves 3\n"
     )
-    show([], Output.TABLE, none="nothing")
-    show([], Output.JSON, none="nothing")
+    print_rows([], OutputFormat.TABLE, none="nothing")
+    print_rows([], OutputFormat.JSON, none="nothing")
     assert capsys.readouterr().out == "nothing\n[]\n"
 
 
@@ -68,7 +76,7 @@ def test_one_row_for_people_and_programs(capsys: pytest.CaptureFixture[str]) -> 
 )
 def test_durations(duration_ms: float, text: str) -> None:
     """In the unit that fits."""
-    assert duration_text(duration_ms) == text
+    assert format_duration(duration_ms) == text
 
 
 @pytest.mark.parametrize(
@@ -86,25 +94,29 @@ def test_durations(duration_ms: float, text: str) -> None:
 )
 def test_sizes(size: int, text: str) -> None:
     """Three digits and a unit."""
-    assert size_text(size) == text
+    assert format_size(size) == text
 
 
 def test_numbers_of_things() -> None:
     """One record, and two records."""
-    assert [counted(n, "record") for n in (0, 1, 2)] == ["0 records", "1 record", "2 records"]
+    assert [format_count(n, "record") for n in (0, 1, 2)] == ["0 records", "1 record", "2 records"]
 
 
 def test_names_that_are_like_it() -> None:
     """Whatever their case; a suggestion, or how to go on."""
     known = ["orders", "Orders-2", "payments"]
-    assert nearest("ordres", known) == ["orders", "Orders-2"]
-    assert nearest("PAYMENTS", known) == ["payments"]
-    assert hint("topic", "order", known) == "did you mean 'orders' or 'Orders-2'?"
-    assert "first message" in hint("topic", "mq.default.q39", ["mq.default.q9"])
-    assert hint("topic", "xyz", known) == "'streamlog topic list' shows the existing ones"
-    assert "first needs it" in hint("topic", "__sessions", [])
-    assert hint("group", "xyz", known) == "'streamlog group list' shows the existing ones"
-    assert "streamlog topic create xyz" in hint("topic", "xyz", [])
+    assert similar_names("ordres", known) == ["orders", "Orders-2"]
+    assert similar_names("PAYMENTS", known) == ["payments"]
+    assert unknown_name_hint("topic", "order", known) == "did you mean 'orders' or 'Orders-2'?"
+    assert "first message" in unknown_name_hint("topic", "mq.default.q39", ["mq.default.q9"])
+    assert (
+        unknown_name_hint("topic", "xyz", known) == "'streamlog topic list' shows the existing ones"
+    )
+    assert "first needs it" in unknown_name_hint("topic", "__sessions", [])
+    assert (
+        unknown_name_hint("group", "xyz", known) == "'streamlog group list' shows the existing ones"
+    )
+    assert "streamlog topic create xyz" in unknown_name_hint("topic", "xyz", [])
 
 
 @pytest.fixture
@@ -145,17 +157,17 @@ async def test_progress(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """Rates are those since the line before; on what is no terminal nothing is printed."""
-    async with Progress(total=200) as progress:
-        begun_s, _, _ = progress._last
+    async with ProgressDisplay(total=200) as progress:
+        begun_s, _, _ = progress._previous_sample
         progress.records, progress.size_bytes = 100, 2_048
-        assert progress.line(begun_s + 2) == (
+        assert progress.render_line(begun_s + 2) == (
             "100 records (50%), 2.00 KiB; 50 records/s, 1.00 KiB/s"
         )
         progress.records += 10
-        assert progress.line(begun_s + 3).endswith("10 records/s, 0 B/s")
+        assert progress.render_line(begun_s + 3).endswith("10 records/s, 0 B/s")
     assert capsys.readouterr() == ("", "")
-    monkeypatch.setattr("streamlog.cli.progress.PAUSE_S", 0)
-    async with Progress(shown=True) as shown:
+    monkeypatch.setattr("streamlog.cli.progress.REFRESH_INTERVAL_S", 0)
+    async with ProgressDisplay(shown=True) as shown:
         shown.records = 77_000
         await asyncio.sleep(0.01)
     printed = capsys.readouterr()
@@ -165,9 +177,9 @@ async def test_progress(
 
 async def test_progress_tells_why_nothing_goes_on(monkeypatch, capsys):
     """Without a terminal, too: once, then now and then."""
-    monkeypatch.setattr("streamlog.cli.progress.PAUSE_S", 0)
-    monkeypatch.setattr("streamlog.cli.progress.TROUBLE_AFTER_S", 0)
-    async with Progress(shown=False) as progress:
+    monkeypatch.setattr("streamlog.cli.progress.REFRESH_INTERVAL_S", 0)
+    monkeypatch.setattr("streamlog.cli.progress.STALL_REPORT_DELAY_S", 0)
+    async with ProgressDisplay(shown=False) as progress:
         await asyncio.sleep(0.01)
         assert capsys.readouterr().err == ""
         progress.trouble = lambda: "DISK_FULL: make room"

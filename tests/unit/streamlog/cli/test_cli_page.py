@@ -37,9 +37,9 @@ def test_exit_codes() -> None:
 def test_fields() -> None:
     """Those of `consume` in the table, those of `produce` in the text."""
     cells = " ".join(rows(section("Format records with a template")))
-    assert set(re.findall(r"`%(\w)`", cells)) == set(printer.LETTERS)
+    assert set(re.findall(r"`%(\w)`", cells)) == set(printer.TEMPLATE_FIELDS)
     read = section("Format records with a template").partition("`produce -f`")[2]
-    assert set(re.findall(r"`%(\w)", read)) == set(parser.LETTERS)
+    assert set(re.findall(r"`%(\w)", read)) == set(parser.TEMPLATE_LETTERS)
 
 
 @pytest.mark.parametrize(

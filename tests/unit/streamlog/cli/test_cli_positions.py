@@ -9,7 +9,7 @@ import pytest
 
 from streamlog.cli.records.positions import parse_place, parse_range, parse_time
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
-from streamlog.model.places import Place, Range
+from streamlog.model.position_specs import PositionRange, PositionSpec
 
 NOW_MS = 1_700_000_000_000
 HOUR_MS = 3_600_000
@@ -19,55 +19,81 @@ JANUARY_MS = int(datetime(2026, 1, 31, tzinfo=UTC).timestamp() * 1_000)
 @pytest.mark.parametrize(
     ("text", "expected"),
     [
-        ("start", Range(Place("start"))),
-        ("end", Range(Place("end"))),
-        ("42", Range(Place("offset", 42))),
-        ("-10", Range(Place("last", 10))),
-        ("-10:end", Range(Place("last", 10), Place("end"))),
-        ("start:end", Range(Place("start"), Place("end"))),
-        ("start:7", Range(Place("start"), Place("offset", 7))),
-        ("100:200", Range(Place("offset", 100), Place("offset", 200))),
-        ("100:end", Range(Place("offset", 100), Place("end"))),
-        ("@1767225600000", Range(Place("time", 1_767_225_600_000))),
-        ("@2026-01-31T00:00:00Z", Range(Place("time", JANUARY_MS))),
-        ("@2026-01-31T00:00:00Z:end", Range(Place("time", JANUARY_MS), Place("end"))),
-        ("@2026-01-31T01:00:00+01:00:end", Range(Place("time", JANUARY_MS), Place("end"))),
+        ("start", PositionRange(PositionSpec("start"))),
+        ("end", PositionRange(PositionSpec("end"))),
+        ("42", PositionRange(PositionSpec("offset", 42))),
+        ("-10", PositionRange(PositionSpec("last", 10))),
+        ("-10:end", PositionRange(PositionSpec("last", 10), PositionSpec("end"))),
+        ("start:end", PositionRange(PositionSpec("start"), PositionSpec("end"))),
+        ("start:7", PositionRange(PositionSpec("start"), PositionSpec("offset", 7))),
+        ("100:200", PositionRange(PositionSpec("offset", 100), PositionSpec("offset", 200))),
+        ("100:end", PositionRange(PositionSpec("offset", 100), PositionSpec("end"))),
+        ("@1767225600000", PositionRange(PositionSpec("time", 1_767_225_600_000))),
+        ("@2026-01-31T00:00:00Z", PositionRange(PositionSpec("time", JANUARY_MS))),
+        (
+            "@2026-01-31T00:00:00Z:end",
+            PositionRange(PositionSpec("time", JANUARY_MS), PositionSpec("end")),
+        ),
+        (
+            "@2026-01-31T01:00:00+01:00:end",
+            PositionRange(PositionSpec("time", JANUARY_MS), PositionSpec("end")),
+        ),
         (
             "@2026-01-31T00:00:00Z:@2026-01-31T00:00:01Z",
-            Range(Place("time", JANUARY_MS), Place("time", JANUARY_MS + 1_000)),
+            PositionRange(
+                PositionSpec("time", JANUARY_MS), PositionSpec("time", JANUARY_MS + 1_000)
+            ),
         ),
-        ("@-1h", Range(Place("time", NOW_MS - HOUR_MS))),
-        ("@-1h30m", Range(Place("time", NOW_MS - HOUR_MS * 3 // 2))),
+        ("@-1h", PositionRange(PositionSpec("time", NOW_MS - HOUR_MS))),
+        ("@-1h30m", PositionRange(PositionSpec("time", NOW_MS - HOUR_MS * 3 // 2))),
         (
             "@-1h:@-30m",
-            Range(Place("time", NOW_MS - HOUR_MS), Place("time", NOW_MS - HOUR_MS // 2)),
+            PositionRange(
+                PositionSpec("time", NOW_MS - HOUR_MS), PositionSpec("time", NOW_MS - HOUR_MS // 2)
+            ),
         ),
-        ("@-2d:end", Range(Place("time", NOW_MS - 48 * HOUR_MS), Place("end"))),
-        ("@-1w", Range(Place("time", NOW_MS - 7 * 24 * HOUR_MS))),
-        ("@-250ms", Range(Place("time", NOW_MS - 250))),
-        ("start:@now", Range(Place("start"), Place("time", NOW_MS))),
-        ("earliest", Range(Place("start"))),
-        ("beginning", Range(Place("start"))),
-        ("Oldest", Range(Place("start"))),
-        ("latest", Range(Place("end"))),
-        ("newest", Range(Place("end"))),
-        ("earliest:latest", Range(Place("start"), Place("end"))),
-        ("oldest:7", Range(Place("start"), Place("offset", 7))),
-        ("-15", Range(Place("last", 15))),
-        ("-15m", Range(Place("time", NOW_MS - HOUR_MS // 4))),
-        ("-2h:-1h", Range(Place("time", NOW_MS - 2 * HOUR_MS), Place("time", NOW_MS - HOUR_MS))),
-        ("-1d:end", Range(Place("time", NOW_MS - 24 * HOUR_MS), Place("end"))),
-        ("2026-01-31T00:00Z", Range(Place("time", JANUARY_MS))),
-        ("2026-01-31T02:00+02:00:end", Range(Place("time", JANUARY_MS), Place("end"))),
+        (
+            "@-2d:end",
+            PositionRange(PositionSpec("time", NOW_MS - 48 * HOUR_MS), PositionSpec("end")),
+        ),
+        ("@-1w", PositionRange(PositionSpec("time", NOW_MS - 7 * 24 * HOUR_MS))),
+        ("@-250ms", PositionRange(PositionSpec("time", NOW_MS - 250))),
+        ("start:@now", PositionRange(PositionSpec("start"), PositionSpec("time", NOW_MS))),
+        ("earliest", PositionRange(PositionSpec("start"))),
+        ("beginning", PositionRange(PositionSpec("start"))),
+        ("Oldest", PositionRange(PositionSpec("start"))),
+        ("latest", PositionRange(PositionSpec("end"))),
+        ("newest", PositionRange(PositionSpec("end"))),
+        ("earliest:latest", PositionRange(PositionSpec("start"), PositionSpec("end"))),
+        ("oldest:7", PositionRange(PositionSpec("start"), PositionSpec("offset", 7))),
+        ("-15", PositionRange(PositionSpec("last", 15))),
+        ("-15m", PositionRange(PositionSpec("time", NOW_MS - HOUR_MS // 4))),
+        (
+            "-2h:-1h",
+            PositionRange(
+                PositionSpec("time", NOW_MS - 2 * HOUR_MS), PositionSpec("time", NOW_MS - HOUR_MS)
+            ),
+        ),
+        (
+            "-1d:end",
+            PositionRange(PositionSpec("time", NOW_MS - 24 * HOUR_MS), PositionSpec("end")),
+        ),
+        ("2026-01-31T00:00Z", PositionRange(PositionSpec("time", JANUARY_MS))),
+        (
+            "2026-01-31T02:00+02:00:end",
+            PositionRange(PositionSpec("time", JANUARY_MS), PositionSpec("end")),
+        ),
         (
             "2026-01-31T00:00Z:2026-01-31T01:00Z",
-            Range(Place("time", JANUARY_MS), Place("time", JANUARY_MS + HOUR_MS)),
+            PositionRange(
+                PositionSpec("time", JANUARY_MS), PositionSpec("time", JANUARY_MS + HOUR_MS)
+            ),
         ),
-        ("10:30", Range(Place("offset", 10), Place("offset", 30))),
-        ("20260131", Range(Place("offset", 20_260_131))),
+        ("10:30", PositionRange(PositionSpec("offset", 10), PositionSpec("offset", 30))),
+        ("20260131", PositionRange(PositionSpec("offset", 20_260_131))),
     ],
 )
-def test_every_form_of_a_range(text: str, expected: Range) -> None:
+def test_every_form_of_a_range(text: str, expected: PositionRange) -> None:
     """A place, or two with a colon between; a time keeps its own colons."""
     assert parse_range("--from", text, NOW_MS) == expected
 
@@ -132,9 +158,9 @@ def test_times_without_a_zone_are_local(
 
 def test_one_place() -> None:
     """Of a command that takes no range."""
-    assert parse_place("--before", "17") == Place("offset", 17)
-    assert parse_place("--before", "@-1h", NOW_MS) == Place("time", NOW_MS - HOUR_MS)
-    assert parse_place("--to", "-3") == Place("last", 3)
+    assert parse_place("--before", "17") == PositionSpec("offset", 17)
+    assert parse_place("--before", "@-1h", NOW_MS) == PositionSpec("time", NOW_MS - HOUR_MS)
+    assert parse_place("--to", "-3") == PositionSpec("last", 3)
     for text in ("start:end", "x"):
         with pytest.raises(CommandFailed, match=f"--before '{text}' is none of"):
             parse_place("--before", text)

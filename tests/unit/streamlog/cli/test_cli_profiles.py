@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from streamlog.cli import profiles
-from streamlog.cli.profiles import Profiles, load, profiles_file, save
+from streamlog.cli.profiles import Profiles, load_profiles, profiles_file, save_profiles
 from streamlog.cli.target import resolve_target
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from tests.support.processes.forked_commands import run_forked
@@ -26,7 +26,7 @@ def environment(tmp_path: Path, **more: str) -> dict[str, str]:
 def stored(tmp_path: Path) -> Path:
     """A file with two profiles."""
     path = profiles_file(environment(tmp_path))
-    save(path, Profiles({"one": ONE, "two": TWO}, "two"))
+    save_profiles(path, Profiles({"one": ONE, "two": TWO}, "two"))
     return path
 
 
@@ -38,10 +38,10 @@ def streamlog(tmp_path: Path, *arguments: str, **more: str) -> subprocess.Comple
 def test_what_is_saved_is_loaded(tmp_path: Path) -> None:
     """Names with dots too; only the owner may read it; nothing is left beside it."""
     path = profiles_file(environment(tmp_path))
-    assert load(path) == Profiles()
+    assert load_profiles(path) == Profiles()
     known = Profiles({"a.b-c": ONE, "d": 'odd "text" \\ ü \x07'}, "a.b-c")
-    save(path, known)
-    assert load(path) == known
+    save_profiles(path, known)
+    assert load_profiles(path) == known
     assert stat.S_IMODE(path.stat().st_mode) == 0o600
     assert [each.name for each in path.parent.iterdir()] == ["profiles.toml"]
 
@@ -58,7 +58,7 @@ def test_a_write_that_fails_leaves_the_old_file(
 
     monkeypatch.setattr(os, "fsync", full)
     with pytest.raises(CommandFailed, match=r"cannot write the profiles in .*No space left"):
-        save(path, Profiles({"three": ONE}))
+        save_profiles(path, Profiles({"three": ONE}))
     assert path.read_bytes() == before
     assert len(list(path.parent.iterdir())) == 1
 
@@ -69,10 +69,10 @@ def test_changes() -> None:
     assert known.current == "one"
     known = known.with_profile("two", TWO, use=False)
     assert known.current == "one"
-    assert known.using("two").current == "two"
+    assert known.with_current("two").current == "two"
     assert known.with_profile("three", ONE, use=True).current == "three"
-    assert known.without("two") == Profiles({"one": ONE}, "one")
-    assert known.without("one") == Profiles({"two": TWO}, None)
+    assert known.without_profile("two") == Profiles({"one": ONE}, "one")
+    assert known.without_profile("one") == Profiles({"two": TWO}, None)
 
 
 @pytest.mark.parametrize("name", ["", "-x", "a b", "ü", "a/b", "x" * 65])
@@ -102,7 +102,7 @@ def test_files_that_can_not_be_used(tmp_path: Path, content: str, words: str) ->
     path = stored(tmp_path)
     path.write_text(content)
     with pytest.raises(CommandFailed, match=words) as caught:
-        load(path)
+        load_profiles(path)
     assert str(path) in caught.value.message
 
 
@@ -112,7 +112,7 @@ def test_a_misspelt_current_profile_is_an_error_that_can_be_corrected(tmp_path: 
     with pytest.raises(CommandFailed, match="no profile 'twoo'; did you mean 'two'") as caught:
         resolve_target(None, None, environment(tmp_path))
     assert str(path) in caught.value.message
-    assert load(path).using("two").current == "two"
+    assert load_profiles(path).with_current("two").current == "two"
 
 
 def test_a_link_to_a_missing_file_is_not_an_empty_file(tmp_path: Path) -> None:
@@ -154,7 +154,7 @@ def test_a_variable_that_does_not_choose_the_cluster_is_reported(tmp_path, varia
 
 
 def test_profiles_without_a_current_one_are_reported(tmp_path: Path) -> None:
-    save(stored(tmp_path), Profiles({"one": ONE}))
+    save_profiles(stored(tmp_path), Profiles({"one": ONE}))
     assert "no profile is current" in resolve_target(None, None, environment(tmp_path)).note
 
 
@@ -163,7 +163,7 @@ def test_a_profile_that_was_typed_by_hand(tmp_path: Path) -> None:
     path = stored(tmp_path)
     text = 'current = \u201ceu.prod\u201d\r\n[profiles.eu.prod]\r\nbootstrap = ["a:1", "b:2"]\r\n'
     path.write_bytes(text.encode("utf-16"))
-    assert load(path) == Profiles({"eu.prod": "a:1,b:2"}, "eu.prod")
+    assert load_profiles(path) == Profiles({"eu.prod": "a:1,b:2"}, "eu.prod")
 
 
 def test_precedence(tmp_path: Path) -> None:
@@ -283,7 +283,7 @@ def test_an_unreachable_cluster_is_told_with_its_source(tmp_path: Path, how: str
         # The default port may be in use here, so that only the resolution is asked.
         assert resolve_target(None, None, environment(tmp_path)).source == "the default"
         return
-    save(profiles_file(environment(tmp_path)), Profiles({"p": address}, "p"))
+    save_profiles(profiles_file(environment(tmp_path)), Profiles({"p": address}, "p"))
     options = ("-b", address) if how == "option" else ()
     variables = {"STREAMLOG_BOOTSTRAP": address} if how == "variable" else {}
     done = streamlog(tmp_path, "topic", "list", *options, **variables)

@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from streamlog.cli.records.printer import (
-    LETTERS,
+    TEMPLATE_FIELDS,
     json_printer,
     raw_printer,
     template_printer,
@@ -21,12 +21,12 @@ from streamlog.tools.record_formats.parser import (
     LineUnreadable,
     ParsedRecord,
     Parser,
-    ends_with_bytes,
+    ends_with_raw_field,
     separator_parser,
     template_parser,
     value_parser,
     with_defaults,
-    with_null,
+    with_null_marker,
 )
 from streamlog.tools.record_formats.record_fields import RecordFields
 
@@ -83,7 +83,7 @@ def test_fields(template: str, expected: bytes) -> None:
 
 def test_every_letter_that_is_told_is_known() -> None:
     """And each can be printed for a record that has nothing."""
-    for letter in LETTERS:
+    for letter in TEMPLATE_FIELDS:
         template_printer(f"%{letter}")(NULLS)
     line = template_printer("%k|%v|%K|%V|%h|%k{json}|%v{hex}")(NULLS)
     assert line == b"||-1|-1||null|"
@@ -253,9 +253,9 @@ def test_json_values_that_are_no_text() -> None:
 def test_whose_a_carriage_return_may_be() -> None:
     """The last field's, if it takes bytes as they are."""
     for template in ("%v", r"%k\t%v\n", "%h{hex}", "%p%%%k"):
-        assert ends_with_bytes(template)
+        assert ends_with_raw_field(template)
     for template in ("%v{hex}", "%v %T", "[%v]"):
-        assert not ends_with_bytes(template)
+        assert not ends_with_raw_field(template)
 
 
 def test_json_of_kcat() -> None:
@@ -278,7 +278,7 @@ def test_lines_without_a_template() -> None:
     parse = separator_parser(b"::")
     assert parse(b"a::b::c") == ParsedRecord(b"a", b"b::c")
     assert parse(b"plain") == ParsedRecord(None, b"plain")
-    nulls = with_null(parse, b"NULL")
+    nulls = with_null_marker(parse, b"NULL")
     assert nulls(b"NULL::x") == ParsedRecord(None, b"x")
     assert nulls(b"x::NULL") == ParsedRecord(b"x", None)
     assert nulls(b"NULL") == ParsedRecord(None, None)

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from streamlog.cli.output import Output
+from streamlog.cli.output import OutputFormat
 from streamlog.cli.records.report import ProduceReport
 from streamlog.client import RecordMetadata, RecordRejected
 
@@ -26,7 +26,7 @@ def lines(capsys: pytest.CaptureFixture[str]) -> list[Any]:
 def test_a_summary(capsys: pytest.CaptureFixture[str]) -> None:
     """Records, and the range of offsets by partition, in whatever order they were acknowledged;
     an offset that is not known any more is no part of a range."""
-    report = ProduceReport("t", Output.JSON, each=False)
+    report = ProduceReport("t", OutputFormat.JSON, each=False)
     for number, place in enumerate(
         [stored(1, 7), stored(0, -1), stored(1, 6), stored(1, 9), stored(0, 3), stored(2, -1)], 1
     ):
@@ -51,7 +51,7 @@ def test_a_summary(capsys: pytest.CaptureFixture[str]) -> None:
 
 async def test_each_record(capsys: pytest.CaptureFixture[str]) -> None:
     """A line each as they come, failures too."""
-    report = ProduceReport("t", Output.JSON, each=True)
+    report = ProduceReport("t", OutputFormat.JSON, each=True)
     report.add(1, stored(0, 3), None)
     report.add(2, None, RecordRejected("too large", reason="BATCH_TOO_LARGE"))
     assert capsys.readouterr().out == ""
@@ -61,7 +61,7 @@ async def test_each_record(capsys: pytest.CaptureFixture[str]) -> None:
         {"record": 2, "topic": "t", "error": "BATCH_TOO_LARGE: too large"},
     ]
     report.finish(0, 1)
-    table = ProduceReport("t", Output.TABLE, each=True)
+    table = ProduceReport("t", OutputFormat.TABLE, each=True)
     table.add(7, stored(2, 9), None)
     table.finish(0, 1)
     assert capsys.readouterr().out == "record 7: t/2 offset 9\n"
@@ -75,7 +75,7 @@ async def test_nobody_reads_it(monkeypatch: pytest.MonkeyPatch) -> None:
             raise BrokenPipeError
 
     monkeypatch.setattr(sys, "stdout", Closed())
-    report = ProduceReport("t", Output.TABLE, each=True)
+    report = ProduceReport("t", OutputFormat.TABLE, each=True)
     report.add(1, stored(0, 3), None)
     await asyncio.sleep(0)
     for _ in range(2):
@@ -84,7 +84,7 @@ async def test_nobody_reads_it(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_nothing_is_printed_unless_it_was_asked_for(capsys: pytest.CaptureFixture[str]) -> None:
-    report = ProduceReport("t", Output.TABLE, each=False)
+    report = ProduceReport("t", OutputFormat.TABLE, each=False)
     report.finish(0, 1)
     assert not report.wants_deliveries
     assert capsys.readouterr().out == ""

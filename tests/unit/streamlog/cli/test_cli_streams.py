@@ -13,8 +13,8 @@ from typing import Any
 
 import pytest
 
-from streamlog.cli.remote import run
-from streamlog.cli.target import Target
+from streamlog.cli.remote import run_command
+from streamlog.cli.target import TargetCluster
 from streamlog.client import ConnectionLost
 from streamlog.model.command_failure import CommandFailed
 from streamlog.model.errors import UNAVAILABLE
@@ -101,7 +101,7 @@ def test_ctrl_c_while_a_command_starts(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(asyncio, "run", interrupt)
     work = command()
     with pytest.raises(KeyboardInterrupt):
-        run(work, Target(("127.0.0.1:1",), "nowhere"))
+        run_command(work, TargetCluster(("127.0.0.1:1",), "nowhere"))
     assert inspect.getcoroutinestate(work) == inspect.CORO_CLOSED
 
 
@@ -113,4 +113,4 @@ def test_a_lost_connection_says_whether_the_request_may_have_arrived(sent: bool,
         raise ConnectionLost("socket closed", code=UNAVAILABLE, indefinite=sent)
 
     with pytest.raises(CommandFailed, match=said):
-        run(command(), Target(("127.0.0.1:1",), "nowhere"), reach=False)
+        run_command(command(), TargetCluster(("127.0.0.1:1",), "nowhere"), reach=False)

@@ -10,8 +10,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from streamlog.cli.escaping import printable
-from streamlog.cli.output import log_words, table
-from streamlog.model.csv_escaping import csv_cell
+from streamlog.cli.output import format_log_fields, format_table
+from streamlog.model.csv_escaping import escape_csv_cell
 from streamlog.tools.analytics.file_formats import encode
 
 
@@ -47,24 +47,26 @@ def test_json_stays_the_same_json(text):
 
 
 def test_a_cell_forges_no_row():
-    assert table([{"a": "1\n2", "b": ["\t"]}]) == "a     b\n1\\n2  \\t"
-    assert log_words({"a": "1\n2"}) == r"a=1\n2"
+    assert format_table([{"a": "1\n2", "b": ["\t"]}]) == "a     b\n1\\n2  \\t"
+    assert format_log_fields({"a": "1\n2"}) == r"a=1\n2"
 
 
 @pytest.mark.parametrize(
     "text", ["=1", "+A1", "-1+2", "@SUM(A1)", " \n=1", "\tx", "\rx", "\uff1d1", "-1\n=2", "-"]
 )
 def test_what_could_be_a_formula_is_marked_as_text(text):
-    assert csv_cell(text) == f"'{text}"
+    assert escape_csv_cell(text) == f"'{text}"
 
 
 @pytest.mark.parametrize("value", ["-5", "+1.5e-3", "-.5", "-inf", "a=1", "", -5, None])
 def test_numbers_and_other_text_stay(value):
-    assert csv_cell(value) == value
+    assert escape_csv_cell(value) == value
 
 
 @pytest.mark.long
 @given(st.lists(st.text("=+-@\uff0b \t\r\n1.ea'", max_size=4), min_size=1))
 def test_an_export_marks_whole_columns_alike(texts):
     written = encode(pa.record_batch({"text": texts}), "csv", is_first=False).decode()
-    assert list(csv.reader(io.StringIO(written, newline=""))) == [[csv_cell(t)] for t in texts]
+    assert list(csv.reader(io.StringIO(written, newline=""))) == [
+        [escape_csv_cell(t)] for t in texts
+    ]

@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 
 from streamlog.cli.groups.offsets_file import parse_offsets
-from streamlog.cli.groups.rows import as_csv, as_text, lag_line, row_of
-from streamlog.cli.groups.screens import GroupScreen, draw_list
-from streamlog.cli.output import Output, json_line, partitions_text
+from streamlog.cli.groups.rows import group_as_csv, group_as_text, group_row, lag_line
+from streamlog.cli.groups.screens import GroupScreen, make_list_renderer
+from streamlog.cli.output import OutputFormat, json_line, partitions_text
 from streamlog.cli.watching import watch
 from streamlog.client import (
     ClientError,
@@ -47,7 +47,7 @@ def full() -> GroupDescription:
 
 def test_for_people() -> None:
     """What they should look at comes before the tables; the newest rebalance first."""
-    assert as_text(full()) == (
+    assert group_as_text(full()) == (
         "billing: stable, 1 member, assignor sticky, epoch 4, coordinated by node 2\n"
         "lag: 4 records, the oldest unread for 12.3 s, 1 partition not known\n"
         "\n"
@@ -70,7 +70,7 @@ def test_for_people() -> None:
 
 def test_a_group_of_nobody() -> None:
     """Without members, positions or answers there is less to say, and nothing breaks."""
-    assert as_text(described()) == (
+    assert group_as_text(described()) == (
         "billing: empty, 0 members, epoch 4, coordinated by node 2, empty since"
         " 2026-01-31T00:00:00Z\n"
         "lag: it has read nothing"
@@ -79,15 +79,15 @@ def test_a_group_of_nobody() -> None:
     assert lag_line(described(partition("t", 0, lag=(0, 0.0)))) == "lag: none"
     beyond = described(partition("t", 0, offset=500, end=10, lag=(0, 0.0)))
     assert lag_line(beyond) == "lag: none, 1 committed offset beyond the end of the log"
-    assert "! beyond_end: t/0 is read from 500 on, and its log ends at 10;" in as_text(beyond)
+    assert "! beyond_end: t/0 is read from 500 on, and its log ends at 10;" in group_as_text(beyond)
 
 
 def test_what_is_written_is_what_reset_reads() -> None:
     """JSON and CSV of a description name the same positions; unknown ones are left out."""
     wanted = {("orders", 0): 5, ("orders", 1): 10}
-    assert parse_offsets(json_line(row_of(full())), "f") == wanted
-    assert parse_offsets(as_csv(full()), "f") == wanted
-    rows = list(csv.DictReader(io.StringIO(as_csv(full()))))
+    assert parse_offsets(json_line(group_row(full())), "f") == wanted
+    assert parse_offsets(group_as_csv(full()), "f") == wanted
+    rows = list(csv.DictReader(io.StringIO(group_as_csv(full()))))
     assert rows[0] == {
         "topic": "orders",
         "partition": "0",
@@ -98,7 +98,7 @@ def test_what_is_written_is_what_reset_reads() -> None:
         "lag_seconds": "12.34",
         "member": "m1",
     }
-    told = json.loads(json_line(row_of(full())))
+    told = json.loads(json_line(group_row(full())))
     assert told["lag_records"] == 4
     assert told["members"][0]["assigned"] == ["orders/0", "orders/1"]
     assert told["findings"][0]["kind"] == "no_progress"
@@ -114,7 +114,7 @@ def test_small_cells() -> None:
 def test_a_picture_shows_the_worst_first_and_fits() -> None:
     """On a small terminal the partitions with most lag are there, with the change since the last
     look."""
-    screen = GroupScreen(Output.TABLE)
+    screen = GroupScreen(OutputFormat.TABLE)
     before = described(*(partition("t", n, lag=(n * 10, 1.0)) for n in range(100)))
     after = described(*(partition("t", n, lag=(n * 10 + 20, 1.0)) for n in range(100)))
     first = screen.draw(before, AT_S, 20).splitlines()
@@ -131,19 +131,19 @@ def test_a_picture_shows_the_worst_first_and_fits() -> None:
 
 def test_lines_for_logs_and_programs() -> None:
     """Each with its time, only partitions that lag; JSON: one object a look."""
-    screen = GroupScreen(Output.TABLE)
+    screen = GroupScreen(OutputFormat.TABLE)
     assert screen.draw(full(), AT_S, None).splitlines() == [
         "2026-01-31T00:00:00Z billing stable members=1 lag=4 lag_time=12.3s change=- findings=1",
         "2026-01-31T00:00:00Z billing orders/0 lag=4 lag_time=12.3s member=m1",
     ]
     assert "change=0/s" in screen.draw(full(), AT_S + 1, None).splitlines()[0]
-    line = GroupScreen(Output.JSON).draw(full(), AT_S, None)
+    line = GroupScreen(OutputFormat.JSON).draw(full(), AT_S, None)
     assert "\n" not in line
     assert json.loads(line)["lag_records"] == 4
     rows: list[dict[str, Any]] = [{"group": "g", "phase": "empty", "lag": None}]
-    draw = draw_list(Output.TABLE)
+    draw = make_list_renderer(OutputFormat.TABLE)
     assert draw(rows, AT_S, None) == "2026-01-31T00:00:00Z g phase=empty lag=-"
-    assert json.loads(draw_list(Output.JSON)(rows, AT_S, None))["groups"] == rows
+    assert json.loads(make_list_renderer(OutputFormat.JSON)(rows, AT_S, None))["groups"] == rows
     assert draw([], AT_S, None) == "2026-01-31T00:00:00Z no groups"
     assert "no groups" in draw([], AT_S, 10)
     assert draw(rows * 50, AT_S, 12).splitlines()[-1] == "and 42 more"
@@ -164,13 +164,13 @@ async def test_who_watches_sees_it_come_back(capsys: pytest.CaptureFixture[str])
             raise answer
         return answer
 
-    screen = GroupScreen(Output.TABLE)
-    await watch(look, screen.draw, 0.001, Output.TABLE, number=2, in_place=False)
+    screen = GroupScreen(OutputFormat.TABLE)
+    await watch(look, screen.draw, 0.001, OutputFormat.TABLE, number=2, in_place=False)
     told = capsys.readouterr()
     assert told.out.count("billing stable") == 2
     assert told.err == "note: nobody is there\n"
     with pytest.raises(ClientError, match="no such group"):
-        await watch(look, screen.draw, 0.001, Output.TABLE, in_place=False)
+        await watch(look, screen.draw, 0.001, OutputFormat.TABLE, in_place=False)
 
 
 async def test_in_place(capsys: pytest.CaptureFixture[str]) -> None:
@@ -179,8 +179,8 @@ async def test_in_place(capsys: pytest.CaptureFixture[str]) -> None:
     async def look() -> GroupDescription:
         return described(partition("[red]t", 0, lag=(3, 1.0)))
 
-    screen = GroupScreen(Output.TABLE)
-    await watch(look, screen.draw, 0.001, Output.TABLE, number=1, in_place=True)
+    screen = GroupScreen(OutputFormat.TABLE)
+    await watch(look, screen.draw, 0.001, OutputFormat.TABLE, number=1, in_place=True)
     out = capsys.readouterr().out
     assert "[red]t" in out
     assert "Ctrl-C ends" in out

@@ -9,7 +9,7 @@ from typer.testing import CliRunner
 from jepsen_like.sim.ports.scheduler import silence
 from streamlog.cli.main import build
 from streamlog.model.command_failure import CommandFailed
-from streamlog.tools.log_inspection.finding import COPY_ADVICE, ONLY_HISTORY_ADVICE
+from streamlog.tools.log_inspection.finding import FETCH_FROM_REPLICAS_ADVICE, ONLY_HISTORY_ADVICE
 from tests.support.simulated.compacted_world import CompactedWorld
 from tests.support.simulated.data_directories import export
 
@@ -132,7 +132,7 @@ def test_a_file_that_differs_from_the_manifest_is_damaged(alone, copy, damage, w
 def test_with_other_replicas_the_node_fetches_a_damaged_history(waiting, copy):
     root, history = copy(waiting)
     flip(second_file(history))
-    assert [row["next"] for row in verified(root)] == [COPY_ADVICE]
+    assert [row["next"] for row in verified(root)] == [FETCH_FROM_REPLICAS_ADVICE]
 
 
 @pytest.mark.parametrize(

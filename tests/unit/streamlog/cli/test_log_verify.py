@@ -21,16 +21,16 @@ from streamlog.storage.journal.frame import (
     BLOCK_BYTES,
     FRAME_HEADER_BYTES,
     FrameKind,
+    checksum_salt,
     decode_file_header,
     decode_frame,
-    salt,
 )
 from streamlog.tools.log_inspection.finding import (
-    COPY_ADVICE,
+    FETCH_FROM_REPLICAS_ADVICE,
     INDEX_ADVICE,
-    LOST_ADVICE,
-    NODE_ADVICE,
+    LOST_REPLICA_ADVICE,
     ONLY_COPY_ADVICE,
+    REPLACE_NODE_ADVICE,
 )
 from tests.support.simulated.data_directories import export, lived_node, name_node
 from tests.support.simulated.store_harness import LATENCY, ModelGroup, StoreLife, run
@@ -135,7 +135,7 @@ def flushes(directory: Path) -> list[tuple[Path, int]]:
         data = path.read_bytes()
         header = decode_file_header(data)
         assert header is not None
-        file_salt = salt(header.journal_id, header.sequence)
+        file_salt = checksum_salt(header.journal_id, header.sequence)
         for at in range(BLOCK_BYTES, len(data), BLOCK_BYTES):
             frame = decode_frame(file_salt, data, at, len(data))
             if frame is not None and frame[0].kind is FrameKind.MARK:
@@ -156,28 +156,28 @@ CASES: dict[str, tuple[Damage, str, str, str, str | None]] = {
         f"{LOG}/{base(21)}",
         "the file is gone: offsets 21 to 41 are missing",
         DAMAGED,
-        COPY_ADVICE,
+        FETCH_FROM_REPLICAS_ADVICE,
     ),
     "segment removed with all beside it": (
         lambda d: unlink((d / LOG).glob("*21.*")),
         f"{LOG}/{base(0)}",
         "offsets 21 to 41 are missing",
         DAMAGED,
-        COPY_ADVICE,
+        FETCH_FROM_REPLICAS_ADVICE,
     ),
     "first segment removed": (
         lambda d: (d / LOG / base(0)).unlink(),
         f"{LOG}/{base(0)}",
         "offsets 0 to 20 are missing",
         DAMAGED,
-        COPY_ADVICE,
+        FETCH_FROM_REPLICAS_ADVICE,
     ),
     "last segment removed": (
         lambda d: (d / LOG / base(84)).unlink(),
         f"{LOG}/{base(63)}",
         "the checkpoint says 90: offsets 84 to 89 are missing",
         DAMAGED,
-        COPY_ADVICE,
+        FETCH_FROM_REPLICAS_ADVICE,
     ),
     "segment of a lone replica removed": (
         lambda d: (d / LONE_LOG / base(21)).unlink(),
@@ -191,70 +191,70 @@ CASES: dict[str, tuple[Damage, str, str, str, str | None]] = {
         f"{LOG}/{base(0)}",
         "offsets 0 to 89 are missing",
         DAMAGED,
-        COPY_ADVICE,
+        FETCH_FROM_REPLICAS_ADVICE,
     ),
     "sealed segment cut at a batch": (
         lambda d: cut_at_a_batch(d / LOG / base(21)),
         f"{LOG}/{base(21)}",
         "ends at offset 41, the next segment begins at 42: offsets 41 to 41 are missing",
         DAMAGED,
-        COPY_ADVICE,
+        FETCH_FROM_REPLICAS_ADVICE,
     ),
     "sealed segment cut in a batch": (
         lambda d: cut(d / LOG / base(21), -10),
         f"{LOG}/{base(21)}",
         "the file ends within the batch",
         DAMAGED,
-        COPY_ADVICE,
+        FETCH_FROM_REPLICAS_ADVICE,
     ),
     "active segment cut": (
         lambda d: cut(d / LOG / base(84), -10),
         f"{LOG}/{base(84)}",
         "the file ends within the batch",
         DAMAGED,
-        COPY_ADVICE,
+        FETCH_FROM_REPLICAS_ADVICE,
     ),
     "segment emptied": (
         lambda d: cut(d / LOG / base(21), 0),
         f"{LOG}/{base(21)}",
         "too few for a segment's head",
         DAMAGED,
-        COPY_ADVICE,
+        FETCH_FROM_REPLICAS_ADVICE,
     ),
     "bit of a segment": (
         lambda d: flip(d / LOG / base(21)),
         f"{LOG}/{base(21)}",
         "CRC32C is",
         DAMAGED,
-        COPY_ADVICE,
+        FETCH_FROM_REPLICAS_ADVICE,
     ),
     "head of a segment": (
         lambda d: flip(d / LOG / base(21), 20),
         f"{LOG}/{base(21)}",
         "the segment's head is wrong",
         DAMAGED,
-        COPY_ADVICE,
+        FETCH_FROM_REPLICAS_ADVICE,
     ),
     "segment of another log": (
         lambda d: shutil.copy(d / LONE_LOG / base(21), d / LOG / base(21)),
         f"{LOG}/{base(21)}",
         "not of this log, group 1",
         DAMAGED,
-        COPY_ADVICE,
+        FETCH_FROM_REPLICAS_ADVICE,
     ),
     "segment under another name": (
         lambda d: shutil.copy(d / LOG / base(42), d / LOG / base(21)),
         f"{LOG}/{base(21)}",
         "begins at offset 42",
         DAMAGED,
-        COPY_ADVICE,
+        FETCH_FROM_REPLICAS_ADVICE,
     ),
     "batches in another order": (
         lambda d: swap_batches(d / LOG / base(21)),
         f"{LOG}/{base(21)}",
         "the batch begins at log position 23",
         DAMAGED,
-        COPY_ADVICE,
+        FETCH_FROM_REPLICAS_ADVICE,
     ),
     "bytes behind a log's end": (
         lambda d: append(d / LOG / base(84), b"behind"),
@@ -323,14 +323,14 @@ CASES: dict[str, tuple[Damage, str, str, str, str | None]] = {
         f"{METADATA}/00000001.snapshot",
         "the checksum does not match",
         DAMAGED,
-        COPY_ADVICE,
+        FETCH_FROM_REPLICAS_ADVICE,
     ),
     "snapshot gone": (
         lambda d: (d / METADATA / "00000001.snapshot").unlink(),
         f"{METADATA}/00000001.snapshot",
         "is missing, and the log begins at offset 42",
         DAMAGED,
-        COPY_ADVICE,
+        FETCH_FROM_REPLICAS_ADVICE,
     ),
     "newest checkpoint flipped": (
         lambda d: flip(only(d, "checkpoint/*")),
@@ -351,77 +351,77 @@ CASES: dict[str, tuple[Damage, str, str, str, str | None]] = {
         "checkpoint/",
         "the checksum does not match",
         DAMAGED,
-        NODE_ADVICE,
+        REPLACE_NODE_ADVICE,
     ),
     "checkpoints gone": (
         lambda d: shutil.rmtree(d / "checkpoint"),
         "journal/0000000000000001.journal",
         "is missing",
         DAMAGED,
-        NODE_ADVICE,
+        REPLACE_NODE_ADVICE,
     ),
     "journal gone": (
         lambda d: shutil.rmtree(d / "journal"),
         "journal/",
         "is missing: recovery begins with it",
         DAMAGED,
-        NODE_ADVICE,
+        REPLACE_NODE_ADVICE,
     ),
     "journal headers zeroed": (
         lambda d: each(d / "journal", zero_header),
         "journal/",
         "its header is damaged",
         DAMAGED,
-        NODE_ADVICE,
+        REPLACE_NODE_ADVICE,
     ),
     "journal cut": (
         lambda d: each(d / "journal", lambda path: cut(path, 2 * BLOCK_BYTES)),
         "journal/",
         "has 8192 bytes, its header says 65536",
         DAMAGED,
-        NODE_ADVICE,
+        REPLACE_NODE_ADVICE,
     ),
     "journal of another node": (
         lambda d: each(d / "journal", lambda path: flip(path, 20)),
         "journal/",
         "its header is damaged",
         DAMAGED,
-        NODE_ADVICE,
+        REPLACE_NODE_ADVICE,
     ),
     "groups gone": (
         lambda d: shutil.rmtree(d / "groups"),
         "",
         "the node would not start: groups/ is missing, with 4 logs",
         DAMAGED,
-        NODE_ADVICE,
+        REPLACE_NODE_ADVICE,
     ),
     "identity flipped": (
         lambda d: flip(d / "node.identity"),
         "node.identity",
         "the checksum does not match",
         DAMAGED,
-        NODE_ADVICE,
+        REPLACE_NODE_ADVICE,
     ),
     "identity gone": (
         lambda d: (d / "node.identity").unlink(),
         "node.identity",
         "is missing",
         DAMAGED,
-        NODE_ADVICE,
+        REPLACE_NODE_ADVICE,
     ),
     "cluster state flipped": (
         lambda d: flip(d / "cluster.state"),
         "cluster.state",
         "the checksum does not match",
         DAMAGED,
-        NODE_ADVICE,
+        REPLACE_NODE_ADVICE,
     ),
     "cluster state gone": (
         lambda d: (d / "cluster.state").unlink(),
         "cluster.state",
         "is missing, but the node is of cluster",
         DAMAGED,
-        NODE_ADVICE,
+        REPLACE_NODE_ADVICE,
     ),
     "foreign files": (
         lambda d: [
@@ -509,7 +509,7 @@ def test_rot_in_the_journal_is_no_torn_end(
     code, report = verify(capsys, directory)
     damaged = [row for row in report["files"] if row["verdict"] == DAMAGED]
     assert code == 1
-    assert {row["next"] for row in damaged} == {LOST_ADVICE}
+    assert {row["next"] for row in damaged} == {LOST_REPLICA_ADVICE}
     assert any("may have forgotten votes" in row["what"] for row in damaged)
     assert sum("is lost: frames" in row["what"] for row in damaged) >= 1
 
@@ -554,7 +554,7 @@ def test_a_table_for_people(
     lines = capsys.readouterr().out.splitlines()
     assert lines[0].split() == ["file", "what", "verdict", "next"]
     assert base(21) in lines[-2]
-    assert lines[-2].endswith(COPY_ADVICE)
+    assert lines[-2].endswith(FETCH_FROM_REPLICAS_ADVICE)
     assert ", 1 damaged" in lines[-1]
 
 

@@ -70,7 +70,7 @@ def test_the_wildcard_of_nats_in_a_binding_key_is_pointed_out(world, key):
 
 @pytest.mark.long
 def test_records_that_miss_subscribers_for_their_slashes_are_reported(world, monkeypatch):
-    monkeypatch.setattr("streamlog.messaging.forwarding.MISTAKE_S", 30)
+    monkeypatch.setattr("streamlog.messaging.forwarding.KEY_WARNING_S", 30)
     client, device = world.connect(), Device(world)
     client.bind("amq.fanout", "topic", "t", "")
     world.type("streamlog mqtt bind --from-topic t")
@@ -147,8 +147,8 @@ def test_a_session_is_described_and_deleted(world):
 
 
 def test_pages_continue_across_virtual_hosts_and_into_shared_subscriptions(world, monkeypatch):
-    monkeypatch.setattr("streamlog.protocols.native.messaging.mqtt.PAGE_BYTES", 1)
-    monkeypatch.setattr(inspection, "STEP", 1)
+    monkeypatch.setattr("streamlog.protocols.native.messaging.mqtt.PAGE_BYTES_MAX", 1)
+    monkeypatch.setattr(inspection, "STEP_ENTRIES", 1)
     world.type("streamlog messaging vhost create v")
     for vhost, name in ("/z", "va", "/y"):
         device = Device(world, name, vhost=vhost)
@@ -208,7 +208,7 @@ def test_a_session_is_reported_before_and_while_it_is_full(overflow):
 @proves("mqtt_near_limit", "mqtt session list", "mqtt retained list")
 def test_limits_that_are_nearly_reached_are_reported(world):
     Device(world, "lamp").publish(b"m", key="lamp", retain=1)
-    hub_state(world).shares.limit, hub_state(world).retained.memory.limit = 1, 500
+    hub_state(world).session_shares.limit, hub_state(world).retained.memory.limit = 1, 500
     assert ["lamp" in world.type(each.command) for each in world.findings()] == [True, True]
 
 

@@ -10,19 +10,19 @@ from pathlib import Path
 
 import pytest
 
-from streamlog.cli.node.settings import given, options
+from streamlog.cli.node.settings import setting_parameters, settings_from_options
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.settings.node import NODE_SETTINGS, NodeConfig
-from streamlog.model.settings.setting import field_of
+from streamlog.model.settings.setting import field_name_of
 from streamlog.node.process.resolved_settings import (
-    DEFAULT,
-    Origin,
+    DEFAULT_ORIGIN,
+    SettingOrigin,
     check_settings,
-    read_file,
-    resolve,
-    unknown_variables,
+    read_settings_file,
+    resolve_settings,
+    unknown_variable_notes,
 )
-from streamlog.node.process.setting_names import flag_of, variable_of
+from streamlog.node.process.setting_names import setting_flag, setting_variable
 from tests.support.processes.forked_commands import run_forked
 
 
@@ -35,22 +35,22 @@ def run(
 
 def test_every_setting_is_an_option_with_a_variable() -> None:
     """The list of settings and the command line name the same things."""
-    offered = {option.name for option in options()}
-    assert offered == {field_of(key) for key in NODE_SETTINGS}
-    assert flag_of("election.timeout.ms") == "--election-timeout-ms"
-    assert variable_of("election.timeout.ms") == "STREAMLOG_ELECTION_TIMEOUT_MS"
+    offered = {option.name for option in setting_parameters()}
+    assert offered == {field_name_of(key) for key in NODE_SETTINGS}
+    assert setting_flag("election.timeout.ms") == "--election-timeout-ms"
+    assert setting_variable("election.timeout.ms") == "STREAMLOG_ELECTION_TIMEOUT_MS"
 
 
 def test_the_address_of_a_cluster_is_no_setting_of_a_node() -> None:
     """What clients read from the environment does not change or stop a node in the same shell."""
-    variables = {variable_of(key) for key in NODE_SETTINGS}
+    variables = {setting_variable(key) for key in NODE_SETTINGS}
     assert "STREAMLOG_BOOTSTRAP" not in variables
     assert len(variables) == len(NODE_SETTINGS)
 
 
 def test_only_what_was_given_counts() -> None:
     """Options that were not given leave room for the file and the defaults."""
-    assert given({"node_id": "3", "bootstrap": False, "rack": None}) == {
+    assert settings_from_options({"node_id": "3", "bootstrap": False, "rack": None}) == {
         "node.id": "3",
         "new.cluster": "false",
     }
@@ -63,7 +63,7 @@ def test_a_file(tmp_path: Path) -> None:
         'node.id = 2\nbootstrap = true\ncontrollers = ["1@127.0.0.1:1", "2@127.0.0.1:2"]\n'
         'bind = "127.0.0.1:2"\n[election.timeout]\nms = 900\n'
     )
-    config = resolve({}, {}, path).config
+    config = resolve_settings({}, {}, path).config
     assert config.node_id == 2
     assert config.bootstrap
     assert config.controllers == ((1, "127.0.0.1:1"), (2, "127.0.0.1:2"))
@@ -86,7 +86,7 @@ def test_files_that_are_refused(tmp_path: Path, content: str, message: str) -> N
     path = tmp_path / "node.toml"
     path.write_text(content)
     with pytest.raises(CommandFailed, match=message) as caught:
-        read_file(path)
+        read_settings_file(path)
     assert caught.value.exit_code == EXIT_USAGE
     assert str(path) in caught.value.message
 
@@ -115,22 +115,22 @@ def test_each_value_has_its_origin(tmp_path: Path) -> None:
     path = tmp_path / "node.toml"
     path.write_text("journal.files = 9\nsnapshot.records = 99\nopen.files = 64\n")
     environment = {"STREAMLOG_JOURNAL_FILES": "10", "STREAMLOG_SNAPSHOT_RECORDS": "98"}
-    resolved = resolve({"journal.files": "11", "bind": "127.0.0.1:7"}, environment, path)
+    resolved = resolve_settings({"journal.files": "11", "bind": "127.0.0.1:7"}, environment, path)
     found = {key: (each.value, each.origin) for key, each in resolved.settings.items()}
     assert list(found) == list(NODE_SETTINGS)
-    assert found["journal.files"] == ("11", Origin("flag", "--journal-files"))
+    assert found["journal.files"] == ("11", SettingOrigin("flag", "--journal-files"))
     assert found["snapshot.records"] == (
         "98",
-        Origin("environment", "STREAMLOG_SNAPSHOT_RECORDS"),
+        SettingOrigin("environment", "STREAMLOG_SNAPSHOT_RECORDS"),
     )
-    assert found["open.files"] == ("64", Origin("file", str(path)))
-    assert found["advertised"] == ("127.0.0.1:7", DEFAULT)
+    assert found["open.files"] == ("64", SettingOrigin("file", str(path)))
+    assert found["advertised"] == ("127.0.0.1:7", DEFAULT_ORIGIN)
     assert resolved.config.journal_files == 11
     assert [str(found[key][1]) for key in ("journal.files", "rack")] == [
         "flag --journal-files",
         "default",
     ]
-    changed = [key for key, each in resolved.settings.items() if each.changed]
+    changed = [key for key, each in resolved.settings.items() if each.is_changed]
     assert changed == ["bind", "journal.files", "snapshot.records", "open.files"]
 
 
@@ -139,11 +139,11 @@ def test_settings_can_be_read_again(tmp_path: Path) -> None:
     path = tmp_path / "node.toml"
     path.write_text("journal.files = 9\n")
     empty = {"STREAMLOG_JOURNAL_FILES": ""}
-    assert resolve({}, empty, path).config.journal_files == 9
+    assert resolve_settings({}, empty, path).config.journal_files == 9
     path.write_text("journal.files = 10\n")
-    assert resolve({}, empty, path).config.journal_files == 10
+    assert resolve_settings({}, empty, path).config.journal_files == 10
     path.write_text("journal.files = 8\n")
-    assert not resolve({}, empty, path).settings["journal.files"].changed
+    assert not resolve_settings({}, empty, path).settings["journal.files"].is_changed
 
 
 def test_units_are_taken_from_every_place(tmp_path: Path) -> None:
@@ -151,7 +151,7 @@ def test_units_are_taken_from_every_place(tmp_path: Path) -> None:
     path = tmp_path / "node.toml"
     path.write_text('scrub.interval.ms = "7d"\njournal.file.bytes = "32MiB"\n')
     environment = {"STREAMLOG_ELECTION_TIMEOUT_MS": "1s"}
-    resolved = resolve({"move.bytes.per.second": "unlimited"}, environment, path)
+    resolved = resolve_settings({"move.bytes.per.second": "unlimited"}, environment, path)
     config = resolved.config
     assert (config.scrub_interval_ms, config.journal_file_bytes) == (604_800_000, 32 << 20)
     assert (config.election_timeout_ms, config.move_bytes_per_second) == (1_000, 0)
@@ -166,15 +166,17 @@ def test_a_new_cluster_has_two_names(tmp_path: Path) -> None:
     path = tmp_path / "node.toml"
     for key in ("bootstrap", "new.cluster"):
         path.write_text(f"{key} = true\n")
-        assert resolve({}, {}, path).settings["new.cluster"].value == "true"
-        assert not resolve({}, {"STREAMLOG_SERVER_BOOTSTRAP": "false"}, path).config.bootstrap
-    assert resolve({}, {"STREAMLOG_NEW_CLUSTER": "true"}, None).config.bootstrap
+        assert resolve_settings({}, {}, path).settings["new.cluster"].value == "true"
+        assert not resolve_settings(
+            {}, {"STREAMLOG_SERVER_BOOTSTRAP": "false"}, path
+        ).config.bootstrap
+    assert resolve_settings({}, {"STREAMLOG_NEW_CLUSTER": "true"}, None).config.bootstrap
     (row,) = json.loads(config("show", "--bootstrap", "--changed", "-o", "json").stdout)
     assert (row["setting"], row["value"]) == ("new.cluster", "true")
     mistaken = {"STREAMLOG_BOOTSTRAP": "true"}
-    assert not resolve({}, mistaken, None).config.bootstrap
-    assert "formed with STREAMLOG_NEW_CLUSTER" in unknown_variables(mistaken)[0]
-    assert unknown_variables({"STREAMLOG_SERVER_BOOTSTRAP": "true"}) == []
+    assert not resolve_settings({}, mistaken, None).config.bootstrap
+    assert "formed with STREAMLOG_NEW_CLUSTER" in unknown_variable_notes(mistaken)[0]
+    assert unknown_variable_notes({"STREAMLOG_SERVER_BOOTSTRAP": "true"}) == []
 
 
 def test_every_problem_is_found(tmp_path: Path) -> None:
@@ -202,7 +204,7 @@ def test_variables_that_are_no_settings() -> None:
         "STREAMLOG_RACK": "r",
         "PATH": "/bin",
     }
-    (note,) = unknown_variables(environment)
+    (note,) = unknown_variable_notes(environment)
     assert note.startswith("STREAMLOG_ELECTION_TIMEOUT is not a setting; did you mean ")
     assert "STREAMLOG_ELECTION_TIMEOUT_MS" in note
 

@@ -8,7 +8,7 @@ from typing import Annotated
 import typer
 from typer.testing import CliRunner
 
-from streamlog.cli.command import Command
+from streamlog.cli.command import CliCommand
 from streamlog.cli.option_groups import OptionGroup, expand_option_groups
 
 
@@ -30,7 +30,7 @@ def search(first: bool = False, *, options: SearchOptions, last: bool = False) -
 
 def invoke(line: str):
     application = typer.Typer(rich_markup_mode=None)
-    Command("search", search).register(application)
+    CliCommand("search", search).register(application)
     return CliRunner().invoke(application, line)
 
 

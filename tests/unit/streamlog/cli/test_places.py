@@ -8,15 +8,15 @@ from typing import Any, cast
 
 import pytest
 
-from streamlog.cli.groups.reset import parse_shift, refuse_outside, shifted
-from streamlog.cli.places import Pair, bounds_of, offsets_at, parse_topics
+from streamlog.cli.groups.reset import parse_shift, refuse_out_of_range, shifted_offsets
+from streamlog.cli.places import PartitionKey, fetch_log_bounds, parse_topics, resolve_offsets
 from streamlog.cli.records.positions import parse_place
-from streamlog.cli.target import Target
+from streamlog.cli.target import TargetCluster
 from streamlog.client import Admin, OffsetAtTime, TopicPartition
-from streamlog.client.operate.places import planned
+from streamlog.client.operate.places import plan_offset_reset
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
-from streamlog.model.places import OFFSET_MAX, Place, TopicChoice
-from streamlog.tools.records.selection import pairs_of
+from streamlog.model.position_specs import OFFSET_MAX, PartitionSelection, PositionSpec
+from streamlog.tools.records.selection import selected_partitions
 from tests.support.fakes.described_group import partition
 
 NOW_MS = 1_800_000_000_000
@@ -25,22 +25,22 @@ NOW_MS = 1_800_000_000_000
 @pytest.mark.parametrize(
     ("text", "place"),
     [
-        ("earliest", Place("start")),
-        ("start", Place("start")),
-        ("latest", Place("end")),
-        ("end", Place("end")),
-        ("0", Place("offset", 0)),
-        ("120000", Place("offset", 120_000)),
-        (str(OFFSET_MAX), Place("offset", OFFSET_MAX)),
-        ("@1700000000000", Place("time", 1_700_000_000_000)),
-        ("@2026-01-31T00:00:00Z", Place("time", 1_769_817_600_000)),
-        ("@-1h", Place("time", NOW_MS - 3_600_000)),
-        ("-2h", Place("time", NOW_MS - 7_200_000)),
-        ("-5", Place("last", 5)),
-        ("-1d12h30m5s7ms", Place("time", NOW_MS - 131_405_007)),
+        ("earliest", PositionSpec("start")),
+        ("start", PositionSpec("start")),
+        ("latest", PositionSpec("end")),
+        ("end", PositionSpec("end")),
+        ("0", PositionSpec("offset", 0)),
+        ("120000", PositionSpec("offset", 120_000)),
+        (str(OFFSET_MAX), PositionSpec("offset", OFFSET_MAX)),
+        ("@1700000000000", PositionSpec("time", 1_700_000_000_000)),
+        ("@2026-01-31T00:00:00Z", PositionSpec("time", 1_769_817_600_000)),
+        ("@-1h", PositionSpec("time", NOW_MS - 3_600_000)),
+        ("-2h", PositionSpec("time", NOW_MS - 7_200_000)),
+        ("-5", PositionSpec("last", 5)),
+        ("-1d12h30m5s7ms", PositionSpec("time", NOW_MS - 131_405_007)),
     ],
 )
-def test_places(text: str, place: Place) -> None:
+def test_places(text: str, place: PositionSpec) -> None:
     """Every form of --to."""
     assert parse_place("--to", text, NOW_MS) == place
 
@@ -84,9 +84,9 @@ def test_shifts() -> None:
 def test_choices_of_topics() -> None:
     """All partitions, some, a range; in order and each once."""
     assert parse_topics(["a", "b:3,0,3", "c:2-4,7"]) == [
-        TopicChoice("a", None),
-        TopicChoice("b", (0, 3)),
-        TopicChoice("c", (2, 3, 4, 7)),
+        PartitionSelection("a", None),
+        PartitionSelection("b", (0, 3)),
+        PartitionSelection("c", (2, 3, 4, 7)),
     ]
     for bad in ("", ":1", "a:", "a:x", "a:1,", "a:-1", "a:3-1", "a:1-9999999999", "a:0-9999999"):
         with pytest.raises(CommandFailed) as caught:
@@ -100,11 +100,11 @@ class Offsets:
     """An Admin that knows logs: (start, end) by partition, and the time of each offset is its
     number."""
 
-    def __init__(self, logs: dict[Pair, tuple[int, int]]) -> None:
+    def __init__(self, logs: dict[PartitionKey, tuple[int, int]]) -> None:
         self._logs = logs
 
     async def list_offsets(
-        self, pairs: Sequence[Pair], position: str | int
+        self, pairs: Sequence[PartitionKey], position: str | int
     ) -> dict[TopicPartition, OffsetAtTime]:
         found = {}
         for pair in pairs:
@@ -120,7 +120,7 @@ class Offsets:
 
 LOGS = {("a", 0): (10, 100), ("a", 1): (0, 0), ("b", 0): (50, 60)}
 ADMIN = cast("Admin", Offsets(LOGS))
-TARGET = Target(("127.0.0.1:1",), "nowhere")
+TARGET = TargetCluster(("127.0.0.1:1",), "nowhere")
 KNOWN = (
     partition("a", 0, offset=20, member="m1"),
     partition("a", 1, offset=None, member="m2"),
@@ -132,46 +132,46 @@ def test_the_place_is_looked_up_in_each_log() -> None:
     """Its start, its end, an offset as it is, a time within what the log holds."""
 
     async def main() -> None:
-        assert await bounds_of(ADMIN, list(LOGS)) == LOGS
+        assert await fetch_log_bounds(ADMIN, list(LOGS)) == LOGS
         starts = {pair: start for pair, (start, _) in LOGS.items()}
-        assert await offsets_at(ADMIN, TARGET, Place("start"), LOGS) == starts
+        assert await resolve_offsets(ADMIN, TARGET, PositionSpec("start"), LOGS) == starts
         ends = {pair: end for pair, (_, end) in LOGS.items()}
-        assert await offsets_at(ADMIN, TARGET, Place("end"), LOGS) == ends
-        same = await offsets_at(ADMIN, TARGET, Place("offset", 57), LOGS)
+        assert await resolve_offsets(ADMIN, TARGET, PositionSpec("end"), LOGS) == ends
+        same = await resolve_offsets(ADMIN, TARGET, PositionSpec("offset", 57), LOGS)
         assert same == dict.fromkeys(LOGS, 57)
-        by_time = await offsets_at(ADMIN, TARGET, Place("time", 57), LOGS)
+        by_time = await resolve_offsets(ADMIN, TARGET, PositionSpec("time", 57), LOGS)
         assert by_time == {("a", 0): 57, ("a", 1): 0, ("b", 0): 57}
-        pairs = await pairs_of(ADMIN, parse_topics(["b", "a:1"]))
+        pairs = await selected_partitions(ADMIN, parse_topics(["b", "a:1"]))
         assert pairs == [("b", 0), ("a", 1)]
         with pytest.raises(CommandFailed, match="a has partitions 0 to 1, not 7"):
-            await pairs_of(ADMIN, parse_topics(["a:1,7"]))
+            await selected_partitions(ADMIN, parse_topics(["a:1,7"]))
 
     asyncio.run(main())
 
 
 def test_a_plan_tells_what_changes() -> None:
     """Old and new offset, by how much, whose it is."""
-    rows = planned(KNOWN, LOGS, {("a", 0): 10, ("a", 1): 0, ("b", 0): 55})
+    rows = plan_offset_reset(KNOWN, LOGS, {("a", 0): 10, ("a", 1): 0, ("b", 0): 55})
     assert [(row["offset"], row["new_offset"], row["change"]) for row in rows] == [
         (20, 10, -10),
         (None, 0, None),
         (55, 55, 0),
     ]
     assert [row["member"] for row in rows] == ["m1", "m2", None]
-    (new,) = planned((), {("t", 0): (0, 7)}, {("t", 0): 5})
+    (new,) = plan_offset_reset((), {("t", 0): (0, 7)}, {("t", 0): 5})
     assert (new["offset"], new["new_offset"]) == (None, 5)
 
 
 def test_an_offset_that_a_log_does_not_have_is_refused() -> None:
     """By name and range, for the first few; exit code as for other failures."""
     with pytest.raises(CommandFailed) as caught:
-        refuse_outside({("a", 0): 9, ("a", 1): 1, ("b", 0): 55}, LOGS)
+        refuse_out_of_range({("a", 0): 9, ("a", 1): 1, ("b", 0): 55}, LOGS)
     assert caught.value.exit_code == 1
     assert "9 of a/0 (it has 10 to 100), 1 of a/1 (it has 0 to 0)" in caught.value.message
     many = {("t", number): (0, 0) for number in range(8)}
     with pytest.raises(CommandFailed, match="and 3 more"):
-        refuse_outside(dict.fromkeys(many, 5), many)
-    refuse_outside(dict.fromkeys(many, 0), many)
+        refuse_out_of_range(dict.fromkeys(many, 5), many)
+    refuse_out_of_range(dict.fromkeys(many, 0), many)
 
 
 @pytest.mark.parametrize(
@@ -188,6 +188,6 @@ def test_a_shift_stays_within_the_log(
     by: int, wanted: dict[str, int], capsys: pytest.CaptureFixture[str]
 ) -> None:
     """Where nothing was committed there is nothing to shift, which is told."""
-    rows = planned(KNOWN, LOGS, shifted(KNOWN, LOGS, by))
+    rows = plan_offset_reset(KNOWN, LOGS, shifted_offsets(KNOWN, LOGS, by))
     assert {row["topic"]: row["new_offset"] for row in rows} == wanted
     assert "1 partition without a committed offset, such as a/1" in capsys.readouterr().err

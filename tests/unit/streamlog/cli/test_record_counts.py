@@ -7,7 +7,7 @@ import pytest
 
 from jepsen_like.sim.ports.scheduler import silence
 from streamlog.model.command_failure import CommandFailed
-from streamlog.tools.console.cluster import _storage
+from streamlog.tools.console.cluster import _collect_storage
 from tests.support.simulated.doctor_world import DoctorWorld
 
 PAIR = ("orders", 0)
@@ -31,7 +31,7 @@ def counts(world):
     topic = json.loads(world.type("streamlog topic describe orders -o json"))
     status = json.loads(world.type("streamlog cluster status -o json"))
     (found,) = {(each["records"], each["records_at_most"]) for each in (topic, status)}
-    stored = world.complete(_storage(world.admin)).topics["orders"]
+    stored = world.complete(_collect_storage(world.admin)).topics["orders"]
     assert (stored.offsets if stored.is_exact else None, stored.offsets) == found
     return found
 

@@ -7,7 +7,7 @@ import pytest
 
 from streamlog.client import Admin
 from streamlog.files.small_files import UnusableFile
-from streamlog.model.cluster_version import STREAMS
+from streamlog.model.cluster_version import VERSION_WITH_STREAMS
 from streamlog.model.command_failure import CommandFailed
 from streamlog.model.messaging.arguments import QueueOptions, queue_options
 from streamlog.model.messaging.conditions import SQL_FILTER
@@ -77,7 +77,7 @@ def test_an_interrupted_change_of_a_rule_leaves_no_gap(world, monkeypatch, step)
     client.publish(b"m", exchange="events", headers={"colour": "red"})
     assert "removed old rule 'r'" in world.type(f"streamlog {APPLY}")
     assert client.drain(RED) == [b"m"]
-    assert len(client.bindings("events", RED)) == 1
+    assert len(client.list_bindings("events", RED)) == 1
 
 
 def test_a_conflict_changes_nothing(world):
@@ -144,7 +144,7 @@ def test_the_doctor_does_not_advise_deleting_a_dead_letter_queue(world):
     world.run(310)
     (found,) = world.finds("messages_without_consumers")
     world.type(f"{found.command} --yes")
-    assert client.count(name).messages == 0
+    assert client.count_queue(name).messages == 0
 
 
 def test_only_new_queues_have_their_arguments_checked(world):
@@ -155,7 +155,7 @@ def test_only_new_queues_have_their_arguments_checked(world):
 
 
 def test_an_older_cluster_refuses_entities_and_rules(monkeypatch, request):
-    release_with(monkeypatch, STREAMS - 1)
+    release_with(monkeypatch, VERSION_WITH_STREAMS - 1)
     world = request.getfixturevalue("world")
     write()
     assert "need cluster version 16" in world.refusal(APPLY)

@@ -6,19 +6,23 @@ from typing import Any
 
 import pytest
 
-from streamlog.cli.target import Target
-from streamlog.cli.topics.trim import new_starts
+from streamlog.cli.target import TargetCluster
+from streamlog.cli.topics.trim import resolve_new_start_offsets
 from streamlog.model.command_failure import CommandFailed
-from streamlog.model.places import Place
+from streamlog.model.position_specs import PositionSpec
 
 
-async def planned(place: Place, partitions: list[int] | None = None) -> list[int]:
+async def planned(place: PositionSpec, partitions: list[int] | None = None) -> list[int]:
     """Where partitions begin that end at 4, 2 and 7."""
     bounds = {("old", number): each for number, each in enumerate([(0, 4), (1, 2), (0, 7)])}
     chosen = {pair: bounds[pair] for pair in bounds if not partitions or pair[1] in partitions}
     admin: Any = None
     return list(
-        (await new_starts(admin, Target(("127.0.0.1:1",), "nowhere"), chosen, place)).values()
+        (
+            await resolve_new_start_offsets(
+                admin, TargetCluster(("127.0.0.1:1",), "nowhere"), chosen, place
+            )
+        ).values()
     )
 
 
@@ -30,7 +34,7 @@ async def test_an_offset_in_the_log(
     offset: int, partitions: list[int] | None, starts: list[int]
 ) -> None:
     """Each partition begins there afterwards; one that begins behind it stays as it is."""
-    assert await planned(Place("offset", offset), partitions) == starts
+    assert await planned(PositionSpec("offset", offset), partitions) == starts
 
 
 @pytest.mark.parametrize(
@@ -46,11 +50,11 @@ async def test_an_offset_beyond_the_end_is_refused(
 ) -> None:
     """Once it let go of everything. Of several partitions, one that ends before it is enough."""
     with pytest.raises(CommandFailed) as caught:
-        await planned(Place("offset", offset), partitions)
+        await planned(PositionSpec("offset", offset), partitions)
     assert f"offset {offset} is out of range: {ranges}" in caught.value.message
     assert "--before end" in caught.value.message
 
 
 async def test_everything_goes_when_asked_for() -> None:
     """The end of each partition is its own."""
-    assert await planned(Place("end")) == [4, 2, 7]
+    assert await planned(PositionSpec("end")) == [4, 2, 7]

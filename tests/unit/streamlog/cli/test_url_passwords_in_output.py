@@ -34,7 +34,7 @@ TEXTS = [
 )
 def test_a_command_shows_the_url_without_its_login(words, monkeypatch, capsys):
     monkeypatch.setattr(sys, "argv", ["streamlog", *words.split()])
-    monkeypatch.setattr("streamlog.client.connections.process.await_grpc_end", lambda: None)
+    monkeypatch.setattr("streamlog.client.connections.process.wait_for_grpc_shutdown", lambda: None)
     with suppress(SystemExit):
         main()
     shown = "".join(capsys.readouterr())
@@ -58,7 +58,7 @@ def test_the_log_has_no_password_in_values_keys_or_tracebacks(text, as_json):
 
 
 def test_the_debug_bundle_has_no_password():
-    content = debug_bundle.zipped(
+    content = debug_bundle.zip_bundle(
         {"log": "\n".join(TEXTS), "settings.json": dict.fromkeys(TEXTS, URL)}
     )
     with zipfile.ZipFile(BytesIO(content)) as archive:

@@ -8,7 +8,7 @@ import pytest
 from streamlog.client import Producer
 from streamlog.client.arguments import (
     check_range,
-    milliseconds,
+    checked_time_ms,
     topic_name,
     topic_partition,
     topic_partitions,
@@ -41,11 +41,11 @@ from tests.support.fakes.fake_nodes import TOPIC, FakeCluster
         (lambda: check_range("x", 1, 5, 9, zero=True), ValueError, "allowed are 0 and 5 to 9"),
         (lambda: check_range("x", 0, 5, 9, none=True), ValueError, "allowed are None and 5 to 9"),
         (
-            lambda: milliseconds("timestamp_ms", 1.5),
+            lambda: checked_time_ms("timestamp_ms", 1.5),
             TypeError,
             "timestamp_ms is 1.5, of type float",
         ),
-        (lambda: milliseconds("start", datetime(2026, 1, 1)), ValueError, "has no time zone"),  # noqa: DTZ001
+        (lambda: checked_time_ms("start", datetime(2026, 1, 1)), ValueError, "has no time zone"),  # noqa: DTZ001
     ],
 )
 def test_a_wrong_argument_is_named(call, kind, text) -> None:
@@ -67,8 +67,8 @@ def test_partitions_come_as_pairs_or_as_one_collection_of_them() -> None:
 
 def test_a_time_is_milliseconds_or_a_datetime_with_a_zone() -> None:
     """One call for all arguments that are times."""
-    assert milliseconds("start", 1_767_225_600_000) == 1_767_225_600_000
-    assert milliseconds("start", datetime(2026, 1, 1, tzinfo=UTC)) == 1_767_225_600_000
+    assert checked_time_ms("start", 1_767_225_600_000) == 1_767_225_600_000
+    assert checked_time_ms("start", datetime(2026, 1, 1, tzinfo=UTC)) == 1_767_225_600_000
     check_range("max_block_ms", None, 0, 5, none=True)
 
 

@@ -8,7 +8,7 @@ from functools import partial
 
 import pytest
 
-from streamlog.client.callbacks import notify, own_error
+from streamlog.client.callbacks import as_application_error, call_and_log_errors
 
 
 def told(place, error):
@@ -20,7 +20,7 @@ def test_an_error_is_logged_with_its_traceback_and_named_callback(
     callback, caplog: pytest.LogCaptureFixture
 ) -> None:
     """The caller goes on."""
-    notify(callback, "here", None)
+    call_and_log_errors(callback, "here", None)
     (record,) = caplog.records
     assert (record.getMessage(), record.levelno) == ("callback_failed", logging.ERROR)
     assert vars(record)["callback"] == "told"
@@ -33,7 +33,7 @@ def test_a_coroutine_function_is_named(caplog: pytest.LogCaptureFixture) -> None
     async def store(place, error):
         raise AssertionError
 
-    notify(store, "here", None)
+    call_and_log_errors(store, "here", None)
     assert "store returned a coroutine, which nobody awaits here" in caplog.text
 
 
@@ -43,7 +43,7 @@ def test_a_cancellation_of_its_own_does_not_cancel_the_client() -> None:
     def cancelled() -> None:
         raise asyncio.CancelledError
 
-    notify(cancelled)
+    call_and_log_errors(cancelled)
 
 
 @pytest.mark.parametrize("end", [SystemExit, KeyboardInterrupt])
@@ -54,7 +54,7 @@ def test_what_is_to_end_the_program_passes(end: type[BaseException]) -> None:
         raise end
 
     with pytest.raises(end):
-        notify(leave)
+        call_and_log_errors(leave)
 
 
 async def test_a_cancelled_task_is_told_from_a_function_that_cancels_itself() -> None:
@@ -65,7 +65,7 @@ async def test_a_cancelled_task_is_told_from_a_function_that_cancels_itself() ->
         try:
             await work
         except BaseException as raised:
-            found.append(own_error(raised))
+            found.append(as_application_error(raised))
 
     async def cancelled_inside() -> None:
         raise asyncio.CancelledError

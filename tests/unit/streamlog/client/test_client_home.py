@@ -10,7 +10,7 @@ from collections.abc import Callable
 import pytest
 
 from streamlog.client import Consumer, Producer, WrongUse
-from streamlog.client.home import Home
+from streamlog.client.loop_guard import LoopGuard
 from tests.support.fakes.fake_nodes import TOPIC, FakeCluster
 
 
@@ -56,7 +56,7 @@ async def test_another_thread_may_not_read() -> None:
 
 def test_another_loop_is_refused() -> None:
     """asyncio.run twice: the second loop knows nothing of the first one's connections."""
-    home = Home("producer")
+    home = LoopGuard("producer")
 
     async def use() -> None:
         home.check()
@@ -69,12 +69,12 @@ def test_another_loop_is_refused() -> None:
 def test_no_loop_is_refused() -> None:
     """Scripts are told what to use."""
     with pytest.raises(WrongUse, match=r"streamlog\.client\.sync"):
-        Home("consumer").check()
+        LoopGuard("consumer").check()
 
 
 def test_a_fork_is_refused() -> None:
     """A child inherits what it can not use; it is told so, and the parent goes on."""
-    home = Home("producer")
+    home = LoopGuard("producer")
 
     async def fork() -> int:
         home.check()
@@ -85,7 +85,7 @@ def test_a_fork_is_refused() -> None:
             words = b"nothing was raised"
             try:
                 if home.thread != threading.get_ident():
-                    raise home.elsewhere()
+                    raise home.wrong_thread_error()
                 home.check()
             except WrongUse as error:
                 words = str(error).encode()

@@ -5,7 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from streamlog.client import Split
-from streamlog.client.micro_batches import advance, between, losses
+from streamlog.client.micro_batches import describe_data_loss, next_position, splits_between
 
 
 def split(start, end, partition=0, topic_id=1, cluster_id="c"):
@@ -20,16 +20,16 @@ def offsets(splits):
 def test_each_offset_is_in_one_micro_batch_and_each_is_as_full_as_allowed(sizes, limit):
     logs = [split(7, 7 + size, partition) for partition, size in enumerate(sizes)]
     position, read = [], []
-    while (following := advance(position, logs, limit)) != position:
-        batch = offsets(between(position, following))
+    while (following := next_position(position, logs, limit)) != position:
+        batch = offsets(splits_between(position, following))
         assert len(batch) == min(limit, sum(sizes) - len(read))
         position, read = following, read + batch
-    assert sorted(read) == offsets(logs) == offsets(between([], position))
+    assert sorted(read) == offsets(logs) == offsets(splits_between([], position))
 
 
 def test_a_busy_partition_does_not_starve_others():
     logs = [split(0, 10**9), split(0, 50, 1), split(0, 2, 2)]
-    assert [each.end for each in advance([], logs, 22)] == [10, 10, 2]
+    assert [each.end for each in next_position([], logs, 22)] == [10, 10, 2]
 
 
 @pytest.mark.parametrize(
@@ -43,9 +43,9 @@ def test_a_busy_partition_does_not_starve_others():
     ],
 )
 def test_losses_are_found(logs, text):
-    [loss] = losses([split(0, 5)], logs)
+    [loss] = describe_data_loss([split(0, 5)], logs)
     assert text in loss
 
 
 def test_what_was_read_may_go_and_a_further_topic_may_be_old():
-    assert losses([split(0, 5)], [split(5, 5), split(70, 90, topic_id=2)]) == []
+    assert describe_data_loss([split(0, 5)], [split(5, 5), split(70, 90, topic_id=2)]) == []

@@ -26,14 +26,14 @@ def test_two_threads_that_end_an_object_wait_for_the_same_end(monkeypatch):
     async def end():
         ends.append("begun")
         if not asked:
-            asked.append(calls.end_in_background())
+            asked.append(calls.close_in_background())
             asked_again.set()
 
     caller = threading.current_thread()
-    calls.ends_by(keeper, end)
+    calls.register_finalizer(keeper, end)
     monkeypatch.setattr(asyncio, "run_coroutine_threadsafe", schedule_and_lose_the_cpu)
     try:
-        for ending in (calls.end_in_background(), *asked):
+        for ending in (calls.close_in_background(), *asked):
             ending.result(PATIENCE_S)
     finally:
         keeper.close()

@@ -24,18 +24,18 @@ from replication.types import (
     METADATA_GROUP,
     DirectoryId,
     GroupId,
-    HeardJournal,
     LogPosition,
     NodeId,
+    PeerJournalPosition,
 )
 from streamlog.cluster.calls import PeerChannels
 from streamlog.cluster.cluster import Cluster
-from streamlog.cluster.discovery import CLAIM_WAIT_MS, Claims, Discovery
+from streamlog.cluster.discovery import CLAIM_WAIT_MS, ClusterDiscovery, MembershipClaimQueue
 from streamlog.cluster.local_state import LocalStateFile
 from streamlog.cluster.metadata.records import RegisterNode
 from streamlog.cluster.metadata.state import Topic
 from streamlog.cluster.view import ClusterView
-from streamlog.model.cluster_version import NEWEST
+from streamlog.model.cluster_version import NEWEST_VERSION
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.live import LiveSettings
 from streamlog.model.settings.node import NodeConfig
@@ -70,7 +70,7 @@ class Node:
         self.view = ClusterView(config)
         self.failures: list[Exception] = []
         self.joined: list[int] = []
-        self.claims = Claims()
+        self.claims = MembershipClaimQueue()
         self.host = self.run(self._host())
         self.cluster = self.run(self._cluster())
         self.run(self.network.listen(f"{self.name}:1", self.cluster.services()))
@@ -392,7 +392,7 @@ def test_a_blank_only_controller_that_a_cluster_claims_bootstraps_nothing(
     blank = world.node(1, ONE, bootstrap=True)
     blank.begin()
     world.sleep(after_ms / 1_000)
-    blank.claims.heard(MembershipClaim(NodeId(2), 0xBAD))
+    blank.claims.add(MembershipClaim(NodeId(2), 0xBAD))
     world.wait(blank.starting.done)
     error = blank.starting.exception()
     assert isinstance(error, StreamlogError)
@@ -414,10 +414,10 @@ def test_the_only_node_of_a_cluster_that_another_one_claims_stops(
     """Nobody could tell it before: an error names both clusters, and the node ends."""
     (node,) = world.started(world.node(1, ONE, bootstrap=True))
     own = node.view.cluster_id
-    node.claims.heard(MembershipClaim(NodeId(2), own))
+    node.claims.add(MembershipClaim(NodeId(2), own))
     world.sleep(1)
     assert not node.failures
-    node.claims.heard(MembershipClaim(NodeId(2), 0xBAD))
+    node.claims.add(MembershipClaim(NodeId(2), 0xBAD))
     world.wait(lambda: bool(node.failures))
     (error,) = node.failures
     assert isinstance(error, StreamlogError)
@@ -438,7 +438,7 @@ def test_a_claim_does_not_end_a_cluster_of_several(
     """It is an error in the log, once for each that claims."""
     first = world.three()[0]
     for _ in range(3):
-        first.claims.heard(MembershipClaim(NodeId(2), 0xBAD))
+        first.claims.add(MembershipClaim(NodeId(2), 0xBAD))
     world.sleep(5)
     assert not first.failures
     assert caplog.messages.count("claimed_by_another_cluster") == 1
@@ -615,13 +615,13 @@ def registration(node: Node, boot_id: int, at_ms: int) -> RegisterNode:
         registered.directory_id,
         boot_id,
         registered.registered_at_ms + at_ms,
-        supported_version=NEWEST,
+        supported_version=NEWEST_VERSION,
     )
 
 
-def discovery_of(node: Node, config: NodeConfig, identity: FakeIdentity) -> Discovery:
+def discovery_of(node: Node, config: NodeConfig, identity: FakeIdentity) -> ClusterDiscovery:
     """Of another process, n9, which asks about `identity`."""
-    return Discovery(
+    return ClusterDiscovery(
         config,
         identity,
         5,
@@ -630,7 +630,7 @@ def discovery_of(node: Node, config: NodeConfig, identity: FakeIdentity) -> Disc
         local=LocalStateFile(SimDisk()),
         channels=PeerChannels(SimNetwork(node.world.net, "n9", node.loop, 9)),
         random=node.world.random,
-        claims=Claims(),
+        claims=MembershipClaimQueue(),
     )
 
 
@@ -639,14 +639,14 @@ def test_a_second_process_of_an_identity_waits_and_is_refused(world: World) -> N
     dead, the second goes on."""
     nodes = world.three()
     world.groups.boots[nodes[2].node_id] = 77
-    error = refusal(nodes[2], nodes[2].cluster.refuse_duplicate())
+    error = refusal(nodes[2], nodes[2].cluster.refuse_duplicate_identity())
     assert error.reason is Reason.IDENTITY_IN_USE
     assert "another process runs as node 3" in error.message
     assert "n1:1, n2:1" in error.message
     assert "a node id that was never used" in error.message
-    register = nodes[0].cluster._forwarding.execute(registration(nodes[2], 78, 1), 1_000)
+    register = nodes[0].cluster._forwarder.execute(registration(nodes[2], 78, 1), 1_000)
     assert refusal(nodes[0], register).reason is Reason.IDENTITY_IN_USE
-    waiting = nodes[2].loop.create_task(nodes[2].cluster.refuse_duplicate())
+    waiting = nodes[2].loop.create_task(nodes[2].cluster.refuse_duplicate_identity())
     world.sleep(0.3)
     assert not waiting.done()
     world.groups.boots.clear()
@@ -658,13 +658,13 @@ def test_a_node_of_another_cluster_is_no_duplicate(world: World) -> None:
     process nor its journal means this one."""
     nodes = world.three()
     world.groups.boots[nodes[2].node_id] = 77
-    world.groups.heard[nodes[2].node_id] = HeardJournal(77, 700)
+    world.groups.heard[nodes[2].node_id] = PeerJournalPosition(77, 700)
     own = FakeIdentity(nodes[2].node_id, DirectoryId(9), nodes[2].view.cluster_id)
     other = discovery_of(nodes[2], nodes[2].config, replace(own, cluster_id=5))
-    assert nodes[2].run(other.refuse_duplicate()) == 0
+    assert nodes[2].run(other.refuse_duplicate_identity()) == 0
     world.groups.boots.clear()
     same = discovery_of(nodes[2], nodes[2].config, own)
-    assert nodes[2].run(same.refuse_duplicate()) == 700
+    assert nodes[2].run(same.refuse_duplicate_identity()) == 700
 
 
 def test_the_last_life_of_a_node_is_forgotten_in_time(world: World) -> None:
@@ -673,7 +673,7 @@ def test_the_last_life_of_a_node_is_forgotten_in_time(world: World) -> None:
     nodes[2].crash()
     world.groups.boots[nodes[2].node_id] = 77
     again = nodes[2].again(heartbeat_interval_ms=20, election_timeout_ms=200)
-    waiting = again.loop.create_task(again.cluster.refuse_duplicate())
+    waiting = again.loop.create_task(again.cluster.refuse_duplicate_identity())
     world.sleep(4)
     assert not waiting.done()
     world.groups.boots.clear()
@@ -685,15 +685,15 @@ def test_the_only_controller_is_asked_where_it_is_listed(world: World) -> None:
     (node,) = world.started(world.node(1, ONE, bootstrap=True))
     copied = NodeConfig(node_id=1, bind="n9:1", insecure=True, controllers=ONE)
     copy = discovery_of(node, copied, FakeIdentity(node.node_id, DirectoryId(node.directory_id)))
-    assert refusal(node, copy.refuse_duplicate()).reason is Reason.IDENTITY_IN_USE
+    assert refusal(node, copy.refuse_duplicate_identity()).reason is Reason.IDENTITY_IN_USE
     other = discovery_of(node, copied, FakeIdentity(node.node_id, DirectoryId(9)))
-    node.run(other.refuse_duplicate())
+    node.run(other.refuse_duplicate_identity())
 
 
 def test_a_node_whose_registration_is_overtaken_stops(world: World) -> None:
     """A later start of the same directory: one of the two must go, and it is the earlier one."""
     nodes = world.three()
-    nodes[0].run(nodes[0].cluster._forwarding.execute(registration(nodes[2], 78, 1), 1_000))
+    nodes[0].run(nodes[0].cluster._forwarder.execute(registration(nodes[2], 78, 1), 1_000))
     world.wait(lambda: bool(nodes[2].failures), 5)
     (failure,) = nodes[2].failures
     assert isinstance(failure, StreamlogError)
@@ -704,8 +704,8 @@ def test_a_node_whose_registration_is_overtaken_stops(world: World) -> None:
 def test_a_registration_of_an_earlier_start_that_comes_late_changes_nothing(world: World) -> None:
     """The request of a process that died meanwhile: the one that lives registers again."""
     nodes = world.three()
-    nodes[0].run(nodes[0].cluster._forwarding.execute(registration(nodes[2], 78, -1), 1_000))
-    world.wait(lambda: nodes[2].cluster.registered, 5)
+    nodes[0].run(nodes[0].cluster._forwarder.execute(registration(nodes[2], 78, -1), 1_000))
+    world.wait(lambda: nodes[2].cluster.is_registered, 5)
     node = nodes[0].view.node(nodes[2].node_id)
     assert node is not None
     world.wait(lambda: getattr(nodes[0].view.node(nodes[2].node_id), "address", "") == "n3:1", 5)

@@ -79,7 +79,7 @@ def test_many_partitions_have_leaders_soon(world: World) -> None:
 
 @pytest.mark.parametrize("world", [5], indirect=True)
 def test_a_node_that_stops_hands_over_all_it_leads(world: World) -> None:
-    """Every partition has another leader when `leave` returns, and no election was waited for."""
+    """Every partition has another leader when `hand_over_all` returns, and no election was waited for."""
     world.boot(1, 2, 3)
     world.wait(lambda: all(len(node.view.nodes()) == 3 for node in world.nodes.values()))
     topic = world.nodes[2].run(world.nodes[2].cluster.create_topic("a", partition_count=90))
@@ -90,7 +90,7 @@ def test_a_node_that_stops_hands_over_all_it_leads(world: World) -> None:
     world.wait(lambda: all(len({*group.replica_progress().values()}) <= 1 for group in groups))
     begun = world.scheduler.now
     assert 1 in leaders(world, topic).values()
-    assert node.run(node.cluster.leadership.leave(5_000)) == 0
+    assert node.run(node.cluster.leadership.hand_over_all(5_000)) == 0
     assert world.scheduler.now - begun < node.config.election_timeout_ms / 1_000
     world.wait(lambda: None not in leaders(world, topic).values())
     after = leaders(world, topic)
@@ -108,7 +108,7 @@ def test_handing_over_gives_up_when_nobody_can_take_over(world: World) -> None:
     for node_id in (2, 3):
         world.cut_power(node_id)
     node, begun = world.nodes[1], world.scheduler.now
-    node.run(node.cluster.leadership.leave(700))
+    node.run(node.cluster.leadership.hand_over_all(700))
     assert world.scheduler.now - begun <= 0.71
     world.boot(2, 3)
 

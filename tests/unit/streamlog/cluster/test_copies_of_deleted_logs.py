@@ -46,7 +46,7 @@ class World(NodeWorld):
         for number in self.numbers:
             if self.node(number).is_serving:
                 group = self.parts(number).raft.groups[METADATA_GROUP]
-                if group.role is Role.LEADER and group.established:
+                if group.role is Role.LEADER and group.is_established_leader:
                     return number
         return None
 
@@ -120,12 +120,12 @@ class World(NodeWorld):
         return [number for number in self.numbers if self.node(number).life is not None]
 
     def scrub(self) -> None:
-        self.do(self.rotten, self.parts(self.rotten).cluster.scrubber.round())
+        self.do(self.rotten, self.parts(self.rotten).cluster.scrubber.run_round())
 
     def find_damage(self) -> None:
         """There is one, and scrubbing finds it."""
         self.scrub()
-        assert self.parts(self.rotten).store.damage.found == 1
+        assert self.parts(self.rotten).store.damage.reported_count == 1
 
     def until_repaired(self, damaged_end: int) -> None:
         """No damage is open, the log begins behind it, and the node knows what the others know."""
@@ -133,7 +133,7 @@ class World(NodeWorld):
         def is_repaired() -> bool:
             first, *others = self.states()
             return (
-                not self.parts(self.rotten).store.damage.open
+                not self.parts(self.rotten).store.damage.unrepaired
                 and self.log(self.rotten).start.end >= damaged_end
                 and first is not None
                 and all(first == other for other in others)
@@ -150,7 +150,7 @@ class World(NodeWorld):
         self.create_topic("led-again")
         self.wait(lambda: all(self.view_has(number, "led-again") for number in self.alive()))
         self.scrub()
-        assert self.parts(self.rotten).store.damage.found == 0
+        assert self.parts(self.rotten).store.damage.reported_count == 0
 
     def view_has(self, number: int, name: str) -> bool:
         return self.parts(number).cluster.view.topic(name) is not None
@@ -166,7 +166,7 @@ class World(NodeWorld):
         """In this life."""
         life = self.node(self.rotten).life
         assert life is not None
-        return life.node.parts is not None and bool(life.node.parts.store.damage.found)
+        return life.node.parts is not None and bool(life.node.parts.store.damage.reported_count)
 
 
 def is_segment(path: str) -> bool:
@@ -235,7 +235,7 @@ def test_a_snapshot_that_can_not_be_read_is_written_anew(
     store = world.parts(world.rotten).store
     world.find_damage()
     world.until_repaired(log.start.end)
-    assert (store.damage.repaired, log.generation) == (1, 1)
+    assert (store.damage.repaired_count, log.generation) == (1, 1)
     world.check_in_use()
 
 
@@ -250,7 +250,7 @@ def test_a_snapshot_takes_the_place_of_what_nobody_has(world: World, *, leads: b
     log, store = world.log(world.rotten), world.parts(world.rotten).store
     world.find_damage()
     world.until_repaired(damaged_end)
-    assert (store.damage.repaired, log.generation) == (0, 1)
+    assert (store.damage.repaired_count, log.generation) == (0, 1)
     world.check_in_use()
 
 

@@ -58,12 +58,12 @@ def test_controllers_that_are_nowhere_are_named_within_seconds(world):
     world.cluster.kill(world.node(1), power_cut=False)
     world.cluster.start(world.node(1))
     world.run(15)
-    detail = world.node(1).life.node.problems.open[Problem.CONTROLLERS_UNREACHABLE]
+    detail = world.node(1).life.node.problems.current[Problem.CONTROLLERS_UNREACHABLE]
     assert "correct controllers on every node" in detail
     assert world.node(2).address in detail
     for number in (2, 3):
         world.cluster.start(world.node(number))
-    world.wait(lambda: not world.node(1).life.node.problems.open)
+    world.wait(lambda: not world.node(1).life.node.problems.current)
 
 
 class Four(NodeWorld):
@@ -82,7 +82,7 @@ def test_a_removed_node_ends_and_says_why(world):
     def on_first(work):
         return world.scheduler.complete(world.node(1).life.loop.create_task(work), 60)
 
-    on_first(operations.set_condition(NodeId(4), NodeCondition.DRAINING))
+    on_first(operations.set_node_condition(NodeId(4), NodeCondition.DRAINING))
     world.run(5)
     assert world.node(4).life.node.failure is None
     on_first(operations.remove_node(NodeId(4)))

@@ -19,8 +19,8 @@ from replication.types import (
     ReplicaId,
 )
 from streamlog.cluster.calls import PeerChannels
-from streamlog.cluster.executor import Executed, encode_executed
-from streamlog.cluster.forwarding import Forwarding
+from streamlog.cluster.executor import CommandResult, encode_command_result
+from streamlog.cluster.forwarding import CommandForwarder
 from streamlog.cluster.metadata.records import CreateTopic
 from streamlog.cluster.metadata.state import BootstrapRecord
 from streamlog.cluster.v1 import cluster_service_pb2 as pb
@@ -63,7 +63,7 @@ class _Channels(PeerChannels):
         caller = pb.ExecuteRequest.FromString(request).cluster_id_low
         if caller != bootstrap_record.cluster_id:
             raise StreamlogError(Reason.CLUSTER_MISMATCH, "the caller belongs to another cluster")
-        return encode_executed(Executed(0, bootstrap_record))  # type: ignore[arg-type]
+        return encode_command_result(CommandResult(0, bootstrap_record))  # type: ignore[arg-type]
 
 
 def _config(node_id: int, controllers: Sequence[int]) -> NodeConfig:
@@ -92,7 +92,7 @@ class _Host:
 class _Follower:
     """An executor that does not lead."""
 
-    leads = False
+    is_leader = False
 
 
 class _Clock:
@@ -105,10 +105,10 @@ class _Clock:
         return self.now_ms
 
 
-async def _create_topic(config: NodeConfig, host: _Host, channels: _Channels) -> Executed:
+async def _create_topic(config: NodeConfig, host: _Host, channels: _Channels) -> CommandResult:
     view = ClusterView(config)
-    view.joined(OURS.cluster_id)
-    forwarding = Forwarding(
+    view.set_cluster_id(OURS.cluster_id)
+    forwarding = CommandForwarder(
         config,
         view=view,
         host=host,  # type: ignore[arg-type]

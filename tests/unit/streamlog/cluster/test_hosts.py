@@ -9,7 +9,7 @@ import pytest
 from jepsen_like.sim.ports.scheduler import silence
 from streamlog.client import ClientError
 from streamlog.cluster import membership_rules
-from streamlog.model.cluster_version import HOSTS
+from streamlog.model.cluster_version import VERSION_WITH_HOSTS
 from streamlog.model.command_failure import CommandFailed
 from streamlog.protocols.kafka.messages import alter_partition_reassignments as reassign
 from tests.support.doctor_commands import proves
@@ -99,7 +99,7 @@ def test_maintenance_and_drain_take_a_whole_host(on_hosts):
     world.type("streamlog node maintenance a off")
     assert "host a is empty" in world.type("streamlog node drain a")
     assert listed(world, "condition") == ["draining", *["active"] * 3, "draining"]
-    assert not world.parts(2).cluster.view.state.node_groups(1, 5)
+    assert not world.parts(2).cluster.view.state.partitions_on_nodes(1, 5)
     world.type("streamlog node undrain a")
     assert listed(world, "condition") == ["active"] * 5
     for line in ("drain 5", "maintenance a on", "maintenance a off"):
@@ -112,7 +112,7 @@ def test_maintenance_and_drain_take_a_whole_host(on_hosts):
 @proves("controllers_share_host", "cluster controllers")
 def test_hosts_that_are_named_later_are_reported_and_fixed(on_hosts, monkeypatch):
     """The names are stored only once the cluster version allows it, without another restart."""
-    monkeypatch.setattr(membership_rules, "NEWEST", HOSTS - 1)
+    monkeypatch.setattr(membership_rules, "NEWEST_VERSION", VERSION_WITH_HOSTS - 1)
     world = on_hosts("----")
     for node in map(world.node, (1, 2)):
         world.cluster.kill(node, power_cut=False)

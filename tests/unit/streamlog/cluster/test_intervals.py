@@ -8,7 +8,7 @@ from contextlib import suppress
 
 import pytest
 
-from replication.intervals import ASK_AGAIN_MS, run_rounds
+from replication.intervals import INTERVAL_RECHECK_MS, run_periodically
 from tests.support.simulated.store_harness import run
 
 MINUTE, HOUR, DAY = 60_000, 3_600_000, 86_400_000
@@ -42,7 +42,9 @@ def rounds(
 
         for at_ms, to_ms in changes:
             loop.call_at(at_ms / 1_000, change, to_ms)
-        task = loop.create_task(run_rounds(work, lambda: interval, first_within_ms=first_within_ms))
+        task = loop.create_task(
+            run_periodically(work, lambda: interval, first_within_ms=first_within_ms)
+        )
         await asyncio.sleep(until_ms / 1_000)
         task.cancel()
         with suppress(asyncio.CancelledError):
@@ -52,7 +54,7 @@ def rounds(
     return began
 
 
-@pytest.mark.parametrize("interval_ms", [1_000, ASK_AGAIN_MS, 25_500, HOUR])
+@pytest.mark.parametrize("interval_ms", [1_000, INTERVAL_RECHECK_MS, 25_500, HOUR])
 def test_a_round_comes_after_each_interval(interval_ms: int) -> None:
     """Whether or not it is a multiple of the time after which the interval is asked for again.
     How long a round takes comes on top."""
@@ -65,7 +67,11 @@ def test_a_round_comes_after_each_interval(interval_ms: int) -> None:
     [
         pytest.param(DAY, ((CHANGE, MINUTE),), MINUTE, MINUTE, id="shortened"),
         pytest.param(
-            DAY, ((CHANGE, 1_000),), CHANGE, CHANGE + ASK_AGAIN_MS, id="shortened, and over already"
+            DAY,
+            ((CHANGE, 1_000),),
+            CHANGE,
+            CHANGE + INTERVAL_RECHECK_MS,
+            id="shortened, and over already",
         ),
         pytest.param(MINUTE, ((CHANGE, HOUR),), HOUR, HOUR, id="lengthened"),
         pytest.param(8_000, ((7_999, 9_000),), 9_000, 9_000, id="lengthened in the last moment"),
@@ -76,11 +82,15 @@ def test_a_round_comes_after_each_interval(interval_ms: int) -> None:
             MINUTE,
             ((CHANGE, 0), (HOUR + 1, MINUTE)),
             HOUR + 1,
-            HOUR + 1 + ASK_AGAIN_MS,
+            HOUR + 1 + INTERVAL_RECHECK_MS,
             id="off for long, and on",
         ),
         pytest.param(
-            0, ((HOUR + 1, MINUTE),), HOUR + 1, HOUR + 1 + ASK_AGAIN_MS, id="off at first, then on"
+            0,
+            ((HOUR + 1, MINUTE),),
+            HOUR + 1,
+            HOUR + 1 + INTERVAL_RECHECK_MS,
+            id="off at first, then on",
         ),
     ],
 )
@@ -88,7 +98,7 @@ def test_a_change_is_heard_while_a_round_is_waited_for(
     interval_ms: int, changes: Changes, earliest_ms: int, latest_ms: int
 ) -> None:
     """It counts for the round that is waited for, as if it had been so from the start; it is heard
-    of within ASK_AGAIN_MS. The rounds after it keep to the new interval."""
+    of within INTERVAL_RECHECK_MS. The rounds after it keep to the new interval."""
     after_ms = changes[-1][1]
     first, second, *_ = rounds(interval_ms, *changes, until_ms=latest_ms + 2 * after_ms)
     assert earliest_ms <= first <= latest_ms
@@ -120,5 +130,5 @@ def test_the_first_one_comes_soon_after_rounds_are_switched_on() -> None:
     """Once there shall be rounds its wait is bounded as ever, and only its own."""
     on_ms = HOUR + 1
     first, second = rounds(0, (on_ms, 3 * HOUR), until_ms=6 * HOUR, first_within_ms=10 * MINUTE)
-    assert on_ms <= first <= on_ms + ASK_AGAIN_MS
+    assert on_ms <= first <= on_ms + INTERVAL_RECHECK_MS
     assert second == first + 3 * HOUR

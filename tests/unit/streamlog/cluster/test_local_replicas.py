@@ -135,14 +135,14 @@ class Node:
             self.members_of,
             lambda: self.registered,
         )
-        self.host.to_renew = lambda: [replica_id for _, replica_id in replicas.to_renew]
+        self.host.to_renew = lambda: [replica_id for _, replica_id in replicas.replicas_to_replace]
         running = asyncio.ensure_future(replicas.run())
         missed: dict[GroupId, None] = {}
         for end, state in states:
-            replicas.state_replaced(state, Position(end))
+            replicas.on_state_replaced(state, Position(end))
             for _ in range(50):
                 await asyncio.sleep(0)
-            missed.update((each.group_id, None) for each in replicas.lost)
+            missed.update((each.group_id, None) for each in replicas.lost_partitions)
         self.to_renew = self.host.to_renew()
         running.cancel()
         await asyncio.gather(running, return_exceptions=True)

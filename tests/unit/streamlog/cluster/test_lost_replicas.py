@@ -10,7 +10,7 @@ import pytest
 from jepsen_like.sim.faults.journal_proof import proven_flushes
 from replication.errors import RecoveryRefused
 from replication.group import ReplicatedGroup
-from replication.multiraft.group import Group
+from replication.multiraft.group import RaftGroup
 from replication.raft.messages import VoteRequest
 from replication.raft.recovery_epochs import recovery_epoch_of
 from replication.types import (
@@ -131,7 +131,7 @@ def test_all_replicas_of_a_damaged_journal_are_replaced(world: World) -> None:
     node = begin(world, 3)
     for each in (METADATA_GROUP, group_id):
         group = node.host.groups[each]
-        assert isinstance(group, Group)
+        assert isinstance(group, RaftGroup)
         if group.replica_id != ReplicaId(3):
             continue  # it was replaced already
         assert group.log.lost
@@ -173,10 +173,10 @@ def test_an_only_replica_waits_for_an_operator(world: World) -> None:
     world.scheduler.run(world.scheduler.now + 30)
     group = node.host.groups[group_id]
     assert group.log.lost
-    assert not group.established
+    assert not group.is_established_leader
     assert [each.group_id for each in node.cluster.lost_replicas] == [group_id]
     own = group.creation.local_replica_id
-    plan = node.host.forced_recovery(group_id, [own])
+    plan = node.host.plan_forced_recovery(group_id, [own])
     assert 0 < group.creation.offsets_between(plan.start, plan.end) <= len(values)
     node.run(node.host.force_membership(group_id, [own]))
     assert recovery_epoch_of(group.term) == 1
@@ -188,7 +188,7 @@ def test_an_only_replica_waits_for_an_operator(world: World) -> None:
     world.cut_power(int(home))
     world.boot(int(home))
     again = world.nodes[int(home)]
-    world.wait(lambda: again.host.groups[group_id].established)
+    world.wait(lambda: again.host.groups[group_id].is_established_leader)
     world.wait(lambda: values_of(again, again.host.groups[group_id]) == [*kept, b"later"])
 
 
@@ -213,7 +213,7 @@ def test_a_lost_majority_is_not_replaced_but_given_up(world: World) -> None:
         for each in (METADATA_GROUP, group_id):
             assert node.host.groups[each].log.lost
     with pytest.raises(RecoveryRefused, match="a majority of its members is alive"):
-        survivor.host.forced_recovery(METADATA_GROUP, [ReplicaId(1)])
+        survivor.host.plan_forced_recovery(METADATA_GROUP, [ReplicaId(1)])
     for node_id in (2, 3):
         world.cut_power(node_id)
     world.scheduler.run(world.scheduler.now + 5)
@@ -244,7 +244,7 @@ def test_lost_replicas_are_not_taken_for_alive(world: World) -> None:
     write(world, topic, values)
     rot(world, 4, 5)
     world.boot(4, 5)
-    world.wait(lambda: len(partition_now(world, 3).renewed) == 2)
+    world.wait(lambda: len(partition_now(world, 3).lost_leaving_replicas) == 2)
     world.scheduler.run(world.scheduler.now + 10)
     for node_id in (4, 5):
         assert world.nodes[node_id].host.groups[group_id].log.lost
@@ -252,8 +252,8 @@ def test_lost_replicas_are_not_taken_for_alive(world: World) -> None:
     survivor = world.nodes[3]
     own = survivor.host.groups[group_id].creation.local_replica_id
     with pytest.raises(RecoveryRefused, match="alive"):
-        survivor.host.forced_recovery(group_id, [own])
-    renewed = [each.replica_id for each in partition_now(world, 3).renewed]
+        survivor.host.plan_forced_recovery(group_id, [own])
+    renewed = [each.replica_id for each in partition_now(world, 3).lost_leaving_replicas]
     survivor.run(survivor.host.force_membership(group_id, [own], renewed))
     world.wait(
         lambda: (

@@ -13,9 +13,9 @@ from replication.errors import StorageFailed
 from replication.group import MembershipClaim
 from replication.types import DirectoryId, Membership, NodeId, Replica, ReplicaId
 from streamlog.cluster import membership_rules as rules
-from streamlog.cluster.membership_rules import NodeAnswer, controllers_text
+from streamlog.cluster.membership_rules import DescribeNodeAnswer, format_controllers
 from streamlog.cluster.metadata.state import BootstrapRecord, Node
-from streamlog.model.cluster_version import NEWEST
+from streamlog.model.cluster_version import NEWEST_VERSION
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.node import NodeConfig
 
@@ -53,9 +53,11 @@ def config_of(node_id: int, controllers: Sequence[int], **changes: Any) -> NodeC
 
 def answer_of(
     node_id: int, record: BootstrapRecord | None = None, *, boot_id: int = 7, **more: Any
-) -> NodeAnswer:
+) -> DescribeNodeAnswer:
     number = NodeId(node_id)
-    return NodeAnswer(f"n{number}:1", number, DirectoryId(100 + number), boot_id, record, **more)
+    return DescribeNodeAnswer(
+        f"n{number}:1", number, DirectoryId(100 + number), boot_id, record, **more
+    )
 
 
 def refusal(rule: Callable[..., object], *values: Any, **named: Any) -> StreamlogError:
@@ -99,10 +101,10 @@ def test_a_member_needs_its_own_state(
     ids=["silent", "unheard", "itself", "heard", "own answer", "a copy", "another's id"],
 )
 def test_a_second_process_of_an_identity_is_refused(
-    answers: list[NodeAnswer], refused: bool
+    answers: list[DescribeNodeAnswer], refused: bool
 ) -> None:
     """Others hear it, or it answers itself."""
-    told = rules.duplicate_refusal(directory(1), 5, answers)
+    told = rules.duplicate_identity_refusal(directory(1), 5, answers)
     assert (told is not None) == refused
     if told is not None:
         assert told.reason is Reason.IDENTITY_IN_USE
@@ -111,10 +113,10 @@ def test_a_second_process_of_an_identity_is_refused(
 
 def test_answers_of_another_cluster_mean_another_node() -> None:
     """Unless one of the two is blank."""
-    assert rules.concerns(directory(1), answer_of(2, OURS))
-    assert rules.concerns(directory(1), answer_of(2))
-    assert rules.concerns(directory(1, 0), answer_of(2, OURS))
-    assert not rules.concerns(directory(1), answer_of(2, THEIRS))
+    assert rules.is_about_this_node(directory(1), answer_of(2, OURS))
+    assert rules.is_about_this_node(directory(1), answer_of(2))
+    assert rules.is_about_this_node(directory(1, 0), answer_of(2, OURS))
+    assert not rules.is_about_this_node(directory(1), answer_of(2, THEIRS))
 
 
 @pytest.mark.parametrize(
@@ -173,22 +175,25 @@ def test_the_wrong_cluster_is_refused(
 
 def test_a_blank_node_bootstraps_no_second_cluster_by_accident() -> None:
     """Alone it needs the flag; and the list must have it where it is."""
-    rules.check_blank(config_of(1, [1], bootstrap=True))
-    rules.check_blank(config_of(4, [1]))
-    rules.check_blank(config_of(1, [1, 2, 3]))
-    alone = refusal(rules.check_blank, config_of(1, [1]))
+    rules.check_blank_node_config(config_of(1, [1], bootstrap=True))
+    rules.check_blank_node_config(config_of(4, [1]))
+    rules.check_blank_node_config(config_of(1, [1, 2, 3]))
+    alone = refusal(rules.check_blank_node_config, config_of(1, [1]))
     assert (alone.reason, alone.metadata["key"]) == (Reason.INVALID_CONFIG, "new.cluster")
     moved = config_of(1, [1, 2, 3], bootstrap=True, advertised="elsewhere:1")
-    other = refusal(rules.check_blank, moved)
+    other = refusal(rules.check_blank_node_config, moved)
     assert (other.reason, other.metadata["key"]) == (Reason.INVALID_CONFIG, "controllers")
 
 
 def test_controllers_answer_with_one_cluster_or_are_refused() -> None:
     """Blank ones do not count."""
-    assert rules.answered_record([]) is None
-    assert rules.answered_record([answer_of(1), answer_of(2)]) is None
-    assert rules.answered_record([answer_of(1), answer_of(2, OURS), answer_of(3, OURS)]) == OURS
-    error = refusal(rules.answered_record, [answer_of(2, OURS), answer_of(3, THEIRS)])
+    assert rules.agreed_bootstrap_record([]) is None
+    assert rules.agreed_bootstrap_record([answer_of(1), answer_of(2)]) is None
+    assert (
+        rules.agreed_bootstrap_record([answer_of(1), answer_of(2, OURS), answer_of(3, OURS)])
+        == OURS
+    )
+    error = refusal(rules.agreed_bootstrap_record, [answer_of(2, OURS), answer_of(3, THEIRS)])
     assert error.reason is Reason.CLUSTER_MISMATCH
     assert "name the controllers of one cluster" in error.message
 
@@ -196,16 +201,16 @@ def test_controllers_answer_with_one_cluster_or_are_refused() -> None:
 def test_an_initial_member_is_known_by_its_directory() -> None:
     """Another disk under its id is refused; who is no initial member registers."""
     record = record_of(0xA, 1, 2)
-    assert rules.own_voter(record, directory(2, 0)) == record.membership.voters[1]
-    assert rules.own_voter(record, directory(3, 0)) is None
-    error = refusal(rules.own_voter, record, Directory(NodeId(2), DirectoryId(9), 0))
+    assert rules.own_initial_voter(record, directory(2, 0)) == record.membership.voters[1]
+    assert rules.own_initial_voter(record, directory(3, 0)) is None
+    error = refusal(rules.own_initial_voter, record, Directory(NodeId(2), DirectoryId(9), 0))
     assert error.reason is Reason.NODE_ID_TAKEN
 
 
 def test_the_first_of_the_controllers_bootstraps_when_all_are_blank_and_agree() -> None:
     """It needs the flag; nobody else does it, nor before the last has come."""
     first = config_of(1, [1, 2, 3], bootstrap=True)
-    listed = controllers_text(first)
+    listed = format_controllers(first)
     others = [answer_of(n, controllers=listed) for n in (2, 3)]
     assert rules.may_bootstrap(first, others)
     assert rules.may_bootstrap(config_of(1, [1], bootstrap=True), [])
@@ -214,9 +219,9 @@ def test_the_first_of_the_controllers_bootstraps_when_all_are_blank_and_agree() 
     assert not rules.may_bootstrap(first, others[:1])
     disagreeing = replace(others[1], controllers="3@n3:1")
     assert not rules.may_bootstrap(first, [others[0], disagreeing])
-    assert rules.other_lists(first, [others[0], disagreeing]) == [disagreeing]
-    assert rules.new_record(0xA, first, directory(1, 0), others) == replace(
-        record_of(0xA, 1, 2, 3), cluster_version=NEWEST
+    assert rules.with_other_controller_list(first, [others[0], disagreeing]) == [disagreeing]
+    assert rules.new_bootstrap_record(0xA, first, directory(1, 0), others) == replace(
+        record_of(0xA, 1, 2, 3), cluster_version=NEWEST_VERSION
     )
 
 
@@ -225,12 +230,12 @@ def test_the_first_of_the_controllers_bootstraps_when_all_are_blank_and_agree() 
 
 def test_a_node_registers_in_its_own_cluster_only() -> None:
     """And while no other process is heard under its identity."""
-    rules.check_caller(0, 0xA)
-    rules.check_caller(0xA, 0xA)
-    assert refusal(rules.check_caller, 0xB, 0xA).reason is Reason.CLUSTER_MISMATCH
-    rules.check_heard_process(NodeId(1), 5, 0)
-    rules.check_heard_process(NodeId(1), 5, 5)
-    duplicate = refusal(rules.check_heard_process, NodeId(1), 5, 6)
+    rules.check_caller_cluster(0, 0xA)
+    rules.check_caller_cluster(0xA, 0xA)
+    assert refusal(rules.check_caller_cluster, 0xB, 0xA).reason is Reason.CLUSTER_MISMATCH
+    rules.check_no_other_process(NodeId(1), 5, 0)
+    rules.check_no_other_process(NodeId(1), 5, 5)
+    duplicate = refusal(rules.check_no_other_process, NodeId(1), 5, 6)
     assert duplicate.reason is Reason.IDENTITY_IN_USE
 
 
@@ -240,9 +245,9 @@ def test_a_node_registers_in_its_own_cluster_only() -> None:
 def test_a_later_start_of_a_directory_ends_the_earlier_one() -> None:
     """While nothing or this start is registered it goes on."""
     node = Node(NodeId(1), "elsewhere:1", "", DirectoryId(101), 6, 0, ReplicaId(1), True)
-    assert rules.overtaken_refusal(directory(1), 5, None) is None
-    assert rules.overtaken_refusal(directory(1), 6, node) is None
-    error = rules.overtaken_refusal(directory(1), 5, node)
+    assert rules.superseded_start_refusal(directory(1), 5, None) is None
+    assert rules.superseded_start_refusal(directory(1), 6, node) is None
+    error = rules.superseded_start_refusal(directory(1), 5, node)
     assert error is not None
     assert error.reason is Reason.IDENTITY_IN_USE
 
@@ -260,11 +265,11 @@ def test_a_later_start_of_a_directory_ends_the_earlier_one() -> None:
     ],
 )
 def test_what_others_answer_ends_a_member(
-    answer: NodeAnswer, alone: bool, reason: Reason | None
+    answer: DescribeNodeAnswer, alone: bool, reason: Reason | None
 ) -> None:
     """It was removed from its cluster, or is all of it while its controllers are of another."""
     with pytest.raises(StreamlogError) if reason else nullcontext() as caught:
-        rules.check_running(NodeId(1), 0xA, answer, alone=alone)
+        rules.check_may_keep_running(NodeId(1), 0xA, answer, alone=alone)
     if caught is not None:
         assert caught.value.reason is reason
         formed_apart = "formed apart" in caught.value.message

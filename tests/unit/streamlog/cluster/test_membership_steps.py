@@ -20,15 +20,15 @@ from replication.types import (
     ReplicaId,
 )
 from streamlog.cluster.membership_steps import (
-    ROUNDS_REMEMBERED,
-    Change,
-    Done,
-    HandOver,
-    RecentEnds,
-    Step,
-    Wait,
-    next_step,
-    take_step,
+    LAG_ROUNDS_MAX,
+    ChangeMembers,
+    HandOverLeadership,
+    MembershipStep,
+    MembersReached,
+    RecentLogEnds,
+    WaitForReplicas,
+    next_membership_step,
+    take_membership_step,
 )
 
 
@@ -47,66 +47,83 @@ JOINT = Membership(replicas(1, 2, 4), replicas(1, 2, 3), version=1)
 @pytest.mark.parametrize(
     ("present", "target", "ready", "step"),
     [
-        (members(1, 2, 3), members(1, 2, 3), (), Done()),
-        (JOINT, members(1, 2, 4), (2, 4), Wait()),
+        (members(1, 2, 3), members(1, 2, 3), (), MembersReached()),
+        (JOINT, members(1, 2, 4), (2, 4), WaitForReplicas()),
         # Newcomers come in as learners; learners that were wanted earlier go.
-        (OLD, members(1, 2, 4), (2, 3), Change(members(1, 2, 3, learners=(4,)))),
+        (OLD, members(1, 2, 4), (2, 3), ChangeMembers(members(1, 2, 3, learners=(4,)))),
         (
             members(1, 2, 3, learners=(5,)),
             members(1, 2, 4),
             (2, 3),
-            Change(members(1, 2, 3, learners=(4,))),
+            ChangeMembers(members(1, 2, 3, learners=(4,))),
         ),
-        (members(1, 2, 3, learners=(4,)), members(1, 2, 4), (2, 3), Wait()),
-        (members(1, 2, 3, learners=(4,)), members(1, 2, 4), (2, 4), Change(members(1, 2, 4))),
+        (members(1, 2, 3, learners=(4,)), members(1, 2, 4), (2, 3), WaitForReplicas()),
+        (
+            members(1, 2, 3, learners=(4,)),
+            members(1, 2, 4),
+            (2, 4),
+            ChangeMembers(members(1, 2, 4)),
+        ),
         # The leader goes: it hands over to one that stays, and waits for one that can.
-        (members(1, 2, 3, learners=(4,)), members(2, 3, 4), (2, 4), HandOver(replicas(2))),
-        (members(1, 2, 3), members(2, 3), (), Wait()),
+        (
+            members(1, 2, 3, learners=(4,)),
+            members(2, 3, 4),
+            (2, 4),
+            HandOverLeadership(replicas(2)),
+        ),
+        (members(1, 2, 3), members(2, 3), (), WaitForReplicas()),
         # Nobody stays: both for a while.
         (
             members(1, 2, 3, learners=(4, 5)),
             members(4, 5),
             (4, 5),
-            Change(members(1, 4, 5)),
+            ChangeMembers(members(1, 4, 5)),
         ),
-        (members(1, 4, 5), members(4, 5), (4, 5), HandOver(replicas(4, 5))),
+        (members(1, 4, 5), members(4, 5), (4, 5), HandOverLeadership(replicas(4, 5))),
         # A single replica moves.
-        (members(1), members(2), (), Change(members(1, learners=(2,)))),
-        (members(1, learners=(2,)), members(2), (2,), Change(members(1, 2))),
-        (members(1, 2), members(2), (2,), HandOver(replicas(2))),
+        (members(1), members(2), (), ChangeMembers(members(1, learners=(2,)))),
+        (members(1, learners=(2,)), members(2), (2,), ChangeMembers(members(1, 2))),
+        (members(1, 2), members(2), (2,), HandOverLeadership(replicas(2))),
         # A voter that becomes a learner, as controllers do.
         (
             members(1, 2, 3, learners=(4,)),
             members(1, 2, 4, learners=(3,)),
             (2, 4),
-            Change(members(1, 2, 4, learners=(3,))),
+            ChangeMembers(members(1, 2, 4, learners=(3,))),
         ),
         (
             members(1, 2, learners=(3,)),
             members(3, learners=(1, 2)),
             (3,),
-            Change(members(1, 3, learners=(2,))),
+            ChangeMembers(members(1, 3, learners=(2,))),
         ),
         # A newer version of the same members is written down too.
-        (members(1, 2, 3), members(1, 2, 3, version=2), (), Change(members(1, 2, 3, version=2))),
+        (
+            members(1, 2, 3),
+            members(1, 2, 3, version=2),
+            (),
+            ChangeMembers(members(1, 2, 3, version=2)),
+        ),
     ],
 )
 def test_the_next_step(
-    present: Membership, target: Membership, ready: tuple[int, ...], step: Step
+    present: Membership, target: Membership, ready: tuple[int, ...], step: MembershipStep
 ) -> None:
     """Replica 1 leads."""
-    assert next_step(present, target, ReplicaId(1), lambda r: r.replica_id in ready) == step
+    assert (
+        next_membership_step(present, target, ReplicaId(1), lambda r: r.replica_id in ready) == step
+    )
 
 
 def test_what_a_new_replica_must_have() -> None:
     """The end that the log had a second ago: at first, all of it; under steady writing it need not
     have what came in meanwhile; a log that nobody writes to, all of it again."""
-    ends = RecentEnds()
-    assert ends.note(Position(100)) == 100
-    under_load = [ends.note(Position(100 + 10 * n)) for n in range(1, 10)]
-    assert under_load == [100] * (ROUNDS_REMEMBERED - 1) + [110, 120, 130, 140, 150]
-    for _ in range(ROUNDS_REMEMBERED):
-        last = ends.note(Position(190))
+    ends = RecentLogEnds()
+    assert ends.record_end(Position(100)) == 100
+    under_load = [ends.record_end(Position(100 + 10 * n)) for n in range(1, 10)]
+    assert under_load == [100] * (LAG_ROUNDS_MAX - 1) + [110, 120, 130, 140, 150]
+    for _ in range(LAG_ROUNDS_MAX):
+        last = ends.record_end(Position(190))
     assert last == 190
 
 
@@ -114,11 +131,11 @@ async def test_a_blank_replica_does_not_vote() -> None:
     """However short the log is: while it counted for the majority, nothing could be committed until
     it was copied to. It comes in as a learner, and votes when it has the log."""
     group = Led(members(1, version=0), end=50)
-    target, ends = members(1, 2, 3), RecentEnds()
+    target, ends = members(1, 2, 3), RecentLogEnds()
     live = {NodeId(n) for n in (1, 2, 3)}
 
     async def step() -> Membership:
-        await take_step(cast("ReplicatedGroup", group), target, live, ends)
+        await take_membership_step(cast("ReplicatedGroup", group), target, live, ends)
         return group.membership
 
     learners = members(1, learners=(2, 3))
@@ -133,7 +150,7 @@ async def test_a_blank_replica_does_not_vote() -> None:
 class Led:
     """The part of a group that its leader's steps look at; changes are committed at once."""
 
-    role, established = Role.LEADER, True
+    role, is_established_leader = Role.LEADER, True
     creation = GroupCreation(GroupId(1), Membership(()), ReplicaId(1), "partition")
 
     def __init__(self, membership: Membership, end: int) -> None:

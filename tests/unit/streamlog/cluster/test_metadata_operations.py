@@ -27,7 +27,7 @@ from streamlog.cluster.metadata.records import (
     SettledGroup,
     SettlePartitions,
 )
-from streamlog.cluster.metadata.relocation import Relocation
+from streamlog.cluster.metadata.relocation import MovePlanner
 from streamlog.cluster.metadata.state import (
     BootstrapRecord,
     MetadataState,
@@ -35,7 +35,7 @@ from streamlog.cluster.metadata.state import (
     Partition,
 )
 from streamlog.cluster.v1.metadata_mapping import command_from_proto, command_to_proto
-from streamlog.model.cluster_version import LISTENERS, NEWEST
+from streamlog.model.cluster_version import NEWEST_VERSION, VERSION_WITH_LISTENERS
 from streamlog.model.errors import Reason, StreamlogError
 
 BOOTSTRAP_RECORD = BootstrapRecord(
@@ -422,7 +422,7 @@ def test_a_drained_node_gets_nothing_new_and_is_removed_for_good() -> None:
     assert error.reason is Reason.NODE_IN_USE
     assert error.metadata["partitions"] == "3"
     for partition in bench.state.topics_by_name["a"].partitions:
-        move_ = Relocation(bench.state).replacement(partition, NodeId(4))
+        move_ = MovePlanner(bench.state).plan_replacement(partition, NodeId(4))
         if 4 in partition.node_ids:
             assert move_ is not None
             bench.do(move("a", partition.number, *move_.node_ids))
@@ -551,7 +551,7 @@ def test_racks_are_kept_when_replicas_move() -> None:
     bench.do(CreateTopic("a", 12, 3))
     for partition in bench.state.topics_by_name["a"].partitions:
         for gone in partition.node_ids:
-            planned = Relocation(bench.state, (gone,)).replacement(partition, gone)
+            planned = MovePlanner(bench.state, (gone,)).plan_replacement(partition, gone)
             assert planned is not None
             racks = {bench.state.nodes[node_id].rack for node_id in planned.node_ids}
             assert len(racks) == 3
@@ -573,7 +573,7 @@ def test_balancing_fills_new_nodes_and_then_stops(before: int, after: int, racks
         directory = DirectoryId(100 + number)
         bench.do(RegisterNode(77, NodeId(number), f"n{number}:1", rack, directory, 1, 5))
     total = 17 * factor
-    plan = Relocation(bench.state).balance(1_000)
+    plan = MovePlanner(bench.state).plan_balance(1_000)
     moved = sum(len(set(planned.node_ids) - set(planned.partition.node_ids)) for planned in plan)
     assert moved <= total - total // after * before
     for planned in plan:
@@ -585,7 +585,7 @@ def test_balancing_fills_new_nodes_and_then_stops(before: int, after: int, racks
     leaders = [load.leaders for load in loads]
     assert max(replicas) - min(replicas) <= 1
     assert max(leaders) - min(leaders) <= 2
-    assert not Relocation(bench.state).balance(1_000)
+    assert not MovePlanner(bench.state).plan_balance(1_000)
 
 
 def test_the_coordinators_of_queues_stay_spread_when_other_leaders_are_evened() -> None:
@@ -596,7 +596,7 @@ def test_the_coordinators_of_queues_stay_spread_when_other_leaders_are_evened() 
     for number in range(12):
         bench.do(move("a", number, 1, 2, 3))
         bench.settle("a", number)
-    plan = Relocation(bench.state).even_leaders(100)
+    plan = MovePlanner(bench.state).plan_leader_balance(100)
     moved = {bench.state.topics[each.partition.topic_id].name for each in plan}
     assert moved - {"__messaging"} == {"a"}
 
@@ -611,12 +611,12 @@ def test_preferred_leaders_are_evened_without_a_copy() -> None:
         bench.settle("a", number)
     before = bench.partitions("a")
     for _ in range(4):
-        plan = Relocation(bench.state).even_leaders(2)
+        plan = MovePlanner(bench.state).plan_leader_balance(2)
         assert len(plan) == 2
         wanted = tuple(Assignment("a", each.partition.number, each.node_ids) for each in plan)
         bench.do(ReassignPartitions(wanted, order_only=True))
     assert [bench.state.loads[node_id].leaders for node_id in nodes(1, 2, 3)] == [4, 4, 4]
-    assert not Relocation(bench.state).even_leaders(2)
+    assert not MovePlanner(bench.state).plan_leader_balance(2)
     for old, new in zip(before, bench.partitions("a"), strict=True):
         assert sorted(new.replicas) == sorted(old.replicas)
         assert (new.version, new.moving) == (old.version, False)
@@ -663,7 +663,7 @@ def registration(node: int, version: int) -> RegisterNode:
 
 def test_the_cluster_version_rises_once_all_nodes_know_it(monkeypatch: pytest.MonkeyPatch) -> None:
     """And never falls; who does not know it is refused from then on."""
-    monkeypatch.setattr(codec, "NEWEST", 4)
+    monkeypatch.setattr(codec, "NEWEST_VERSION", 4)
     bench = Bench(nodes=3)
     assert bench.do(RaiseClusterVersion()) == ClusterVersion(1)
     for node in (1, 2):
@@ -676,7 +676,7 @@ def test_the_cluster_version_rises_once_all_nodes_know_it(monkeypatch: pytest.Mo
     assert bench.state.cluster_version == 1
     assert bench.do(RaiseClusterVersion(request_id=9)) == ClusterVersion(3)
     assert bench.do(RaiseClusterVersion(3, request_id=9)) == ClusterVersion(3)
-    assert (bench.state.cluster_version, bench.state.newest_version) == (3, 3)
+    assert (bench.state.cluster_version, bench.state.newest_supported_version) == (3, 3)
     assert "cannot go back to 2" in bench.refused(RaiseClusterVersion(2)).message
     refusal = bench.refused(registration(1, 2))
     assert refusal.reason is Reason.UNSUPPORTED_VERSION
@@ -685,7 +685,7 @@ def test_the_cluster_version_rises_once_all_nodes_know_it(monkeypatch: pytest.Mo
 
 def test_what_a_newer_release_wrote_is_not_read(monkeypatch: pytest.MonkeyPatch) -> None:
     """Neither from the log nor from a snapshot."""
-    newer = NEWEST + 1
+    newer = NEWEST_VERSION + 1
     record = MACHINE.encode(ClusterVersionRaised(newer))
     snapshot = MACHINE.snapshot(replace(MACHINE.initial(), cluster_version=newer))
     for read, data in ((MACHINE.decode, record), (MACHINE.restore, snapshot)):
@@ -693,14 +693,16 @@ def test_what_a_newer_release_wrote_is_not_read(monkeypatch: pytest.MonkeyPatch)
             codec.UnreadableMetadata, match=f"{newer}, and this release knows {newer - 1}"
         ):
             read(data)
-        monkeypatch.setattr(codec, "NEWEST", newer)
+        monkeypatch.setattr(codec, "NEWEST_VERSION", newer)
         read(data)
         monkeypatch.undo()
 
 
 def test_listeners_of_nodes_are_stored() -> None:
     """In records and snapshots, as soon as the cluster's version allows it."""
-    command = replace(registration(1, LISTENERS), listeners=(("outside", "n1.example.com:1"),))
+    command = replace(
+        registration(1, VERSION_WITH_LISTENERS), listeners=(("outside", "n1.example.com:1"),)
+    )
     bench = Bench(nodes=0)
     bench.do(command)
     assert bench.state.nodes[NodeId(1)].address_at("outside") == "n1:1"

@@ -9,7 +9,7 @@ import pytest
 
 from replication.errors import ReplicationError
 from replication.group import Proposal
-from replication.multiraft.group import Group
+from replication.multiraft.group import RaftGroup
 from replication.raft.effects import Role
 from replication.types import METADATA_GROUP, NodeId
 from streamlog.cluster.metadata.records import Assignment
@@ -163,7 +163,7 @@ def test_a_node_is_drained_and_removed(world: World) -> None:
     operations = node.cluster.operations
     with pytest.raises(StreamlogError, match="drain it first"):
         node.run(operations.remove_node(NodeId(4)))
-    node.run(operations.set_condition(NodeId(4), NodeCondition.DRAINING))
+    node.run(operations.set_node_condition(NodeId(4), NodeCondition.DRAINING))
     world.wait(lambda: set(world.nodes[4].host.groups) == {METADATA_GROUP})
     world.wait(lambda: still(world, topic))
     node.run(operations.remove_node(NodeId(4)))
@@ -198,9 +198,13 @@ def test_a_dead_node_is_replaced(world: World) -> None:
     operations = node.cluster.operations
     world.wait(lambda: 3 not in node.host.live_nodes() and 4 in node.host.live_nodes())
     with pytest.raises(StreamlogError, match="cannot replace"):
-        node.run(operations.set_condition(NodeId(3), NodeCondition.DRAINING, replacement=NodeId(3)))
+        node.run(
+            operations.set_node_condition(NodeId(3), NodeCondition.DRAINING, replacement=NodeId(3))
+        )
     node.run(operations.set_controllers([NodeId(1), NodeId(2), NodeId(4)]))
-    node.run(operations.set_condition(NodeId(3), NodeCondition.DRAINING, replacement=NodeId(4)))
+    node.run(
+        operations.set_node_condition(NodeId(3), NodeCondition.DRAINING, replacement=NodeId(4))
+    )
     world.wait(
         lambda: all(3 not in partition.node_ids for partition in now(world, topic).partitions)
     )
@@ -260,11 +264,11 @@ def test_who_votes_still_is_not_spared(world: World) -> None:
     name(1, 2, 3)
     assert votes(1)
     with pytest.raises(StreamlogError, match="desired: 1, 2, 3; voting: 1") as caught:
-        node.run(operations.set_condition(NodeId(1), NodeCondition.MAINTENANCE))
+        node.run(operations.set_node_condition(NodeId(1), NodeCondition.MAINTENANCE))
     assert caught.value.reason is Reason.MAJORITY_AT_RISK
     world.wait(lambda: votes(1, 2, 3))
-    node.run(operations.set_condition(NodeId(1), NodeCondition.MAINTENANCE))
-    node.run(operations.set_condition(NodeId(1), NodeCondition.ACTIVE))
+    node.run(operations.set_node_condition(NodeId(1), NodeCondition.MAINTENANCE))
+    node.run(operations.set_node_condition(NodeId(1), NodeCondition.ACTIVE))
     name(1, 2, 4)
     with pytest.raises(StreamlogError, match="node 3 still votes on the metadata") as caught:
         node.run(operations.remove_node(NodeId(3)))
@@ -282,14 +286,14 @@ def test_a_node_in_maintenance_leads_nothing(world: World) -> None:
     placed = {p.number: p.preferred_leader for p in topic.partitions}
     node = world.nodes[1]
     operations = node.cluster.operations
-    node.run(operations.set_condition(NodeId(2), NodeCondition.MAINTENANCE))
+    node.run(operations.set_node_condition(NodeId(2), NodeCondition.MAINTENANCE))
     world.wait(lambda: 2 not in leaders(world, topic).values())
     world.scheduler.run(world.scheduler.now + 30)
     assert 2 not in leaders(world, topic).values()
     with pytest.raises(StreamlogError) as caught:
-        node.run(operations.set_condition(NodeId(3), NodeCondition.MAINTENANCE))
+        node.run(operations.set_node_condition(NodeId(3), NodeCondition.MAINTENANCE))
     assert caught.value.reason is Reason.MAJORITY_AT_RISK
-    node.run(operations.set_condition(NodeId(2), NodeCondition.ACTIVE))
+    node.run(operations.set_node_condition(NodeId(2), NodeCondition.ACTIVE))
     world.wait(lambda: leaders(world, topic) == placed)
 
 
@@ -354,14 +358,14 @@ def test_leaders_are_evened_out_by_themselves(world: World) -> None:
     world.boot(1, 2, 3)
     topic = created(world, "a", 12)
     operations = world.nodes[1].cluster.operations
-    world.nodes[1].run(operations.set_condition(NodeId(3), NodeCondition.MAINTENANCE))
+    world.nodes[1].run(operations.set_node_condition(NodeId(3), NodeCondition.MAINTENANCE))
     for number in range(12):
         move(world, topic, number, 1, 2, 3)
     world.scheduler.run(world.scheduler.now + 30)
     assert preferred(world) == [12, 0, 0]
     world.cut_power(2)
     down = world.nodes.pop(2)
-    world.nodes[1].run(operations.set_condition(NodeId(3), NodeCondition.ACTIVE))
+    world.nodes[1].run(operations.set_node_condition(NodeId(3), NodeCondition.ACTIVE))
     world.scheduler.run(world.scheduler.now + 30)
     assert preferred(world) == [12, 0, 0]
     world.nodes[2] = down
@@ -415,10 +419,10 @@ def test_moves_survive_power_cuts(world: World) -> None:
                     node.run(operations.set_replication_factor("a", rng.choice([2, 3])))
                 case "drain":
                     victim = NodeId(rng.choice([3, 4, 5]))
-                    node.run(operations.set_condition(victim, NodeCondition.DRAINING))
+                    node.run(operations.set_node_condition(victim, NodeCondition.DRAINING))
                 case "back":
                     for drained in (NodeId(3), NodeId(4), NodeId(5)):
-                        node.run(operations.set_condition(drained, NodeCondition.ACTIVE))
+                        node.run(operations.set_node_condition(drained, NodeCondition.ACTIVE))
                 case "cut":
                     unlucky = rng.choice([1, 2, 3, 4, 5])
                     world.cut_power(unlucky)
@@ -459,6 +463,6 @@ def _write(world: World, topic: Topic, number: int, written: dict[int, int]) -> 
         return
 
 
-async def _propose(group: Group) -> Proposal:
+async def _propose(group: RaftGroup) -> Proposal:
     draft = BatchEntryCodec().records(group.creation, [b"x" * 2_000], 0)
     return group.propose(draft)

@@ -26,7 +26,7 @@ from streamlog.cluster.metadata.records import NodeRegistered, NodeRemoved
 from streamlog.cluster.metadata.state import BootstrapRecord, MetadataState, Node, initial_state
 from streamlog.cluster.remembered_nodes import (
     RememberedAddress,
-    addresses_in_log,
+    read_addresses_from_log,
     remembered_controllers,
 )
 from streamlog.cluster.view import ClusterView
@@ -130,7 +130,9 @@ def test_a_remembered_address_goes_first_until_the_metadata_is_as_new() -> None:
     """Before the configured one, and before one that is registered in older metadata; each one
     for itself. Then what is registered counts."""
     view = new_view()
-    view.remember({TWO: remembered("remembered-2:1", 20), FOUR: remembered("remembered-4:1", 10)})
+    view.remember_addresses(
+        {TWO: remembered("remembered-2:1", 20), FOUR: remembered("remembered-4:1", 10)}
+    )
 
     def addresses() -> list[str | None]:
         return [view.address_of(n) for n in (TWO, THREE, FOUR)]
@@ -150,7 +152,9 @@ def test_remembered_nodes_are_among_the_others_until_the_metadata_is_as_new() ->
     """A registration that was cut away with the log's tail is forgotten when the metadata has come
     to its place, also by a change that is not of nodes; one that was committed stays."""
     view = new_view()
-    view.remember({FOUR: remembered("remembered-4:1", 10), FIVE: remembered("remembered-5:1", 20)})
+    view.remember_addresses(
+        {FOUR: remembered("remembered-4:1", 10), FIVE: remembered("remembered-5:1", 20)}
+    )
     assert view.other_nodes() == view.addresses.nodes() == (TWO, THREE, FOUR, FIVE)
     state = registered(ONE, TWO, THREE)
     view.update(state, Position(9))
@@ -168,7 +172,7 @@ def test_neither_this_node_nor_a_removed_one_is_among_the_others() -> None:
     view = new_view()
     state = replace(registered(ONE, TWO, THREE), removed_nodes=frozenset({FOUR}))
     view.update(state, Position(5))
-    view.remember({n: remembered(f"remembered-{n}:1", 10) for n in (ONE, FOUR, FIVE)})
+    view.remember_addresses({n: remembered(f"remembered-{n}:1", 10) for n in (ONE, FOUR, FIVE)})
     assert view.other_nodes() == (TWO, THREE, FIVE)
 
 
@@ -177,11 +181,15 @@ def test_to_remember_what_is_known_already_changes_nothing() -> None:
     newer is taken all the same."""
     view = new_view()
     view.update(registered(ONE, TWO, THREE), Position(10))
-    view.remember({TWO: remembered("remembered-2:1", 10), FOUR: remembered("remembered-4:1", 7)})
+    view.remember_addresses(
+        {TWO: remembered("remembered-2:1", 10), FOUR: remembered("remembered-4:1", 7)}
+    )
     assert view.address_of(TWO) == "registered-2:1"
     assert view.address_of(FOUR) is None
     assert view.other_nodes() == (TWO, THREE)
-    view.remember({TWO: remembered("remembered-2:1", 10), FIVE: remembered("remembered-5:1", 11)})
+    view.remember_addresses(
+        {TWO: remembered("remembered-2:1", 10), FIVE: remembered("remembered-5:1", 11)}
+    )
     assert view.address_of(TWO) == "registered-2:1"
     assert view.address_of(FIVE) == "remembered-5:1"
     assert view.other_nodes() == (TWO, THREE, FIVE)
@@ -230,7 +238,7 @@ def test_an_address_is_known_behind_the_record_that_names_it(
     """Not at the end of the entry or of the log, which may be cut and take long to grow again; of a
     node that registers twice the newer record counts. Damage ends the search."""
     log = metadata_log(rotten=rotten)
-    assert run(addresses_in_log(log, MemoryCodec(), Position(begin))) == found
+    assert run(read_addresses_from_log(log, MemoryCodec(), Position(begin))) == found
 
 
 def test_remembered_are_the_voters_of_both_configurations() -> None:
@@ -247,21 +255,21 @@ def test_a_configured_address_is_no_registered_one() -> None:
     """It may be another cluster's: what is said there must not rest on it."""
     view = new_view()
     assert view.address_of(TWO) is not None
-    assert not view.addresses.registered(TWO)
-    view.remember({TWO: remembered("remembered-2:1", 10)})
-    assert view.addresses.registered(TWO)
+    assert not view.addresses.is_self_registered(TWO)
+    view.remember_addresses({TWO: remembered("remembered-2:1", 10)})
+    assert view.addresses.is_self_registered(TWO)
     view.update(registered(ONE, THREE), Position(5))
-    assert view.addresses.registered(TWO)
+    assert view.addresses.is_self_registered(TWO)
     view.update(registered(ONE, THREE), Position(10))
-    assert not view.addresses.registered(TWO)
-    assert view.addresses.registered(THREE)
+    assert not view.addresses.is_self_registered(TWO)
+    assert view.addresses.is_self_registered(THREE)
 
 
 def test_a_configured_address_is_tried_only_until_the_node_has_registered() -> None:
     view = new_view()
-    assert view.addresses.fallback_of(TWO) is None  # It is the first choice.
+    assert view.addresses.fallback_address_of(TWO) is None  # It is the first choice.
     view.update(registered(ONE, TWO, FOUR), Position(5))
-    assert view.addresses.fallback_of(TWO) == "configured-2:1"
-    assert view.addresses.fallback_of(FOUR) is None
+    assert view.addresses.fallback_address_of(TWO) == "configured-2:1"
+    assert view.addresses.fallback_address_of(FOUR) is None
     view.has_caught_up = True
-    assert view.addresses.fallback_of(TWO) is None
+    assert view.addresses.fallback_address_of(TWO) is None

@@ -12,7 +12,7 @@ import pytest
 
 from replication.errors import LogCorrupt, StorageFailed
 from replication.group import GroupHost
-from replication.ports import CallFailed, Channel, Network, StatusCode
+from replication.ports import CallFailed, Network, NetworkChannel, StatusCode
 from replication.raft.effects import Role
 from replication.types import (
     METADATA_GROUP,
@@ -31,8 +31,8 @@ from replication.types import (
 )
 from streamlog.cluster.calls import PeerChannels, refusal_of
 from streamlog.cluster.repair import (
-    DELETED_WITHIN_MS,
     RETRY_PAUSE_MS,
+    SEGMENT_DELETION_WAIT_MS,
     Repairer,
     serve_read_log,
 )
@@ -40,7 +40,7 @@ from streamlog.cluster.v1 import cluster_service_pb2 as pb
 from streamlog.cluster.view import ClusterView
 from streamlog.model.errors import Reason
 from streamlog.model.settings.node import NodeConfig
-from streamlog.storage.damage import DamagedRange, DamageReports
+from streamlog.storage.damage import DamagedLogRange, DamageReports
 from streamlog.storage.entry_codec import BatchEntryCodec
 from streamlog.storage.segments.segment import FetchCopy
 from tests.support.fakes.calls import CALL
@@ -75,12 +75,12 @@ class RepairedLog(MemoryLog):
         at, end = DAMAGED
         assert start == at
         if self.has_let_go:
-            self._damage.close(self.creation.group_id, start, repaired=False)
+            self._damage.close_report(self.creation.group_id, start, repaired=False)
             return False
         while at < end:
             entries, _ = await fetch(at, end)
             at = entries[-1].end
-        self._damage.close(self.creation.group_id, start, repaired=True)
+        self._damage.close_report(self.creation.group_id, start, repaired=True)
         return True
 
 
@@ -90,7 +90,7 @@ class Peers:
     def __init__(self) -> None:
         self.hosts: dict[str, GroupHost] = {}
 
-    def connect(self, address: str, _node_id: int | None = None) -> Channel:
+    def connect(self, address: str, _node_id: int | None = None) -> NetworkChannel:
         async def unary(method: str, request: bytes, timeout_ms: float) -> bytes:
             assert method.endswith("/ReadLog")
             await asyncio.sleep(0.001)
@@ -98,7 +98,7 @@ class Peers:
                 raise CallFailed(StatusCode.UNAVAILABLE, "connection refused")
             return await serve_read_log(self.hosts[address], CALL, request)
 
-        return cast("Channel", SimpleNamespace(unary=unary))
+        return cast("NetworkChannel", SimpleNamespace(unary=unary))
 
 
 def fill(group: MemoryGroup) -> None:
@@ -151,7 +151,7 @@ class World:
         """Report the damage, and let the repairer work for so long."""
         start, end = (Position(0), self.log.start.end) if of_snapshot else DAMAGED
         group_id = self.group.creation.group_id
-        damaged = DamagedRange(group_id, start, end, "a file", "rot", of_snapshot)
+        damaged = DamagedLogRange(group_id, start, end, "a file", "rot", of_snapshot)
 
         async def work() -> None:
             running = asyncio.create_task(self.repairer.run())
@@ -163,7 +163,7 @@ class World:
 
     @property
     def is_open(self) -> bool:
-        return bool(self.damage.open)
+        return bool(self.damage.unrepaired)
 
 
 class Source:
@@ -249,7 +249,7 @@ def test_a_copy_is_asked_for_when_a_replica_has_let_the_range_go(
     world.repair()
     assert (world.log.repairs, world.group.copies_asked) == (2, 1)
     assert world.is_open
-    assert (world.damage.found, world.damage.repaired) == (1, 0)
+    assert (world.damage.reported_count, world.damage.repaired_count) == (1, 0)
     assert world.handed_over == []
 
 
@@ -261,7 +261,7 @@ def test_it_is_asked_for_again_when_no_copy_came() -> None:
     world.repair(10 * RETRY_PAUSE_MS / 1_000)
     assert 4 <= world.group.copies_asked <= 6
     assert world.is_open
-    assert world.damage.found == 1
+    assert world.damage.reported_count == 1
 
 
 @pytest.mark.parametrize("creation", [METADATA, OFFSETS], ids=["metadata", "offsets"])
@@ -294,7 +294,7 @@ def test_what_a_replica_has_is_fetched_though_another_has_let_it_go(
         if node_id != sound:
             has_let_go(world, node_id)
     world.repair()
-    assert (world.is_open, world.damage.repaired, world.group.copies_asked) == (False, 1, 0)
+    assert (world.is_open, world.damage.repaired_count, world.group.copies_asked) == (False, 1, 0)
 
 
 def of_users_topic(log_start: int) -> World:
@@ -315,7 +315,7 @@ def test_what_a_users_log_holds_is_not_given_up_for_a_copy(log_start: int, *, le
     world = of_users_topic(log_start)
     if leads:
         world.group.lead(TERM)
-    world.repair(2 * DELETED_WITHIN_MS / 1_000)
+    world.repair(2 * SEGMENT_DELETION_WAIT_MS / 1_000)
     assert (world.group.copies_asked, world.handed_over) == (0, [])
     assert world.log.repairs > 4
     assert world.is_open
@@ -340,11 +340,11 @@ def test_what_lies_below_the_start_of_a_users_log_is_given_time_to_go(log_start:
     """The segment is removed with the start. Where that has not happened for long, something waits
     for it, and a copy is asked for."""
     world = of_users_topic(log_start)
-    world.repair(DELETED_WITHIN_MS / 1_000)
+    world.repair(SEGMENT_DELETION_WAIT_MS / 1_000)
     assert world.group.copies_asked == 0
     assert world.log.repairs > 4
     again = of_users_topic(log_start)
-    again.repair(4 * DELETED_WITHIN_MS / 1_000)
+    again.repair(4 * SEGMENT_DELETION_WAIT_MS / 1_000)
     assert again.group.copies_asked >= 1
 
 
@@ -371,7 +371,7 @@ def test_for_a_damaged_snapshot_a_copy_is_asked(*, leads: bool) -> None:
     world = World(OFFSETS)
     has_let_go_here(world)
     source = Source(0)
-    world.group.use_snapshots_of(source)
+    world.group.set_snapshot_source(source)
     if leads:
         world.group.lead(TERM)
         world.group.commit()
@@ -379,8 +379,8 @@ def test_for_a_damaged_snapshot_a_copy_is_asked(*, leads: bool) -> None:
     assert (world.log.repairs, world.group.copies_asked, world.is_open) == (0, 2, True)
     assert world.handed_over == ([(OFFSETS.group_id, 0)] if leads else [])
     assert source.asked == 2
-    world.damage.close(OFFSETS.group_id, Position(0), repaired=True, of_snapshot=True)
-    assert (world.is_open, world.damage.repaired) == (False, 1)
+    world.damage.close_report(OFFSETS.group_id, Position(0), repaired=True, of_snapshot=True)
+    assert (world.is_open, world.damage.repaired_count) == (False, 1)
 
 
 def test_a_damaged_snapshot_is_written_anew_by_who_has_its_state() -> None:
@@ -389,8 +389,8 @@ def test_a_damaged_snapshot_is_written_anew_by_who_has_its_state() -> None:
     world = World(OFFSETS)
     has_let_go_here(world)
     source = Source(world.log.start.end)
-    world.group.use_snapshots_of(source)
-    world.repair(4 * DELETED_WITHIN_MS / 1_000, of_snapshot=True)
+    world.group.set_snapshot_source(source)
+    world.repair(4 * SEGMENT_DELETION_WAIT_MS / 1_000, of_snapshot=True)
     assert source.asked > 4
     assert (world.group.copies_asked, world.log.repairs) == (0, 0)
     assert world.is_open
@@ -403,10 +403,10 @@ def test_a_snapshot_lets_go_of_what_nobody_has(*, past: bool) -> None:
     for node_id in world.other:
         has_let_go(world, node_id)
     source = Source(DAMAGED[1] if past else DAMAGED[1] - 1)
-    world.group.use_snapshots_of(source)
+    world.group.set_snapshot_source(source)
     world.repair(RETRY_PAUSE_MS * 1.5 / 1_000)
     assert (source.asked, world.group.copies_asked) == (2, 0 if past else 2)
-    world.repair(4 * DELETED_WITHIN_MS / 1_000)
+    world.repair(4 * SEGMENT_DELETION_WAIT_MS / 1_000)
     assert world.group.copies_asked > 0
 
 
@@ -414,9 +414,9 @@ def test_a_snapshot_lets_go_of_what_nobody_has(*, past: bool) -> None:
 def test_nothing_is_deleted_that_another_replica_has(node_id: NodeId) -> None:
     world = World(OFFSETS)
     has_let_go(world, node_id)
-    world.group.use_snapshots_of(source := Source(DAMAGED[1]))
+    world.group.set_snapshot_source(source := Source(DAMAGED[1]))
     world.repair()
-    assert (source.asked, world.is_open, world.damage.repaired) == (0, False, 1)
+    assert (source.asked, world.is_open, world.damage.repaired_count) == (0, False, 1)
 
 
 def test_damage_that_was_deleted_is_forgotten() -> None:
@@ -427,7 +427,7 @@ def test_damage_that_was_deleted_is_forgotten() -> None:
     assert world.is_open
     world.log.has_let_go = True
     world.repair()
-    assert (world.is_open, world.damage.repaired) == (False, 0)
+    assert (world.is_open, world.damage.repaired_count) == (False, 0)
 
 
 def test_a_damaged_snapshot_of_a_log_that_awaits_a_copy_is_forgotten() -> None:
@@ -436,7 +436,7 @@ def test_a_damaged_snapshot_of_a_log_that_awaits_a_copy_is_forgotten() -> None:
     has_let_go_here(world)
     world.log.needs_install = True
     world.repair(of_snapshot=True)
-    assert (world.is_open, world.damage.repaired, world.group.copies_asked) == (False, 0, 0)
+    assert (world.is_open, world.damage.repaired_count, world.group.copies_asked) == (False, 0, 0)
 
 
 def test_what_is_not_known_to_be_committed_is_left_alone() -> None:
@@ -455,7 +455,7 @@ def test_what_was_cut_away_is_not_waited_for() -> None:
     world.log.truncate(WriteSequence(0), Position(DAMAGED[1] - 1))
     world.group.commit_end = world.log.end.end
     world.repair()
-    assert (world.is_open, world.damage.repaired) == (False, 1)
+    assert (world.is_open, world.damage.repaired_count) == (False, 1)
 
 
 @pytest.mark.parametrize("removed", [True, False])
@@ -466,7 +466,11 @@ def test_damage_of_a_log_that_is_not_there_any_more_is_forgotten(*, removed: boo
         cast("dict[GroupId, MemoryGroup]", world.host.groups).clear()
     world.log.needs_install = True
     world.repair()
-    assert (world.is_open, world.damage.found, world.damage.repaired) == (False, 1, 0)
+    assert (world.is_open, world.damage.reported_count, world.damage.repaired_count) == (
+        False,
+        1,
+        0,
+    )
     assert (world.log.repairs, world.group.copies_asked) == (0, 0)
 
 

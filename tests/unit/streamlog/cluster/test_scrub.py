@@ -25,7 +25,7 @@ from replication.types import (
 )
 from streamlog.cluster.scrub import READ_BYTES, Scrubber
 from streamlog.model.batch import iterate_frames
-from streamlog.storage.damage import DamagedRange, DamageReports
+from streamlog.storage.damage import DamagedLogRange, DamageReports
 from streamlog.storage.entry_codec import BatchEntryCodec
 from tests.support.fakes.memory_group import MemoryGroup
 from tests.support.fakes.memory_log import MemoryLog
@@ -117,13 +117,15 @@ class World:
         group.log.append(WriteSequence(0), [frame], [meta])
 
     def report(self, group_id: GroupId, start: int, end: int) -> None:
-        self.damage.report(DamagedRange(group_id, Position(start), Position(end), "a file", "rot"))
+        self.damage.report(
+            DamagedLogRange(group_id, Position(start), Position(end), "a file", "rot")
+        )
 
     def scrub(self) -> float:
         """One round; how many seconds it took."""
 
         async def timed() -> float:
-            await self.scrubber.round()
+            await self.scrubber.run_round()
             return asyncio.get_running_loop().time()
 
         return run(timed())
@@ -131,7 +133,7 @@ class World:
     @property
     def rounds(self) -> tuple[int, int]:
         """Complete ones and others."""
-        return self.scrubber.rounds, self.scrubber.incomplete_rounds
+        return self.scrubber.complete_rounds, self.scrubber.incomplete_rounds
 
     @property
     def found(self) -> dict[int, list[int]]:
@@ -148,7 +150,7 @@ def test_every_log_is_read_as_far_as_it_is_committed() -> None:
     del trimmed.entries[:5]
     world.scrub()
     assert world.found == {1: [*range(8)], 2: [*range(8)], 3: [5, 6, 7]}
-    assert world.scrubber.rounds == 1
+    assert world.scrubber.complete_rounds == 1
     committed = [
         meta.size_bytes for log in world.logs.values() for meta, _ in log.entries if meta.end <= 8
     ]
@@ -156,7 +158,7 @@ def test_every_log_is_read_as_far_as_it_is_committed() -> None:
     group.commit()
     world.scrub()
     assert world.logs[2].found == [*range(8), *range(9)]
-    assert world.scrubber.rounds == 2
+    assert world.scrubber.complete_rounds == 2
 
 
 @pytest.mark.parametrize("rotten", [False, True])
@@ -221,7 +223,7 @@ def test_a_round_goes_on_behind_a_damaged_segment(
     world.logs[2].rotten = rotten
     world.scrub()
     assert world.found == {1: [*range(8)], 2: sound, 3: [*range(8)]}
-    reported = [(each.group_id, each.start, each.end) for each in world.damage.open.values()]
+    reported = [(each.group_id, each.start, each.end) for each in world.damage.unrepaired.values()]
     assert reported == [(2, start, end) for start, end in rotten]
 
 
@@ -328,7 +330,7 @@ def test_another_rate_counts_within_the_round() -> None:
 
     async def timed() -> float:
         asyncio.get_running_loop().call_later(2.5 * entry / 1_000, faster)
-        await world.scrubber.round()
+        await world.scrubber.run_round()
         return asyncio.get_running_loop().time()
 
     # Three reads are paid for at the old rate, the third one's pause being under way.

@@ -19,15 +19,15 @@ from replication.errors import StateMachineFailed
 from replication.group import ReplicatedGroup
 from replication.log import EntryCodec
 from replication.ports import Clock
-from replication.runtime.machine import Decision, StateMachine
+from replication.runtime.machine import CommandDecision, StateMachine
 from replication.types import Position
-from streamlog.coordinators.coordinator import Coordinator
-from streamlog.coordinators.coordinators import Coordinators
+from streamlog.coordinators.coordinator import PartitionCoordinator
+from streamlog.coordinators.coordinators import CoordinatorSet
 from streamlog.coordinators.internal_topic import InternalTopic
 from streamlog.coordinators.routing import CoordinatorRouting
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.live import LiveSettings
-from streamlog.partitions.partitions import Partitions
+from streamlog.partitions.partitions import LocalPartitions
 from streamlog.storage.entry_codec import BatchEntryCodec
 from tests.support.simulated.node_world import NodeWorld
 
@@ -42,12 +42,12 @@ class CounterMachine(StateMachine[Counts, Added, Added]):
     def initial(self) -> Counts:
         return {}
 
-    def decide(self, state: Counts, command: Added) -> Decision[Added]:
+    def decide(self, state: Counts, command: Added) -> CommandDecision[Added]:
         name, number = command
         total = state.get(name, 0) + number
         if total < 0:
             raise StreamlogError(Reason.INVALID_REQUEST, f"{name} would be {total}")
-        return Decision((command,), total)
+        return CommandDecision((command,), total)
 
     def replay(self, state: Counts, record: Added, offset: Position) -> Counts:
         return {**state, record[0]: state.get(record[0], 0) + record[1]}
@@ -73,7 +73,7 @@ class CounterTerm:
         self.beats = 0
         self.ended: Exception | None = None
 
-    def duties(self) -> Sequence[Coroutine[Any, Any, None]]:
+    def background_tasks(self) -> Sequence[Coroutine[Any, Any, None]]:
         return [self._beat()]
 
     def end(self, reason: Exception) -> None:
@@ -85,7 +85,7 @@ class CounterTerm:
             await asyncio.sleep(0.1)
 
 
-class CounterCoordinator(Coordinator[Counts, Added, Added, CounterTerm]):
+class CounterCoordinator(PartitionCoordinator[Counts, Added, Added, CounterTerm]):
     def __init__(
         self, group: ReplicatedGroup, codec: EntryCodec, clock: Clock, settings: LiveSettings
     ) -> None:
@@ -94,17 +94,19 @@ class CounterCoordinator(Coordinator[Counts, Added, Added, CounterTerm]):
         self.seen: list[Added] = []
         self.failures: list[BaseException] = []
 
-    def begin(self) -> CounterTerm:
+    def create_leader_state(self) -> CounterTerm:
         self.terms.append(CounterTerm())
         return self.terms[-1]
 
-    def follow(self, leading: CounterTerm, records: Sequence[Added], state: Counts) -> None:
+    def update_leader_state(
+        self, leading: CounterTerm, records: Sequence[Added], state: Counts
+    ) -> None:
         self.seen += records
 
-    def machine_failed(self, failure: StateMachineFailed) -> None:
+    def on_machine_failed(self, failure: StateMachineFailed) -> None:
         self.failures.append(failure)
 
-    def task_failed(self, error: BaseException) -> None:
+    def on_task_failed(self, error: BaseException) -> None:
         self.failures.append(error)
 
     async def add(self, name: str, number: int) -> object:
@@ -114,7 +116,7 @@ class CounterCoordinator(Coordinator[Counts, Added, Added, CounterTerm]):
         return await self.read(lambda state: state.get(name, 0))
 
 
-class Counters(Coordinators[CounterCoordinator]):
+class Counters(CoordinatorSet[CounterCoordinator]):
     def __init__(self, world: CounterWorld, number: int) -> None:
         parts = world.parts(number)
         config = replace(
@@ -124,14 +126,14 @@ class Counters(Coordinators[CounterCoordinator]):
         self.clock = parts.clock
         topic = InternalTopic("__counters", self.settings, parts.cluster)
         super().__init__(topic, parts.cluster, parts.raft)
-        partitions = Partitions(number, parts.cluster.view, parts.raft)
+        partitions = LocalPartitions(number, parts.cluster.view, parts.raft)
         self.routing = CoordinatorRouting(self, partitions, "counter", _check_name)
         self.failures: list[BaseException] = []
 
-    def make(self, group: ReplicatedGroup) -> CounterCoordinator:
+    def create_coordinator(self, group: ReplicatedGroup) -> CounterCoordinator:
         return CounterCoordinator(group, BatchEntryCodec(), self.clock, self.settings)
 
-    def failed(self, error: BaseException) -> None:
+    def on_failure(self, error: BaseException) -> None:
         self.failures.append(error)
 
 
@@ -179,7 +181,7 @@ class CounterWorld(NodeWorld):
         self.call(name, lambda at: at.total(name))
         for number, counters in self.counters.items():
             for coordinator in counters.coordinators():
-                leads = self.node(number).is_serving and coordinator.leads
+                leads = self.node(number).is_serving and coordinator.is_leading
                 if leads and name in coordinator.state:
                     return number
         raise AssertionError("nobody leads")
@@ -245,7 +247,7 @@ def test_what_leading_began_ends_with_it(world: CounterWorld) -> None:
     beats = term.beats
     world.run(1)
     assert term.beats == beats
-    assert not coordinator.leads
+    assert not coordinator.is_leading
     assert world.call("apples", lambda at: at.add("apples", 1)) == 2
     assert coordinator.failures == []
 
@@ -261,7 +263,7 @@ def test_coordinators_start_when_the_metadata_catches_up_with_their_replicas(wor
 
     async def install(state, end):
         for listener in (cluster.view, cluster._replicas):
-            listener.state_replaced(state, end)
+            listener.on_state_replaced(state, end)
         await asyncio.sleep(0.1)
 
     world.on(3, world.counters[3].stop())

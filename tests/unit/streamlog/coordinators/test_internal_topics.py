@@ -7,10 +7,10 @@ import pytest
 from consumer_groups.types import GroupName
 from streamlog.coordinators.internal_topic import partition_of
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.model.internal_topics import CONSUMER_OFFSETS, check_not_internal, is_internal
+from streamlog.model.internal_topics import CONSUMER_OFFSETS_TOPIC, check_not_internal, is_internal
 
 
-@pytest.mark.parametrize("name", [CONSUMER_OFFSETS, "__", "__x"])
+@pytest.mark.parametrize("name", [CONSUMER_OFFSETS_TOPIC, "__", "__x"])
 def test_two_underscores_are_the_clusters(name: str) -> None:
     """The refusal names the topic."""
     assert is_internal(name)

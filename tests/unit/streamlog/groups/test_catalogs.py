@@ -15,8 +15,8 @@ from streamlog.cluster.metadata.state import (
     initial_state,
 )
 from streamlog.cluster.view import ClusterView
-from streamlog.groups.catalogs import Catalogs, same_topics
-from streamlog.model.internal_topics import CONSUMER_OFFSETS
+from streamlog.groups.catalogs import TopicCatalogCache, have_same_topics
+from streamlog.model.internal_topics import CONSUMER_OFFSETS_TOPIC
 from streamlog.model.settings.node import NodeConfig
 from streamlog.model.settings.topic import TopicConfig
 
@@ -42,25 +42,25 @@ def test_the_version_moves_and_the_topics_stay() -> None:
     """A change of metadata that is none of topics, or one of the cluster's own topics, gives the
     same topics under a newer version: a coordinator must not look older than its group."""
     view = ClusterView(NodeConfig())
-    catalogs = Catalogs(view)
+    catalogs = TopicCatalogCache(view)
     assert catalogs.current().version == 0
     state = with_topic(blank(), 1, "orders")
     view.update(state, Position(5))
     first = catalogs.current()
     assert (first.version, list(first.by_name)) == (5, ["orders"])
-    view.update(with_topic(state, 2, CONSUMER_OFFSETS), Position(9))
+    view.update(with_topic(state, 2, CONSUMER_OFFSETS_TOPIC), Position(9))
     later = catalogs.current()
     assert later.version == 9
-    assert same_topics(first, later)
+    assert have_same_topics(first, later)
     view.update(with_topic(state, 3, "returns"), Position(12))
-    assert not same_topics(first, catalogs.current())
+    assert not have_same_topics(first, catalogs.current())
     assert list(catalogs.current().by_name) == ["orders", "returns"]
 
 
 def test_partitions_have_their_place_in_the_order_of_all() -> None:
     """Whatever was made in between, and the next one comes after all that are there."""
     view = ClusterView(NodeConfig())
-    catalogs = Catalogs(view)
+    catalogs = TopicCatalogCache(view)
     view.update(with_topic(blank(), 1, "orders", 1, 2, next_group_id=3), Position(5))
     first = catalogs.current()
     assert (first.serials, first.next_serial) == ({1: (1, 2)}, 3)
@@ -68,8 +68,8 @@ def test_partitions_have_their_place_in_the_order_of_all() -> None:
     view.update(grown, Position(6))
     later = catalogs.current()
     assert (later.serials, later.next_serial) == ({1: (1, 2, 7)}, 8)
-    assert later.older_count(TopicId(1), first.next_serial) == 2
-    view.update(with_topic(grown, 2, CONSUMER_OFFSETS, 8, next_group_id=9), Position(7))
+    assert later.count_partitions_before(TopicId(1), first.next_serial) == 2
+    view.update(with_topic(grown, 2, CONSUMER_OFFSETS_TOPIC, 8, next_group_id=9), Position(7))
     assert (catalogs.current().serials, catalogs.current().next_serial) == ({1: (1, 2, 7)}, 9)
 
 
@@ -77,12 +77,12 @@ async def test_who_gave_up_waiting_is_forgotten() -> None:
     """Streams come and go for weeks while the metadata stays as it is."""
     view = ClusterView(NodeConfig())
     for _ in range(3):
-        waiting = asyncio.create_task(view.changed())
+        waiting = asyncio.create_task(view.wait_for_change())
         await asyncio.sleep(0)
         waiting.cancel()
         await asyncio.gather(waiting, return_exceptions=True)
-    assert not view._waiting
-    others = [asyncio.create_task(view.changed()) for _ in range(2)]
+    assert not view._change_waiters
+    others = [asyncio.create_task(view.wait_for_change()) for _ in range(2)]
     await asyncio.sleep(0)
     view.update(blank(), Position(1))
     await asyncio.gather(*others)
@@ -91,10 +91,10 @@ async def test_who_gave_up_waiting_is_forgotten() -> None:
 async def test_who_waits_hears_of_topics_only() -> None:
     """A waiting coordinator sleeps through other changes."""
     view = ClusterView(NodeConfig())
-    catalogs = Catalogs(view)
+    catalogs = TopicCatalogCache(view)
     view.update(with_topic(blank(), 1, "orders"), Position(1))
     before = catalogs.current()
-    waiting = asyncio.create_task(catalogs.changed(before))
+    waiting = asyncio.create_task(catalogs.wait_for_change(before))
     await asyncio.sleep(0)
     view.update(with_topic(blank(), 1, "orders"), Position(2))
     await asyncio.sleep(0)
@@ -106,7 +106,7 @@ async def test_who_waits_hears_of_topics_only() -> None:
 
 def test_a_change_of_one_topic_reuses_the_entries_of_the_others() -> None:
     view = ClusterView(NodeConfig())
-    catalogs = Catalogs(view)
+    catalogs = TopicCatalogCache(view)
     view.update(state := with_topic(with_topic(blank(), 1, "orders", 1), 2, "old", 2), Position(5))
     first = catalogs.current()
     state = with_topic(replace(state, topics={1: state.topics[1]}), 3, "new", 3)

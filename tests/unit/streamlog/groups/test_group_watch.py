@@ -13,9 +13,9 @@ from consumer_groups.types import TopicPartition as Pair
 from streamlog.groups import alarms as group_alarms
 from streamlog.groups import watch as group_watch
 from streamlog.groups.alarms import GroupAlarms
-from streamlog.groups.lag import Unread
+from streamlog.groups.lag import UnreadBacklog
 from streamlog.groups.survey import GroupPosition, GroupSurvey
-from streamlog.groups.watch import report_of
+from streamlog.groups.watch import build_report
 
 WALL_MS = 1_000_000
 
@@ -47,11 +47,11 @@ async def test_a_report_sums_what_is_known() -> None:
     )
     survey.phases[GroupPhase.STABLE] = 2
     unread = {
-        (7, 0, 5): Unread(4, WALL_MS - 1_500),
-        (7, 0, 9): Unread(0, None),
-        (7, 1, 9): Unread(2, WALL_MS + 50),
+        (7, 0, 5): UnreadBacklog(4, WALL_MS - 1_500),
+        (7, 0, 9): UnreadBacklog(0, None),
+        (7, 1, 9): UnreadBacklog(2, WALL_MS + 50),
     }
-    report = await report_of(survey, unread, 17.0, WALL_MS)
+    report = await build_report(survey, unread, 17.0, WALL_MS)
     assert report.taken_at_ms == 17.0
     assert report.phases[GroupPhase.STABLE] == 2
     assert report.members == 3
@@ -72,7 +72,7 @@ async def test_a_report_has_a_bound(monkeypatch: pytest.MonkeyPatch) -> None:
     """The groups and partitions with most lag are kept; of equal ones always the same."""
     monkeypatch.setattr(group_watch, "GROUPS_SHOWN_MAX", 2)
     monkeypatch.setattr(group_watch, "PARTITIONS_SHOWN_MAX", 3)
-    monkeypatch.setattr(group_watch, "POSITIONS_AT_ONCE", 2)
+    monkeypatch.setattr(group_watch, "POSITIONS_PER_YIELD", 2)
     names = [f"g{number}" for number in range(5)]
     survey = GroupSurvey(
         members={GroupName(name): 1 for name in names},
@@ -80,8 +80,8 @@ async def test_a_report_has_a_bound(monkeypatch: pytest.MonkeyPatch) -> None:
     )
     survey.stalled[GroupName("g0"), MemberId("m")] = 9.0
     survey.unowned[GroupName("g1")] = {pair(0): 1.0, pair(1): 2.0}
-    unread = {(7, 0, number): Unread(5 if number == 3 else 1, 0) for number in range(5)}
-    report = await report_of(survey, unread, 0.0, WALL_MS)
+    unread = {(7, 0, number): UnreadBacklog(5 if number == 3 else 1, 0) for number in range(5)}
+    report = await build_report(survey, unread, 0.0, WALL_MS)
     assert [each.group for each in report.groups] == ["g3", "g0"]
     assert [each.group for each in report.partitions] == ["g3", "g0", "g1"]
     assert (report.members, report.members_stalled, report.partitions_unowned) == (5, 1, 2)
@@ -108,13 +108,13 @@ def test_an_alarm_is_told_when_it_begins_and_when_it_is_over(
     """Not in between, however long it lasts; partitions of one group are one alarm."""
     caplog.set_level(logging.INFO)
     alarms = GroupAlarms(name_of)
-    alarms.follow(GroupSurvey())
+    alarms.update(GroupSurvey())
     assert events(caplog) == []
     wrong = GroupSurvey(
         stalled={(GroupName("a"), MemberId("m1")): 301_000.0},
         unowned={GroupName("b"): {pair(3): 5.0, pair(1): 9.0, pair(2): 7.0}},
     )
-    alarms.follow(wrong)
+    alarms.update(wrong)
     unowned = told(caplog)[-1].__dict__
     assert (unowned["partitions"], unowned["longest"], unowned["unowned_ms"]) == (3, "orders/1", 9)
     assert told(caplog)[0].__dict__["idle_ms"] == 301_000
@@ -123,11 +123,11 @@ def test_an_alarm_is_told_when_it_begins_and_when_it_is_over(
         ("group_member_stalled", "a", "m1"),
         ("group_partitions_unowned", "b", ""),
     ]
-    alarms.follow(wrong)
+    alarms.update(wrong)
     assert events(caplog) == []
-    alarms.follow(GroupSurvey())
+    alarms.update(GroupSurvey())
     assert events(caplog) == [("group_alarm_over", "a", "m1"), ("group_alarm_over", "b", "")]
-    alarms.follow(wrong)
+    alarms.update(wrong)
     assert len(events(caplog)) == 2
 
 
@@ -135,16 +135,16 @@ def test_many_alarms_are_told_over_several_rounds(
     caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A log is not flooded, and nothing that lasts is left out."""
-    monkeypatch.setattr(group_alarms, "EVENTS_MAX", 2)
+    monkeypatch.setattr(group_alarms, "ALARMS_PER_ROUND_MAX", 2)
     caplog.set_level(logging.INFO)
     alarms = GroupAlarms(name_of)
     wrong = GroupSurvey(
         stalled={(GroupName("a"), MemberId(f"m{number}")): 1.0 for number in range(3)},
         unowned={GroupName("a"): {pair(0): 1.0}},
     )
-    alarms.follow(wrong)
+    alarms.update(wrong)
     assert [event[2] for event in events(caplog)] == ["m0", "m1"]
-    alarms.follow(wrong)
+    alarms.update(wrong)
     assert [event[2] for event in events(caplog)] == ["m2", ""]
-    alarms.follow(wrong)
+    alarms.update(wrong)
     assert events(caplog) == []

@@ -14,8 +14,8 @@ from jepsen_like.sim.ports.clock import SimClock
 from streamlog.client import Producer
 from streamlog.groups import survey as survey_module
 from streamlog.groups.survey import take_group_survey
-from streamlog.node.node import Node
-from streamlog.node.operations import Operations
+from streamlog.node.node import StreamlogNode
+from streamlog.node.operations import OperationsHandler
 from streamlog.v1 import admin_service_pb2 as admin
 from streamlog.v1 import group_service_pb2 as pb
 from tests.support.simulated.group_world import GROUP, GroupWorld, new_group_world
@@ -55,11 +55,11 @@ def scrape(world: GroupWorld, number: int) -> dict[str, Series]:
     """Series of the groups' metrics at one node, by the values of their labels."""
     life = world.node(number).life
     assert life is not None
-    assert isinstance(life.node, Node)
+    assert isinstance(life.node, StreamlogNode)
     node = life.node
     loop = life.loop
     answer = world.scheduler.complete(
-        loop.create_task(Operations(node, SimClock(loop)).answer("/metrics")), 60
+        loop.create_task(OperationsHandler(node, SimClock(loop)).handle_request("/metrics")), 60
     )
     assert answer is not None
     found: dict[str, Series] = {}
@@ -225,7 +225,7 @@ def test_positions_beyond_the_bound_are_counted(
     ]
     assert len(world.complete(take_group_survey(coordinators)).positions) == 5
     monkeypatch.setattr(survey_module, "POSITIONS_MAX", 4)
-    monkeypatch.setattr(survey_module, "GROUPS_AT_ONCE", 1)
+    monkeypatch.setattr(survey_module, "GROUPS_PER_YIELD", 1)
     survey = world.complete(take_group_survey(coordinators))
     assert len(survey.positions) + survey.positions_left_out == 5
     assert len(survey.positions) in {2, 3}

@@ -187,7 +187,7 @@ def test_a_coordinator_that_moves_sends_its_members_on(world: GroupWorld) -> Non
     leader = world.coordinator_of()
     parts = world.parts(leader)
     place = world.find(leader).partition
-    topic = parts.consumer_groups.topic.known
+    topic = parts.consumer_groups.topic.known_topic
     assert topic is not None
     group = parts.raft.groups[topic.partitions[place].group_id]
     to = next(replica.node_id for replica in group.membership.voters if replica.node_id != leader)
@@ -290,7 +290,7 @@ def test_any_node_finds_the_coordinator_and_only_it_answers(world: GroupWorld) -
     leader = world.coordinator_of()
     world.wait(lambda: all(world.find(number).leader_node_id == leader for number in (1, 2, 3)))
     assert world.find(1).leader_address == world.node(leader).address
-    topic = world.parts(1).consumer_groups.topic.known
+    topic = world.parts(1).consumer_groups.topic.known_topic
     assert topic is not None
     assert [len(each.replicas) for each in topic.partitions] == [3, 3]
     other = next(number for number in (1, 2, 3) if number != leader)
@@ -491,7 +491,7 @@ def test_records_of_the_cluster_are_not_the_users(world: GroupWorld) -> None:
     """Nobody writes to the coordinators' log, and nobody trims it."""
     world.join("m1")
     leader, place = world.coordinator_of(), world.find().partition
-    topic = world.parts(leader).consumer_groups.topic.known
+    topic = world.parts(leader).consumer_groups.topic.known_topic
     assert topic is not None
     trims = [log.PartitionTrim(topic_id=topic.topic_id, partition=place, before_offset=1)]
     trimmed = world.call(
@@ -569,7 +569,7 @@ def test_positions_of_an_empty_group_expire(world: GroupWorld) -> None:
     world.wait(lambda: gone.closed)
     for number in (1, 2, 3):
         settings = world.parts(number).consumer_groups._settings
-        settings.apply(replace(settings.now, groups_offset_retention_ms=60_000))
+        settings.apply(replace(settings.current, groups_offset_retention_ms=60_000))
     assert fetched(world) == {0: 5}
 
     def expire() -> None:
@@ -603,7 +603,7 @@ def test_positions_survive_snapshots_and_a_restart_of_all_nodes(
     def starts() -> Iterator[int]:
         for number in (1, 2, 3):
             parts = world.parts(number)
-            topic = parts.consumer_groups.topic.known
+            topic = parts.consumer_groups.topic.known_topic
             assert topic is not None
             group = parts.raft.groups[topic.partitions[place].group_id]
             assert group.start == 0

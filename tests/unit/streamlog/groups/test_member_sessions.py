@@ -19,7 +19,7 @@ from replication.errors import NotLeader, Overloaded
 from replication.types import GroupId, Term
 from streamlog.groups.sessions import REPLIES_MAX, MemberSession
 
-INFO = MemberInfo(MemberId("m1"), Subscription.to("orders"))
+INFO = MemberInfo(MemberId("m1"), Subscription.of("orders"))
 MEMBER = Member(INFO, Epoch(1), 0, Epoch(1))
 PARTITION = TopicPartition(TopicId(1), PartitionNumber(0))
 
@@ -32,17 +32,17 @@ def test_a_member_is_told_what_concerns_it() -> None:
     """The first state, another epoch, other partitions or revocations; not what it shall own some
     day, nor what it says of itself. Several changes are one assignment."""
     made = session()
-    made.follow(MEMBER)
+    made.on_member_updated(MEMBER)
     assert made.take_assignment_due()
     assert not made.take_assignment_due()
-    made.follow(replace(MEMBER, target=(PARTITION,), info=replace(INFO, client_id="x")))
+    made.on_member_updated(replace(MEMBER, target=(PARTITION,), info=replace(INFO, client_id="x")))
     assert not made.take_assignment_due()
     owns = replace(MEMBER, owned={PARTITION: Epoch(2)})
     for member in (owns, replace(owns, epoch=Epoch(2)), replace(MEMBER, revoking=owns.owned)):
-        made.follow(member)
+        made.on_member_updated(member)
         assert made.take_assignment_due()
-    made.follow(owns)
-    made.follow(MEMBER)
+    made.on_member_updated(owns)
+    made.on_member_updated(MEMBER)
     assert made.take_assignment_due()
     assert not made.take_assignment_due()
 
@@ -55,13 +55,13 @@ async def test_a_member_that_does_not_read_is_cut_off() -> None:
         made.reply(b"%d" % number)
     assert not made.ended
     made.reply(b"one too many")
-    await made.something_to_send()
+    await made.wait_for_output()
     assert made.ended
-    assert isinstance(made.reason, Overloaded)
+    assert isinstance(made.end_error, Overloaded)
     made.end(NotLeader(GroupId(1), Term(1), None))
-    assert isinstance(made.reason, Overloaded)
-    made.tell_assignment()
+    assert isinstance(made.end_error, Overloaded)
+    made.mark_assignment_due()
     assert not made.take_assignment_due()
-    assert not made.over
+    assert not made.is_finished
     assert made.take_replies() == [b"%d" % number for number in range(REPLIES_MAX)]
-    assert made.over
+    assert made.is_finished

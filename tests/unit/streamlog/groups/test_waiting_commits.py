@@ -26,7 +26,7 @@ class Scene:
         epoch = self.member.epoch if epoch is None else epoch
 
         async def commit():
-            await self.coordinator.leading().commits.add(
+            await self.coordinator.leader_state().commits.add(
                 CommitOffsets(GroupName(GROUP), MemberId("m1"), epoch, offsets, 1)
             )
 
@@ -53,22 +53,22 @@ def scene(request):
 
 
 def test_commits_share_a_record_in_order_and_are_fenced_and_counted_one_by_one(scene):
-    before = scene.coordinator.applied
+    before = scene.coordinator.applied_end
     first, cancelled, fenced = scene.start(9), scene.start(5), scene.start(7, epoch=0)
     cancelled.get_loop().call_soon(cancelled.cancel)
     assert scene.outcomes(first, fenced) == [None, "GroupError"]
-    assert (scene.stored, scene.coordinator.applied) == (5, before + 1)
-    assert (scene.counters.commits, scene.counters.committed_positions) == (2, 2)
+    assert (scene.stored, scene.coordinator.applied_end) == (5, before + 1)
+    assert (scene.counters.commits, scene.counters.committed_offsets) == (2, 2)
 
 
 def test_the_queue_and_each_command_are_bounded(scene, monkeypatch):
-    monkeypatch.setattr(waiting_commits, "WAITING_MAX", 5)
+    monkeypatch.setattr(waiting_commits, "WAITING_COMMITS_MAX", 5)
     monkeypatch.setattr(waiting_commits, "COMMAND_SIZE_MAX", 1_000)
-    before = scene.coordinator.applied
+    before = scene.coordinator.applied_end
     sizes = 400, 400, 400, 2_000, 0, 0
     tasks = [scene.start(offset, metadata="x" * size) for offset, size in enumerate(sizes)]
     assert scene.outcomes(*tasks) == [*[None] * 5, "Overloaded"]
-    assert (scene.stored, scene.coordinator.applied) == (4, before + 4)
+    assert (scene.stored, scene.coordinator.applied_end) == (4, before + 4)
 
 
 @pytest.mark.parametrize(

@@ -6,10 +6,10 @@ import pytest
 
 from jepsen_like.sim.ports.scheduler import silence
 from streamlog.messaging.hub import chunks, spill
-from streamlog.messaging.hub.rows import Chunk, Copy
-from streamlog.model.cluster_version import MAILBOXES_ON_DISK
+from streamlog.messaging.hub.rows import MailboxChunk, MailboxCopy
+from streamlog.model.cluster_version import VERSION_WITH_MAILBOXES_ON_DISK
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.model.internal_topics import MAILBOXES
+from streamlog.model.internal_topics import MAILBOXES_TOPIC
 from tests.support.cluster_versions import release_with
 from tests.support.simulated.devices import Device, home_of, hub_node, hub_state, will
 from tests.support.simulated.messaging_world import MessagingWorld, reason_of
@@ -18,9 +18,9 @@ from tests.unit.streamlog.messaging.test_bundle import commit
 
 @pytest.fixture(autouse=True)
 def small_steps(monkeypatch):
-    monkeypatch.setattr(spill, "SPILL_BYTES", 4_000)
-    monkeypatch.setattr(spill, "TIDY_S", 0.5)
-    for name, value in (("CHUNK_COPIES", 7), ("CHUNK_BYTES", 5_000), ("STEP_COPIES", 16)):
+    monkeypatch.setattr(spill, "SPILL_THRESHOLD_BYTES", 4_000)
+    monkeypatch.setattr(spill, "TRIM_INTERVAL_S", 0.5)
+    for name, value in (("CHUNK_COPIES_MAX", 7), ("CHUNK_BYTES_MAX", 5_000), ("STEP_COPIES", 16)):
         monkeypatch.setattr(chunks, name, value)
 
 
@@ -48,13 +48,13 @@ def incompressible(count, size_bytes=1_000):
 
 
 def rows_of(world, kind):
-    return [each for each in hub_state(world).rows.all.values() if isinstance(each, kind)]
+    return [each for each in hub_state(world).rows.by_number.values() if isinstance(each, kind)]
 
 
 def log_of(world):
     """Return the bounds and the size of `__mailboxes`."""
     parts = world.parts(node := hub_node(world))
-    at = parts.cluster.view.topic(MAILBOXES).topic_id, 0
+    at = parts.cluster.view.topic(MAILBOXES_TOPIC).topic_id, 0
     return world.on(node, parts.queues.topic_access.bounds, at)
 
 
@@ -73,7 +73,7 @@ def test_a_backlog_leaves_memory_and_arrives_in_order(world, group, qos):
     for first in range(0, 60, 5):
         sender.publish(*sent[first : first + 5], qos=qos, first_id=first + 1)
     world.run(1)
-    assert len(rows_of(world, Copy)) < 15
+    assert len(rows_of(world, MailboxCopy)) < 15
     back = Device(world, "away")
     sender.publish(b"later")
     assert back.drain() == [*sent, b"later"]
@@ -87,7 +87,7 @@ def test_messages_in_flight_are_repeated_before_those_from_the_disk(world):
     slow.subscribe()
     Device(world).publish(*(sent := incompressible(40)))
     first = [each.packet_id for each in slow.take(1)]
-    assert rows_of(world, Chunk)
+    assert rows_of(world, MailboxChunk)
     assert [each.packet_id for each in Device(world, "slow", receive_max=2).take()] == first
     assert Device(world, "slow").drain() == sent
 
@@ -116,7 +116,7 @@ def test_a_message_for_a_fleet_is_written_once(world):
         offline(world, str(name))
     Device(world).publish(*(sent := incompressible(20)))
     world.run(1)
-    assert len(rows_of(world, Copy)) < 40
+    assert len(rows_of(world, MailboxCopy)) < 40
     assert log_of(world).end <= 21  # One offset is that of the leader's first entry.
     assert [Device(world, name).drain() for name in ("0", "19")] == [sent, sent]
 
@@ -139,7 +139,10 @@ def test_a_full_subscriber_makes_its_publishers_wait_and_misses_nothing(make):
     (present := Device(world)).subscribe()
     outcomes = [present.publish(each, retain=1)[0] for each in incompressible(12)]
     assert outcomes == ["OK"] * 10 + ["HUB_FULL"] * 2
-    assert (present.publish(b"2", qos=2), present.step("release", 1)) == (["HUB_FULL"], False)
+    assert (present.publish(b"2", qos=2), present.step("release_packet_id", 1)) == (
+        ["HUB_FULL"],
+        False,
+    )
     assert reason_of(world.on, 1, commit, world.connect(), "a") == "HUB_FULL"
     assert present.publish(b"0", qos=0) == present.publish(b"b", key="b") == ["OK"]
     assert present.drain() == [*incompressible(10), b"0"]
@@ -173,7 +176,7 @@ def test_messages_expire_on_disk_and_are_counted(world, others):
     (sender := Device(world)).publish(*others)
     sender.publish(*incompressible(30), expiration="2000")
     world.run(4)
-    assert bool(rows_of(world, Chunk)) == bool(others)
+    assert bool(rows_of(world, MailboxChunk)) == bool(others)
     assert (Device(world, "away").drain(), counted(world, "expired")) == (others, 30)
 
 
@@ -182,13 +185,13 @@ def test_a_deleted_session_frees_the_disk(world):
     Device(world, expiry_s=0).publish(*incompressible(30))
     Device(world, "away", clean_start=True, expiry_s=0).drop()
     world.run(3)
-    assert (is_trimmed(world), rows_of(world, Chunk)) == (True, [])
+    assert (is_trimmed(world), rows_of(world, MailboxChunk)) == (True, [])
     assert counted(world, "expired") == 30
 
 
 @pytest.mark.long
 def test_a_forgotten_session_does_not_keep_the_disk_from_being_freed(make, monkeypatch):
-    monkeypatch.setattr(spill, "GARBAGE_BYTES", 0)
+    monkeypatch.setattr(spill, "GARBAGE_ALLOWANCE_BYTES", 0)
     world = make(snapshot_bytes=16 << 10)
     offline(world, "forgotten", "old")
     offline(world, "also forgotten", "old")
@@ -207,8 +210,10 @@ def test_records_that_were_lost_are_counted_and_the_rest_arrives(world):
     Device(world).publish(*(sent := incompressible(30)))
     world.run(1)
     parts = world.parts(1)
-    at = parts.cluster.view.topic(MAILBOXES).topic_id, 0
-    world.on(1, parts.queues.topic_access.trim, at, rows_of(world, Chunk)[0].first_offset + 9)
+    at = parts.cluster.view.topic(MAILBOXES_TOPIC).topic_id, 0
+    world.on(
+        1, parts.queues.topic_access.trim, at, rows_of(world, MailboxChunk)[0].first_offset + 9
+    )
     assert (Device(world, "away").drain(), counted(world, "dropped")) == (sent[9:], 9)
 
 
@@ -223,13 +228,16 @@ def test_messages_stay_in_memory_while_their_topic_fails(world, monkeypatch, cap
         world.run(30)
     assert [r.reason for r in caplog.records if r.message == "mailbox_log_failed"] == ["no room"]
     world.run(1)
-    assert not rows_of(world, Copy)
+    assert not rows_of(world, MailboxCopy)
     assert Device(world, "away").drain() == sent
 
 
 def test_an_older_cluster_keeps_its_backlogs_in_memory(make, monkeypatch):
-    release_with(monkeypatch, MAILBOXES_ON_DISK - 1)
+    release_with(monkeypatch, VERSION_WITH_MAILBOXES_ON_DISK - 1)
     offline(world := make())
     Device(world).publish(*(sent := incompressible(30)))
-    assert (rows_of(world, Chunk), world.parts(1).cluster.view.topic(MAILBOXES)) == ([], None)
+    assert (rows_of(world, MailboxChunk), world.parts(1).cluster.view.topic(MAILBOXES_TOPIC)) == (
+        [],
+        None,
+    )
     assert Device(world, "away").drain() == sent

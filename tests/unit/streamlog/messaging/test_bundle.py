@@ -7,15 +7,15 @@ import pytest
 from jepsen_like.sim.ports.scheduler import silence
 from streamlog.messaging.transactions import bundle
 from streamlog.messaging.transactions.producers import TIMEOUT_MS
-from streamlog.model.cluster_version import QUEUE_TRANSACTIONS
+from streamlog.model.cluster_version import VERSION_WITH_QUEUE_TRANSACTIONS
 from streamlog.model.errors import StreamlogError
 from streamlog.model.messaging.envelope import Envelope
-from streamlog.model.shares import Shares
-from streamlog.protocols.messaging.resources import Holding
-from streamlog.protocols.messaging.transaction import Transaction
-from streamlog.transactions import own
-from streamlog.transactions.markers import Markers
-from streamlog.transactions.own import OwnTransactions
+from streamlog.model.shares import SharedLimit
+from streamlog.protocols.messaging.resources import ConnectionMemory
+from streamlog.protocols.messaging.transaction import BufferedTransaction
+from streamlog.transactions import internal
+from streamlog.transactions.internal import InternalTransactions
+from streamlog.transactions.markers import TransactionMarkers
 from tests.support.cluster_versions import release_with
 from tests.support.simulated.devices import Device, hub_node, hub_state
 from tests.support.simulated.messaging_world import MessagingWorld, bodies, numbered, reason_of
@@ -26,11 +26,11 @@ TIMEOUT_S = TIMEOUT_MS / 1_000
 
 async def commit(client, *keys, acknowledged=(), body=None):
     """Send a message to each queue. The key "a" is for subscribers, and "t" for that topic."""
-    transaction = Transaction(client.channel, Holding(Shares(1 << 30), ""))
+    transaction = BufferedTransaction(client.channel, ConnectionMemory(SharedLimit(1 << 30), ""))
     for key in keys:
         name = f"streamlog.topic.{key}" if key == "t" else key
-        transaction.send(Envelope("amq.topic" * (key == "a"), name), body or key.encode())
-    transaction.settle([each.number for each in acknowledged], "acknowledged")
+        transaction.add_message(Envelope("amq.topic" * (key == "a"), name), body or key.encode())
+    transaction.add_outcome([each.number for each in acknowledged], "acknowledged")
     await transaction.commit()
 
 
@@ -51,7 +51,7 @@ def begin(client, node, *keys, **options):
 
 def hold_commits(monkeypatch):
     """Make commits wait just before their decision, until the result is cleared."""
-    held, decide = ["held"], OwnTransactions.commit
+    held, decide = ["held"], InternalTransactions.commit
 
     async def slowly(self, writer):
         held.append(writer)
@@ -62,7 +62,7 @@ def hold_commits(monkeypatch):
     async def once(self, writer):
         return await (slowly if held else decide)(self, writer)
 
-    monkeypatch.setattr(OwnTransactions, "commit", once)
+    monkeypatch.setattr(InternalTransactions, "commit", once)
     return held
 
 
@@ -190,7 +190,7 @@ def test_an_aborted_message_displaces_none_from_a_limited_queue(world, client, m
     held = hold_commits(monkeypatch)
     begin(client, 1, "short", "short", acknowledged=taken)
     world.wait(lambda: len(held) > 1)
-    client.count("short")
+    client.count_queue("short")
     world.run(TIMEOUT_S + 1)
     assert client.drain("short") == [b"a", b"b"]
 
@@ -214,10 +214,12 @@ def test_a_large_commit_keeps_its_order(client):
     taken = with_input(client, "r")
 
     async def large():
-        transaction = Transaction(client.channel, Holding(Shares(1 << 30), ""))
+        transaction = BufferedTransaction(
+            client.channel, ConnectionMemory(SharedLimit(1 << 30), "")
+        )
         for body in numbered(0, 2_100):
-            transaction.send(Envelope("", "r"), body)
-        transaction.settle([taken[0].number], "acknowledged")
+            transaction.add_message(Envelope("", "r"), body)
+        transaction.add_outcome([taken[0].number], "acknowledged")
         await transaction.commit()
 
     client.do(large)
@@ -231,7 +233,7 @@ def test_a_commit_with_one_destination_needs_no_transaction(world, client):
     client.do(commit, client, "q", "q")
     client.do(client.channel.close)
     assert world.connect().drain() == [b"q", b"q"]
-    assert world.parts(1).transactions.topic.known is None
+    assert world.parts(1).transactions.topic.known_topic is None
 
 
 def test_acknowledgements_whose_marker_was_lost_return(world, client, monkeypatch):
@@ -241,10 +243,12 @@ def test_acknowledgements_whose_marker_was_lost_return(world, client, monkeypatc
     taken, held = with_input(client, "r"), hold_commits(monkeypatch)
     begin(client, 1, "a", "q", acknowledged=taken)
     world.wait(lambda: len(held) > 1)
-    monkeypatch.setattr(own, "LOST_MS", 2 * TIMEOUT_MS)
-    send = Markers._send
+    monkeypatch.setattr(internal, "LOST_AFTER_MS", 2 * TIMEOUT_MS)
+    send = TransactionMarkers._send_until_stored
     monkeypatch.setattr(
-        Markers, "_send", lambda self, to, m: (lose if is_internal(self, to) else send)(self, to, m)
+        TransactionMarkers,
+        "_send_until_stored",
+        lambda self, to, m: (lose if is_internal(self, to) else send)(self, to, m),
     )
     world.run(TIMEOUT_S + 5)
     assert client.drain() == []
@@ -275,7 +279,7 @@ def test_a_commit_beyond_a_limit_stores_nothing(world, client, monkeypatch):
 
 @pytest.fixture
 def older(monkeypatch):
-    release_with(monkeypatch, QUEUE_TRANSACTIONS - 1)
+    release_with(monkeypatch, VERSION_WITH_QUEUE_TRANSACTIONS - 1)
     with silence():
         world = MessagingWorld(nodes=3)
         yield world
@@ -304,4 +308,4 @@ def test_an_older_cluster_acknowledges_after_it_has_stored(older):
     client.do(commit, client, "q", "r", acknowledged=taken)
     client.do(client.channel.close)
     assert (older.connect().drain(), older.connect().drain("r")) == ([b"q"], [b"r"])
-    assert older.parts(1).transactions.topic.known is None
+    assert older.parts(1).transactions.topic.known_topic is None

@@ -4,10 +4,10 @@ import asyncio
 
 import pytest
 
-from streamlog.messaging.hosts.log_store import LogStore
-from streamlog.messaging.link import Link
+from streamlog.messaging.hosts.log_store import NativeQueueStore
+from streamlog.messaging.link import QueueLink
 from streamlog.messaging.v1.catalog_pb2 import ACTION_DELETE, ACTION_DELETE_IF_UNUSED
-from streamlog.model.cluster_version import STREAMS
+from streamlog.model.cluster_version import VERSION_WITH_STREAMS
 from tests.support.cluster_versions import release_with
 from tests.support.simulated.messaging_world import bodies, reason_of
 
@@ -56,7 +56,7 @@ def beside_the_host(world, **declaration):
 def test_a_queue_that_is_used_again_at_the_next_host_does_not_end(three, declaration):
     host, client = beside_the_host(three, **declaration)
     held = HeldDeletions(three)
-    client.do(client.channel.forget, client.consume())
+    client.do(client.channel.remove_consumer, client.consume())
     three.wait(lambda: held.commands)
     three.kill(host)
     client.consume()
@@ -84,13 +84,13 @@ def test_a_clients_condition_is_checked_again_after_a_failover(three, condition)
 def test_a_queue_is_not_unused_while_its_consumers_look_for_the_next_host(three, monkeypatch):
     host, client = beside_the_host(three)
     client.consume()
-    attach = Link._attach
+    attach = QueueLink._attach
 
     async def slowly(link):
-        await asyncio.sleep(8 * bool(link.subscribers))
+        await asyncio.sleep(8 * bool(link.consumers))
         await attach(link)
 
-    monkeypatch.setattr(Link, "_attach", slowly)
+    monkeypatch.setattr(QueueLink, "_attach", slowly)
     three.kill(host)
     other = three.connect((host + 1) % 3 + 1)
     assert reason_of(other.delete_queue, "q", if_unused=True) == "DECLARATION_CONFLICT"
@@ -103,7 +103,7 @@ def test_a_former_host_cannot_delete_a_queue(client, monkeypatch):
 
     client.queue()
     held = HeldDeletions(client.world)
-    monkeypatch.setattr(LogStore, "when_committed", never_committed)
+    monkeypatch.setattr(NativeQueueStore, "call_when_committed", never_committed)
     deletion = in_background(client, client.session.delete_queue("q", if_empty=True))
     client.world.run(1)
     client.do(deletion.cancel)
@@ -111,7 +111,7 @@ def test_a_former_host_cannot_delete_a_queue(client, monkeypatch):
 
 
 def test_an_older_cluster_deletes_without_fences(monkeypatch, request):
-    release_with(monkeypatch, STREAMS)
+    release_with(monkeypatch, VERSION_WITH_STREAMS)
     client = request.getfixturevalue("client")
     client.queue("a"), client.queue("b", expires=1_000)
     client.delete_queue("a", if_empty=True)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from streamlog.model.cluster_version import STREAMS
+from streamlog.model.cluster_version import VERSION_WITH_STREAMS
 from streamlog.model.errors import StreamlogError
 from tests.support.cluster_versions import release_with
 from tests.support.simulated.messaging_world import bodies, reason_of
@@ -87,6 +87,6 @@ def test_arguments_that_would_have_no_effect_are_refused(client):
 
 
 def test_delayed_retries_need_their_cluster_version(monkeypatch, request):
-    release_with(monkeypatch, STREAMS)
+    release_with(monkeypatch, VERSION_WITH_STREAMS)
     with pytest.raises(StreamlogError, match="x-delayed-retry-type need cluster version 17"):
         request.getfixturevalue("client").queue(delayed_retry_type="all", delayed_retry_min=1)

@@ -3,19 +3,24 @@
 import pytest
 
 from streamlog.messaging.hosts import groups, memory_store
-from streamlog.messaging.session import Endpoints, Interest
+from streamlog.messaging.session import ImplicitDestinations, SubscriptionOptions
 from streamlog.model.messaging.addresses import parse_address
 from tests.support.simulated.closed_world import acl
 from tests.support.simulated.messaging_world import bodies, numbered, reason_of
 
 
 def call(client, method, *arguments, **options):
-    return client.do(getattr(Endpoints(client.session), method), *arguments, **options)
+    return client.do(getattr(ImplicitDestinations(client.session), method), *arguments, **options)
 
 
 def listen(client, address="/topic/a.>", prefetch=0, **interest):
     consumer = call(
-        client, "consume", client.channel, parse_address(address), "", Interest(**interest)
+        client,
+        "consume",
+        client.channel,
+        parse_address(address),
+        "",
+        SubscriptionOptions(**interest),
     )
     if prefetch is not None:
         client.do(consumer.start, prefetch)
@@ -92,7 +97,7 @@ def test_a_slow_subscriber_is_cancelled_instead_of_stopping_publishers(world, cl
 def test_anybody_may_answer_to_a_temporary_queue_but_only_its_session_reads_it(world):
     world.user("u")
     owner, other = world.connect(user="u"), world.connect(user="u")
-    name = call(owner, "temporary_queue")
+    name = call(owner, "create_temporary_queue")
     assert other.publish(b"m", key=name) == ["OK"]
     assert (reason_of(other.get, name), owner.drain(name)) == ("QUEUE_LOCKED", [b"m"])
     owner.close_and_wait()
@@ -134,11 +139,11 @@ def test_a_special_name_of_activemq_creates_no_queue(client, name):
 def test_an_allowance_is_kept_exactly_and_can_be_drained(client):
     consumer = listen(client, "q", None)
     client.publish(*numbered(0, 3))
-    client.do(consumer.allow, 2)
+    client.do(consumer.grant_credit, 2)
     first, second = client.take()
     client.settle([first], "requeued")
     client.settle([second], "unseen")
-    client.do(lambda: consumer.allow(9) or consumer.drain())
+    client.do(lambda: consumer.grant_credit(9) or consumer.drain())
     assert [each.failures for each in client.received] == [1, 0, 0]
     client.publish(b"late")
     assert bodies(client.take()) == numbered(0, 3)
@@ -154,7 +159,7 @@ def test_a_group_waits_for_its_consumer_and_moves_in_order(world, client, monkey
     client.publish(b"other", group_id="b")
     passes = parked_max > 2
     assert (bodies(busy.take()), bodies(client.take())) == ([b"0"], [b"other"] * passes)
-    assert client.count("q").messages == 4 - passes
+    assert client.count_queue("q").messages == 4 - passes
     busy.close()
     assert bodies(client.take()) == numbered(0, 4) + [b"other"] * (not passes)
 

@@ -5,7 +5,7 @@ from fnmatch import fnmatchcase
 
 import pytest
 
-from streamlog.model.messaging.globs import glob_matcher
+from streamlog.model.messaging.globs import compile_glob
 
 
 @pytest.mark.parametrize(
@@ -24,7 +24,7 @@ from streamlog.model.messaging.globs import glob_matcher
     ],
 )
 def test_examples(pattern, matching, other):
-    assert (glob_matcher(pattern)(matching), glob_matcher(pattern)(other)) == (True, False)
+    assert (compile_glob(pattern)(matching), compile_glob(pattern)(other)) == (True, False)
 
 
 def test_wildcards_agree_with_fnmatch_and_any_text_is_a_pattern():
@@ -32,6 +32,6 @@ def test_wildcards_agree_with_fnmatch_and_any_text_is_a_pattern():
     for _ in range(2_000):
         pattern = "".join(rng.choices(["a", "b", "*", "*", "?", "[bc]"], k=rng.randrange(7)))
         name = "".join(rng.choices("abc", k=rng.randrange(7)))
-        assert glob_matcher(pattern)(name) == fnmatchcase(name, pattern), (pattern, name)
+        assert compile_glob(pattern)(name) == fnmatchcase(name, pattern), (pattern, name)
         noise = "".join(rng.choices("[]^-\\*?a(é%", k=8))
-        assert not glob_matcher(f"x{noise}")(name)
+        assert not compile_glob(f"x{noise}")(name)

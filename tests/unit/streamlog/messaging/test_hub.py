@@ -8,12 +8,12 @@ from replication.multiraft.settings import ReplicationSettings
 from replication.ports import CallFailed
 from streamlog.messaging.catalog.state import CatalogMachine
 from streamlog.messaging.hub import inbox, leader, mailboxes
-from streamlog.messaging.hub.rows import Sender
-from streamlog.messaging.session import Filter
+from streamlog.messaging.hub.rows import LastAppliedBatch
+from streamlog.messaging.session import SubscribeOptions
 from streamlog.model.access.entries import User
-from streamlog.model.cluster_version import DEVICES
+from streamlog.model.cluster_version import VERSION_WITH_MQTT
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.model.shares import ceiling
+from streamlog.model.shares import limit_with_reserve
 from tests.support.cluster_versions import release_with
 from tests.support.simulated.closed_world import acl
 from tests.support.simulated.devices import Device, hub_state, will
@@ -30,7 +30,7 @@ def test_a_resumed_session_repeats_what_was_in_flight_with_the_same_packet_ids(w
     first.subscribe(qos=2)
     first.publish(*numbered(0, 5), qos=2)
     sent = first.take()
-    assert first.step("received", sent[0].packet_id)
+    assert first.step("mark_received", sent[0].packet_id)
     second = Device(world, receive_max=2)
     again = second.take()
     assert (first.ended, second.client.is_resumed) == (["SESSION_TAKEN_OVER"], True)
@@ -54,7 +54,10 @@ def test_a_packet_id_stands_for_one_message_until_it_is_released(world, client):
     Device(world).publish(b"1", qos=2)
     device = Device(world)
     assert device.publish(b"1", qos=2) == ["OK"]
-    assert [device.step("release", 1), device.step("release", 1)] == [True, False]
+    assert [device.step("release_packet_id", 1), device.step("release_packet_id", 1)] == [
+        True,
+        False,
+    ]
     device.publish(b"2", qos=2)
     assert client.drain() == [b"1", b"2"]
 
@@ -90,7 +93,7 @@ def test_a_slow_reader_loses_only_qos_0(world, monkeypatch):
     device.publish(*[bytes(60_000)] * 5, qos=0)
     device.publish(b"kept")
     assert device.drain() == [bytes(60_000), bytes(60_000), b"kept"]
-    assert world.parts(1).messaging.core.uplinks.untaken_bytes == 0
+    assert world.parts(1).messaging.core.hub_clients.untaken_bytes == 0
 
 
 def test_limits_refuse_new_things_and_allow_existing_ones_to_change(world):
@@ -98,7 +101,7 @@ def test_limits_refuse_new_things_and_allow_existing_ones_to_change(world):
     device.subscribe()
     device.publish(b"old", retain=1)
     state = hub_state(world)
-    state.shares.limit = state.subscriptions.shares.limit = 1
+    state.session_shares.limit = state.subscriptions.shares.limit = 1
     state.retained.memory.limit = state.forwards.memory.limit = 1
     assert reason_of(Device, world, "new") == "HUB_FULL"
     device = Device(world)
@@ -158,21 +161,29 @@ def test_a_dead_letter_does_not_replace_the_retained_message(world, client):
 def test_nothing_is_left_when_sessions_and_messages_have_ended(world, how):
     world.on(1, world.definitions("v").create_vhost)
     device = Device(world, vhost="v", expiry_s=2, receive_max=1, will=will("a", 1))
-    device.do(device.client.subscribe, [Filter("#", qos=2), Filter("a", "g", 1), Filter("b")])
+    device.do(
+        device.client.subscribe,
+        [SubscribeOptions("#", qos=2), SubscribeOptions("a", "g", 1), SubscribeOptions("b")],
+    )
     device.publish(b"1", b"2", qos=2, retain=1, expiration="5000" if how == "expiry" else "900000")
     if how == "vhost":
         world.on(1, world.definitions("v").delete_vhost)
     device.drop()
     world.run(14)
     state, core = hub_state(world), world.parts(1).messaging.core
-    assert [type(each) for each in state.rows.all.values()] == [Sender]
-    parts = state.mailboxes.memory, state.retained.memory, state.forwards.memory, state.shares
-    assert not any(each.holdings() for each in (*parts, core.destinations.unstored))
+    assert [type(each) for each in state.rows.by_number.values()] == [LastAppliedBatch]
+    parts = (
+        state.mailboxes.memory,
+        state.retained.memory,
+        state.forwards.memory,
+        state.session_shares,
+    )
+    assert not any(each.holdings() for each in (*parts, core.destinations.unstored_bytes))
     assert not core.mirror.topology.matchers
 
 
 def test_sessions_need_their_cluster_version(monkeypatch):
-    release_with(monkeypatch, DEVICES - 1)
+    release_with(monkeypatch, VERSION_WITH_MQTT - 1)
     world = MessagingWorld()
     assert reason_of(Device, world) == "UNSUPPORTED_VERSION"
     world.dispose()
@@ -211,8 +222,8 @@ def test_a_replica_accepts_the_snapshot_of_a_full_hub(world):
     Device(world)
     state = hub_state(world)
     limits = [each.memory.limit for each in (state.mailboxes, state.retained, state.forwards)]
-    rows = state.shares.limit + state.subscriptions.shares.limit
-    total = ceiling(sum(limits) + mailboxes.CURRENT_BYTES_MAX + 1_500 * rows)
+    rows = state.session_shares.limit + state.subscriptions.shares.limit
+    total = limit_with_reserve(sum(limits) + mailboxes.CONNECTED_RESERVE_BYTES + 1_500 * rows)
     assert total < ReplicationSettings().install_snapshot_bytes_max
 
 
@@ -233,12 +244,12 @@ def test_a_user_who_is_recreated_at_once_inherits_nothing(world):
     world.run(1)
     queues = world.parts(1).messaging.core.mirror.topology.queues
     world.alter(User("u", ()), replace_users=True)  # This changes only the password.
-    assert (hub_state(world).shares.holdings(), len(queues)) == ({"u": 1}, 2)
+    assert (hub_state(world).session_shares.holdings(), len(queues)) == ({"u": 1}, 2)
     world.alter(remove=[User("u", ())])
     world.alter(User("u", ()))
     assert not Device(world, user="u").client.is_resumed
     world.run(1)
-    assert (hub_state(world).shares.holdings(), len(queues)) == ({"u": 1}, 0)
+    assert (hub_state(world).session_shares.holdings(), len(queues)) == ({"u": 1}, 0)
 
 
 def test_a_user_who_was_deleted_while_no_hub_ran_is_recreated_only_after_its_return(world):
@@ -246,18 +257,18 @@ def test_a_user_who_was_deleted_while_no_hub_ran_is_recreated_only_after_its_ret
     Device(world, user="u").drop()
     subscribe_durably(world.connect(user="u"))
     core = world.parts(1).messaging.core
-    hub = core.seat.hubs.pop(0)
+    hub = core.hub_runner.hubs.pop(0)
     world.alter(remove=[User("u", ())])
     world.alter(User("admin", ()), replace_users=True)
     with pytest.raises(CallFailed, match="only while all MQTT sessions have leaders"):
         world.alter(User("u", ()))
-    world.scheduler.call_later(1, lambda: core.seat.hubs.update({0: hub}))
+    world.scheduler.call_later(1, lambda: core.hub_runner.hubs.update({0: hub}))
     world.alter(User("u", ()))
-    assert (hub.state.shares.holdings(), core.mirror.topology.queues) == ({}, {})
+    assert (hub.state.session_shares.holdings(), core.mirror.topology.queues) == ({}, {})
 
 
 def test_a_commit_that_keeps_failing_is_logged(world, monkeypatch, caplog):
-    device, replica = Device(world), world.parts(1).messaging.core.seat.hubs[0]._replica
+    device, replica = Device(world), world.parts(1).messaging.core.hub_runner.hubs[0]._replica
 
     async def refuse(_):
         raise StreamlogError(Reason.OVERLOADED, "no room")

@@ -3,8 +3,8 @@
 import pytest
 
 from jepsen_like.sim.ports.scheduler import silence
-from streamlog.messaging.hub.forwards import Forwards
-from streamlog.messaging.session import Terms
+from streamlog.messaging.hub.forwards import HubForwards
+from streamlog.messaging.session import ConnectOptions
 from tests.support.simulated.devices import Device, home_of, hub_node, will
 from tests.support.simulated.messaging_world import MessagingWorld, numbered
 from tests.support.simulated.queue_world import values
@@ -50,7 +50,7 @@ def test_qos_2_is_stored_once_if_the_hub_dies_just_after_forwarding_it(three, mo
     hub, other = hub_and_another(three)
     three.create()
     three.connect(other).bind("amq.topic", "topic", "t", "#")
-    device, stored, finish = Device(three, node=other), [], Forwards.finish_batch
+    device, stored, finish = Device(three, node=other), [], HubForwards.finish_batch
 
     def stall_once(self, *arguments):
         if not stored:
@@ -58,7 +58,7 @@ def test_qos_2_is_stored_once_if_the_hub_dies_just_after_forwarding_it(three, mo
             wire(three, hub, "block")
         return finish(self, *arguments)
 
-    monkeypatch.setattr(Forwards, "finish_batch", stall_once)
+    monkeypatch.setattr(HubForwards, "finish_batch", stall_once)
     assert device.publish(*numbered(0, 3), qos=2) == ["OK"] * 3
     assert hub_node(three, home_of(three)) != hub
     wire(three, hub, "unblock")
@@ -69,10 +69,12 @@ def test_qos_2_is_stored_once_if_the_hub_dies_just_after_forwarding_it(three, mo
 def test_a_connect_that_was_held_up_does_not_discard_a_later_session(three):
     hub, other = hub_and_another(three)
     core, call = three.parts(other).messaging, three.caller(other, "admin")
-    session = three.on(other, core.open, call, "/", {}, print)
+    session = three.on(other, core.open_session, call, "/", {}, print)
     listener = Device(three, "bystander", other)
     wire(three, other, "block")
-    late = three.node(other).life.loop.create_task(session.connect("d", listener, Terms()))
+    late = three.node(other).life.loop.create_task(
+        session.connect_to_hub("d", listener, ConnectOptions())
+    )
     three.run(4)
     device = Device(three, node=hub)
     wire(three, other, "unblock")

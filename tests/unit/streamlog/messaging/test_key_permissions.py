@@ -4,13 +4,13 @@ from itertools import product
 
 import pytest
 
-from streamlog.messaging.catalog.matchers import Topic
+from streamlog.messaging.catalog.matchers import TopicMatcher
 from streamlog.model.access.checks import check_entry
 from streamlog.model.access.entries import Operation, ResourceType
-from streamlog.model.access.policy import Policy
-from streamlog.model.access.topic_filters import name_of_key, name_of_pattern
+from streamlog.model.access.policy import AccessPolicy
+from streamlog.model.access.topic_filters import acl_name_of_binding_key, acl_name_of_routing_key
 from streamlog.model.errors import StreamlogError
-from streamlog.model.messaging.entries import Binding
+from streamlog.model.messaging.entries import CatalogBinding
 from tests.support.simulated.closed_world import acl
 from tests.support.simulated.messaging_world import reason_of
 
@@ -21,21 +21,21 @@ WHOLE = "ALL exchange default/amq.topic"
 
 def allows(name, *grants, user="d1"):
     """Decide under these ACLs, of which those that begin with "!" are denials."""
-    policy = Policy(acl("*", each.lstrip("!"), deny=each[0] == "!") for each in grants)
+    policy = AccessPolicy(acl("*", each.lstrip("!"), deny=each[0] == "!") for each in grants)
     principals = policy.principals_of(user)
     return policy.decide(principals, Operation.READ, ResourceType.MQTT_TOPIC, name).allowed
 
 
 def test_the_exchange_covers_its_keys_and_no_other_name_does():
-    key = name_of_key("/", "sensors.d1.t")
+    key = acl_name_of_routing_key("/", "sensors.d1.t")
     assert allows(key, OWN)
     assert allows(key, WHOLE)
     assert not allows(key, OWN, f"!{WHOLE}")
     assert not allows(key, f"!{OWN}", WHOLE)
     assert not allows(key, f"{WHOLE}/*")
-    assert not allows(name_of_key("shop", "sensors.d1.t"), OWN, WHOLE)
-    assert allows(name_of_key("shop", "a"), "ALL mqtt_topic shop:#")
-    assert not allows(name_of_key("/", "shop:a"), "ALL mqtt_topic shop:#")
+    assert not allows(acl_name_of_routing_key("shop", "sensors.d1.t"), OWN, WHOLE)
+    assert allows(acl_name_of_routing_key("shop", "a"), "ALL mqtt_topic shop:#")
+    assert not allows(acl_name_of_routing_key("/", "shop:a"), "ALL mqtt_topic shop:#")
 
 
 @pytest.mark.parametrize("user", ["oidc:a/b", "oidc:a/#", "oidc:a/+", "oidc:a.b", "oidc:"])
@@ -52,11 +52,15 @@ def test_an_allowed_binding_key_matches_only_allowed_routing_keys():
     cases = [[f"ALL mqtt_topic {each}"] for each in ("a", "a/#", "+/a", "a/+/#", "+", "/+")]
     cases += [[WHOLE, f"!{each}"] for [each] in cases]
     for grants in cases:
-        secrets = [k for k in joined(["a", "b", ""]) if not allows(name_of_key("/", k), *grants)]
-        allowed = Topic()
+        secrets = [
+            k
+            for k in joined(["a", "b", ""])
+            if not allows(acl_name_of_routing_key("/", k), *grants)
+        ]
+        allowed = TopicMatcher()
         for pattern in joined(["a", "", "*", "#"]):
-            if allows(name_of_pattern("/", pattern), *grants):
-                allowed.add(Binding("/", "", "", "", pattern))
+            if allows(acl_name_of_binding_key("/", pattern), *grants):
+                allowed.add(CatalogBinding("/", "", "", "", pattern))
         assert allowed.children
         assert not [(key, found) for key in secrets if (found := allowed.match(key, {}))]
 

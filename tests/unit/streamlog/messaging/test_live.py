@@ -15,12 +15,12 @@ from tests.support.simulated.messaging_world import numbered, reason_of
 class Reader:
     def __init__(self, world, node=1, key="a", kind=EXACT, group="", **login):
         self.client, self.do = world.connect(node, **login), partial(world.on, node)
-        self.live, self.ended = self.client.subscriber(lambda: None), self.client.ended
+        self.live, self.ended = self.client.open_live_subscriber(lambda: None), self.client.ended
         self.subscription = self.subscribe(kind, key, group)
 
     def subscribe(self, *terms):
         subscription = self.do(self.live.subscribe, *terms)
-        self.do(self.live.until_settled)
+        self.do(self.live.wait_until_announced)
         return subscription
 
     def take(self):
@@ -32,7 +32,7 @@ def publish(client, *bodies, key="a", **properties):
 
 
 def routes_of(world, node=1):
-    return world.parts(node).messaging.core.mirror.topology.live
+    return world.parts(node).messaging.core.mirror.topology.live_indexes
 
 
 def test_a_confirmed_message_has_reached_the_matching_subscriptions_of_all_nodes(three):
@@ -41,8 +41,8 @@ def test_a_confirmed_message_has_reached_the_matching_subscriptions_of_all_nodes
     readers = [Reader(three, node, *each) for node in (1, 2, 3, 3) for each in terms]
     publish(sender, *numbered(0, 300), key="a.b")
     assert [each.take() for each in readers] == [numbered(0, 300)] * 12
-    assert (literal.take(), literal.live.receivers("a.b")) == ([], 12)
-    assert literal.do(literal.live.counts, EXACT) == {"*.b": 1, "a.b": 4}
+    assert (literal.take(), literal.live.count_receivers("a.b")) == ([], 12)
+    assert literal.do(literal.live.subscription_counts, EXACT) == {"*.b": 1, "a.b": 4}
     for each in (literal, *readers):
         each.client.close()
     three.wait(lambda: not routes_of(three, 2))
@@ -96,7 +96,7 @@ def test_a_node_limits_its_globs_and_frees_their_room(world, monkeypatch):
     reader = Reader(world, 1, "a*", GLOB)
     assert reason_of(reader.subscribe, GLOB, "b*") == "CATALOG_FULL"
     reader.do(reader.live.unsubscribe, reader.subscription)
-    reader.do(reader.live.until_settled)
+    reader.do(reader.live.wait_until_announced)
     assert reason_of(reader.subscribe, GLOB, "b*") == "OK"
 
 
@@ -106,7 +106,7 @@ def test_a_user_sees_only_what_its_permissions_allow_now(world, client):
     ann = Reader(world, 1, "news.*", GLOB, user="ann")
     for terms in ((GLOB, "news*"), (GLOB, "n?ws.a"), (WORDS, "*.a"), (EXACT, "secret")):
         assert reason_of(ann.subscribe, *terms) == "PERMISSION_DENIED"
-    assert ann.do(ann.live.counts, EXACT) == {}
+    assert ann.do(ann.live.subscription_counts, EXACT) == {}
     publish(client, b"1", key="news.a")
     assert ann.take() == [b"1"]
     world.alter(acl("ann", "READ mqtt_topic news/a", deny=True))
@@ -143,8 +143,8 @@ def test_the_other_nodes_miss_nothing_when_the_leader_of_the_catalog_dies(three,
             reader.do(reader.live.subscribe, EXACT, "b")
             three.kill(dead)
         three.run(0.5 * (number >= last))
-    three.wait(lambda: reader.live.receivers("a") == 2)
-    assert (reader.take(), reader.live.receivers("b")) == (numbered(0, 40), 1)
+    three.wait(lambda: reader.live.count_receivers("a") == 2)
+    assert (reader.take(), reader.live.count_receivers("b")) == (numbered(0, 40), 1)
     assert member.take()[-10:] == numbered(30, 40)
 
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-from streamlog.messaging.session import HeldSession
-from streamlog.model.messaging.deaths import given_headers
+from streamlog.messaging.session import LockedSession
+from streamlog.model.messaging.deaths import rejection_headers
 from streamlog.model.messaging.envelope import Envelope
 from tests.support.simulated.closed_world import acl
 from tests.support.simulated.locking_client import DEAD, LockingClient
@@ -49,9 +49,9 @@ def test_a_renewed_lock_outlasts_the_default_consumer_timeout(world, has_session
     client.publish(b"m", group_id="s")
     held = None
     if has_session:
-        arguments = client.channel, "q", "", "s", 5, client.failed
-        held = client.do(HeldSession.accept, *arguments, has_positions=True)
-        client.do(held.consumer.allow, 1)
+        arguments = client.channel, "q", "", "s", 5, client.on_failed
+        held = client.do(LockedSession.accept, *arguments, has_positions=True)
+        client.do(held.consumer.grant_credit, 1)
     (message,) = client.take() if held else client.receive()
     for _ in range(7):
         world.run(280)
@@ -85,7 +85,7 @@ def test_a_confirmed_settlement_survives_a_power_cut_and_other_locks_a_failover(
     assert [each.result() for each in results] == [True, True]
     assert [each[:2] for each in client.receive(4)] == [(b"2", 1)]
     assert client.finish(renewed)
-    assert given_headers(client.get(DEAD).envelope) == WHY
+    assert rejection_headers(client.get(DEAD).envelope) == WHY
 
 
 def test_a_client_hears_that_the_host_has_taken_its_messages_back(three):
@@ -118,7 +118,7 @@ def test_a_dead_letter_is_confirmed_only_when_stored_even_by_the_next_host(three
     client.get(DEAD)
     three.wait(result.done)
     letter = client.get(DEAD)
-    assert (result.result(), letter.body, given_headers(letter.envelope)) == (True, b"a", WHY)
+    assert (result.result(), letter.body, rejection_headers(letter.envelope)) == (True, b"a", WHY)
     assert client.peek() == []
 
 
@@ -164,9 +164,9 @@ def test_a_full_queue_does_not_divide_a_batch(client):
     async def send():
         for sizes in ([4_500], [2, 2]):
             for size in sizes:
-                await publisher.publish_together([(Envelope("", "q"), b"m")] * size)
-            await publisher.until_stored()
+                await publisher.publish_atomically([(Envelope("", "q"), b"m")] * size)
+            await publisher.wait_until_stored()
 
     client.do(send)
     assert client.outcomes == {1: "OK", 2: "OK", 3: "QUEUE_FULL"}
-    assert client.count("q")[1] == 4_502
+    assert client.count_queue("q")[1] == 4_502

@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from streamlog.model.messaging.deaths import given_headers
+from streamlog.model.messaging.deaths import rejection_headers
 from tests.support.simulated.locking_client import DEAD, LockingClient
 from tests.support.simulated.messaging_world import bodies, numbered
 
@@ -30,7 +30,7 @@ def test_a_confirmed_outcome_is_final_and_no_message_is_lost(three, seed):
             three.cluster.resume(victim)
     three.run(25)
     left, letters = client.drain(), list(iter(lambda: client.get(DEAD), None))
-    assert all(given_headers(each.envelope) == {"why": "bad"} for each in letters)
+    assert all(rejection_headers(each.envelope) == {"why": "bad"} for each in letters)
     for body in sent:
         outcome, result = results[body]
         found = body in left, body in bodies(letters)

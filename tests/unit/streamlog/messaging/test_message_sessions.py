@@ -4,8 +4,8 @@ import pytest
 
 from streamlog.messaging.hosts import storage
 from streamlog.messaging.session import list_sessions
-from streamlog.model.messaging.deaths import given_headers
-from streamlog.queues.core.open_messages import READ_AHEAD
+from streamlog.model.messaging.deaths import rejection_headers
+from streamlog.queues.core.open_messages import READ_AHEAD_MESSAGES
 from streamlog.queues.core.sessions import STATE_BYTES_MAX, STATES_BYTES_MAX
 from tests.support.simulated.messaging_world import bodies, numbered, reason_of
 
@@ -50,17 +50,17 @@ def test_messages_under_way_do_not_overtake_an_abandoned_one(client, monkeypatch
     consumer, under_way = client.accept().consumer, list[object]()
     first = client.take()
     with monkeypatch.context() as patch:
-        patch.setattr(consumer, "receive", under_way.append)
+        patch.setattr(consumer, "on_delivery", under_way.append)
         client.publish(b"2", group_id="a")
         client.take()
     client.settle(first, "requeued")
-    client.do(consumer.receive, *under_way)
+    client.do(consumer.on_delivery, *under_way)
     assert counted(client.take()) == [(b"1", 1), (b"2", 0)]
 
 
 def test_the_next_holder_gets_the_messages_that_were_under_way(client, monkeypatch):
     client.queue(requires_session=True)
-    monkeypatch.setattr((held := client.accept("a")).consumer, "receive", lambda _: None)
+    monkeypatch.setattr((held := client.accept("a")).consumer, "on_delivery", lambda _: None)
     client.publish(b"1", group_id="a")
     client.take()
     client.do(held.close)
@@ -94,10 +94,10 @@ def test_states_are_bounded_and_go_with_their_queue(client):
     assert store("a", largest + b"x") == "METADATA_TOO_LARGE"
     assert [store(str(n), largest) for n in range(count)][-2:] == ["OK", "METADATA_TOO_LARGE"]
     assert (store("0", b""), store("a", largest)) == ("OK", "OK")
-    assert client.do(client.accept("a").state) == largest
+    assert client.do(client.accept("a").get_state) == largest
     client.delete_queue("q")
     client.queue(requires_session=True)
-    assert client.do(client.accept("a").state) == b""
+    assert client.do(client.accept("a").get_state) == b""
 
 
 def test_users_share_a_coordinators_room_for_states(world, monkeypatch):
@@ -120,7 +120,9 @@ def test_users_share_a_coordinators_room_for_states(world, monkeypatch):
     assert store("admin", "r", 500) == "OK"
 
 
-@pytest.mark.parametrize("count", [READ_AHEAD + 1, pytest.param(49_999, marks=pytest.mark.long)])
+@pytest.mark.parametrize(
+    "count", [READ_AHEAD_MESSAGES + 1, pytest.param(49_999, marks=pytest.mark.long)]
+)
 def test_a_long_backlog_does_not_hold_up_another_session(client, count):
     client.queue(requires_session=True)
     client.publish(*numbered(0, count), group_id="long")
@@ -139,7 +141,9 @@ def test_only_holders_receive_and_no_message_is_stranded(client):
     client.publish(b"2")
     assert client.accept().id == "$none"
     assert bodies(client.take()) == [b"2"]
-    assert given_headers(client.get("dead").envelope) == {"DeadLetterReason": "Session ID is null"}
+    assert rejection_headers(client.get("dead").envelope) == {
+        "DeadLetterReason": "Session ID is null"
+    }
 
 
 def test_expired_and_purged_messages_leave_their_sessions(world, client):
@@ -150,7 +154,7 @@ def test_expired_and_purged_messages_leave_their_sessions(world, client):
     world.run(1)
     client.accept("b")
     assert bodies(client.take()) == [b"alive"]
-    client.purge("q")
+    client.purge_queue("q")
     assert client.do(list_sessions, client.session, "q", 0) == ["b"]
 
 
@@ -178,7 +182,7 @@ def test_locks_and_states_outlive_their_host(three):
     assert reason_of(leaver.accept, "c") == "OK"
     assert (counted(client.take()), client.ended) == ([(b"2", 0)], [])
     client.do(held.renew)
-    assert other.do(other.accept(timeout_s=30).state) == b"state"
+    assert other.do(other.accept(timeout_s=30).get_state) == b"state"
     assert counted(other.take()) == [(b"1", 1), (b"2", 0)]
 
 

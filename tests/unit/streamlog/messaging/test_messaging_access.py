@@ -15,8 +15,8 @@ NEEDS = {
     "publish to a topic": (lambda c: c.send(b"m", key="streamlog.topic.t"), "WRITE topic t"),
     "consume": (lambda c: c.consume(), f"READ {Q}"),
     "get": (lambda c: c.get(), f"READ {Q}"),
-    "purge": (lambda c: c.purge("q"), f"READ {Q}"),
-    "count": (lambda c: c.count("q"), f"DESCRIBE {Q}"),
+    "purge": (lambda c: c.purge_queue("q"), f"READ {Q}"),
+    "count": (lambda c: c.count_queue("q"), f"DESCRIBE {Q}"),
     "delete a queue": (lambda c: c.delete_queue("q"), f"DELETE {Q}"),
     "delete an exchange": (lambda c: c.delete_exchange("x"), f"DELETE {X}"),
     "declare an exchange": (lambda c: c.declare_exchange("x", "fanout"), f"CREATE {X}"),
@@ -116,7 +116,7 @@ def test_only_real_changes_are_audited(world, client):
     for _ in range(2):
         client.queue()
         client.bind("amq.direct", "queue", "q", "k")
-    client.purge("q")
+    client.purge_queue("q")
     client.delete_queue("q")
     methods = [each["method"].rpartition("/")[2] for each in world.events("change")]
     assert methods == ["DeclareQueue", "DeclareBinding", "PurgeQueue", "DeleteQueue"]

@@ -26,7 +26,7 @@ def parts_on(world, node):
     """This is apart because tracebacks keep the variables of a function that runs the world."""
     (host,) = world.parts(node).messaging.core.hosts.running.values()
     parts = [host, host.backlog.store]
-    parts += [each._queue for each in world.parts(node).queues.coordinators.running()]
+    parts += [each._dispatcher for each in world.parts(node).queues.coordinators.running_queues()]
     return weakref.WeakSet(parts)
 
 

@@ -3,14 +3,14 @@
 import pytest
 
 from streamlog.node.metrics.messaging import sample_messaging
-from streamlog.node.metrics.samples import Samples
-from streamlog.node.metrics.sources import _sample_queues, _sample_topics, _sample_use
-from streamlog.node.metrics.survey import Survey, Use
+from streamlog.node.metrics.samples import MetricSamples
+from streamlog.node.metrics.sources import _sample_disk_usage, _sample_queues, _sample_topics
+from streamlog.node.metrics.survey import DiskUsage, ReplicaSurvey
 from tests.support.simulated.messaging_world import numbered
 
 
 def scrape(world, node=1):
-    world.on(node, sample_messaging, samples := Samples(), world.parts(node).messaging)
+    world.on(node, sample_messaging, samples := MetricSamples(), world.parts(node).messaging)
     _sample_queues(samples, world.parts(node))
     return {
         " ".join((name.removeprefix("streamlog_").removeprefix("messaging_"), *labels)): value
@@ -47,7 +47,7 @@ def test_stored_queues_give_the_queue_alerts_no_false_cause(world, client):
     client.publish(*numbered(0, 5))
     client.get(auto_ack=True)
     client.settle([client.get()])
-    client.purge("q")
+    client.purge_queue("q")
     world.run(12)
     found = scrape(world)
     assert {key: n for key, n in found.items() if n and "mq." in key} == {
@@ -57,15 +57,15 @@ def test_stored_queues_give_the_queue_alerts_no_false_cause(world, client):
 
 
 def test_the_topics_of_stored_queues_share_their_series(world, client):
-    parts, samples, survey = world.parts(1), Samples(), Survey()
+    parts, samples, survey = world.parts(1), MetricSamples(), ReplicaSurvey()
     for name in "ab":
         client.queue(name)
         client.publish(b"m", key=name)
-        survey.use_by_topic[parts.cluster.view.topic(f"mq.default.{name}").topic_id] = Use(
+        survey.use_by_topic[parts.cluster.view.topic(f"mq.default.{name}").topic_id] = DiskUsage(
             size_bytes=5
         )
     _sample_topics(samples, parts.data.counters, parts.cluster.view)
-    _sample_use(samples, parts.cluster.view, survey)
+    _sample_disk_usage(samples, parts.cluster.view, survey)
     assert "mq." not in str(samples.values)
     assert samples.values["streamlog_topic_disk_bytes"][("(stored queues)",)] == 10
 

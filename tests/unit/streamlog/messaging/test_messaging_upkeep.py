@@ -8,7 +8,7 @@ from jepsen_like.sim.clients.client_adapter import client_environment
 from jepsen_like.sim.ports.clock import SimClock
 from jepsen_like.sim.ports.scheduler import silence
 from streamlog.client import Admin, Security
-from streamlog.model.cluster_version import MESSAGING
+from streamlog.model.cluster_version import VERSION_WITH_MESSAGING
 from streamlog.model.errors import StreamlogError
 from tests.support.cluster_versions import release_with
 from tests.support.simulated.devices import Device, home_of, hub_node
@@ -107,7 +107,7 @@ def test_erased_messages_do_not_hold_up_the_others(world, client, expires):
     administer(world, "check_erasure", "mq.default.q", receipt)
     world.run(30 * expires)
     assert client.drain("dead" if expires else "q") == [b"bob", b"eve"]
-    assert client.count("q").messages == 0
+    assert client.count_queue("q").messages == 0
 
 
 @pytest.mark.long
@@ -133,7 +133,7 @@ def test_a_consumer_misses_nothing_when_the_node_of_its_queue_is_removed():
 
 
 def test_an_older_cluster_says_which_version_is_needed(monkeypatch, request):
-    release_with(monkeypatch, MESSAGING - 1)
+    release_with(monkeypatch, VERSION_WITH_MESSAGING - 1)
     world = request.getfixturevalue("world")
     with pytest.raises(StreamlogError, match=r"need cluster version 14.*raise-version"):
         world.connect()

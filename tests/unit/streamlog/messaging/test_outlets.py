@@ -4,15 +4,20 @@ import asyncio
 from collections import Counter
 
 from replication.tasks import TaskOwner
-from streamlog.messaging.outlets import STARTS_PER_TURN, Outlet, Sending, Starter
+from streamlog.messaging.writers import (
+    STARTS_PER_TURN,
+    BatchWriter,
+    WriterResources,
+    WriterStartLimiter,
+)
 from streamlog.serving.budget import ByteBudget
 
 
 def test_a_wide_fanout_starts_its_outlets_over_several_turns():
     turn, turns, stored = 0, Counter(), []
 
-    class Counting(Outlet[bytes]):
-        async def _store(self, records):
+    class Counting(BatchWriter[bytes]):
+        async def _store_batch(self, records):
             turns[turn] += 1
             stored.append(records)
             return {}
@@ -20,7 +25,7 @@ def test_a_wide_fanout_starts_its_outlets_over_several_turns():
     async def publish():
         nonlocal turn
         tasks = TaskOwner(print)
-        sending = Sending(tasks, ByteBudget(1), Starter(tasks))
+        sending = WriterResources(tasks, ByteBudget(1), WriterStartLimiter(tasks))
         outlets = [Counting(sending) for _ in range(1_000)]
         for record in b"first", b"second":
             for each in outlets:

@@ -26,7 +26,7 @@ def test_prefetch_limits_the_unsettled_messages(client, declare):
     consumer = client.consume(prefetch=2)
     first = client.take()
     assert bodies(first) == numbered(0, 2)
-    assert client.count("q") == ("q", 4, 1)
+    assert client.count_queue("q") == ("q", 4, 1)
     client.settle(first[:1])
     assert bodies(client.take()) == [b"2"]
     client.do(consumer.start, 4)
@@ -35,7 +35,7 @@ def test_prefetch_limits_the_unsettled_messages(client, declare):
 
 def test_a_channels_prefetch_is_shared_by_its_consumers(client, declare):
     declare()
-    client.do(client.channel.limit, prefetch=3)
+    client.do(client.channel.set_prefetch, prefetch=3)
     client.consume(), client.consume()
     client.publish(*numbered(0, 9))
     for _ in range(3):
@@ -94,7 +94,7 @@ def test_expired_messages_become_dead_letters(world, client, declare):
     letter = client.get("dead").envelope
     (death,) = letter.headers["x-death"]
     assert (death["reason"], death["original-expiration"]) == ("expired", "500")
-    assert (letter.properties, client.count("q").messages) == ({}, 1)
+    assert (letter.properties, client.count_queue("q").messages) == ({}, 1)
     world.run(1.5)
     assert client.drain("dead") == [b"queue's"]
 
@@ -160,7 +160,7 @@ def test_purging_spares_the_unsettled_messages(client, declare):
     declare()
     client.publish(*numbered(0, 3_000))
     held = client.get()
-    assert client.purge("q") == 2_999
+    assert client.purge_queue("q") == 2_999
     client.settle([held], "requeued")
     assert client.drain() == [b"0"]
 
@@ -184,7 +184,7 @@ def test_an_unused_queue_expires(world, client, declare):
         world.run(0.8)
         assert client.get() is None
     world.run(1.2)
-    assert reason_of(client.count, "q") == "UNKNOWN_QUEUE"
+    assert reason_of(client.count_queue, "q") == "UNKNOWN_QUEUE"
 
 
 @pytest.mark.parametrize("durable", [False, True])
@@ -192,7 +192,7 @@ def test_an_auto_delete_queue_ends_with_its_last_consumer(client, durable):
     client.declare_queue("q", durable=durable, auto_delete=True)
     for consumer, outcome in ((client.consume(), "OK"), (client.consume(), "UNKNOWN_QUEUE")):
         client.do(client.channel.cancel, consumer)
-        assert reason_of(client.count, "q") == outcome
+        assert reason_of(client.count_queue, "q") == outcome
 
 
 def test_a_connection_that_does_not_read_gets_no_more(client, declare):
@@ -234,11 +234,11 @@ def test_a_busy_stored_queue_delivers_without_waiting_for_commits(world, client)
     client.queue()
     client.consume(auto_ack=True)
     world.run(1)
-    (native,) = world.parts(1).queues.coordinators.running()
+    (native,) = world.parts(1).queues.coordinators.running_queues()
     for _ in range(60):
         client.publish(*numbered(0, 50))
     assert len(client.take()) == 3_000
-    assert native.workers.commits.committed < 15
+    assert native.workers.commits.committed_revision < 15
 
 
 def test_a_returned_message_expires_although_a_consumer_waits(client, declare):

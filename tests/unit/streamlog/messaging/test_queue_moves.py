@@ -3,8 +3,8 @@
 import pytest
 
 from streamlog.coordinators.internal_topic import partition_of
-from streamlog.model.cluster_version import NEWEST
-from streamlog.model.internal_topics import QUEUES
+from streamlog.model.cluster_version import NEWEST_VERSION
+from streamlog.model.internal_topics import QUEUES_TOPIC
 from streamlog.model.messaging.names import stored_name
 from tests.support.simulated.messaging_world import bodies, numbered
 
@@ -14,7 +14,7 @@ PAUSE_S = 0.2
 def move(world):
     """Hand the coordinator of "q" to another node."""
     cluster = world.parts(host := world.host_of("q")).cluster
-    partitions = cluster.view.topic(QUEUES).partitions
+    partitions = cluster.view.topic(QUEUES_TOPIC).partitions
     placed = partitions[partition_of(stored_name("/", "q"), len(partitions))]
     assert world.on(host, cluster.leadership.hand_over, placed.group_id)
 
@@ -101,7 +101,7 @@ def test_a_native_worker_keeps_a_lease_as_long_as_the_grace(three):
 
 
 def test_an_older_cluster_lists_no_recipients_and_keeps_the_order(three, monkeypatch):
-    monkeypatch.setattr("streamlog.queues.intake.QUEUE_RECIPIENTS", NEWEST + 1)
+    monkeypatch.setattr("streamlog.queues.intake.VERSION_WITH_QUEUE_RECIPIENTS", NEWEST_VERSION + 1)
     (client,) = consumers(three, nodes=[1])
     client.publish(*numbered(0, 4))
     held = client.take()

@@ -7,7 +7,7 @@ from random import Random
 import pytest
 
 from jepsen_like.sim.ports.scheduler import silence
-from streamlog.messaging.session import HeldSession
+from streamlog.messaging.session import LockedSession
 from streamlog.model.errors import StreamlogError
 from tests.support.simulated.messaging_world import MessagingWorld, numbered
 
@@ -28,7 +28,9 @@ class Run:
         while True:
             with suppress(StreamlogError):
                 name = self.random.choice([None, self.random.choice(SESSIONS)])
-                held = await HeldSession.accept(client.channel, "q", "", name, 5, client.failed)
+                held = await LockedSession.accept(
+                    client.channel, "q", "", name, 5, client.on_failed
+                )
                 _, former = self.holders.get(held.id, (0, client))
                 if former is not client and former.held == held.id and former.channel.consumers:
                     self.violations.append(f"{held.id} has two holders")
@@ -41,7 +43,7 @@ class Run:
             await asyncio.sleep(0.2)
 
     async def process(self, client, held):
-        count, prefetch = int(await held.state() or 0), self.random.choice([1, 5])
+        count, prefetch = int(await held.get_state() or 0), self.random.choice([1, 5])
         if count < self.counts.get(held.id, 0):
             self.violations.append(f"the state of {held.id} went back to {count}")
         held.consumer.start(prefetch)

@@ -4,9 +4,9 @@ import asyncio
 
 import pytest
 
-from streamlog.messaging.hosts.backlog import Backlog
-from streamlog.partitions.leader_calls import unavailable
-from streamlog.queues.inheritance import Inheritance
+from streamlog.messaging.hosts.backlog import QueueBacklog
+from streamlog.partitions.leader_calls import leader_unavailable_error
+from streamlog.queues.inherited_leases import InheritedLeases
 from tests.support.simulated.messaging_world import bodies, numbered
 
 
@@ -37,12 +37,16 @@ def test_an_early_lease_keeps_its_mark_through_a_second_failover(world, client, 
     world.scheduler.run(world.scheduler.now + 5, lambda: bool(client.received))
     world.kill(1)
     with monkeypatch.context() as patch:
-        patch.setattr(Inheritance, "run", lambda _: asyncio.sleep(100))  # The topic has no leader.
-        patch.setattr("streamlog.queues.intake.Intake._read", lambda *_: asyncio.sleep(100))
+        patch.setattr(
+            InheritedLeases, "run", lambda _: asyncio.sleep(100)
+        )  # The topic has no leader.
+        patch.setattr(
+            "streamlog.queues.intake.TopicIntake._run_reader", lambda *_: asyncio.sleep(100)
+        )
         world.cluster.start(world.node(1))
         world.run(8)
-        (queue,) = world.parts(1).queues.coordinators.running()
-        world.on(1, queue.workers.commits.wait)
+        (queue,) = world.parts(1).queues.coordinators.running_queues()
+        world.on(1, queue.workers.commits.wait_for_commit)
         world.kill(1)
     world.cluster.start(world.node(1))
     world.run(3)
@@ -74,7 +78,7 @@ def test_an_acknowledgement_counts_after_its_link_has_broken(three, transient, i
 
 
 def test_a_connection_ends_if_a_snapshot_shows_that_its_exclusive_queue_is_gone(three, monkeypatch):
-    monkeypatch.setattr("streamlog.messaging.catalog.leader.RECENT_BYTES", 0)
+    monkeypatch.setattr("streamlog.messaging.catalog.leader.RECENT_CHANGES_BYTES", 0)
     (client := three.connect(3)).declare_queue("own", exclusive=True)
     client.delete_queue("own")
     client.declare_queue("own", exclusive=True)
@@ -100,7 +104,7 @@ def test_a_late_acknowledgement_frees_its_part_of_the_size_limit(three):
 def test_later_messages_wait_for_those_that_the_former_host_had_reserved(
     world, client, monkeypatch
 ):
-    async def slow_run(self, run=Inheritance.run):
+    async def slow_run(self, run=InheritedLeases.run):
         await asyncio.sleep(4.5)  # The queue's topic cannot be read for longer than the grace.
         await run(self)
 
@@ -110,7 +114,7 @@ def test_later_messages_wait_for_those_that_the_former_host_had_reserved(
     client.take()
     client.flush()
     world.kill(1)
-    monkeypatch.setattr(Inheritance, "run", slow_run)
+    monkeypatch.setattr(InheritedLeases, "run", slow_run)
     world.cluster.start(world.node(1))
     world.run(2)
     (client := world.connect()).publish(*numbered(0, 50))
@@ -125,16 +129,16 @@ def test_a_copy_that_waits_for_the_channels_prefetch_ends_with_its_acknowledgeme
     (near := three.connect(1)).queue(transient=transient)
     near.queue("other")
     far = three.connect(2 if transient else three.host_of("q") % 3 + 1)
-    far.do(far.channel.limit, 2)
+    far.do(far.channel.set_prefetch, 2)
     consumer = far.consume()
     near.publish(b"once")
     (message,) = far.take()
-    receive, late = consumer.receive, []
-    consumer.receive = late.append  # The copy is on its way while the channel fills up.
+    receive, late = consumer.on_delivery, []
+    consumer.on_delivery = late.append  # The copy is on its way while the channel fills up.
     break_connections(three)
     near.publish(b"fills the channel", key="other")
     far.get("other")
-    consumer.receive = receive
+    consumer.on_delivery = receive
     far.do(receive, *late)
     far.settle([message])
     far.flush()
@@ -147,13 +151,13 @@ def test_a_copy_that_waits_for_the_channels_prefetch_ends_with_its_acknowledgeme
 def test_a_repeated_batch_gets_the_answer_of_its_first_attempt(
     world, client, monkeypatch, transient, room
 ):
-    async def lose_first_answer(self, batch, publish=Backlog.publish):
+    async def lose_first_answer(self, batch, publish=QueueBacklog.publish):
         monkeypatch.undo()
         await publish(self, batch)
         self._length_max += room  # The repetition could store another part than the first did.
-        raise unavailable("the answer was lost")
+        raise leader_unavailable_error("the answer was lost")
 
     client.queue(transient=transient, max_length=2, overflow="reject-publish")
-    monkeypatch.setattr(Backlog, "publish", lose_first_answer)
+    monkeypatch.setattr(QueueBacklog, "publish", lose_first_answer)
     assert client.publish(b"a", b"b", b"c") == ["OK", "OK", "QUEUE_FULL"]
     assert client.drain() == [b"a", b"b"]

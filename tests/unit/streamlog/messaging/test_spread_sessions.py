@@ -8,15 +8,15 @@ import pytest
 
 from jepsen_like.sim.ports.scheduler import silence
 from streamlog.messaging.hub import retained
-from streamlog.messaging.hub.directory import Directory
-from streamlog.messaging.hub.rows import Message
-from streamlog.messaging.hub.uplink import Uplink
-from streamlog.messaging.session import Filter
+from streamlog.messaging.hub.directory import HubDirectory
+from streamlog.messaging.hub.hub_client import HubClient
+from streamlog.messaging.hub.rows import HubMessage
+from streamlog.messaging.session import SubscribeOptions
 from streamlog.messaging.v1.catalog_pb2 import ACTION_DELETE
 from streamlog.model.access.entries import User
 from streamlog.model.errors import StreamlogError
-from streamlog.model.messaging.entries import SUBSCRIBERS, Binding
-from streamlog.partitions.leader_calls import unavailable
+from streamlog.model.messaging.entries import SUBSCRIBERS, CatalogBinding
+from streamlog.partitions.leader_calls import leader_unavailable_error
 from tests.support.simulated.devices import Device, envelope, home_of, hub_node, hub_state, will
 from tests.support.simulated.messaging_world import MessagingWorld, numbered, reason_of
 from tests.unit.streamlog.messaging.test_bundle import commit
@@ -52,14 +52,14 @@ def subscribers(world, pattern="a", **options):
 
 def hold(monkeypatch, is_held):
     """Fail the calls to hubs for which `is_held(hub, method, request)` is true, until it is cleared."""
-    call, held = Uplink.call, [True]
+    call, held = HubClient.call, [True]
 
     async def calling(uplink, method, request, *rest):
         if held and is_held(uplink.hub, method, request):
-            raise unavailable("held up")
+            raise leader_unavailable_error("held up")
         return await call(uplink, method, request, *rest)
 
-    monkeypatch.setattr(Uplink, "call", calling)
+    monkeypatch.setattr(HubClient, "call", calling)
     return held
 
 
@@ -67,7 +67,12 @@ def test_each_node_keeps_its_share_and_its_death_disturbs_only_that(world):
     for number in range(30):
         Device(world, f"fleet{number}")
     assert sorted(hub_node(world, hub) for hub in HUBS) == [1, 2, 3]
-    assert [hub_state(world, hub).count > 5 for hub in (0, *HUBS)] == [False, True, True, True]
+    assert [hub_state(world, hub).session_count > 5 for hub in (0, *HUBS)] == [
+        False,
+        True,
+        True,
+        True,
+    ]
     lost = next(hub for hub in HUBS if hub_node(world, hub) != hub_node(world))
     dead = hub_node(world, lost)
     devices = {hub: at(world, hub, node=dead % 3 + 1) for hub in HUBS}
@@ -94,7 +99,7 @@ def test_a_publishers_messages_keep_their_order_on_all_ways(world):
                 b"%d" % number,
             )
             if qos == 2:
-                sender.client.publish_once(number, *message, print)
+                sender.client.publish_exactly_once(number, *message, print)
             else:
                 sender.client.publisher.publish(*message)
 
@@ -115,7 +120,7 @@ def test_a_will_does_not_overtake_its_clients_last_message(world, monkeypatch, r
     sender.drop()
     held.clear()
     assert watcher.drain() == [b"1", b"2", b"3", b"gone"]
-    assert not world.parts(1).messaging.core.destinations.unstored.used
+    assert not world.parts(1).messaging.core.destinations.unstored_bytes.used
 
 
 def test_retained_messages_come_in_pages_and_are_kept_once(world, monkeypatch):
@@ -126,7 +131,10 @@ def test_retained_messages_come_in_pages_and_are_kept_once(world, monkeypatch):
     devices = [at(world, 2, name) for name in "xyz"]
     for each in devices:
         each.subscribe("k.*")
-    assert sum(isinstance(each, Message) for each in hub_state(world, 2).rows.all.values()) == 7
+    assert (
+        sum(isinstance(each, HubMessage) for each in hub_state(world, 2).rows.by_number.values())
+        == 7
+    )
     assert [each.drain() for each in devices] == [numbered(0, 7)] * 3
 
 
@@ -143,7 +151,9 @@ def test_a_message_that_is_retained_during_a_subscription_replaces_the_fetched_o
         )
 
     held = hold(monkeypatch, brings_retained)
-    task = world.node(1).life.loop.create_task(device.client.subscribe([Filter("a", qos=1)]))
+    task = world.node(1).life.loop.create_task(
+        device.client.subscribe([SubscribeOptions("a", qos=1)])
+    )
     world.run(0.5)
     assert (sender.publish(body, retain=1), task.done()) == (["OK"], False)
     held.clear()
@@ -206,7 +216,7 @@ def test_a_full_subscriber_refuses_on_every_way_and_a_commit_as_a_whole(world):
     for options in ({}, {"retain": 1}, {"qos": 2}, {"qos": 2}):
         assert sender.publish(b"m", **options) == ["HUB_FULL"]
     for options in ({}, {"retain": 1}):  # Their repetitions do not fill the other subscribers.
-        again = sender.client.publisher.publish_again, envelope("a", **options), b"m"
+        again = sender.client.publisher.publish_repeated, envelope("a", **options), b"m"
         assert reason_of(sender.do, *again) == "HUB_FULL"
     full = at(world, 1)
     assert len(full.drain(2)) == 1
@@ -220,7 +230,7 @@ def test_a_message_between_hubs_arrives_once_although_its_answer_is_lost(world, 
     home_of(world)
     sender_hub = next(hub for hub in HUBS if hub_node(world, hub) != 1)
     (device := at(world, sender_hub % 3 + 1)).subscribe(qos=2)
-    sender, insist = at(world, sender_hub), Uplink.insist
+    sender, insist = at(world, sender_hub), HubClient.forward_until_answered
 
     async def lose_answer(uplink, request):
         monkeypatch.undo()
@@ -229,7 +239,7 @@ def test_a_message_between_hubs_arrives_once_although_its_answer_is_lost(world, 
         await world.node(doomed).life.loop.create_future()
 
     doomed = hub_node(world, sender_hub)
-    monkeypatch.setattr(Uplink, "insist", lose_answer)
+    monkeypatch.setattr(HubClient, "forward_until_answered", lose_answer)
     assert sender.publish(*numbered(0, 3), qos=2) == ["OK"] * 3
     assert (device.drain(), hub_node(world, sender_hub) != doomed) == (numbered(0, 3), True)
 
@@ -240,7 +250,7 @@ def test_a_late_deletion_does_not_remove_a_route_that_was_declared_since(world):
     (route,) = [
         e
         for e in mirror.topology.entries.values()
-        if isinstance(e, Binding) and e.kind == SUBSCRIBERS
+        if isinstance(e, CatalogBinding) and e.kind == SUBSCRIBERS
     ]
     late = route._replace(stamp=(route.stamp[0] - 1, 99))
     assert not world.on(1, mirror.execute, ACTION_DELETE, late)
@@ -249,7 +259,7 @@ def test_a_late_deletion_does_not_remove_a_route_that_was_declared_since(world):
 
 def test_older_sessions_stay_at_the_central_hub_until_they_end(world, monkeypatch):
     with monkeypatch.context() as patch:
-        patch.setattr(Directory, "_is_due", lambda _: False)
+        patch.setattr(HubDirectory, "_is_creation_due", lambda _: False)
         (old := Device(world, "old")).subscribe()
         (stays := Device(world, "stays", 2)).subscribe(group="g")
         old.drop()
@@ -257,10 +267,13 @@ def test_older_sessions_stay_at_the_central_hub_until_they_end(world, monkeypatc
     new.publish(b"1", retain=1)
     stays.publish(b"2", retain=1)
     assert new.drain() == stays.drain() == Device(world, "old", 3).drain() == [b"1", b"2"]
-    assert hub_state(world).count == 2
+    assert hub_state(world).session_count == 2
     for name in ("old", "stays"):
         assert not Device(world, name, clean_start=True).client.is_resumed
-    assert (hub_state(world).count, sum(hub_state(world, hub).count for hub in HUBS)) == (0, 3)
+    assert (
+        hub_state(world).session_count,
+        sum(hub_state(world, hub).session_count for hub in HUBS),
+    ) == (0, 3)
     held = hold(monkeypatch, lambda hub, *_: hub == 0)
     assert Device(world, "old").client.is_resumed  # It no longer needs the central hub.
     held.clear()
@@ -283,7 +296,7 @@ def test_a_client_does_not_wait_long_for_controllers_that_do_not_answer(world, m
     began_s = world.scheduler.now
     for name in "ab":
         Device(world, name)
-    assert (world.scheduler.now - began_s < 3, hub_state(world).count) == (True, 2)
+    assert (world.scheduler.now - began_s < 3, hub_state(world).session_count) == (True, 2)
 
 
 def test_a_new_user_or_virtual_host_inherits_no_session_at_any_hub(world):
@@ -291,7 +304,7 @@ def test_a_new_user_or_virtual_host_inherits_no_session_at_any_hub(world):
     world.on(1, world.definitions("v").create_vhost)
     at(world, 2, user="u").drop()
     Device(world, vhost="v").drop()
-    running = [world.parts(n).messaging.core.seat.hubs for n in HUBS]
+    running = [world.parts(n).messaging.core.hub_runner.hubs for n in HUBS]
     paused = [{hub: each.pop(hub) for hub in HUBS if hub in each} for each in running]
     world.alter(remove=[User("u", ())])
     world.on(1, world.definitions("v").delete_vhost)
@@ -301,7 +314,7 @@ def test_a_new_user_or_virtual_host_inherits_no_session_at_any_hub(world):
         world.scheduler.call_later(1, partial(hubs.update, each))
     world.alter(User("u", ()))
     world.on(1, world.definitions("v").create_vhost)
-    assert [hub_state(world, hub).count for hub in HUBS] == [0, 0, 0]
+    assert [hub_state(world, hub).session_count for hub in HUBS] == [0, 0, 0]
 
 
 def test_a_member_that_ends_returns_the_qos_2_messages_that_it_was_never_sent(world):
@@ -314,7 +327,7 @@ def test_a_member_that_ends_returns_the_qos_2_messages_that_it_was_never_sent(wo
     assert [each.message.body for each in one.take()] == [b"own", b"0"]
     one.drop()
     assert two.drain() == [b"1", b"3", b"2"]
-    assert [each.dropped for each in hub_state(world).subscriptions.groups.values()] == [1]
+    assert [each.dropped for each in hub_state(world).subscriptions.shared.values()] == [1]
 
 
 def test_only_a_delivery_that_was_sent_before_is_marked_as_repeated(world):

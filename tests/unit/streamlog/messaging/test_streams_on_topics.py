@@ -9,10 +9,10 @@ from hypothesis import strategies as st
 
 from jepsen_like.sim.ports.scheduler import silence
 from streamlog.cluster.metadata.checks import check_topic_name
-from streamlog.messaging.streams.entries import FIELDS_HEADER, fields_of, record_of
-from streamlog.messaging.streams.names import topic_of
-from streamlog.messaging.streams.stream import Stream
-from streamlog.storage.segments.log_state import TRIMS_MAX
+from streamlog.messaging.streams.entries import FIELDS_HEADER, fields_to_record, record_to_fields
+from streamlog.messaging.streams.names import stream_topic_name
+from streamlog.messaging.streams.stream import TopicStream
+from streamlog.storage.segments.log_state import TRIM_ORDERS_MAX
 from streamlog.storage.segments.segment_index import NO_TIMESTAMP
 from streamlog.storage.segments.segment_log import TRIM_SEGMENTS_MAX
 from streamlog.v1.record_pb2 import Record
@@ -43,15 +43,15 @@ def keep(request):
 
 
 def key_of(vhost, topic):
-    """Undo `topic_of`, which shows that no two keys share a topic."""
-    text = topic.removeprefix(topic_of(vhost, b":")[:-1])
+    """Undo `stream_topic_name`, which shows that no two keys share a topic."""
+    text = topic.removeprefix(stream_topic_name(vhost, b":")[:-1])
     if text != topic:
         plain = {".": ":", "__": "_"}
         text = re.sub(
             r"\.|__|_[0-9a-f]{2}", lambda m: plain.get(m[0]) or chr(int(m[0][1:], 16)), text
         )
     key = text.encode("latin-1")
-    return key if topic_of(vhost, key) == topic else None
+    return key if stream_topic_name(vhost, key) == topic else None
 
 
 def values(entries):
@@ -65,7 +65,7 @@ def values(entries):
 @example("/", b"..")
 @example("/", b"a:_3a")
 def test_a_key_has_a_topic_of_its_own(vhost, key):
-    check_topic_name(topic := topic_of(vhost, key))
+    check_topic_name(topic := stream_topic_name(vhost, key))
     assert not topic.startswith(("__", "mq."))
     assert (key_of(vhost, topic), key_of("other", topic)) == (key, None)
 
@@ -73,20 +73,20 @@ def test_a_key_has_a_topic_of_its_own(vhost, key):
 @given(st.lists(st.tuples(WORDS, WORDS), min_size=1, max_size=4))
 def test_fields_come_back_exactly(pairs):
     fields = [word for pair in pairs for word in pair]
-    assert fields_of(record_of(fields)) == fields
+    assert record_to_fields(fields_to_record(fields)) == fields
 
 
 def test_the_stored_forms_are_the_documented_ones():
-    assert topic_of("/", b"orders:eu_1/") == "redis.default.orders.eu__1_2f"
-    assert record_of([b"key", b"k", b"value", b"\xff"]) == Record(key=b"k", value=b"\xff")
-    assert record_of([b"a", b"1", b"a", b"2"]).value == b'{"a":"1","a":"2"}'
-    assert record_of([b"a", b"\xff"]).value == b'{"YQ==":"/w=="}'
+    assert stream_topic_name("/", b"orders:eu_1/") == "redis.default.orders.eu__1_2f"
+    assert fields_to_record([b"key", b"k", b"value", b"\xff"]) == Record(key=b"k", value=b"\xff")
+    assert fields_to_record([b"a", b"1", b"a", b"2"]).value == b'{"a":"1","a":"2"}'
+    assert fields_to_record([b"a", b"\xff"]).value == b'{"YQ==":"/w=="}'
 
 
 def test_a_record_with_a_wrong_header_still_reads():
     for value in (b"\xff", b"{}", b'{"a":1}', b'["ab"]', b'{"a":"\\ud800"}', b"[" * 100_000):
         record = Record(value=value, headers=[{"name": FIELDS_HEADER, "value": b"json"}])
-        assert fields_of(record)[:2] == [b"value", value]
+        assert record_to_fields(record)[:2] == [b"value", value]
 
 
 @pytest.mark.parametrize("slot_bits", [0, 12])
@@ -130,11 +130,14 @@ def test_a_stream_is_read_from_the_object_store(keep):
     world.fill()
     assert world.local_start() > 10
     core, found = world.parts(1).messaging.core, []
-    stream, do = Stream(core.view.topic(TOPIC), core.topic_access), partial(RedisWorld.on, world, 1)
-    bounds = do(stream.bounds)
+    stream, do = (
+        TopicStream(core.view.topic(TOPIC), core.topic_access),
+        partial(RedisWorld.on, world, 1),
+    )
+    bounds = do(stream.read_bounds)
     do(stream.scan, bounds, lambda at, record: found.append((at, record.value)), backwards=True)
     assert [value for _, value in found] == [value for *_, value in reversed(world.written)]
-    assert do(stream.offset_from, found[-6][0]._replace(offset=0), bounds) == 5
+    assert do(stream.first_offset_from_id, found[-6][0]._replace(offset=0), bounds) == 5
 
 
 def test_a_stream_that_is_trimmed_all_the_time_frees_its_files(keep):
@@ -157,8 +160,8 @@ def test_small_trims_of_a_long_stream_leave_nothing_behind(keep):
         client.pipeline(*["XADD c MAXLEN 199 * a b"] * 2)
         world.run(0.02)
     assert len(log.segments) <= TRIM_SEGMENTS_MAX
-    assert len(log.states._saved) <= TRIM_SEGMENTS_MAX + 2
-    assert len(log.state.orders) == TRIMS_MAX
+    assert len(log.saved_states._saved) <= TRIM_SEGMENTS_MAX + 2
+    assert len(log.state.orders) == TRIM_ORDERS_MAX
     world.restart()
     assert len(world.redis().ask("XRANGE c - +")) == 199
 
@@ -184,7 +187,7 @@ def test_replicas_need_not_agree_on_their_segments_and_old_trims(keep, monkeypat
     world = keep(Compacted(PLAIN, nodes=3, leader_return_ms=0))
     first, late = world.leader(), world.follower()
     client, pair = world.redis(node=first), ["XADD c MAXLEN 41 * a b"] * 2
-    monkeypatch.setattr("streamlog.storage.segments.log_state.TRIMS_MAX", 4)
+    monkeypatch.setattr("streamlog.storage.segments.log_state.TRIM_ORDERS_MAX", 4)
     for turn in range(35):
         client.pipeline(*pair)
         if turn == 20:

@@ -2,8 +2,8 @@
 
 from itertools import accumulate
 
-from streamlog.messaging.link import Link
-from streamlog.model.messaging.names import REPLY_TO
+from streamlog.messaging.link import QueueLink
+from streamlog.model.messaging.names import DIRECT_REPLY_TO
 from tests.support.simulated.messaging_world import bodies, numbered, reason_of
 from tests.support.simulated.queue_world import values
 
@@ -59,7 +59,7 @@ def test_a_consumer_works_on_a_native_queue(world, client):
     world.send(b"good", b"bad", b"left")
     assert client.declare_queue("streamlog.queue.q").messages == 3
     assert reason_of(client.send, b"m", key="streamlog.queue.q") == "RESOURCE_RESERVED"
-    assert reason_of(client.purge, "streamlog.queue.q") == "RESOURCE_RESERVED"
+    assert reason_of(client.purge_queue, "streamlog.queue.q") == "RESOURCE_RESERVED"
     client.consume("streamlog.queue.q")
     good, bad, _ = client.take()
     client.settle([good])
@@ -80,13 +80,13 @@ def test_a_delayed_exchange_routes_a_message_when_it_is_due(client):
 def test_a_direct_reply_crosses_nodes(three):
     asking, answering = three.connect(1), three.connect(2)
     answering.queue()
-    asking.consume(REPLY_TO, auto_ack=True)
-    asking.publish(b"question", reply_to=REPLY_TO)
+    asking.consume(DIRECT_REPLY_TO, auto_ack=True)
+    asking.publish(b"question", reply_to=DIRECT_REPLY_TO)
     address = answering.get().envelope.properties["reply_to"]
     answering.publish(b"answer", key=address)
     assert bodies(asking.take()) == [b"answer"]
     asking.close_and_wait()
-    assert reason_of(answering.count, address) == "UNKNOWN_QUEUE"
+    assert reason_of(answering.count_queue, address) == "UNKNOWN_QUEUE"
 
 
 def test_a_queues_topic_is_trimmed_up_to_the_oldest_unsettled_message(world, client):
@@ -162,7 +162,7 @@ def test_small_trims_take_turns_and_a_large_one_does_not_wait(monkeypatch, reque
 
 def test_a_wide_fanout_copies_a_large_message_a_few_times_at_once(monkeypatch, request):
     monkeypatch.setattr("streamlog.messaging.destinations.SENDING_BYTES_MAX", 250_000)
-    client, store, changes = request.getfixturevalue("client"), Link._store, []
+    client, store, changes = request.getfixturevalue("client"), QueueLink._store_batch, []
 
     async def counted(link, records):
         changes.append(1)
@@ -170,7 +170,7 @@ def test_a_wide_fanout_copies_a_large_message_a_few_times_at_once(monkeypatch, r
         changes.append(-1)
         return refusals
 
-    monkeypatch.setattr(Link, "_store", counted)
+    monkeypatch.setattr(QueueLink, "_store_batch", counted)
     for name in "abcdef":
         client.queue(name, transient=True)
         client.bind("amq.fanout", "queue", name, "")

@@ -6,7 +6,7 @@ import weakref
 import pytest
 
 from jepsen_like.sim.ports.scheduler import silence
-from streamlog.messaging.transactions.bundle import Bundle
+from streamlog.messaging.transactions.bundle import CommitBundle
 from streamlog.model.messaging.envelope import Envelope
 from tests.support.simulated.messaging_world import MessagingWorld, bodies, numbered, reason_of
 
@@ -63,7 +63,7 @@ def test_everything_but_a_message_leaves_the_queue_without_a_topic(world, client
     client.queue()
     client.bind("amq.direct", "queue", "q", "k")
     client.consume()
-    assert (client.get(), client.purge("q"), client.count("q")[1:]) == (None, 0, (0, 1))
+    assert (client.get(), client.purge_queue("q"), client.count_queue("q")[1:]) == (None, 0, (0, 1))
     assert stored(world) == []
     assert client.publish(b"m", exchange="amq.direct", key="k") == ["OK"]
     assert (bodies(client.take()), stored(world)) == ([b"m"], [TOPIC, TOPIC])
@@ -89,7 +89,11 @@ def test_a_consumer_from_before_the_first_message_keeps_it_through_a_failover(th
     first.consume()
     first.publish(b"held")
     assert bodies(first.take()) == [b"held"]
-    listed = three.parts(host).queues.coordinators.running()[0]._queue.head.recipients.members
+    listed = (
+        three.parts(host)
+        .queues.coordinators.running_queues()[0]
+        ._dispatcher.head.recipients.members
+    )
     assert listed[:] == [first.session.core.mirror.caller.member]
     three.kill(host)
     second.consume()
@@ -112,7 +116,7 @@ def test_a_waiting_consumer_follows_a_leader_that_moves(three):
     three.on(host, group.transfer_leadership, other := host % 3 + 1)
     three.run(0.2)
     publisher = three.connect(other)
-    assert publisher.count("q").consumers == 1
+    assert publisher.count_queue("q").consumers == 1
     publisher.publish(b"m")
     assert bodies(client.take()) == [b"m"]
 
@@ -126,7 +130,7 @@ def test_a_deposed_host_does_not_call_the_queue_empty(three):
     assert three.connect(host % 3 + 1).publish(b"m") == ["OK"]
     three.cluster.resume(three.node(host))
     assert reason_of(three.on, host, store.catch_up) != "OK"
-    assert reason_of(three.on, host, store.claim, [b"receipt"]) != "OK"
+    assert reason_of(three.on, host, store.claim_inherited, [b"receipt"]) != "OK"
 
 
 def test_a_deletion_if_unused_waits_for_the_consumers_of_a_former_host(three):
@@ -154,15 +158,15 @@ def test_an_unused_queue_can_be_deleted_and_declared_again(world, client, condit
 def test_an_unused_queue_expires(world, client):
     client.queue(expires=1_000)
     world.run(3)
-    assert reason_of(client.count, "q") == "UNKNOWN_QUEUE"
+    assert reason_of(client.count_queue, "q") == "UNKNOWN_QUEUE"
 
 
 def test_the_first_messages_can_come_in_a_transaction(world, client):
-    bundle = Bundle(client.session)
+    bundle = CommitBundle(client.session)
     for name in "qr":
         client.queue(name)
-        client.do(bundle.add, client.channel.publisher, Envelope("", name), name.encode())
-    client.do(bundle.store)
+        client.do(bundle.add_message, client.channel.publisher, Envelope("", name), name.encode())
+    client.do(bundle.commit)
     assert (client.drain("q"), client.drain("r")) == ([b"q"], [b"r"])
 
 
@@ -193,7 +197,7 @@ def test_the_first_message_waits_while_too_few_nodes_seem_alive(world, client, m
     client.queue()
     client.consume()
     with monkeypatch.context() as patch:
-        patch.setattr("streamlog.cluster.executor.Executor._dead_nodes", lambda _: (1,))
+        patch.setattr("streamlog.cluster.executor.CommandExecutor._dead_nodes", lambda _: (1,))
         client.send(b"m")
         assert client.take(3) == []
     assert (bodies(client.take(2)), client.outcomes, client.ended) == ([b"m"], {1: "OK"}, [])

@@ -30,7 +30,7 @@ def reasons_named(tree: ast.AST) -> Iterator[str]:
         if (
             isinstance(node, ast.Attribute)
             and isinstance(node.value, ast.Name)
-            and node.value.id == "Reason"
+            and node.value.id in {"Reason", "GroupErrorReason"}
             and not node.attr.startswith("__")
         ):
             yield node.attr

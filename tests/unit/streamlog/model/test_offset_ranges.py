@@ -3,7 +3,7 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from streamlog.model.offset_ranges import add, below, has
+from streamlog.model.offset_ranges import add, below, contains
 
 OFFSETS = st.integers(0, 12)
 
@@ -15,5 +15,5 @@ def test_they_hold_what_a_set_holds_and_never_touch(ranges, cut):
         add(bounds, *each)
     held = {offset for each in ranges for offset in range(*each)}
     for made, wanted in ((bounds, held), (below(bounds, cut), held & set(range(cut)))):
-        assert {offset for offset in range(14) if has(made, offset)} == wanted
+        assert {offset for offset in range(14) if contains(made, offset)} == wanted
         assert made == sorted(set(made))

@@ -228,7 +228,7 @@ LIMITS = {
     "`publish.buffer.bytes` by default: a record of `Publish`": (NodeConfig().publish_buffer_bytes),
     "`subscribe.message.bytes` by default: a message to a subscriber that names no"
     " `max_message_bytes`": NodeConfig().subscribe_message_bytes,
-    "bytes of records in a `SubscribeResponse`, unless it is one larger record": responses.RECORDS_BYTES,
+    "bytes of records in a `SubscribeResponse`, unless it is one larger record": responses.MESSAGE_RECORDS_BYTES_MAX,
     "records in a batch": batch_format.RECORDS_PER_BATCH_MAX,
     "records in a `PublishRequest`": publish.RECORDS_PER_REQUEST_MAX,
     "zstd window, bytes": record_set.WINDOW_BYTES_MAX,
@@ -236,7 +236,7 @@ LIMITS = {
     "uncommitted batches of a producer on a partition": partition.UNCOMMITTED_BATCHES_PER_PRODUCER,
     "partitions on a `Fetch` stream": fetch.PARTITIONS_PER_STREAM_MAX,
     "largest `max_bytes` of a `FetchPartition`": fetch.RESPONSE_BYTES_MAX,
-    "queries in a `ListOffsetsRequest` or trims in a `TrimPartitionsRequest`": each.QUESTIONS_MAX,
+    "queries in a `ListOffsetsRequest` or trims in a `TrimPartitionsRequest`": each.ITEMS_PER_REQUEST_MAX,
     "topics in a `GetMetadataRequest`": metadata.TOPICS_PER_REQUEST_MAX,
     "entries in a page of `ListTopics`": admin.PAGE_SIZE_MAX,
     "streams on a connection": grpc_options.STREAMS_PER_CONNECTION_MAX,

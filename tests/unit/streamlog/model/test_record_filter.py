@@ -3,7 +3,7 @@
 import pytest
 
 from streamlog.model.errors import StreamlogError
-from streamlog.model.record_filter import check_filter, passes
+from streamlog.model.record_filter import check_filter, passes_filter
 from streamlog.v1.queue_service_pb2 import RecordFilter
 from streamlog.v1.record_pb2 import Record
 
@@ -24,7 +24,7 @@ KEYS = ["", "eu", "eu.de", "eu.de.paid", "europe.paid"]
 )
 def test_key_patterns(pattern, matched):
     wanted = RecordFilter(key_pattern=pattern)
-    assert [key for key in KEYS if passes(wanted, Record(key=key.encode()))] == matched
+    assert [key for key in KEYS if passes_filter(wanted, Record(key=key.encode()))] == matched
 
 
 @pytest.mark.parametrize(
@@ -41,9 +41,9 @@ def test_key_patterns(pattern, matched):
 def test_conditions(test, holds):
     record = Record(headers=[{"name": "n", "value": value} for value in (b"x", b"nan", b"12.5")])
     this, true, false = {"name": "n", **test}, {"name": "n"}, {"name": "other"}
-    assert passes(RecordFilter(all_of=[true, this]), record) == holds
-    assert passes(RecordFilter(any_of=[false, this]), record) == holds
-    assert passes(RecordFilter(none_of=[false, this]), record) != holds
+    assert passes_filter(RecordFilter(all_of=[true, this]), record) == holds
+    assert passes_filter(RecordFilter(any_of=[false, this]), record) == holds
+    assert passes_filter(RecordFilter(none_of=[false, this]), record) != holds
 
 
 @pytest.mark.parametrize(
@@ -64,4 +64,4 @@ def test_only_decimal_numbers_lie_in_a_range():
     wanted = RecordFilter(all_of=[{"name": "n", "range": {"least": 5}}])
     decimal, others = [b"7", b"+7.", b".7E1"], [b"inf", b"1_0", b" 7", b"7\n", b"0x10", b".", b""]
     records = {each: Record(headers=[{"name": "n", "value": each}]) for each in decimal + others}
-    assert [value for value, record in records.items() if passes(wanted, record)] == decimal
+    assert [value for value, record in records.items() if passes_filter(wanted, record)] == decimal

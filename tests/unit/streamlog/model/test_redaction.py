@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from streamlog.model.redaction import redact_urls, redacted_start
+from streamlog.model.redaction import redact_and_truncate, redact_urls
 
 
 @pytest.mark.parametrize(
@@ -83,11 +83,11 @@ def test_text_without_a_secret_is_unchanged(text):
 )
 def test_no_part_of_a_password_is_left_wherever_a_text_is_cut(text):
     for limit in range(len(text) + 20):
-        start = redacted_start(text, limit)
+        start = redact_and_truncate(text, limit)
         assert "Q" not in start
         assert len(start) <= limit
     assert start == redact_urls(text)
-    assert redacted_start("write to ann@example.com", 12) == "write to ann"
+    assert redact_and_truncate("write to ann@example.com", 12) == "write to ann"
 
 
 def test_json_stays_valid():

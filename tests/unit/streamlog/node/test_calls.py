@@ -51,7 +51,7 @@ async def test_messages_of_clients_are_bounded(nodes_only) -> None:
         return b"%d" % len(request)
 
     gate = CallGate(Clock(), CallCounters(lambda _method, _reason: None), 1_000)  # type: ignore[arg-type]
-    call = gate.guarded(Service("s", {"Length": length}, {}, nodes_only)).unary["Length"]
+    call = gate.wrap_service(Service("s", {"Length": length}, {}, nodes_only)).unary["Length"]
     at_most = 1_000 + MESSAGE_SLACK_BYTES
     assert await call(CALL, bytes(at_most)) == b"%d" % at_most
     if nodes_only:

@@ -14,8 +14,8 @@ from grpc_health.v1 import health_pb2, health_pb2_grpc
 from grpc_reflection.v1alpha import reflection_pb2, reflection_pb2_grpc
 
 from streamlog.adapters.network import NodeNetwork
-from streamlog.node.health import Health
-from streamlog.node.reflection import Reflection
+from streamlog.node.health import HealthService
+from streamlog.node.reflection import ReflectionService
 from streamlog.v1 import admin_service_pb2, log_service_pb2
 
 SERVICES = ("streamlog.v1.LogService", "streamlog.v1.AdminService")
@@ -23,21 +23,21 @@ Status = health_pb2.HealthCheckResponse
 
 
 @pytest.fixture
-def health() -> Health:
-    return Health(SERVICES)
+def health() -> HealthService:
+    return HealthService(SERVICES)
 
 
 @pytest.fixture
-async def channel(health: Health) -> AsyncIterator[grpc.aio.Channel]:
+async def channel(health: HealthService) -> AsyncIterator[grpc.aio.Channel]:
     listener = await NodeNetwork().listen(
-        "127.0.0.1:0", [health.service(), *Reflection(SERVICES).services()]
+        "127.0.0.1:0", [health.service(), *ReflectionService(SERVICES).services()]
     )
     async with grpc.aio.insecure_channel(listener.address) as channel:
         yield channel
     await listener.close(0)
 
 
-async def test_check(channel: grpc.aio.Channel, health: Health) -> None:
+async def test_check(channel: grpc.aio.Channel, health: HealthService) -> None:
     """The node and its services are NOT_SERVING until they are; others are NOT_FOUND."""
     stub = health_pb2_grpc.HealthStub(channel)
     for serving, status in ((None, Status.NOT_SERVING), (True, Status.SERVING)):
@@ -62,7 +62,7 @@ async def test_malformed_requests(channel: grpc.aio.Channel) -> None:
     assert caught.value.code() is grpc.StatusCode.INVALID_ARGUMENT
 
 
-async def test_watch(channel: grpc.aio.Channel, health: Health) -> None:
+async def test_watch(channel: grpc.aio.Channel, health: HealthService) -> None:
     """A watcher gets the status at once and after each change; an unknown service is
     SERVICE_UNKNOWN."""
     stub = health_pb2_grpc.HealthStub(channel)

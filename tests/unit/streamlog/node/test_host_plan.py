@@ -7,7 +7,7 @@ import pytest
 from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.node import NodeConfig
 from streamlog.node.process import host_plan
-from streamlog.node.process.host_plan import BUDGETS, plan_host, usable_cores
+from streamlog.node.process.host_plan import HOST_BUDGET_SETTINGS, plan_host, usable_cores
 
 
 @pytest.fixture
@@ -40,7 +40,7 @@ def test_each_node_gets_its_own_id_ports_and_files(plan):
 @pytest.mark.parametrize("count", [2, 8, 64])
 def test_the_nodes_share_the_budgets_down_to_a_floor(plan, count):
     nodes, host = plan(f"processes={count}"), NodeConfig()
-    for key in BUDGETS:
+    for key in HOST_BUDGET_SETTINGS:
         assert sum(node[key] for node in nodes) == host[key] * max(1, count // 8)
 
 

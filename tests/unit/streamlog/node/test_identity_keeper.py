@@ -98,7 +98,7 @@ def test_an_older_identity_is_not_kept() -> None:
     async def work() -> None:
         directory = await Directory(SimDisk()).made()
         await write_identity(directory.disk, directory.blank)
-        await directory.keeper.round()
+        await directory.keeper.check_and_repair()
         assert await load_identity(directory.disk) == directory.identity
         assert not directory.failures
 
@@ -112,7 +112,7 @@ def test_the_identity_of_another_directory_is_left_alone() -> None:
         directory = await Directory(SimDisk()).made()
         other = replace(directory.identity, directory_id=DirectoryId(99))
         await write_identity(directory.disk, other)
-        await directory.keeper.round()
+        await directory.keeper.check_and_repair()
         assert await load_identity(directory.disk) == other
         (failure,) = directory.failures
         assert isinstance(failure, IdentityRefused)
@@ -128,10 +128,10 @@ def test_an_error_of_the_medium_is_damage() -> None:
         directory = await Directory(SimDisk()).made()
         before = directory.disk.volume.file(PATH)
         directory.fails = {"open": errno.EMFILE}
-        await directory.keeper.round()
+        await directory.keeper.check_and_repair()
         assert directory.disk.volume.file(PATH) is before
         directory.fails = {"read": errno.EIO}
-        await directory.keeper.round()
+        await directory.keeper.check_and_repair()
         assert directory.disk.volume.file(PATH) is not before
         directory.fails = {}
         assert await load_identity(directory.disk) == directory.identity
@@ -148,7 +148,7 @@ def test_a_write_that_fails_ends_the_node(kind: str) -> None:
         directory = await Directory(SimDisk()).made()
         rot(directory.disk)
         directory.fails = {kind: errno.EIO}
-        await directory.keeper.round()
+        await directory.keeper.check_and_repair()
         assert [type(failure) for failure in directory.failures] == [StorageFailed]
 
     run(work())

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 import pytest
 
 from streamlog.node.process import logs
-from streamlog.node.process.logs import EventFormatter, Logs
+from streamlog.node.process.logs import EventFormatter, ProcessLogging
 
 
 @pytest.fixture(autouse=True)
@@ -25,7 +25,7 @@ def root_logger() -> Iterator[None]:
 def test_json(capsys: pytest.CaptureFixture[str]) -> None:
     """Each event is one line of JSON with its name, values, node, level and time; a traceback
     is part of its event's line; what is below the level is left out."""
-    written = Logs("json", "info", 3)
+    written = ProcessLogging("json", "info", 3)
     logger = logging.getLogger("some.part")
     logger.debug("not_shown")
     logger.warning("disk_slow", extra={"latency_ms": 12, "path": "journal/1"})
@@ -50,7 +50,7 @@ def test_json(capsys: pytest.CaptureFixture[str]) -> None:
 
 def test_text(capsys: pytest.CaptureFixture[str]) -> None:
     """For people: name and values on a line, in quotes where one is not a word; a traceback below."""
-    written = Logs("text", "info", 1)
+    written = ProcessLogging("text", "info", 1)
     logger = logging.getLogger("part")
     logger.info("node_started", extra={"address": "127.0.0.1:9092", "reason": "a b", "empty": None})
     try:
@@ -72,7 +72,7 @@ def test_nobody_waits_for_the_terminal(
 ) -> None:
     """When the writing thread is behind by the limit, events are dropped and counted."""
     monkeypatch.setattr(logs, "EVENTS_WAITING_MAX", 10)
-    written = Logs("json", "info", 1)
+    written = ProcessLogging("json", "info", 1)
     written._listener.stop()
     for number in range(25):
         logging.getLogger("part").info("event", extra={"number": number})

@@ -21,13 +21,13 @@ from streamlog.client.consume.consumer import Consumer
 from streamlog.client.errors import NotReady
 from streamlog.client.produce.producer import Producer
 from streamlog.cluster.metadata.state import NodeCondition
-from streamlog.cluster.operations import Operations as ClusterOperations
+from streamlog.cluster.operations import MetadataOperations as ClusterOperations
 from streamlog.model.settings.node import NodeConfig
 from streamlog.node.metrics import survey
 from streamlog.node.metrics.catalog import METRICS
-from streamlog.node.node import Node
-from streamlog.node.operations import Answer, Operations
-from streamlog.storage.damage import DamagedRange
+from streamlog.node.node import StreamlogNode
+from streamlog.node.operations import OperationsHandler, OperationsResponse
+from streamlog.storage.damage import DamagedLogRange
 from tests.support.simulated.node_world import NodeWorld
 
 PATIENCE_S = 60.0
@@ -54,17 +54,17 @@ class World(NodeWorld):
             self.run(0.1)
         raise AssertionError([self.readyz(number) for number in (1, 2, 3)])
 
-    def process(self, number: int) -> Node:
+    def process(self, number: int) -> StreamlogNode:
         life = self.node(number).life
         assert life is not None
-        assert isinstance(life.node, Node)
+        assert isinstance(life.node, StreamlogNode)
         return life.node
 
-    def ask(self, number: int, path: str) -> Answer:
+    def ask(self, number: int, path: str) -> OperationsResponse:
         life = self.node(number).life
         assert life is not None
-        operations = Operations(self.process(number), life.clock)
-        task = life.loop.create_task(operations.answer(path))
+        operations = OperationsHandler(self.process(number), life.clock)
+        task = life.loop.create_task(operations.handle_request(path))
         answer = self.scheduler.complete(task, PATIENCE_S)
         assert answer is not None
         return answer
@@ -208,7 +208,7 @@ def test_damage_is_told_from_when_it_is_found_until_it_is_mended(world: World) -
         world.fabric.block(other, "node3")
     assert {name: world.metrics(3)[name,] for name in DAMAGE} == dict.fromkeys(DAMAGE, 0)
     parts.store.damage.report(
-        DamagedRange(group.group_id, Position(0), group.log.end.end, "a file", "bits flipped")
+        DamagedLogRange(group.group_id, Position(0), group.log.end.end, "a file", "bits flipped")
     )
     for _ in range(2):
         metrics = world.metrics(3)
@@ -286,7 +286,7 @@ def test_a_node_that_comes_back_is_ready_only_when_it_has_caught_up(
 ) -> None:
     """It serves first: alive, healthy, and told apart from ready until it has what was written
     while it was away."""
-    monkeypatch.setattr(survey, "LAG_MAX", 0)
+    monkeypatch.setattr(survey, "LAG_OFFSETS_MAX", 0)
     world.cluster.kill(world.node(3), power_cut=True)
     world.run(5.0)
     world.write(RECORDS, 100_000)  # Many messages: it does not get all at once.
@@ -329,12 +329,12 @@ def test_a_node_that_stops_says_so_before_it_hands_over(world: World) -> None:
     assert life is not None
     seen: list[tuple[int, list[str], bool]] = []
     node = world.process(leader)
-    operations = Operations(node, life.clock)
+    operations = OperationsHandler(node, life.clock)
 
     async def stop() -> None:
         stopping = life.loop.create_task(node.stop())
         while not stopping.done():
-            answer = await operations.answer("/readyz")
+            answer = await operations.handle_request("/readyz")
             assert answer is not None
             reasons = json.loads(answer.body())["reasons"]
             led = any(group.role.value == "leader" for group in node.groups.values())
@@ -373,7 +373,7 @@ def test_what_operators_wish_and_what_follows_is_told(world: World) -> None:
         world.cluster.start(world.node(number))
     world.until_ready()
     ask(
-        lambda operations: operations.set_condition(
+        lambda operations: operations.set_node_condition(
             NodeId(3), NodeCondition.MAINTENANCE, force=True
         )
     )

@@ -10,9 +10,9 @@ import pytest
 
 from replication.raft.effects import Role
 from replication.types import METADATA_GROUP, GroupCreation, Membership, NodeId, ReplicaId
-from streamlog.node.metrics.survey import Survey
+from streamlog.node.metrics.survey import ReplicaSurvey
 from streamlog.node.parts import NodeParts
-from streamlog.node.readiness import Phase, Readiness, judge
+from streamlog.node.readiness import NodePhase, Readiness, evaluate_readiness
 
 NODE = NodeId(1)
 
@@ -25,14 +25,14 @@ def metadata(**changes: Any) -> SimpleNamespace:
         "role": Role.FOLLOWER,
         "term": 3,
         "commit_end": 50,
-        "heard_commit": (3, 50),
+        "last_leader_commit": (3, 50),
         "log": SimpleNamespace(end=SimpleNamespace(end=50)),
         "creation": GroupCreation(METADATA_GROUP, Membership(()), ReplicaId(1), "metadata"),
     }
     return SimpleNamespace(**(values | changes))
 
 
-def judged(survey: Survey | None = None, **changes: Any) -> Readiness:
+def judged(survey: ReplicaSurvey | None = None, **changes: Any) -> Readiness:
     """A node that is ready, but for the changes."""
     topic = SimpleNamespace(name="orders")
     view = SimpleNamespace(
@@ -43,7 +43,7 @@ def judged(survey: Survey | None = None, **changes: Any) -> Readiness:
     member = SimpleNamespace(
         cluster=SimpleNamespace(
             view=view,
-            registered=changes.pop("registered", True),
+            is_registered=changes.pop("registered", True),
             lost_replicas=changes.pop("lost", ()),
         ),
         raft=SimpleNamespace(
@@ -53,14 +53,14 @@ def judged(survey: Survey | None = None, **changes: Any) -> Readiness:
     )
     problems = changes.pop("problems", {})
     assert not changes
-    survey = survey or Survey(led=3, followed=9)
-    return judge(Phase.SERVING, NODE, cast("NodeParts", member), survey, problems)
+    survey = survey or ReplicaSurvey(led=3, followed=9)
+    return evaluate_readiness(NodePhase.SERVING, NODE, cast("NodeParts", member), survey, problems)
 
 
 def test_nothing_speaks_against_it() -> None:
     """The details are there all the same, and are JSON."""
     readiness = judged()
-    assert readiness.ready
+    assert readiness.is_ready
     details = json.loads(json.dumps(readiness.details))
     assert details["cluster"] == f"{0xABC:032x}"
     assert details["metadata"] == {"leader": 2, "applied": 50, "committed": 50}
@@ -74,13 +74,13 @@ def test_nothing_speaks_against_it() -> None:
         ({"problems": {"disk_full": "make room"}}, "make room"),
         ({"applied": 49}, "the metadata is applied up to 49 of 50"),
         (
-            {"metadata": metadata(heard_commit=(3, 60))},
+            {"metadata": metadata(last_leader_commit=(3, 60))},
             "the metadata is applied up to 50 of 60",
         ),
         ({"metadata": metadata(leader=None)}, "no live leader of the metadata is known"),
         ({"metadata": metadata(leader=NodeId(3))}, "no live leader of the metadata is known"),
         (
-            {"metadata": metadata(heard_commit=None)},
+            {"metadata": metadata(last_leader_commit=None)},
             "the leader of the metadata has not reported its commit offset",
         ),
         (
@@ -111,15 +111,15 @@ def test_the_node_and_its_metadata(changes: dict[str, Any], reason: str) -> None
 )
 def test_its_replicas(changes: dict[str, int], reason: str) -> None:
     """Each kind that has not caught up is enough."""
-    survey = Survey(led=3, followed=9, **changes)  # type: ignore[arg-type]
+    survey = ReplicaSurvey(led=3, followed=9, **changes)  # type: ignore[arg-type]
     assert judged(survey).reasons == (reason,)
 
 
 def test_a_little_lag_is_told_and_does_not_count() -> None:
     """Under load a follower is always some batches behind; the partitions are named."""
-    survey = Survey(followed=2, own_lag={(7, 0): 5, (8, 1): 9})
+    survey = ReplicaSurvey(followed=2, own_lag={(7, 0): 5, (8, 1): 9})
     readiness = judged(survey)
-    assert readiness.ready
+    assert readiness.is_ready
     assert readiness.details["lag"] == {
         "allowed": 20_000,
         "records": 14,
@@ -130,7 +130,9 @@ def test_a_little_lag_is_told_and_does_not_count() -> None:
     }
 
 
-@pytest.mark.parametrize("phase", [Phase.STARTING, Phase.STOPPING, Phase.FAILED])
-def test_only_a_node_that_serves_can_be_ready(phase: Phase) -> None:
+@pytest.mark.parametrize("phase", [NodePhase.STARTING, NodePhase.STOPPING, NodePhase.FAILED])
+def test_only_a_node_that_serves_can_be_ready(phase: NodePhase) -> None:
     """However well its replicas are."""
-    assert judge(phase, NODE, None, None, {}).reasons == (f"the node is {phase.value}",)
+    assert evaluate_readiness(phase, NODE, None, None, {}).reasons == (
+        f"the node is {phase.value}",
+    )

@@ -9,19 +9,20 @@ import pytest
 from jepsen_like.fuzz.closed_node import METHODS, request_of
 from jepsen_like.sim.ports.clock import SimClock
 from jepsen_like.sim.ports.scheduler import Scheduler
-from replication.ports import ANONYMOUS, Call, CallFailed, Service
+from replication.ports import ANONYMOUS, CallFailed, IncomingCall, Service
 from streamlog.node.calls import CallCounters, CallGate
 
 
 async def through_the_gate(method: str, request: bytes) -> bytes:
-    async def echo(_: Call, request: bytes) -> bytes:
+    async def echo(_: IncomingCall, request: bytes) -> bytes:
         return request
 
     name = METHODS[method].containing_service.full_name
     gate = CallGate(SimClock(Scheduler(0).new_loop("node")), CallCounters(print), 33 << 20)
-    handler = gate.guarded(Service(name, {method: echo}, {})).unary[method]
+    handler = gate.wrap_service(Service(name, {method: echo}, {})).unary[method]
     return await handler(
-        Call(f"/{name}/{method}", ANONYMOUS, "clients", "client", authorization="Bearer x"), request
+        IncomingCall(f"/{name}/{method}", ANONYMOUS, "clients", "client", authorization="Bearer x"),
+        request,
     )
 
 

@@ -20,7 +20,7 @@ from streamlog.client import Producer
 from streamlog.cluster import membership_rules
 from streamlog.cluster.metadata.records import Assignment
 from streamlog.cluster.metadata.state import NodeCondition
-from streamlog.model.cluster_version import CONTROLLER_REPORTS
+from streamlog.model.cluster_version import VERSION_WITH_CONTROLLER_REPORTS
 from streamlog.partitions.leaders import known_leader
 from tests.support.simulated.node_world import NodeWorld
 
@@ -146,7 +146,7 @@ def test_a_cluster_of_the_allowed_size_keeps_the_full_mesh(new_world):
 
 
 def test_the_full_mesh_stays_until_the_cluster_version_is_raised(new_world, monkeypatch):
-    monkeypatch.setattr(membership_rules, "NEWEST", CONTROLLER_REPORTS - 1)
+    monkeypatch.setattr(membership_rules, "NEWEST_VERSION", VERSION_WITH_CONTROLLER_REPORTS - 1)
     world = new_world()
     world.run(8)
     assert all(world.links(number) == ALL - {number} for number in ALL)
@@ -223,7 +223,7 @@ def test_links_follow_the_partitions(world):
 def test_new_controllers_take_over_the_reports(world):
     world.operate("set_controllers", [3, 5, 8])
     world.holds_for(8, lambda: world.live(7) == ALL)
-    assert world.parts(1).raft.boot_of(7), "node 7 would ask node 1 whether it is a duplicate"
+    assert world.parts(1).raft.boot_id_of(7), "node 7 would ask node 1 whether it is a duplicate"
     world.kill(1, 2, 3, 4)
     world.run(2)
     assert world.leader(7) in {5, 6}
@@ -255,7 +255,7 @@ def test_a_copy_of_a_running_node_is_refused(world):
 
 
 def test_a_removed_node_stops(world):
-    world.operate("set_condition", 8, NodeCondition.DRAINING)
+    world.operate("set_node_condition", 8, NodeCondition.DRAINING)
     world.operate("remove_node", 8)
     world.wait(lambda: bool(world.cluster.failures), 15)
     assert "node 8 was removed" in world.cluster.failures.pop()

@@ -12,13 +12,13 @@ from jepsen_like.sim.clients.client_adapter import client_environment
 from jepsen_like.sim.cluster import SimNode
 from jepsen_like.sim.ports.clock import EPOCH_MS, SimClock
 from jepsen_like.sim.ports.scheduler import silence
-from replication.cluster_clock import HOLD_MS
+from replication.cluster_clock import DISTRUST_PERIOD_MS
 from replication.raft.effects import Role
 from streamlog.client.operate.admin import Admin
 from streamlog.client.produce.partition_queue import RecordMetadata
 from streamlog.client.produce.producer import Producer
-from streamlog.node.node import Node
-from streamlog.node.operations import Operations
+from streamlog.node.node import StreamlogNode
+from streamlog.node.operations import OperationsHandler
 from tests.support.simulated.node_world import NodeWorld
 
 DAY_MS = 86_400_000
@@ -49,7 +49,11 @@ class World(NodeWorld):
         for node in self.cluster.nodes.values():
             if node.life is not None:
                 for group in node.life.node.groups.values():
-                    if group.creation.topic_id and group.role is Role.LEADER and group.established:
+                    if (
+                        group.creation.topic_id
+                        and group.role is Role.LEADER
+                        and group.is_established_leader
+                    ):
                         return node
         raise AssertionError("nobody leads")
 
@@ -84,9 +88,9 @@ class World(NodeWorld):
     def reasons(self, node: SimNode) -> list[str]:
         """Why the node is not ready; none: it is."""
         assert node.life is not None
-        assert isinstance(node.life.node, Node)
-        operations = Operations(node.life.node, node.life.clock)
-        asking = node.life.loop.create_task(operations.answer("/readyz"))
+        assert isinstance(node.life.node, StreamlogNode)
+        operations = OperationsHandler(node.life.node, node.life.clock)
+        asking = node.life.loop.create_task(operations.handle_request("/readyz"))
         answer = self.scheduler.complete(asking, 60)
         assert answer is not None
         reasons: list[str] = json.loads(answer.body())["reasons"]
@@ -124,7 +128,7 @@ def test_a_leader_whose_clock_is_ahead_deletes_nothing(world: World, *, restarts
     world.cluster.jump_clock(leader, 0)
     world.run(1.0)
     assert world.reasons(leader) == ["the clock was wrong until just now"]
-    world.run(HOLD_MS / 1_000)
+    world.run(DISTRUST_PERIOD_MS / 1_000)
     assert world.reasons(leader) == []
 
 
@@ -166,6 +170,6 @@ def test_a_leader_with_a_wrong_clock_stamps_with_the_time_of_the_others(
         assert all(abs(place.timestamp_ms - world.now_ms) < SLACK_MS for place in places)
     assert world.leader() is leader
     world.cluster.jump_clock(leader, 0)
-    world.run(2 * HOLD_MS / 1_000)
+    world.run(2 * DISTRUST_PERIOD_MS / 1_000)
     assert world.parts(leader.node_id).clock.deletion_time_ms() is not None
     assert world.starts() == [0, 0, 0]

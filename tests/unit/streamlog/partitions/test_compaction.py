@@ -173,7 +173,7 @@ def test_a_copy_whose_history_ends_early_is_not_installed(make_world, monkeypatc
     read = OutgoingHistory.read
 
     async def without_the_last_file(copy, max_bytes):
-        return await read(copy, max_bytes) if len(copy._unsent) > 1 else b""
+        return await read(copy, max_bytes) if len(copy._unsent_files) > 1 else b""
 
     monkeypatch.setattr(OutgoingHistory, "read", without_the_last_file)
     world.start(away)
@@ -293,7 +293,7 @@ def test_a_damaged_history_is_never_served_and_is_replaced_as_a_whole(make_world
         world.start(number)
     world.run(8)
     assert (installs(world, number), world.records(number)) == (1, latest(written))
-    assert not world.parts(number).store.damage.open
+    assert not world.parts(number).store.damage.unrepaired
 
 
 def test_a_lost_history_is_an_error_and_not_a_gap(make_world):
@@ -320,12 +320,12 @@ def test_a_trim_gives_up_the_damaged_part_of_an_only_replica(make_world, damaged
     world.restart()
     with pytest.raises(LogCorrupt):
         world.records()
-    (report,) = world.parts(1).store.damage.open.values()
+    (report,) = world.parts(1).store.damage.unrepaired.values()
     start = world.trim(world.replica(1).creation.offset_at(report.end))
     assert report.offsets == {"start": 0, "end": start}
     written += fill(world, keys=1_000_000, first=1_000_000)
     world.run(5)
-    assert (world.records(), world.parts(1).store.damage.open) == (written[start:], {})
+    assert (world.records(), world.parts(1).store.damage.unrepaired) == (written[start:], {})
     assert start == 240 if damaged == "manifest" else 0 < start < 240
 
 
@@ -377,7 +377,7 @@ def test_a_trim_inside_a_batch_hides_exactly_the_records_before_it(make_world, c
         assert world.at(world.leader(), leader.data_start()) == 107
         assert world.at(world.leader(), leader.offset_for_timestamp(0))[0] == 107
         with pytest.raises(OffsetOutOfRange):
-            leader.has_more(106)
+            leader.has_data_at(106)
         world.restart()
     assert (world.trim(240), world.put((b"new", b"1"))) == (240, [240])
     world.run(5)
@@ -413,7 +413,7 @@ def test_a_producer_and_record_ids_are_remembered_across_a_cleaning(make_world):
     record = {"key": b"k", "value": b"1", "record_id": b"id"}
     world.call("Publish", world.admin, topic="c", records=[record])
     world.put((b"k", b"2"), (b"other", b"3"))
-    world.at(1, world.replica(1).orders.erase([b"other"], b"salt"))
+    world.at(1, world.replica(1).orders.erase_keys([b"other"], b"salt"))
     world.run(5)
     world.restart()
     (again,) = world.call("Publish", world.admin, topic="c", records=[record]).results
@@ -441,7 +441,7 @@ def test_an_erasure_removes_the_earlier_records_of_a_key_from_every_replica(make
     world.put((b"secret-key", b"secret-value"), (b"other", b"1"))
     world.run(5)
     position = world.at(
-        world.leader(), world.replica(world.leader()).orders.erase([b"secret-key"], b"salt")
+        world.leader(), world.replica(world.leader()).orders.erase_keys([b"secret-key"], b"salt")
     )
     world.put((b"later", b"2"))
     world.start(away)
@@ -558,7 +558,7 @@ def test_offsets_expire_by_the_age_of_their_removed_records_too(make_world):
     world = make_world({"cleanup.policy": "compact,delete", "retention.ms": "1h"})
     old = {"key": b"old", "value": b"1", "timestamp_ms": world.parts(1).clock.wall_ms() - 7_200_000}
     world.call("Publish", world.admin, topic="c", records=[old, {"key": b"new", "value": b"2"}])
-    world.at(1, world.replica(1).orders.erase([b"new"], b"salt"))
+    world.at(1, world.replica(1).orders.erase_keys([b"new"], b"salt"))
     world.run(5)
     assert (world.replica(1).start, world.records()) == (0, [(0, b"old", b"1")])
 

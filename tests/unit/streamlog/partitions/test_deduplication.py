@@ -65,7 +65,7 @@ class World(ClosedWorld):
 
     def leader(self):
         nodes = [each.node_id for each in self.cluster.members() if each.is_serving]
-        leaders = [each for each in nodes if self.partition(each).leads]
+        leaders = [each for each in nodes if self.partition(each).is_leader]
         return max(leaders, key=lambda each: self.partition(each).group.term, default=None)
 
     def restart(self, *nodes):
@@ -86,7 +86,7 @@ class World(ClosedWorld):
             frames = self.scheduler.complete(life.loop.create_task(partition.read(at, 1 << 20)), 60)
             for position, header in format_.iterate_frames(frames):
                 at, payload = header.end_offset, header.payload(frames, position)
-                assert format_.check_payload(header, payload)
+                assert format_.is_payload_intact(header, payload)
                 assert not header.format_and_flags & ~format_.KNOWN_FLAGS
                 if not header.control:
                     held = decode_payload(
@@ -184,7 +184,7 @@ def test_a_repeat_is_not_told_before_its_original_is_committed(make):
 
 @pytest.mark.long
 def test_a_leader_that_comes_back_knows_what_others_stored(make, monkeypatch):
-    monkeypatch.setattr(record_ids, "ROUND_MS", 1_000_000)
+    monkeypatch.setattr(record_ids, "EXPIRY_INTERVAL_MS", 1_000_000)
     world = make(nodes=3, window="1h")
     world.send("a")
     first, offsets = world.leader(), []
@@ -211,7 +211,7 @@ def test_a_broken_sequence_does_not_lead_back_to_the_first_epoch(make):
     world.complete(world.sending("a", world.client()))
     assert world.send("-a") == [1, 0]
     queue = world.complete(world.producer.writer("t")).queues[0]
-    queue.after_ids = False  # As if the next epoch's first batch had been lost.
+    queue.last_batch_had_ids = False  # As if the next epoch's first batch had been lost.
     assert world.send("-") == [2]
 
 
@@ -239,7 +239,7 @@ def test_a_log_that_can_not_be_read_takes_no_ids(make, monkeypatch):
 
     world = make()
     with monkeypatch.context() as patch:
-        patch.setattr(type(world.partition().log.records), "find", damaged)
+        patch.setattr(type(world.partition().log.records), "find_first_record", damaged)
         assert [world.produce("a").error.reason for _ in range(2)] == ["OVERLOADED", "CORRUPT_LOG"]
     world.run(2)
     assert world.send("a") == [0]

@@ -9,9 +9,9 @@ from jepsen_like.sim.numbering import new_topics_with
 from jepsen_like.sim.ports.scheduler import silence
 from replication.errors import OffsetOutOfRange
 from streamlog.model.batch import iterate_frames
-from streamlog.tools.log_inspection.current_files import CurrentFile
+from streamlog.tools.log_inspection.current_files import FileToDump
 from streamlog.tools.log_inspection.dump import dump_file
-from streamlog.tools.log_inspection.log_files import LogFiles
+from streamlog.tools.log_inspection.log_files import LogCheck
 from tests.support.simulated.data_directories import export
 from tests.support.simulated.queue_world import QueueWorld, values
 
@@ -33,7 +33,7 @@ class World(QueueWorld):
         def found():
             up = [number for number, node in self.cluster.nodes.items() if node.is_serving]
             replicas = [self.parts(n).data.partitions.find(self.topic_id, 0) for n in up]
-            return [each for each in replicas if each.group.established]
+            return [each for each in replicas if each.group.is_established_leader]
 
         self.wait(lambda: bool(found()))
         return found()[0]
@@ -193,14 +193,14 @@ def test_the_findings_about_files_and_the_damage_events_name_offsets(make_world,
     directory = export(world.node(1).disk, tmp_path) / log._segments.directory.path
     _, second, third, *_ = sorted(directory.glob("*.segment"))
     assert int(second.stem) == 2 << 12
-    assert str(next(dump_file(CurrentFile(second), records=False))).endswith("from offset 2")
+    assert str(next(dump_file(FileToDump(second), records=False))).endswith("from offset 2")
     second.unlink()
-    findings = asyncio.run(LogFiles(directory, ".", None).check())
+    findings = asyncio.run(LogCheck(directory, ".", None).check())
     assert "the file is gone: offsets 2 to 3 are missing" in str(list(findings))
     assert "from offset 4 up to 6: batches 1, records 2" in str(list(findings))
 
     logging.disable(logging.NOTSET)
-    log._segments.directory.damaged(int(second.stem), int(third.stem), second.name, "is gone")
+    log._segments.directory.report_damage(int(second.stem), int(third.stem), second.name, "is gone")
     world.run(1)
     events = {each.msg: vars(each) for each in caplog.records}
     assert (events["log_damaged"]["start"], events["log_damaged"]["end"]) == (2, 4)

@@ -4,7 +4,7 @@ import pytest
 
 from jepsen_like.sim.ports.scheduler import silence
 from streamlog.client import RecordRejected
-from streamlog.model.cluster_version import COMPACTION
+from streamlog.model.cluster_version import VERSION_WITH_COMPACTION
 from streamlog.protocols.kafka.errors import ErrorCode
 from streamlog.protocols.kafka.messages.produce import (
     PartitionProduceData,
@@ -29,7 +29,7 @@ class World(KafkaWorld, QueueWorld):
 
 @pytest.fixture
 def world(request, monkeypatch):
-    release_with(monkeypatch, COMPACTION)
+    release_with(monkeypatch, VERSION_WITH_COMPACTION)
     with silence():
         world = getattr(request, "param", World)()
         yield world

@@ -26,7 +26,7 @@ from streamlog.cluster.view import ClusterView
 from streamlog.model.errors import Reason
 from streamlog.model.settings.node import NodeConfig
 from streamlog.partitions.offsets import list_offsets
-from streamlog.partitions.partitions import Partitions
+from streamlog.partitions.partitions import LocalPartitions
 from streamlog.v1 import log_service_pb2
 from tests.support.fakes.memory_group import MemoryGroup
 from tests.support.fakes.memory_log import MemoryLog, MemoryRecords
@@ -45,7 +45,7 @@ SPECS = [
 class TimedRecords(MemoryRecords):
     """Each record's timestamp is ten times its offset."""
 
-    async def find(self, offset, end, timestamp_ms=None):
+    async def find_first_record(self, offset, end, timestamp_ms=None):
         at = max(offset, -(-(timestamp_ms or 0) // 10))
         return (at, 10 * at) if at < end else None
 
@@ -77,7 +77,7 @@ def created() -> ClusterView:
     return view
 
 
-def new_leader() -> tuple[MemoryGroup, Partitions]:
+def new_leader() -> tuple[MemoryGroup, LocalPartitions]:
     """It took four records from the old leader, of which it knows one to be committed, and begins
     its term. The log's start has moved to 2, as it learns with what is committed."""
     view = created()
@@ -91,7 +91,7 @@ def new_leader() -> tuple[MemoryGroup, Partitions]:
     group.commit(1)
     group.lead(2, establish=False)
     host = cast("GroupHost", SimpleNamespace(groups={creation.group_id: group}))
-    return group, Partitions(HERE, view, host)
+    return group, LocalPartitions(HERE, view, host)
 
 
 def establish(group: MemoryGroup) -> None:
@@ -101,7 +101,7 @@ def establish(group: MemoryGroup) -> None:
     group.log.start = LogPosition(Term(1), Position(2))
 
 
-async def ask(partitions: Partitions, spec: int) -> log_service_pb2.OffsetAnswer:
+async def ask(partitions: LocalPartitions, spec: int) -> log_service_pb2.OffsetAnswer:
     """About the timestamp of offset 4, or about the record at 3."""
     topic_id = 1
     query = log_service_pb2.OffsetQuery(topic_id=topic_id, timestamp_ms=31, offset=3)

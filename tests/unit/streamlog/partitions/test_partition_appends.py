@@ -21,9 +21,9 @@ from replication.types import (
 from streamlog.model.batch import HAS_PRODUCER, BatchDraft
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.record_set import draft_of_values
-from streamlog.partitions.partition import Partition
-from streamlog.partitions.proposer import Append
-from streamlog.storage.segments.log_state import Duplicate, Fresh
+from streamlog.partitions.partition import LocalPartition
+from streamlog.partitions.proposer import PartitionAppendResult
+from streamlog.storage.segments.log_state import DuplicateBatch, FreshBatch
 from tests.support.fakes.memory_group import MemoryGroup
 
 TOPIC = 7
@@ -34,23 +34,23 @@ class Judge:
 
     def __init__(self, group: MemoryGroup) -> None:
         self.group = group
-        self.seen: Duplicate | None = None
+        self.seen: DuplicateBatch | None = None
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self.group.log, name)
 
-    def check_sequence(self, *_: int) -> Fresh | Duplicate:
-        return self.seen or Fresh()
+    def check_sequence(self, *_: int) -> FreshBatch | DuplicateBatch:
+        return self.seen or FreshBatch()
 
 
-def leader() -> tuple[MemoryGroup, Partition, Judge]:
+def leader() -> tuple[MemoryGroup, LocalPartition, Judge]:
     """A partition that this node leads, with its first entry committed."""
     voters = Membership((Replica(ReplicaId(1), NodeId(1), DirectoryId(1)),))
     group = MemoryGroup(
         GroupCreation(GroupId(1), voters, ReplicaId(1), "partition", TOPIC, 0), NodeId(1)
     )
     group.lead(1)
-    partition, judge = Partition(group), Judge(group)
+    partition, judge = LocalPartition(group), Judge(group)
     partition.log = cast("Any", judge)
     return group, partition, judge
 
@@ -62,7 +62,7 @@ def batch() -> BatchDraft:
     return replace(draft, format_and_flags=draft.format_and_flags | HAS_PRODUCER, producer_id=5)
 
 
-def append(partition: Partition) -> Append:
+def append(partition: LocalPartition) -> PartitionAppendResult:
     return partition.append(batch(), expected_end_offset=None, append_time_ms=None)
 
 
@@ -71,7 +71,7 @@ async def test_a_duplicate_is_told_when_what_it_repeats_is_committed() -> None:
     group, partition, judge = leader()
     first = append(partition)
     end = int(group.log.end.end)
-    judge.seen = Duplicate(first.base_offset, end - 1, 1)
+    judge.seen = DuplicateBatch(first.base_offset, end - 1, 1)
     again = append(partition)
     assert (again.duplicate, again.base_offset) == (True, first.base_offset)
     assert again.ready is not None
@@ -85,7 +85,7 @@ async def test_a_duplicate_of_what_is_lost_with_its_leader_is_told_so() -> None:
     """The answer is indefinite, and the producer tries again at the next leader."""
     group, partition, judge = leader()
     first = append(partition)
-    judge.seen = Duplicate(first.base_offset, int(group.log.end.end) - 1, 1)
+    judge.seen = DuplicateBatch(first.base_offset, int(group.log.end.end) - 1, 1)
     again = append(partition)
     group.follow(2)
     assert again.ready is not None

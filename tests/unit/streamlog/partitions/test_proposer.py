@@ -40,7 +40,7 @@ class World(ClosedWorld):
         self.call("CreateTopic", None, name="t", partition_count=1, config=config)
         self.run(2)
         found = {n: self.parts(n).data.partitions.find(1, 0) for n in self.cluster.nodes}
-        (self.leader,) = (number for number, each in found.items() if each.leads)
+        (self.leader,) = (number for number, each in found.items() if each.is_leader)
         self.partition, self.appender = found[self.leader], self.parts(self.leader).data.appender
         self.proposals, propose = [], self.partition.group.propose
 

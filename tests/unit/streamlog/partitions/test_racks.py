@@ -18,10 +18,10 @@ from streamlog.client import (
     TopicUnknown,
 )
 from streamlog.client.consume.fetch_stream import FetchStream
-from streamlog.model.cluster_version import KAFKA
+from streamlog.model.cluster_version import VERSION_WITH_KAFKA
 from streamlog.partitions import watermarks
-from streamlog.partitions.partition import Partition
-from streamlog.partitions.racks import KEEP_S
+from streamlog.partitions.partition import LocalPartition
+from streamlog.partitions.racks import KEEP_AT_LEADER_S
 from streamlog.protocols.kafka.errors import ErrorCode
 from streamlog.protocols.kafka.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from tests.support.kafka_batches import read_batches
@@ -37,7 +37,7 @@ class World(ClosedKafkaWorld):
         super().__init__(nodes=3)
         self.topic_id = self.topic("t")
         self.move(1, 2, 3)
-        self.wait(lambda: self.partition(1).group.established)
+        self.wait(lambda: self.partition(1).group.is_established_leader)
         self.token = self.user("reader", "READ topic t")
         self.clients = {node: self.kafka(node, self.token) for node in (1, 2)}
         self.written, self.read, self.errors = [b"v"], [], []
@@ -136,7 +136,7 @@ def test_readers_of_both_protocols_are_served_in_their_rack_and_others_by_the_le
 
 def test_leaders_serve_before_the_cluster_version_is_raised(world):
     view = world.parts(1).cluster.view
-    view.update(replace(view.state, cluster_version=KAFKA - 1), view.metadata_offset)
+    view.update(replace(view.state, cluster_version=VERSION_WITH_KAFKA - 1), view.metadata_offset)
     assert world.fetch(1).records
 
 
@@ -184,8 +184,8 @@ def test_a_follower_asks_its_leader_before_it_answers(world, monkeypatch):
     assert (
         native.ask(partitions=wanted, credit_bytes=1, rack="r2").high_watermark == leader.data_end
     )
-    monkeypatch.setattr(leader.group, "established", False)
-    leader.notify()
+    monkeypatch.setattr(leader.group, "is_established_leader", False)
+    leader.notify_watchers()
     assert world.fetch(2).error_code == GO_BACK
 
 
@@ -219,7 +219,10 @@ FAULTS = {
     "cut off": (lambda w, _: w.cut(2, 1, 3), lambda w: w.fabric.unblock_all()),
     "lagging": (World.starve, None),
     "damaged": (damage, None),
-    "installing": (lambda w, patch: patch.setattr(w.partition(2).group, "installing", True), None),
+    "installing": (
+        lambda w, patch: patch.setattr(w.partition(2).group, "is_installing", True),
+        None,
+    ),
     "moved away": (lambda w, _: w.move(1, 3), lambda w: w.move(1, 2, 3)),
     "maintenance": (
         lambda w, _: set_condition(w, "MAINTENANCE"),
@@ -265,9 +268,9 @@ def test_a_reader_that_comes_back_is_kept_by_the_leader(world, monkeypatch):
     redirected = []
     for turn in range(10):
         redirected += [turn] * (world.fetch(1).preferred_read_replica == 2)
-        world.run(KEEP_S / 6)
+        world.run(KEEP_AT_LEADER_S / 6)
     assert redirected == [0, 2, 9]
-    monkeypatch.setattr("streamlog.partitions.racks.BACK_SOON_S", 1)
+    monkeypatch.setattr("streamlog.partitions.racks.QUICK_RETURN_S", 1)
     assert world.fetch(1).preferred_read_replica == 2
 
 
@@ -354,7 +357,7 @@ def test_what_a_forced_recovery_lost_is_not_served(world, monkeypatch):
     world.wait(lambda: follower.group.leader == 3, 10)
     assert world.fetch(2).error_code == GO_BACK
     monkeypatch.undo()
-    world.wait(lambda: follower.log.end.term == group.term and not follower.group.installing, 10)
+    world.wait(lambda: follower.log.end.term == group.term and not follower.group.is_installing, 10)
     assert follower.readable_end <= group.commit_end
     world.run(1)
     assert len(read_batches(world.fetch(2).records)) == 1
@@ -362,14 +365,14 @@ def test_what_a_forced_recovery_lost_is_not_served(world, monkeypatch):
 
 @pytest.mark.long
 def test_a_seek_that_crosses_the_redirect_stays_in_the_rack(world, monkeypatch):
-    take = FetchStream._take
+    take = FetchStream._on_response
 
     def take_after_a_seek(stream, call, response, size_bytes):
         if response.follower_address:
             stream.add(*stream._states.values())
         take(stream, call, response, size_bytes)
 
-    monkeypatch.setattr(FetchStream, "_take", take_after_a_seek)
+    monkeypatch.setattr(FetchStream, "_on_response", take_after_a_seek)
     world.consume()
     assert (world.read, world.served(1)) == ([b"v"], 0)
 
@@ -390,7 +393,7 @@ def test_nobody_is_sent_to_a_node_that_is_down_or_lacks_the_listener(world):
 def test_idle_partitions_run_no_code_and_the_stream_ends_after_the_last_reader(world, monkeypatch):
     world.consume()
     with monkeypatch.context() as patch:
-        patch.delattr(Partition, "readable_end")
+        patch.delattr(LocalPartition, "readable_end")
         patch.setattr(watermarks, "LINGER_S", 1)
         world.run(3)
         assert world.partition(1).is_watched
@@ -417,8 +420,8 @@ def test_a_follower_that_missed_a_compaction_does_not_serve_a_deleted_key(world,
     world.call("AlterTopic", world.admin, name="t", set={"cleanup.policy": "compact", **settings})
     put(b"deleted", None)
     put(b"other", b"last")
-    world.wait(lambda: world.partition(1).required_below > 0, 300)
-    assert world.partition(2).required_below == 0
+    world.wait(lambda: world.partition(1).compaction_required_below > 0, 300)
+    assert world.partition(2).compaction_required_below == 0
     assert world.fetch(2).error_code == GO_BACK
 
 
@@ -437,6 +440,6 @@ def test_a_new_leader_serves_nothing_until_it_knows_whether_a_trim_is_committed(
     monkeypatch.setattr(follower.group, "receive_append", lose_the_leader_after_the_trim)
     trims = [{"topic_id": world.topic_id, "before_offset": 1}]
     world.loop.create_task(world.calling("TrimPartitions", world.admin, trims=trims))
-    world.wait(lambda: follower.leads)
+    world.wait(lambda: follower.is_leader)
     assert (follower.start, follower.readable_end) == (0, 1)
-    assert not follower.has_more(0)
+    assert not follower.has_data_at(0)

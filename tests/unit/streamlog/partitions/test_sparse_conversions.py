@@ -8,13 +8,13 @@ from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 
 from replication.types import Offset
-from streamlog.client.arrow.batches import record_batch
+from streamlog.client.arrow.batches import to_record_batch
 from streamlog.client.scan import BatchSlice
 from streamlog.model.batch import RECORDS_PER_BATCH_MAX, read_header
 from streamlog.model.errors import StreamlogError
 from streamlog.model.kafka_records import deltas_of, records_of
 from streamlog.partitions.conversion import convert
-from streamlog.partitions.record_ids import _stored_ids
+from streamlog.partitions.record_ids import _read_stored_ids
 from streamlog.v1.batch_pb2 import BatchSet
 from tests.support.codecs import each_codec  # noqa: F401 (a fixture)
 from tests.support.sparse_batches import FIRST_MS, sparse_draft
@@ -78,7 +78,7 @@ def test_records_that_contradict_the_header_are_corrupt(deltas, count, kafka):
 
 def test_record_ids_keep_their_offsets():
     frame = sparse_draft([2, 3, 7], 10).frame(BASE, 1, FIRST_MS)
-    batches, end = _stored_ids(frame, Offset(0), "holder")
+    batches, end = _read_stored_ids(frame, Offset(0), "holder")
     found = [pair for each in batches for pair in enumerate(each.ids, each.base_offset)]
     assert (found, end) == ([(102, b"2"), (103, b"3"), (107, b"7")], 110)
 
@@ -87,5 +87,5 @@ def test_record_ids_keep_their_offsets():
 @pytest.mark.parametrize("start", [BASE, BASE + 3])
 def test_arrow_has_the_stored_offsets(deltas, start):
     (batch,) = BatchSet.FromString(sparse_draft(deltas, 1_000).frame(BASE, 1)).batches
-    found = record_batch([BatchSlice("t", batch, start, BASE + 1_000)])["offset"].to_pylist()
+    found = to_record_batch([BatchSlice("t", batch, start, BASE + 1_000)])["offset"].to_pylist()
     assert found == [BASE + each for each in deltas if BASE + each >= start]

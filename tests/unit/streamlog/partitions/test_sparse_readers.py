@@ -9,8 +9,8 @@ from jepsen_like.sim.clients.client_adapter import client_environment
 from jepsen_like.sim.ports.scheduler import silence
 from streamlog.client import Client, Security, TopicPartition
 from streamlog.client.connections.real_environment import SystemClock
-from streamlog.client.consume.last_records import POLL_MS, last_records
-from streamlog.partitions.partition import Partition
+from streamlog.client.consume.last_records import POLL_MS, find_last_records_start
+from streamlog.partitions.partition import LocalPartition
 from streamlog.protocols.kafka.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from streamlog.protocols.kafka.topic_ids import NO_UUID
 from streamlog.queues.topic_access import TopicAccess
@@ -71,14 +71,14 @@ class World(KafkaWorld, QueueWorld):
 
     def replace_batches(self, monkeypatch, base, deltas, span, topic="t"):
         """From now on, serve one sparse batch in place of the stored ones at these offsets."""
-        own, read = self.partition(topic), Partition.read_nowait
+        own, read = self.partition(topic), LocalPartition.read_nowait
         frame = self.draft(deltas, span, topic).frame(base, own.group.term)
 
         def replaced(partition, offset, *more):
             is_replaced = partition is own and base <= offset < base + span
             return frame if is_replaced else read(partition, offset, *more)
 
-        monkeypatch.setattr(Partition, "read_nowait", replaced)
+        monkeypatch.setattr(LocalPartition, "read_nowait", replaced)
 
     def empty_cache(self, topic="t"):
         for each in self.topic_accesses:
@@ -130,7 +130,7 @@ def test_a_bounded_reader_does_not_wait_at_the_last_holes(world):
         assert [each async for each in client.read("t", start=max(stored) + 1)] == []
         assert world.loop.time() - began_s < POLL_MS / 1_000
         async with client.consumer() as consumer:
-            assert await last_records(consumer, {pair: (0, world.end)}, 2) == {
+            assert await find_last_records_start(consumer, {pair: (0, world.end)}, 2) == {
                 pair: list(stored)[1]
             }
         assert world.loop.time() - began_s < 4 * POLL_MS / 1_000

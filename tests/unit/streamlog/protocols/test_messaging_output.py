@@ -4,7 +4,7 @@ import asyncio
 from functools import partial
 from typing import Any
 
-from streamlog.protocols.messaging.output import SLICE_BYTES, Output, Writer
+from streamlog.protocols.messaging.output import SLICE_BYTES, ConnectionOutput, OutputScheduler
 
 
 class FullStream:
@@ -19,11 +19,11 @@ class FullStream:
 
 
 async def test_a_shared_body_is_written_in_turns_and_counted_once():
-    writer, body = Writer(), bytes(range(256)) * 4_096
+    writer, body = OutputScheduler(), bytes(range(256)) * 4_096
     streams: list[Any] = [FullStream() for _ in range(300)]
-    outputs: list[Any] = [Output(each, writer, lambda: None) for each in streams]
+    outputs: list[Any] = [ConnectionOutput(each, writer, lambda: None) for each in streams]
     for each in outputs:
-        each.pull(partial(each.add_shared, b"<", body))
+        each.call_when_writable(partial(each.add_shared_body, b"<", body))
     await asyncio.sleep(0)
     assert not streams[-1].data
     outputs[0].add(b">")

@@ -47,12 +47,15 @@ def test_credit_with_a_wait_ends_with_one_response(world):
 
 def test_results_that_may_wait_share_commits_and_responses(world):
     world.send(*[b"a"] * 200)
-    stream, (queue,) = world.consume(), world.parts(1).queues.coordinators.running()
-    got, before = stream.ask(credit=4), queue.workers.commits.committed
+    stream, (queue,) = world.consume(), world.parts(1).queues.coordinators.running_queues()
+    got, before = stream.ask(credit=4), queue.workers.commits.committed_revision
     for _ in range(4):
         got = stream.ask(credit=4, settlements=settlement("ACK", got), results_wait_ms=100)
     world.run(0.2)
-    assert (len(stream.responses), queue.workers.commits.committed <= before + 2) == (7, True)
+    assert (len(stream.responses), queue.workers.commits.committed_revision <= before + 2) == (
+        7,
+        True,
+    )
     assert list(stream.responses[-1].results) == [OK] * 16
 
 
@@ -65,9 +68,11 @@ def test_results_wait_only_as_long_as_the_worker_allows(world, later):
     first, second = stream.ask(credit=1), stream.ask(credit=1)
     stream.send(settlements=settlement("ACK", first), results_wait_ms=2_000)
     world.run(0.5)
-    (queue,), count = world.parts(1).queues.coordinators.running(), len(stream.responses)
+    (queue,), count = world.parts(1).queues.coordinators.running_queues(), len(stream.responses)
     assert not stream.responses[-1].results
-    assert not queue._queue.open.has_changes, "the settlement itself must be committed by now"
+    assert not queue._dispatcher.open_messages.has_changes, (
+        "the settlement itself must be committed by now"
+    )
     if later == "a shorter wait":
         stream.send(settlements=settlement("ACK", second), results_wait_ms=100)
     elif later == "a request to hurry":
@@ -210,7 +215,7 @@ def test_a_quota_delays_leases_but_not_settlements(world):
 def test_counts_from_memory_need_no_commit(world):
     world.send(b"a", b"b")
     world.run(2)
-    (queue,) = world.parts(1).queues.coordinators.running()
-    before = queue.workers.commits.committed
+    (queue,) = world.parts(1).queues.coordinators.running_queues()
+    before = queue.workers.commits.committed_revision
     assert world.ask("DescribeQueue", from_memory=True).queue.status.ready == 2
-    assert queue.workers.commits.committed == before
+    assert queue.workers.commits.committed_revision == before

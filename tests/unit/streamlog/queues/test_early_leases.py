@@ -3,7 +3,7 @@
 import pytest
 
 from streamlog.cluster import membership_rules
-from streamlog.model.cluster_version import RETENTION_HOLDS
+from streamlog.model.cluster_version import VERSION_WITH_RETENTION_HOLDS
 from streamlog.v1 import queue_service_pb2 as pb
 from tests.support.simulated.queue_world import pushed, receipts, settlement, values
 
@@ -33,7 +33,9 @@ def crash(world):
     world.cluster.kill(world.node(1), power_cut=True)
     world.channels.clear()
     world.cluster.start(world.node(1))
-    world.wait(lambda: world.node(1).is_serving and world.parts(1).queues.coordinators.running())
+    world.wait(
+        lambda: world.node(1).is_serving and world.parts(1).queues.coordinators.running_queues()
+    )
 
 
 def lose_an_early_lease(world, **start):
@@ -59,7 +61,7 @@ def test_an_early_lease_can_be_settled_before_its_record_is_read_again(world):
     stream = keeping_up(world)
     held = next_delivery(world, stream, b"held")
     crash(world)
-    (queue,) = world.parts(1).queues.coordinators.running()
+    (queue,) = world.parts(1).queues.coordinators.running_queues()
     request = pb.SettleRequest(settlements=settlement("ACK", held))
     assert list(world.complete(queue.workers.settle(request)).results) == [pb.SETTLE_RESULT_OK]
     world.run(2 * LEASE_S)
@@ -129,10 +131,10 @@ def test_a_session_lease_waits_thirty_seconds_for_its_worker(world, returns):
 def test_an_idle_queue_reserves_nothing(world):
     keeping_up(world)
     world.run(5)
-    (queue,) = world.parts(1).queues.coordinators.running()
-    before = queue.workers.commits.committed
+    (queue,) = world.parts(1).queues.coordinators.running_queues()
+    before = queue.workers.commits.committed_revision
     world.run(60)
-    assert queue.workers.commits.committed == before
+    assert queue.workers.commits.committed_revision == before
     crash(world)
     world.send(b"new")
     assert values(world.receive()) == [b"new"]
@@ -147,7 +149,7 @@ def test_an_ordered_queue_commits_its_leases_first(world):
 
 
 def test_an_older_cluster_stores_neither_runs_nor_reservations(make_world, monkeypatch):
-    monkeypatch.setattr(membership_rules, "NEWEST", RETENTION_HOLDS)
+    monkeypatch.setattr(membership_rules, "NEWEST_VERSION", VERSION_WITH_RETENTION_HOLDS)
     world = make_world()
     stream = keeping_up(world)
     assert next_delivery(world, stream, b"a").uncommitted == 0

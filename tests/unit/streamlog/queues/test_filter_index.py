@@ -1,4 +1,4 @@
-"""The index of filters agrees with `passes`, and ignores the filters that a record does not pass."""
+"""The index of filters agrees with `passes_filter`, and ignores the filters that a record does not pass."""
 
 import sys
 from math import inf
@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from streamlog.model.record_filter import passes
+from streamlog.model.record_filter import passes_filter
 from streamlog.queues import filter_index, value_tables
 from streamlog.queues.filter_index import FilterIndex
 from streamlog.v1.queue_service_pb2 import RecordFilter
@@ -56,21 +56,22 @@ def test_the_index_finds_exactly_the_members_whose_filters_pass(random):
             members[member] = random.choice([filters, filters * 2, *list(members.values())[:1]])
             index.add(member, members[member])
         records = [random_record(random) for _ in range(random.choice([1, 1, 4]))]
-        assert sorted(index.concerned(records)) == sorted(
+        assert sorted(index.matching_members(records)) == sorted(
             member
             for member, filters in members.items()
-            if not filters or any(passes(each, record) for each in filters for record in records)
+            if not filters
+            or any(passes_filter(each, record) for each in filters for record in records)
         )
     for member in members:
         index.remove(member)
     root = index._root
-    assert not any([root.size, root.edges, root.negated_edges, root.leaves, index._uses])
+    assert not any([root.size, root.edges, root.negated_edges, root.leaves, index._condition_uses])
 
 
 @given(st.lists(st.floats(allow_nan=False), min_size=1, max_size=6))
 def test_the_tables_of_ranges_agree_with_comparisons(numbers):
     ranges = {(a, b) for a in numbers for b in numbers if a <= b}
-    within, outside = value_tables.Within(), value_tables.Outside()
+    within, outside = value_tables.WithinRangeTable(), value_tables.OutsideRangeTable()
     for bounds in ranges:
         within.add(bounds, None)
         outside.add(bounds, None)
@@ -143,8 +144,8 @@ def test_a_look_up_does_not_grow_with_the_filters_that_it_does_not_pass(kind):
         index = FilterIndex()
         for n in range(members):
             index.add(n, [RecordFilter(**NOT_PASSED[kind](n))])
-        assert index.concerned([RECORD]) == []
-        return lines_run(lambda: index.concerned([RECORD]))
+        assert index.matching_members([RECORD]) == []
+        return lines_run(lambda: index.matching_members([RECORD]))
 
     assert cost(1_000) <= 1.5 * cost(10)
 
@@ -153,7 +154,7 @@ def test_members_that_were_found_are_not_tried_for_the_rest_of_a_batch():
     index = FilterIndex()
     for n in range(100):
         index.add(n, [RecordFilter(all_of=[header("amount", range={"least": 100 * n})])])
-    assert sorted(index.concerned([RECORD] * 500)) == list(range(51))
+    assert sorted(index.matching_members([RECORD] * 500)) == list(range(51))
 
 
 def test_a_look_up_that_takes_too_long_returns_all_members():
@@ -162,8 +163,8 @@ def test_a_look_up_that_takes_too_long_returns_all_members():
     for n in members:
         ranges = [header("amount", range={"least": n}), header("amount", range={"most": n})]
         index.add(n, [RecordFilter(all_of=ranges)])
-    assert index.concerned([RECORD]) == []
-    assert index.concerned([RECORD] * 100) == list(members)
+    assert index.matching_members([RECORD]) == []
+    assert index.matching_members([RECORD] * 100) == list(members)
 
 
 def test_the_largest_filters_get_short_paths_and_are_still_exact():
@@ -173,5 +174,5 @@ def test_the_largest_filters_get_short_paths_and_are_still_exact():
 
     index, to = FilterIndex(), [header("to", value=b"63-15")]
     assert lines_run(lambda: index.add("large", list(map(large, range(64))))) < 200_000
-    assert index.concerned([Record(key=b"a." * 31 + b"b", headers=to)]) == ["large"]
-    assert index.concerned([Record(key=b"a." * 31 + b"c", headers=to)]) == []
+    assert index.matching_members([Record(key=b"a." * 31 + b"b", headers=to)]) == ["large"]
+    assert index.matching_members([Record(key=b"a." * 31 + b"c", headers=to)]) == []

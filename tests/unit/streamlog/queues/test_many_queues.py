@@ -32,7 +32,11 @@ def calls_in_queues(work):
     counted = Counter()
 
     def count(frame, event, _):
-        if event == "call" and frame.f_code.co_name in ("passes", "_round", "follow_topics"):
+        if event == "call" and frame.f_code.co_name in (
+            "passes_filter",
+            "_run_round",
+            "sync_with_metadata",
+        ):
             counted[frame.f_code.co_name] += 1
 
     sys.setprofile(count)
@@ -61,8 +65,8 @@ def test_queues_that_do_not_match_cost_nothing(world, kind):
     few = calls_in_queues(lambda: work("one"))
     add_queues(range(3, 30))
     many = calls_in_queues(lambda: work("two"))
-    assert (many["passes"], many["follow_topics"]) == (few["passes"], 0)
-    assert many["_round"] < 27  # That is less than one for each of the new queues.
+    assert (many["passes_filter"], many["sync_with_metadata"]) == (few["passes_filter"], 0)
+    assert many["_run_round"] < 27  # That is less than one for each of the new queues.
     assert len(world.receive(queue="q1")) == 10
     assert world.ask("DescribeQueue", "q7").queue.status.totals.filtered == 12
 
@@ -94,7 +98,7 @@ def test_a_topic_that_came_and_went_between_two_notifications_concerns_a_queue_t
     topics["t"] = "described"
     watch.watch(lambda: followed.append("t"), ["t"])
     del topics["t"]
-    changes.add_unknown()
+    changes.mark_all_changed()
     watch.notify()
     watch.notify()
     assert followed == ["t"]

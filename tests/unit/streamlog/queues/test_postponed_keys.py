@@ -2,7 +2,7 @@
 
 import pytest
 
-from streamlog.model.cluster_version import POSTPONED_KEYS
+from streamlog.model.cluster_version import VERSION_WITH_POSTPONED_KEYS
 from streamlog.queues.core import postponed
 from tests.support.cluster_versions import release_with
 from tests.support.simulated.queue_world import values
@@ -106,7 +106,7 @@ def test_a_queue_with_too_many_stuck_keys_stops_and_says_so(world, monkeypatch):
 
 
 def test_nothing_is_postponed_while_older_nodes_may_take_over(make_world, monkeypatch):
-    release_with(monkeypatch, POSTPONED_KEYS - 1)
+    release_with(monkeypatch, VERSION_WITH_POSTPONED_KEYS - 1)
     world = make_world()
     block(world)
     assert world.status().ready == 9

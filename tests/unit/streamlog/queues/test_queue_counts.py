@@ -8,8 +8,8 @@ import pytest
 from jepsen_like.sim.numbering import new_topics_with
 from streamlog.cluster import membership_rules
 from streamlog.cluster.metadata.topics import SLOT_BITS
-from streamlog.model.cluster_version import QUEUES
-from streamlog.queues.intake import Intake
+from streamlog.model.cluster_version import VERSION_WITH_QUEUES
+from streamlog.queues.intake import TopicIntake
 from streamlog.v1.record_pb2 import RecordSet
 from tests.support.processes.raw_client import good_batch
 from tests.support.simulated.queue_world import values
@@ -103,7 +103,9 @@ def test_a_trim_is_counted_after_a_restart_of_a_queue_that_has_read_nothing(make
     *_, last = (produce(world, [{"value": b"b"}], partition=1) for _ in range(3))
     world.cluster.kill(world.node(1), power_cut=True)
     world.channels.clear()
-    with patch.object(Intake, "_follow_log"):  # The queue is slower to look than the trim.
+    with patch.object(
+        TopicIntake, "_apply_log_bounds"
+    ):  # The queue is slower to look than the trim.
         world.cluster.start(world.node(1))
         world.wait(lambda: world.node(1).is_serving)
         world.run(2)
@@ -266,7 +268,7 @@ def test_a_queue_holds_retention_back_until_it_is_done(make_world, nodes):
 
 
 def test_holding_retention_waits_for_the_cluster_version(make_world, monkeypatch):
-    monkeypatch.setattr(membership_rules, "NEWEST", QUEUES)
+    monkeypatch.setattr(membership_rules, "NEWEST_VERSION", VERSION_WITH_QUEUES)
     world = make_world()
     definition = {"bindings": [{"topic": "t"}], "settings": {"hold.retention": "true"}}
     outcome = world.outcome("CreateQueue", world.admin, queue="q", definition=definition)

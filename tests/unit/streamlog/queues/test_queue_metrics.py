@@ -1,11 +1,11 @@
 """What is told of queues that nobody describes."""
 
-from streamlog.node.metrics.samples import Samples
+from streamlog.node.metrics.samples import MetricSamples
 from streamlog.node.metrics.sources import _sample_queues
 
 
 def scrape(world):
-    _sample_queues(samples := Samples(), world.parts(1))
+    _sample_queues(samples := MetricSamples(), world.parts(1))
     return {
         " ".join((name.removeprefix("streamlog_queue_"), *labels)): value
         for name, series in samples.values.items()
@@ -24,7 +24,7 @@ def test_a_full_queue_goes_on_counting_what_is_unread(world):
 
 
 def test_the_fullest_queues_have_series(world, monkeypatch):
-    monkeypatch.setattr("streamlog.node.metrics.sources.QUEUES_SHOWN", 1)
+    monkeypatch.setattr("streamlog.node.metrics.sources.QUEUES_SHOWN_MAX", 1)
     world.create("a", max_open=1)
     world.create()
     world.send(*[b"a"] * 15)

@@ -51,7 +51,7 @@ async def test_an_erased_message_is_deleted_but_not_lost(world):
     await world.admin.create_queue("q", topic=TOPIC)
     assert (await world.admin.describe_queue("q")).ready == 2
     await world.admin.erase_keys(TOPIC, [b"erased"])
-    await asyncio.sleep(topic_access.CACHE_S + 5)
+    await asyncio.sleep(topic_access.CACHE_LIFETIME_S + 5)
     assert [each.key for each in await world.root.queue("q").receive(2)] == [b"kept"]
     totals = (await world.admin.describe_queue("q")).totals
     assert (totals.deleted, totals.cleaned) == (1, 1)

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from streamlog.access.ports import Claims
+from streamlog.access.ports import JwtClaims
 from streamlog.model.access.entries import User
 from streamlog.model.access.rules import DELEGATIONS
 from streamlog.v1.record_pb2 import RecordSet
@@ -57,7 +57,7 @@ WORK = {
 
 def test_the_access_matrix_lists_all_work_of_queues():
     listed = {
-        work: [right.operation.name for right in each.needs]
+        work: [right.operation.name for right in each.permissions]
         for work, each in DELEGATIONS.items()
         if work.startswith("A queue")
     }
@@ -124,16 +124,16 @@ def test_a_node_that_may_have_missed_a_denial_runs_no_queue_with_an_owner(world)
     parts.cluster.caught_up.clear()
     assert create(world, alice) == "OK"
     world.run(3)
-    assert not parts.queues.coordinators.running()
+    assert not parts.queues.coordinators.running_queues()
     parts.cluster.caught_up.set()
     world.run(3)
-    assert parts.queues.coordinators.running()
+    assert parts.queues.coordinators.running_queues()
 
 
 def test_the_roles_of_an_identity_provider_count_for_the_owner(make_world):
     async def verify(_token, now_ms):
         await asyncio.sleep(0)
-        return Claims("ada", ("data",), now_ms + 10_000, lambda: True)
+        return JwtClaims("ada", ("data",), now_ms + 10_000, lambda: True)
 
     world = make_world(verify_jwt=verify)
     world.alter(*(acl("Role:data", each) for each in EVERYTHING))

@@ -3,7 +3,7 @@
 import pytest
 
 from replication.ports import CallFailed
-from streamlog.cluster.calls import reason_of
+from streamlog.cluster.calls import failure_reason_of
 from streamlog.v1 import queue_service_pb2 as pb
 from tests.support.simulated.closed_world import bearer
 
@@ -31,7 +31,7 @@ def refusal_of_a_stream(world):
 
 def test_another_node_refers_a_stream_to_the_coordinator_of_the_queue(world):
     refusal, address = refusal_of_a_stream(world), world.node(world.coordinator).address
-    assert reason_of(refusal) == "NOT_LEADER"
+    assert failure_reason_of(refusal) == "NOT_LEADER"
     assert f"node {world.coordinator} at {address} coordinates queue emails" in refusal.message
     assert b"leader_address" in refusal.details
 
@@ -43,5 +43,5 @@ def test_a_queue_without_a_coordinator_is_named(world):
     with pytest.raises(CallFailed) as raised:
         world.ask("Receive", "emails")
     for refusal in raised.value, refusal_of_a_stream(world):
-        assert reason_of(refusal) == "LEADER_NOT_AVAILABLE"
+        assert failure_reason_of(refusal) == "LEADER_NOT_AVAILABLE"
         assert "queue emails" in refusal.message

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import streamlog
 from streamlog.queues import coordinator
-from streamlog.queues.intake import ENDS_S
+from streamlog.queues.intake import END_POLL_S
 
 ROOT = f"{Path(streamlog.__file__).parents[1]}/"
 FOLDERS = ("client", "cluster", "groups", "partitions", "protocols", "queues")
@@ -42,7 +42,7 @@ def add_queues(world, numbers):
     for name in map("q{}".format, numbers):
         world.topic(name)
         world.create(name, [{"topic": name}])
-    world.run(3 * ENDS_S)  # The new queues store their cursors and come to rest.
+    world.run(3 * END_POLL_S)  # The new queues store their cursors and come to rest.
 
 
 def test_no_line_runs_for_each_other_queue_during_the_life_of_a_queue(make_world):
@@ -77,11 +77,13 @@ def test_no_line_runs_for_each_other_queue_during_the_life_of_a_queue(make_world
 def test_an_idle_queue_has_no_timer_until_it_falls_behind(make_world):
     world = make_world(groups_survey_ms=600_000)
     world.create(max_open=1)
-    world.run(2 * ENDS_S)
-    assert [line for line in lines_of(lambda: world.run(3 * ENDS_S)) if "/queues/" in line] == []
+    world.run(2 * END_POLL_S)
+    assert [
+        line for line in lines_of(lambda: world.run(3 * END_POLL_S)) if "/queues/" in line
+    ] == []
     for _ in range(4):
         world.send(b"message")
-    world.run(2 * ENDS_S)
+    world.run(2 * END_POLL_S)
     assert world.ask("DescribeQueue", from_memory=True).queue.status.backlog == 4
 
 
@@ -89,7 +91,7 @@ def test_a_deleted_queue_is_freed_without_the_garbage_collector(world):
     world.create()
     world.send(b"message")
     assert world.settle("REJECT", world.receive(wait_ms=1_000)) == "OK"
-    dispatcher = weakref.ref(world.parts(1).queues.coordinators.running()[0]._queue)
+    dispatcher = weakref.ref(world.parts(1).queues.coordinators.running_queues()[0]._dispatcher)
     gc.disable()
     try:
         world.ask("DeleteQueue")
@@ -101,7 +103,9 @@ def test_a_deleted_queue_is_freed_without_the_garbage_collector(world):
 
 def test_a_new_coordinator_starts_its_queues_in_turns_even_above_its_limit(world, monkeypatch):
     def all_run():
-        counts.append(len(parts.queues.coordinators.running()) if (parts := life.node.parts) else 0)
+        counts.append(
+            len(parts.queues.coordinators.running_queues()) if (parts := life.node.parts) else 0
+        )
         return counts[-1] == 8
 
     for number in range(8):

@@ -8,7 +8,7 @@ import pytest
 from replication.ports import CallFailed
 from streamlog.cluster import membership_rules
 from streamlog.model import sorted_items
-from streamlog.model.cluster_version import TRACED_SCHEDULES
+from streamlog.model.cluster_version import VERSION_WITH_TRACED_SCHEDULES
 from streamlog.model.partitioning import default_partitioner
 from streamlog.model.sorted_items import SortedItems
 from streamlog.queues.schedule import decisions
@@ -45,7 +45,7 @@ def coordinator(world, node=1):
 
 
 def leader(world):
-    return next(n.node_id for n in world.cluster.running() if coordinator(world, n.node_id).leads)
+    return next(n.node_id for n in world.cluster.running() if coordinator(world, n.node_id).is_leading)
 
 
 def soon(world, delay_ms):
@@ -189,7 +189,7 @@ def test_a_repetition_may_have_another_trace_context(make_world, monkeypatch):
         headers = [{"name": "own", "value": own}, {"name": "traceparent", "value": parent}]
         return add(world, id_, headers=headers)
 
-    monkeypatch.setattr(membership_rules, "NEWEST", TRACED_SCHEDULES - 1)
+    monkeypatch.setattr(membership_rules, "NEWEST_VERSION", VERSION_WITH_TRACED_SCHEDULES - 1)
     world = make_world()
     assert traced("old", b"1")
     with pytest.raises(CallFailed, match="another record"):
@@ -203,7 +203,7 @@ def test_a_repetition_may_have_another_trace_context(make_world, monkeypatch):
 
 
 def test_an_id_is_taken_until_it_is_forgotten(world, monkeypatch):
-    monkeypatch.setattr(decisions, "REMEMBERED_MS", 3_000)
+    monkeypatch.setattr(decisions, "ID_RETENTION_MS", 3_000)
     monkeypatch.setattr(decisions, "ENDED_MAX", 2)
     add(world, "sent", 0)
     add(world, "off")
@@ -213,7 +213,7 @@ def test_an_id_is_taken_until_it_is_forgotten(world, monkeypatch):
         with pytest.raises(CallFailed, match=words):
             add(world, id_)
     world.run(3)
-    assert (coordinator(world).state, coordinator(world).leading().running) == ({}, {})
+    assert (coordinator(world).state, coordinator(world).leader_state().running) == ({}, {})
     assert change(world, "CancelScheduled", "sent") == "UNSPECIFIED"
     assert add(world, "sent", 0)
     assert values(stored(world)) == [b"sent"] * 2

@@ -8,8 +8,8 @@ import logging
 import pytest
 
 from replication.ports import CallFailed
-from replication.runtime.machine import Decision
-from streamlog.access.ports import Claims
+from replication.runtime.machine import CommandDecision
+from streamlog.access.ports import JwtClaims
 from streamlog.cluster.metadata.stored_access import entries_to_proto
 from streamlog.model.access.entries import RoleMember, User
 from streamlog.model.access.rules import DELEGATIONS
@@ -54,7 +54,7 @@ LOSSES = {
 
 
 def test_the_access_matrix_lists_the_permission_that_is_tested_here():
-    (right,) = DELEGATIONS["A scheduled message is stored"].needs
+    (right,) = DELEGATIONS["A scheduled message is stored"].permissions
     assert (right.operation, right.resource_type) == (DENIAL.operation, DENIAL.resource_type)
 
 
@@ -118,7 +118,7 @@ def test_a_held_message_does_not_reach_a_new_topic_of_the_same_name(world):
 
 def test_the_roles_of_an_identity_provider_stay_with_the_message(make_world):
     async def verify(token, now_ms):
-        return Claims(token, ("writers",), now_ms + 1_000, lambda: True)
+        return JwtClaims(token, ("writers",), now_ms + 1_000, lambda: True)
 
     world = make_world(verify_jwt=verify)
     world.alter(grant := acl("Role:writers", WRITE))
@@ -136,7 +136,7 @@ def test_a_message_of_an_older_release_has_no_owner_and_is_sent(world):
     entry = ScheduleEntry(id="old", state=SCHEDULE_STATE_PENDING, record={"value": b"old"})
     (topic_id,) = at.state
     world.alter(acl("User:*", WRITE, deny=True))
-    added = Decision((ScheduleChange(topic_id=topic_id, added=entry),), None)
+    added = CommandDecision((ScheduleChange(topic_id=topic_id, added=entry),), None)
     world.complete(at.execute(lambda _: added))
     assert values(stored(world)) == [b"old"]
 
@@ -190,7 +190,7 @@ def test_a_user_who_fills_a_coordinator_leaves_room_for_others(world, monkeypatc
     add(world, bob, "b", DAY_MS, topic="dlq", value=bytes(50))
     state, machine = coordinator(world).state, ScheduleMachine()
     for topic_id, restored in machine.restore(machine.snapshot(state)).items():
-        assert restored.holdings == state[topic_id].holdings
+        assert restored.usage_by_user == state[topic_id].usage_by_user
         assert [*map(list, restored.by_owner.values())] == [list(state[topic_id].pending)]
 
 

@@ -12,7 +12,7 @@ from tests.support.simulated.closed_world import acl
 @pytest.mark.parametrize("world", [{"nodes": 3}], indirect=True)
 @simulated
 async def test_a_user_sees_only_its_subjects_at_every_node(world, monkeypatch):
-    monkeypatch.setattr(queries, "PAGE_VERSIONS", 1)
+    monkeypatch.setattr(queries, "VERSIONS_PER_PAGE", 1)
     for each in (("own-1", FIRST), ("own-2", FIRST), ("secret", FIRST), ("secret-2", MONEY)):
         await world.admin.register_schema(*each)
     await world.grant(grant := acl("alice", "READ subject own-*"))

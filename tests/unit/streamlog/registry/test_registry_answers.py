@@ -7,13 +7,13 @@ import pytest
 from replication.tasks import TaskOwner
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.partitions.data_plane import log_task_failure
-from streamlog.registry.answers import Answers
+from streamlog.registry.lookup_cache import RegistryLookupCache
 
 
 class Registry:
     def __init__(self, bytes_max=3):
         self.asked, self.is_down = [], False
-        self.answers = Answers(self.ask, len, bytes_max, TaskOwner(log_task_failure))
+        self.answers = RegistryLookupCache(self.ask, len, bytes_max, TaskOwner(log_task_failure))
 
     async def ask(self, key):
         self.asked.append(key)

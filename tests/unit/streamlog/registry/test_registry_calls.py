@@ -11,8 +11,8 @@ from jepsen_like.sim.ports.scheduler import silence
 from streamlog import schemas
 from streamlog.client import ClientError, SchemaDefinition, SchemaRejected, SubjectVersion
 from streamlog.client.schemas.cache import SchemaCache
-from streamlog.model.cluster_version import UNCHECKED_DEFAULTS
-from streamlog.model.subjects import NUMBER_MAX, REFERENCES_MAX, SCHEMA_BYTES_MAX
+from streamlog.model.cluster_version import VERSION_WITH_UNCHECKED_DEFAULTS
+from streamlog.model.subjects import ID_AND_VERSION_MAX, REFERENCES_MAX, SCHEMA_BYTES_MAX
 from streamlog.registry import decisions, parsing, queries
 from tests.support.avro_schemas import BREAKING, FIRST, MONEY, PRICED, SECOND, record
 from tests.support.cluster_versions import release_with
@@ -196,7 +196,7 @@ async def test_an_import_keeps_ids_and_later_ids_follow_them(world):
     with refused("SCHEMA_CONFLICT", "has the id 50"):
         await admin.import_schema("a", SECOND, 60, version=4)
     assert (await admin.register_schema("b", SECOND)).schema_id == 51
-    await admin.import_schema("a", record("x:int"), NUMBER_MAX)
+    await admin.import_schema("a", record("x:int"), ID_AND_VERSION_MAX)
     with refused("REGISTRY_FULL", "would exceed"):
         await admin.register_schema("c", record("y:int"))
 
@@ -253,7 +253,7 @@ async def test_the_limits_refuse_new_versions_until_old_ones_are_removed(world, 
 
 @simulated
 async def test_listings_continue_on_further_pages(world, monkeypatch):
-    monkeypatch.setattr(queries, "PAGE_VERSIONS", 2)
+    monkeypatch.setattr(queries, "VERSIONS_PER_PAGE", 2)
     names = ["a", "b.1", "b.2", "b.3", "c"]
     for name in names:
         await world.admin.register_schema(name, FIRST)
@@ -308,7 +308,10 @@ async def test_only_an_import_accepts_a_default_of_the_wrong_type(world):
     added = await admin.import_schema("a", flawed, 7)
     await admin.alter_subject_config("a", mode="READWRITE")
     assert json.loads((await admin.get_schema(7)).text) == json.loads(flawed.text)
-    assert (await SchemaCache(admin).parsed(flawed)).decode(b"\2\2x") == {"id": 1, "note": "x"}
+    assert (await SchemaCache(admin).parse_definition(flawed)).decode(b"\2\2x") == {
+        "id": 1,
+        "note": "x",
+    }
     # A serializer that registers or looks up its schema keeps working after the migration.
     assert await admin.register_schema("a", flawed) == added
     assert (await admin.find_schema("a", flawed)).schema_id == 7
@@ -337,7 +340,7 @@ async def test_a_registration_can_insist_on_its_version_number(world):
 
 
 def test_what_older_nodes_would_misread_needs_the_new_cluster_version(monkeypatch):
-    release_with(monkeypatch, UNCHECKED_DEFAULTS - 1)
+    release_with(monkeypatch, VERSION_WITH_UNCHECKED_DEFAULTS - 1)
     with silence():
         world = ClientWorld()
         with refused("UNSUPPORTED_VERSION"):

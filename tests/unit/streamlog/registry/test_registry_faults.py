@@ -6,13 +6,13 @@ from random import Random
 import pytest
 
 from jepsen_like.sim.ports.scheduler import silence
-from replication.ports import CallFailed, Worker
+from replication.ports import CallFailed, ComputeWorker
 from streamlog import schemas
 from streamlog.client import Acl, ClientError, Operation, ResourceType, SubjectVersion
 from streamlog.cluster import membership_rules
-from streamlog.cluster.calls import reason_of
+from streamlog.cluster.calls import failure_reason_of
 from streamlog.coordinators.internal_topic import InternalTopic
-from streamlog.model.cluster_version import SCHEMA_REGISTRY
+from streamlog.model.cluster_version import VERSION_WITH_SCHEMA_REGISTRY
 from streamlog.registry import decisions, service
 from streamlog.registry.coordinator import RegistryCoordinator
 from streamlog.registry.state import RegistryMachine
@@ -24,7 +24,7 @@ from tests.support.tiers import tiered
 THREE = {"nodes": 3, "snapshot_records": 10}
 
 
-class SlowWorker(Worker):
+class SlowWorker(ComputeWorker):
     """Takes 100 ms for each job, and counts the jobs that run at once."""
 
     running = most = 0
@@ -51,8 +51,8 @@ def replicas(world):
 
 
 def leader(world):
-    world.wait(lambda: any(each.leads for each in replicas(world).values()))
-    return world.node(next(n for n, each in replicas(world).items() if each.leads))
+    world.wait(lambda: any(each.is_leading for each in replicas(world).values()))
+    return world.node(next(n for n, each in replicas(world).items() if each.is_leading))
 
 
 async def outcome(call):
@@ -67,12 +67,12 @@ async def test_a_node_that_has_not_heard_of_the_registry_does_not_answer_as_if_i
     world, monkeypatch
 ):
     await world.admin.register_schema("a", FIRST)
-    lags, known = [None], vars(InternalTopic)["known"].fget
+    lags, known = [None], vars(InternalTopic)["known_topic"].fget
 
     def lagging(topic):
         return lags.pop() if lags and topic.name == "__schemas" else known(topic)
 
-    monkeypatch.setattr(InternalTopic, "known", property(lagging))
+    monkeypatch.setattr(InternalTopic, "known_topic", property(lagging))
     assert await world.admin.list_subjects() == [SubjectVersion("a", 1, 1)]
     assert not lags
 
@@ -118,7 +118,7 @@ def test_a_check_is_repeated_if_its_basis_changes_meanwhile(world, change):
 @simulated
 async def test_calls_beyond_the_limit_wait_in_the_client(world, monkeypatch):
     worker = slow_down(world)
-    monkeypatch.setattr(service, "CALL_BYTES", service.CALLS_BYTES_MAX // 2 + 1)
+    monkeypatch.setattr(service, "CALL_OVERHEAD_BYTES", service.CALLS_BYTES_MAX // 2 + 1)
     client = world.client(as_node=True, security=None).admin()
     await asyncio.gather(*(client.register_schema(n, record(name=n)) for n in "ab"))
     assert world.calls["RegisterSchema"] > 2
@@ -144,9 +144,9 @@ async def test_an_open_outcome_is_not_reported_as_a_refusal(world, monkeypatch):
         monkeypatch.undo()
         await execute(self, command)
         request = pb.DeleteSubjectVersionsRequest(subject="a")
-        await execute(self, lambda state: decisions.delete(request, state, may_see=bool))
+        await execute(self, lambda state: decisions.decide_deletion(request, state, may_see=bool))
         frozen = pb.AlterSubjectConfigRequest(subject="*", set={"mode": 2})
-        await execute(self, lambda state: decisions.configure(frozen, "", state))
+        await execute(self, lambda state: decisions.decide_config_change(frozen, "", state))
         raise TimeoutError
 
     monkeypatch.setattr(RegistryCoordinator, "execute", lose_answer_and_undo)
@@ -221,7 +221,7 @@ def test_a_leader_that_is_cut_off_answers_no_read(world):
     )
     with pytest.raises(CallFailed) as failed:
         world.complete(call)
-    assert reason_of(failed.value) == "LEADER_NOT_AVAILABLE"
+    assert failure_reason_of(failed.value) == "LEADER_NOT_AVAILABLE"
     world.fabric.unblock_all()
 
 
@@ -252,7 +252,7 @@ def test_a_restart_from_a_snapshot_restores_everything_without_parsing(world, mo
 @pytest.mark.parametrize("world", [THREE], indirect=True)
 @pytest.mark.long
 def test_snapshots_are_made_and_read_on_the_worker_while_replicas_come_and_go(world, monkeypatch):
-    jobs, run = [], Worker.run
+    jobs, run = [], ComputeWorker.run
 
     async def slowly(self, work):
         name = getattr(getattr(work, "func", None), "__qualname__", "")
@@ -266,7 +266,7 @@ def test_snapshots_are_made_and_read_on_the_worker_while_replicas_come_and_go(wo
             await world.admin.alter_subject_config("a", compatibility=level)
 
     nodes_worker = world.parts(1).registry.parser._worker  # All simulated nodes share it.
-    monkeypatch.setattr(Worker, "run", slowly)
+    monkeypatch.setattr(ComputeWorker, "run", slowly)
     world.complete(change(6))
     away = next(node for node in map(world.node, (2, 3)) if node is not leader(world))
     world.cluster.kill(away, power_cut=True)
@@ -278,12 +278,14 @@ def test_snapshots_are_made_and_read_on_the_worker_while_replicas_come_and_go(wo
 
 
 def test_nothing_new_is_stored_until_the_cluster_version_is_raised(monkeypatch):
-    monkeypatch.setattr(membership_rules, "NEWEST", SCHEMA_REGISTRY - 1)
+    monkeypatch.setattr(membership_rules, "NEWEST_VERSION", VERSION_WITH_SCHEMA_REGISTRY - 1)
     acl = Acl("User:alice", Operation.READ, ResourceType.SUBJECT, "a")
 
     async def upgrade(admin):
         for call in (admin.list_subjects(), admin.alter_access(put=[acl])):
-            with pytest.raises(ClientError, match=f"need cluster version {SCHEMA_REGISTRY}"):
+            with pytest.raises(
+                ClientError, match=f"need cluster version {VERSION_WITH_SCHEMA_REGISTRY}"
+            ):
                 await call
         assert "__schemas" not in [each.name for each in await admin.list_topics()]
         await admin.raise_cluster_version()

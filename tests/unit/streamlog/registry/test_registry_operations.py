@@ -4,8 +4,8 @@ import pytest
 
 from jepsen_like.sim.ports.scheduler import silence
 from streamlog.client import PartitionAssignment
-from streamlog.model.subjects import ENTRY_BYTES, REGISTRY_BYTES_MAX
-from streamlog.node.metrics.samples import Samples
+from streamlog.model.subjects import ENTRY_OVERHEAD_BYTES, REGISTRY_BYTES_MAX
+from streamlog.node.metrics.samples import MetricSamples
 from streamlog.node.metrics.sources import _sample_registry
 from tests.support.avro_schemas import FIRST, SECOND
 from tests.support.simulated.doctor_world import DoctorWorld
@@ -21,10 +21,10 @@ def world():
 
 
 def test_the_leader_reports_the_size(world):
-    samples = Samples()
+    samples = MetricSamples()
     for node in (1, 2, 3):
         _sample_registry(samples, world.parts(node))
-    size_bytes = ENTRY_BYTES + len(world.complete(world.admin.get_schema(1)).text)
+    size_bytes = ENTRY_OVERHEAD_BYTES + len(world.complete(world.admin.get_schema(1)).text)
     assert samples.values == {
         "streamlog_registry_schemas": {(): 1},
         "streamlog_registry_used_ratio": {(): size_bytes / REGISTRY_BYTES_MAX},
@@ -39,7 +39,7 @@ def test_the_registry_moves_to_other_nodes_and_the_doctors_advice_works(world):
     before = world.complete(admin.list_subjects())
     other = next(node for node in (1, 2, 3) if not world.parts(node).registry.coordinators())
     world.complete(admin.move_partitions([PartitionAssignment("__schemas", 0, (other,))]))
-    world.wait(lambda: any(each.leads for each in world.parts(other).registry.coordinators()))
+    world.wait(lambda: any(each.is_leading for each in world.parts(other).registry.coordinators()))
     assert world.complete(admin.list_subjects()) == before
     (finding,) = world.finds("single_replica")
     assert "__schemas" in finding.problem

@@ -8,7 +8,12 @@ import pytest
 from replication.types import Position
 from streamlog.model.errors import StreamlogError
 from streamlog.registry import decisions
-from streamlog.registry.state import Content, Reference, RegistryMachine, Version
+from streamlog.registry.state import (
+    RegistryMachine,
+    RegistryVersionEntry,
+    SchemaContent,
+    VersionReference,
+)
 from streamlog.v1 import schema_service_pb2 as pb
 
 MACHINE = RegistryMachine()
@@ -31,9 +36,9 @@ def random_decision(random, state):
     )
     match random.randrange(7):
         case 0 | 1:
-            basis = decisions.basis_of(state, subject, schema)
+            basis = decisions.collect_check_inputs(state, subject, schema)
             request = pb.RegisterSchemaRequest(subject=subject, schema=schema)
-            return decisions.register(request, basis, basis.source.content, user, state)
+            return decisions.decide_registration(request, basis, basis.source.content, user, state)
         case 2:
             imported = pb.ImportSchemaRequest(
                 subject=subject,
@@ -42,19 +47,21 @@ def random_decision(random, state):
                 version=random.randrange(4),
                 deleted=random.random() < 0.3,
             )
-            basis = decisions.basis_of(state, subject, schema, imported_id=imported.schema_id)
-            return decisions.import_version(imported, basis, basis.source.content, user, state)
+            basis = decisions.collect_check_inputs(
+                state, subject, schema, imported_id=imported.schema_id
+            )
+            return decisions.decide_import(imported, basis, basis.source.content, user, state)
         case 3:
             config = pb.SubjectConfig(mode=random.choice([1, 1, 4]))
             altered = pb.AlterSubjectConfigRequest(subject=subject, set=config, force=True)
-            return decisions.configure(altered, user, state)
+            return decisions.decide_config_change(altered, user, state)
         case _:
             deleted = pb.DeleteSubjectVersionsRequest(
                 subject=subject,
                 version=random.choice([None, 0, 1, 2, 3]),
                 permanent=random.random() < 0.5,
             )
-            return decisions.delete(deleted, state, may_see=bool)
+            return decisions.decide_deletion(deleted, state, may_see=bool)
 
 
 def plain(state):
@@ -84,10 +91,14 @@ def test_a_decision_refuses_a_check_that_missed_another_version():
     """Turns prevent this race within a term, but safety must not depend on them."""
     request = pb.RegisterSchemaRequest(subject="a", schema={"schema_type": 1, "text": "t"})
     state = MACHINE.initial()
-    basis = decisions.basis_of(state, "a", request.schema)
-    state = after(state, decisions.register(request, basis, basis.source.content, "", state))
-    with pytest.raises(decisions.Outdated):
-        decisions.register(request, basis, basis.source.content._replace(text="u"), "", state)
+    basis = decisions.collect_check_inputs(state, "a", request.schema)
+    state = after(
+        state, decisions.decide_registration(request, basis, basis.source.content, "", state)
+    )
+    with pytest.raises(decisions.CheckOutdated):
+        decisions.decide_registration(
+            request, basis, basis.source.content._replace(text="u"), "", state
+        )
 
 
 RECORDS = [
@@ -107,9 +118,14 @@ def test_the_bytes_of_cluster_version_10_keep_their_meaning():
     state = MACHINE.initial()
     for data in RECORDS:
         state = MACHINE.replay(state, MACHINE.decode(data), Position(0))
-    assert list(state.versions) == [Version("a", 1, 7, False, "u"), Version("b", 2, 8, True, "")]
-    assert state.content(7) == Content(pb.SCHEMA_TYPE_AVRO, "t")
-    assert state.content(8) == Content(pb.SCHEMA_TYPE_PROTOBUF, "p", (Reference("n", "a", 1),))
+    assert list(state.versions) == [
+        RegistryVersionEntry("a", 1, 7, False, "u"),
+        RegistryVersionEntry("b", 2, 8, True, ""),
+    ]
+    assert state.content_of(7) == SchemaContent(pb.SCHEMA_TYPE_AVRO, "t")
+    assert state.content_of(8) == SchemaContent(
+        pb.SCHEMA_TYPE_PROTOBUF, "p", (VersionReference("n", "a", 1),)
+    )
     assert state.effective_config("a") == pb.SubjectConfig(
         compatibility="COMPATIBILITY_LEVEL_FULL_TRANSITIVE",
         normalize=True,

@@ -6,17 +6,17 @@ from typing import Any
 import pytest
 
 from jepsen_like.sim.ports.scheduler import silence
-from replication.ports import Worker
+from replication.ports import ComputeWorker
 from streamlog.client import ClientError, Operation, PermissionDenied, RecordRejected, compiled
 from streamlog.client import SchemaDefinition as Definition
-from streamlog.model.cluster_version import SCHEMA_VALIDATION
+from streamlog.model.cluster_version import VERSION_WITH_SCHEMA_VALIDATION
 from streamlog.protocols.kafka.errors import ErrorCode
 from streamlog.protocols.kafka.messages.produce import (
     PartitionProduceData,
     ProduceRequest,
     TopicProduceData,
 )
-from streamlog.registry import answers, validation
+from streamlog.registry import lookup_cache, validation
 from streamlog.registry.service import SchemaService
 from streamlog.schemas import join_header
 from streamlog.schemas.avro.schema import AvroSchema
@@ -51,13 +51,13 @@ async def refusal(world, value, key=None):
 @pytest.fixture
 def questions(monkeypatch):
     """The methods of the registry that nodes have called for themselves."""
-    called, read = [], SchemaService._read
+    called, read = [], SchemaService._call_as_node
 
     def counting(self, name, **fields):
         called.append(name)
         return read(self, name, **fields)
 
-    monkeypatch.setattr(SchemaService, "_read", counting)
+    monkeypatch.setattr(SchemaService, "_call_as_node", counting)
     return called
 
 
@@ -149,7 +149,7 @@ async def test_a_new_version_counts_at_once_and_a_deletion_soon(world, questions
     assert [await refusal(world, value) for value in (second, GOOD)] == [None, None]
     assert questions == []
     await world.admin.delete_subject("orders-value", version=1)
-    await asyncio.sleep(answers.FRESH_S)
+    await asyncio.sleep(lookup_cache.REFRESH_INTERVAL_S)
     assert "or a deleted one" in (await refusal(world, GOOD)).message
     assert await refusal(world, second) is None
 
@@ -157,15 +157,15 @@ async def test_a_new_version_counts_at_once_and_a_deletion_soon(world, questions
 @simulated
 async def test_an_answer_that_was_on_its_way_does_not_refuse_a_newer_schema(world, monkeypatch):
     await validate(world, "id")
-    ids = world.parts(1).data.appender.schemas._ids
-    ask = ids._ask
+    ids = world.parts(1).data.appender.schemas._ids_by_subject
+    ask = ids._look_up
 
     async def slowly(subject):
         answer = await ask(subject)
         await asyncio.sleep(1)
         return answer
 
-    monkeypatch.setattr(ids, "_ask", slowly)
+    monkeypatch.setattr(ids, "_look_up", slowly)
     first = asyncio.ensure_future(refusal(world, GOOD))
     await asyncio.sleep(0.3)
     await world.admin.register_schema("orders-value", SECOND)
@@ -179,13 +179,13 @@ async def test_known_ids_pass_and_others_wait_while_the_registry_is_down(world, 
     second, now_s = join_header(2, b"\x02\x00"), asyncio.get_running_loop().time
     assert await refusal(world, GOOD) is None
     with monkeypatch.context() as patch:
-        patch.setattr(SchemaService, "_read", lambda *_, **__: asyncio.Event().wait())
-        await asyncio.sleep(2 * answers.FRESH_S)
+        patch.setattr(SchemaService, "_call_as_node", lambda *_, **__: asyncio.Event().wait())
+        await asyncio.sleep(2 * lookup_cache.REFRESH_INTERVAL_S)
         async with world.root.producer(linger_ms=0) as producer:
             began_s = now_s()
             for _ in range(20):
                 await producer.send("orders", GOOD)
-            assert now_s() - began_s < 4 * answers.PATIENCE_S
+            assert now_s() - began_s < 4 * lookup_cache.REFRESH_WAIT_S
         async with world.root.producer(delivery_timeout_ms=8_000) as producer:
             with pytest.raises(ClientError, match="the schema registry is unavailable"):
                 await producer.send("orders", second)
@@ -256,7 +256,7 @@ async def test_payloads_are_checked_on_the_worker_in_slices(world, monkeypatch):
     jobs: list[Any] = []
     check = AvroSchema.validate
 
-    class Counting(Worker):
+    class Counting(ComputeWorker):
         async def run(self, work):
             jobs.append(0)
             try:
@@ -274,11 +274,11 @@ async def test_payloads_are_checked_on_the_worker_in_slices(world, monkeypatch):
         await producer.append_batch("orders", 0, [(None, GOOD, None, None)] * 2_500)
     counts = list(filter(None, jobs))
     assert sum(counts) == 2_500
-    assert max(counts) <= validation.SLICE_BYTES // validation.PAYLOAD_OVERHEAD_BYTES
+    assert max(counts) <= validation.PAYLOAD_BYTES_PER_JOB // validation.PAYLOAD_OVERHEAD_BYTES
 
 
 def test_the_setting_needs_a_cluster_in_which_every_node_knows_it(monkeypatch):
-    release_with(monkeypatch, SCHEMA_VALIDATION - 1)
+    release_with(monkeypatch, VERSION_WITH_SCHEMA_VALIDATION - 1)
     with silence():
         world = ClientWorld()
         for key in ("key.schema.validation", "value.schema.validation"):
@@ -380,7 +380,7 @@ def test_the_leader_validates_what_a_node_with_older_settings_has_published(raw,
         await asyncio.sleep(0)
         return {}
 
-    monkeypatch.setattr(validation.SchemaValidator, "refusals", nothing)
+    monkeypatch.setattr(validation.SchemaValidator, "find_invalid_records", nothing)
     assert raw.publish(raw.admin, "t", CUT_OFF) == "SCHEMA_VIOLATION"
 
 

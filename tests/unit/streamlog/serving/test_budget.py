@@ -24,7 +24,7 @@ async def test_waiters_get_their_turn_in_order() -> None:
     small = asyncio.ensure_future(take("small", 10))
     await asyncio.sleep(0)
     assert order == []
-    budget.give(80)
+    budget.give_back(80)
     await asyncio.gather(large, small)
     assert order == ["large", "small"]
     assert budget.used == 70
@@ -37,7 +37,7 @@ async def test_what_is_larger_than_the_budget_goes_alone() -> None:
     waiter = asyncio.ensure_future(budget.take(1))
     await asyncio.sleep(0)
     assert not waiter.done()
-    budget.give(500)
+    budget.give_back(500)
     await waiter
     assert budget.used == 1
 
@@ -52,7 +52,7 @@ async def test_a_cancelled_waiter_takes_nothing() -> None:
     before.cancel()
     with pytest.raises(asyncio.CancelledError):
         await before
-    budget.give(100)
+    budget.give_back(100)
     behind.cancel()  # its turn has come in this very moment
     with pytest.raises(asyncio.CancelledError):
         await behind
@@ -69,10 +69,10 @@ async def test_a_user_who_holds_little_does_not_wait_behind_one_who_holds_all() 
     small = asyncio.ensure_future(budget.take(12, "small"))
     await asyncio.sleep(0)
     assert not small.done()
-    budget.give(12, "small")
+    budget.give_back(12, "small")
     await small
     assert not large.done()
-    budget.give(500, "large")
+    budget.give_back(500, "large")
     await large
 
 
@@ -83,7 +83,7 @@ async def test_waiting_users_take_turns() -> None:
         await budget.take(100, user)
         order.append(user)
         await asyncio.sleep(0)
-        budget.give(100, user)
+        budget.give_back(100, user)
 
     await asyncio.gather(*map(use, "aaaabb"))
     assert "".join(order) == "aababa"
@@ -96,5 +96,5 @@ async def test_small_users_do_not_starve_a_request_larger_than_the_limit() -> No
     large = asyncio.ensure_future(budget.take(500, "large"))
     await asyncio.sleep(0)
     assert not budget.fits(1, "other")
-    budget.give(1, "small")
+    budget.give_back(1, "small")
     await large

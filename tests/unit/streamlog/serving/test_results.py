@@ -4,13 +4,13 @@ import asyncio
 
 import pytest
 
-from replication.ports import ANONYMOUS, Call, CallFailed, StatusCode
-from streamlog.serving.results import Results
+from replication.ports import ANONYMOUS, CallFailed, IncomingCall, StatusCode
+from streamlog.serving.results import ResultSender
 from streamlog.v1.record_service_pb2 import PublishResponse, PublishResult
 
 
 class Stream:
-    call = Call("/Publish", ANONYMOUS, "clients", "a test")
+    call = IncomingCall("/Publish", ANONYMOUS, "clients", "a test")
 
     def __init__(self, failure=None):
         self.sent, self.failure = [], failure
@@ -27,12 +27,12 @@ class Stream:
 async def test_the_call_lasts_until_every_result_is_sent():
     """Those of one moment share a message; between them the call's task is the only one."""
     stream = Stream()
-    results = Results(stream, PublishResponse)
+    results = ResultSender(stream, PublishResponse)
     tasks = asyncio.all_tasks()
 
     async def read():
         for _ in range(3):
-            results.expect()
+            results.expect_result()
         results.add(PublishResult(id=1))
         results.add(PublishResult(id=2))
         await asyncio.sleep(0)
@@ -46,10 +46,10 @@ async def test_the_call_lasts_until_every_result_is_sent():
 async def test_a_write_that_fails_ends_the_call():
     """Though the client sends nothing: it waits for that result."""
     stream = Stream(CallFailed(StatusCode.RESOURCE_EXHAUSTED, "too large"))
-    results = Results(stream, PublishResponse)
+    results = ResultSender(stream, PublishResponse)
 
     async def read():
-        results.expect()
+        results.expect_result()
         results.add(PublishResult(id=1))
         await stream.receive()
 
@@ -58,7 +58,7 @@ async def test_a_write_that_fails_ends_the_call():
 
 
 async def test_a_client_that_takes_no_results_is_not_read(monkeypatch):
-    monkeypatch.setattr("streamlog.serving.results.WAITING_MAX", 10)
+    monkeypatch.setattr("streamlog.serving.results.QUEUED_RESULTS_MAX", 10)
     takes, requests = asyncio.Event(), iter(range(100))
 
     class Deaf(Stream):
@@ -69,11 +69,11 @@ async def test_a_client_that_takes_no_results_is_not_read(monkeypatch):
             await takes.wait()
             await super().send(message)
 
-    results = Results(stream := Deaf(), PublishResponse)
+    results = ResultSender(stream := Deaf(), PublishResponse)
 
     async def read():
         while await results.receive() is not None:
-            results.expect()
+            results.expect_result()
             results.add(PublishResult())
 
     asyncio.get_running_loop().call_later(0.01, takes.set)

@@ -55,7 +55,7 @@ def test_a_copy_whose_end_was_interrupted_leaves_the_next_alone() -> None:
     async def work() -> None:
         store, log = await with_a_log(SimDisk(latency=LATENCY))
         append_values(log, 1, 1, [[random.Random(n).randbytes(300_000)] for n in range(5)])
-        await log.settled()
+        await log.wait_until_durable()
         written = await content(log)
 
         async def copied() -> LogInstaller:
@@ -85,7 +85,7 @@ def test_a_copy_is_read_from_its_own_files_after_one_that_could_not_be_read_back
         disk = SimDisk(latency=LATENCY)
         store, log = await with_a_log(disk)
         append_values(log, 1, 1, [[random.Random(n).randbytes(3_000)] for n in range(5)])
-        await log.settled()
+        await log.wait_until_durable()
         written = await content(log)
 
         async def copied() -> LogInstaller:
@@ -119,7 +119,7 @@ async def _written_journal() -> SimDisk:
     _store, log = await with_a_log(disk)
     for write in range(1, 6):
         append_values(log, write, 1, [[b"value %d" % write]])
-        await log.settled()
+        await log.wait_until_durable()
     await asyncio.sleep(0.1)
     return disk.crash(random.Random(1))
 
@@ -184,7 +184,7 @@ async def with_snapshot(disk: SimDisk) -> tuple[NodeStore, GroupLog, bytes]:
     store, log = await with_a_log(disk, freed_by_snapshots=True)
     for write in range(1, 30):
         append_values(log, write, 1, [[random.Random(write).randbytes(2000)]])
-    await log.settled()
+    await log.wait_until_durable()
     await log.save_snapshot(LogPosition(Term(1), Position(2)), b"older")
     older = disk.content(SNAPSHOT)
     await log.save_snapshot(LogPosition(Term(1), Position(20)), b"newer")
@@ -247,9 +247,9 @@ def test_a_snapshot_that_is_spoilt_while_the_node_runs_is_reported(
         for _ in range(2):
             with pytest.raises(LogCorrupt, match=r"00000001\.snapshot"):
                 await log.load_snapshot()
-        (damaged,) = store.damage.open.values()
+        (damaged,) = store.damage.unrepaired.values()
         assert (damaged.group_id, damaged.start, damaged.of_snapshot) == (1, 0, True)
-        assert (damaged.end, store.damage.found) == (log.start.end, 1)
+        assert (damaged.end, store.damage.reported_count) == (log.start.end, 1)
         if repaired_by == "snapshot":
             await log.save_snapshot(LogPosition(Term(1), Position(25)), b"newest")
         else:
@@ -260,7 +260,7 @@ def test_a_snapshot_that_is_spoilt_while_the_node_runs_is_reported(
         loaded = await log.load_snapshot()
         assert loaded is not None
         assert loaded[1] == b"newest"
-        assert (store.damage.open, store.damage.repaired) == ({}, 1)
+        assert (store.damage.unrepaired, store.damage.repaired_count) == ({}, 1)
         await store.stop()
 
     run(work())
@@ -274,7 +274,7 @@ def test_a_whole_log_needs_no_snapshot(how: str) -> None:
         disk = SimDisk(latency=LATENCY)
         store, log = await with_a_log(disk, freed_by_snapshots=True)
         append_values(log, 1, 1, [[b"a"], [b"b"], [b"c"]])
-        await log.settled()
+        await log.wait_until_durable()
         await log.save_snapshot(LogPosition(Term(1), Position(2)), b"state")
         await store.stop()
         await _spoil(disk, how, b"")
@@ -283,7 +283,7 @@ def test_a_whole_log_needs_no_snapshot(how: str) -> None:
         kept = again.logs[GroupId(1)]
         assert (kept.needs_install, kept.start.end, kept.end.end) == (False, 0, 3)
         assert await kept.load_snapshot() is None
-        assert not again.damage.open
+        assert not again.damage.unrepaired
         await again.stop()
 
     run(work())
@@ -298,7 +298,7 @@ def test_a_corrupt_header_is_not_taken_for_a_newer_format() -> None:
         disk = SimDisk(latency=NO_LATENCY)
         store, log = await with_a_log(disk)
         append_values(log, 1, 1, [[b"a"], [b"b"]])
-        await log.settled()
+        await log.wait_until_durable()
         await store.stop()
         path = "groups/0000000000000001/00000001/00000000000000000000.segment"
         waiting = 0
@@ -322,18 +322,18 @@ def test_what_a_read_can_not_check_is_reported() -> None:
         disk = SimDisk(latency=NO_LATENCY)
         store, log = await with_a_log(disk)
         append_values(log, 1, 1, [[b"a"], [random.Random(1).randbytes(5_000)]])
-        await log.settled()
+        await log.wait_until_durable()
         await store.stop()
         again = new_store(disk)
         await again.start(Recorder())
         kept = again.logs[GroupId(1)]
         disk.flip_bits("groups/0000000000000001/00000001/00000000000000000000.segment", 3_000)
         told: list[None] = []
-        again.damage.on_report(lambda: told.append(None))
+        again.damage.add_listener(lambda: told.append(None))
         for _ in range(2):
             with pytest.raises(LogCorrupt):
                 await kept.read(Position(1), kept.end.end, 1 << 20)
-        assert [each.start for each in again.damage.open.values()] == [0]
+        assert [each.start for each in again.damage.unrepaired.values()] == [0]
         assert len(told) == 1
         await again.stop()
 
@@ -349,7 +349,7 @@ def test_a_sound_batch_in_the_wrong_place_is_not_served(whose: str) -> None:
         disk = SimDisk(latency=NO_LATENCY)
         store, log = await with_a_log(disk)
         entries = append_values(log, 1, 2, [[b"a"], [b"b"], [b"c"]])
-        await log.settled()
+        await log.wait_until_durable()
         await store.stop()
         again = new_store(disk)
         await again.start(Recorder())
@@ -367,7 +367,7 @@ def test_a_sound_batch_in_the_wrong_place_is_not_served(whose: str) -> None:
             content_.write(SEGMENT_INFO_BYTES + len(entries[0][3]), frame)
         with pytest.raises(LogCorrupt, match=told):
             await kept.read(Position(1), Position(3), 1 << 20)
-        assert [each.start for each in again.damage.open.values()] == [0]
+        assert [each.start for each in again.damage.unrepaired.values()] == [0]
         assert await kept.read(Position(0), Position(3), 1 << 20) == entries[0][3]
         await again.stop()
 
@@ -386,7 +386,7 @@ def test_what_lies_before_the_damage_is_read(damaged: int) -> None:
         log = await store.create(creation_of(1))
         assert isinstance(log, GroupLog)
         entries = append_values(log, 1, 2, [[random.Random(n).randbytes(1_000)] for n in range(20)])
-        await log.settled()
+        await log.wait_until_durable()
         await store.stop()
         segment = disk.volume.file("groups/0000000000000001/00000001/00000000000000000000.segment")
         place = SEGMENT_INFO_BYTES + sum(len(entry[3]) for entry in entries[:damaged]) + 500
@@ -403,7 +403,7 @@ def test_what_lies_before_the_damage_is_read(damaged: int) -> None:
         assert read == b"".join(entry[3] for entry in entries[:damaged])
         with pytest.raises(LogCorrupt):
             await kept.read(at, Position(20), 1 << 20)
-        assert again.damage.open
+        assert again.damage.unrepaired
         await again.stop()
 
     run(work())
@@ -417,10 +417,10 @@ def test_a_batch_that_was_replaced_does_not_come_back() -> None:
         disk = SimDisk(latency=NO_LATENCY)
         store, log = await with_a_log(disk)
         first, replaced = append_values(log, 1, 1, [[b"a"], [b"b"]])
-        await log.settled()
+        await log.wait_until_durable()
         log.truncate(WriteSequence(2), Position(1))
         append_values(log, 3, 2, [[b"x"], [b"c"]])
-        await log.settled()
+        await log.wait_until_durable()
         await store.stop()
         again = new_store(disk.crash_image(random.Random(1)))
         await again.start(Recorder())
@@ -461,7 +461,7 @@ def test_an_error_of_the_disk_on_a_read_is_damage(kind: str) -> None:
             try:
                 frames = await log.read(at, log.end.end, 1 << 20)
             except LogCorrupt:
-                assert store.damage.open
+                assert store.damage.unrepaired
                 continue
             for _, header in iterate_frames(frames):
                 at = Position(header.end_offset)
@@ -474,7 +474,7 @@ def test_an_error_of_the_disk_on_a_read_is_damage(kind: str) -> None:
         store, log = await with_a_log(disk)
         for number in range(8):
             append_values(log, number + 1, 1, [[random.Random(number).randbytes(5_000)]])
-            await log.settled()
+            await log.wait_until_durable()
         await store.stop()
         assert any(path.endswith(".index") for path in disk.files())
         number = 0
@@ -495,7 +495,7 @@ def test_an_error_of_the_disk_on_a_snapshot_ends_the_node() -> None:
         await store.start(recorder)
         log = await store.create(creation_of(1))
         append_values(cast("GroupLog", log), 1, 1, [[b"a"]])
-        await cast("GroupLog", log).settled()
+        await cast("GroupLog", log).wait_until_durable()
         await log.save_snapshot(log.end, b"state")
         disk.faults.hook = lambda operation: (
             OSError(errno.EIO, "injected", operation.path)

@@ -9,7 +9,7 @@ import pytest
 from jepsen_like.sim.ports.disk import SimDisk
 from replication.errors import DiskFull
 from replication.types import HardState, ReplicaId, Term, WriteSequence
-from streamlog.storage.disk_space import PATH, DiskSpace, SpaceRetryingDisk
+from streamlog.storage.disk_space import RESERVE_PATH, DiskSpace, SpaceRetryingDisk
 from streamlog.storage.entry_codec import BatchEntryCodec
 from streamlog.storage.store import NodeStore
 from tests.support.simulated.store_harness import (
@@ -59,7 +59,7 @@ class Stored:
         self.disk.faults.capacity_bytes = self.disk.volume.used_bytes()
 
     def reserve(self) -> int:
-        return len(self.disk.content(PATH))
+        return len(self.disk.content(RESERVE_PATH))
 
 
 def test_what_was_taken_is_written_to_a_full_disk():
@@ -71,11 +71,11 @@ def test_what_was_taken_is_written_to_a_full_disk():
         log = await stored.store.create(creation_of(1))
         written = append_values(log, 1, 1, [[random.Random(1).randbytes(150_000)]])
         stored.fill()
-        await log.settled()
+        await log.wait_until_durable()
         await stored.store.checkpoint_now()
         assert stored.reserve() < RESERVE
         log.save_hard_state(WriteSequence(2), HardState(Term(4), ReplicaId(1)))
-        await log.settled()
+        await log.wait_until_durable()
         with pytest.raises(DiskFull):
             log.check_room(1)
         assert "disk.reserve.bytes" in stored.told[-1]
@@ -101,7 +101,7 @@ def test_when_the_reserve_is_used_up_writes_wait_for_room():
         stored.fill()
         stored.disk.faults.capacity_bytes -= RESERVE  # What is given up is taken by others.
         written = append_values(log, 1, 1, [[random.Random(1).randbytes(150_000)]])
-        settled = asyncio.ensure_future(log.settled())
+        settled = asyncio.ensure_future(log.wait_until_durable())
         await asyncio.sleep(60)
         assert not settled.done()
         assert stored.reserve() == 0
@@ -126,7 +126,7 @@ def test_a_node_starts_on_a_full_disk(others_take):
         stored = await Stored(SimDisk()).started()
         log = await stored.store.create(creation_of(1))
         written = append_values(log, 1, 1, [[b"value" * 1_000]])
-        await log.settled()
+        await log.wait_until_durable()
         stored.fill()
         again = Stored(stored.disk.crash(random.Random(2)))
         again.disk.faults.capacity_bytes -= others_take
@@ -169,7 +169,7 @@ def test_a_stop_does_not_wait_for_room():
         stored = await Stored(SimDisk()).started()
         log = await stored.store.create(creation_of(1))
         written = append_values(log, 1, 1, [[b"small"]])
-        await log.settled()
+        await log.wait_until_durable()
         stored.fill()
         stored.disk.faults.capacity_bytes -= RESERVE
         append_values(log, 2, 1, [[random.Random(1).randbytes(150_000)]])
@@ -190,7 +190,7 @@ def test_the_reserve_follows_its_setting():
     async def work():
         stored = await Stored(SimDisk()).started()
         for wanted in (RESERVE // 2, RESERVE, 0):
-            stored.space.hold(wanted)
+            stored.space.set_reserve_bytes(wanted)
             await asyncio.sleep(2)
             assert stored.reserve() == wanted
         await stored.store.stop()

@@ -48,7 +48,7 @@ def test_what_was_written_is_there_after_a_clean_stop() -> None:
         written = append_values(log, 2, 2, [[b"a", b"b"], [b"c" * 3000]])
         written += append_values(log, 3, 2, [[b"d" * 9000]])
         written += append_values(log, 4, 2, [[b"e"]])
-        await log.settled()
+        await log.wait_until_durable()
         assert recorder.completed == {GroupId(1): 4}
         await store.stop()
 
@@ -82,7 +82,7 @@ def test_writes_of_one_iteration_share_a_flush_and_one_call() -> None:
             append_values(log, 1, 1, [[b"x"]])
             log.save_hard_state(WriteSequence(2), HardState(Term(1), None))
         for log in logs:
-            await log.settled()
+            await log.wait_until_durable()
         assert store.counters.flushes == flushes + 1
         assert recorder.calls == calls + 1
         assert set(recorder.completed.values()) == {2}
@@ -107,9 +107,9 @@ def test_large_append_goes_to_its_segment_once_and_holds_back_only_its_group() -
         written = append_values(large, 1, 1, [[random.Random(1).randbytes(12_000)]])
         written += append_values(large, 2, 1, [[b"small"]])
         append_values(other, 1, 1, [[b"x"]])
-        await other.settled()
+        await other.wait_until_durable()
         assert recorder.completed == {GroupId(2): 1}
-        await large.settled()
+        await large.wait_until_durable()
         assert recorder.completed == {GroupId(1): 2, GroupId(2): 1}
         counters = store.counters
         assert counters.direct_bytes == len(written[0][3])
@@ -140,7 +140,7 @@ def test_truncation_gives_large_appends_up_without_waiting_for_them() -> None:
         append_values(log, 3, 1, [[random.Random(1).randbytes(9000)]])
         log.truncate(WriteSequence(4), Position(1))
         kept = kept[:1] + append_values(log, 5, 2, [[b"new"]])
-        await log.settled()
+        await log.wait_until_durable()
         assert recorder.completed[GroupId(1)] == 5
         assert await content(log) == tuple(kept)
         again = new_store(disk.crash(random.Random(2)))
@@ -165,7 +165,7 @@ def test_failed_fsync_ends_the_store(kind: str) -> None:
         log = await store.create(creation_of(1))
         assert isinstance(log, GroupLog)
         append_values(log, 1, 1, [[b"good"]])
-        await log.settled()
+        await log.wait_until_durable()
 
         def broken(operation: DiskOperation) -> OSError | None:
             if operation.kind != kind:
@@ -176,7 +176,7 @@ def test_failed_fsync_ends_the_store(kind: str) -> None:
         disk.faults.hook = broken
         append_values(log, 2, 1, [[random.Random(1).randbytes(9000)]])
         with pytest.raises(StorageFailed):
-            await log.settled()
+            await log.wait_until_durable()
         assert isinstance(recorder.failure, StorageFailed)
         assert recorder.completed == {GroupId(1): 1}
         with pytest.raises(StorageFailed):
@@ -203,7 +203,7 @@ def test_full_journal_refuses_data_and_takes_votes() -> None:
         assert isinstance(log, GroupLog)
         stuck = asyncio.Lock()
         await stuck.acquire()
-        store._checkpointer.taking = stuck
+        store._checkpointer.lock = stuck
         write, refusal = 0, ""
         while not refusal:
             try:
@@ -213,13 +213,13 @@ def test_full_journal_refuses_data_and_takes_votes() -> None:
                 continue
             write += 1
             append_values(log, write, 1, [[random.Random(write).randbytes(3000)]])
-            await log.settled()
+            await log.wait_until_durable()
         assert refusal.startswith("journal")
         assert write > 10
         for term in range(2, 40):
             write += 1
             log.save_hard_state(WriteSequence(write), HardState(Term(term), ReplicaId(1)))
-            await log.settled()
+            await log.wait_until_durable()
         assert recorder.completed[GroupId(1)] == write
         stuck.release()
         await asyncio.sleep(1)
@@ -253,7 +253,7 @@ def test_full_disk_refuses_data_and_takes_votes() -> None:
         with pytest.raises(DiskFull):
             again.check_room(room + 1)
         again.save_hard_state(WriteSequence(1), HardState(Term(4), ReplicaId(1)))
-        await again.settled()
+        await again.wait_until_durable()
         disk.faults.capacity_bytes = 1 << 40
         await asyncio.sleep(2)
         again.check_room(room + 1)
@@ -294,7 +294,7 @@ def test_snapshot_is_kept_and_the_log_below_goes_in_whole_segments() -> None:
         written = []
         for write in range(1, 30):
             written += append_values(log, write, 1, [[random.Random(write).randbytes(2000)]])
-        await log.settled()
+        await log.wait_until_durable()
         assert await log.load_snapshot() is None
         through = LogPosition(Term(1), Position(20))
         await log.save_snapshot(through, b"the state")
@@ -324,7 +324,7 @@ def test_installed_copy_comes_with_its_snapshot_and_memberships() -> None:
         assert isinstance(source, GroupLog)
         assert isinstance(target, GroupLog)
         append_values(target, 1, 1, [[b"old"]])
-        await target.settled()
+        await target.wait_until_durable()
         membership = creation_of(3).membership
         codec = BatchEntryCodec()
         draft = codec.control(target.creation, membership, 0)
@@ -373,7 +373,7 @@ def test_memberships_follow_appends_truncations_and_restarts() -> None:
         log.truncate(WriteSequence(4), Position(3))
         expected = ((0, log.creation.membership), (2, changed))
         assert tuple(log.memberships) == expected
-        await log.settled()
+        await log.wait_until_durable()
         for checkpoint in (False, True):
             disk = disk.crash(random.Random(3))
             store = new_store(disk)
@@ -462,7 +462,7 @@ def test_whoever_waits_for_a_deletion_may_be_cancelled(after_ms: float) -> None:
         log = await store.create(creation_of(1))
         assert isinstance(log, GroupLog)
         append_values(log, 1, 2, [[b"a"]])
-        await log.settled()
+        await log.wait_until_durable()
         waiting = asyncio.create_task(store.delete(GroupId(1)))
         await asyncio.sleep(after_ms / 1_000)
         waiting.cancel()
@@ -490,13 +490,13 @@ def test_a_large_append_does_not_visit_every_segment() -> None:
         log = await store.create(creation_of(1))
         assert isinstance(log, GroupLog)
         append_values(log, 1, 1, [[b"first"]])
-        await log.settled()
+        await log.wait_until_durable()
         segment_log = log.segment_log
         assert not segment_log.needs_cut
         segments = segment_log.segments
         segment_log.segments = Unlisted(segments)
         append_values(log, 2, 1, [[random.Random(1).randbytes(SMALL.direct_bytes)]])
-        await log.settled()
+        await log.wait_until_durable()
         segment_log.segments = segments
         assert store.counters.direct_bytes
         await store.stop()
@@ -513,7 +513,7 @@ def test_a_truncation_cuts_a_file_that_needed_no_cut_before() -> None:
         log = await store.create(creation_of(1))
         assert isinstance(log, GroupLog)
         append_values(log, 1, 1, [[b"kept"], [random.Random(1).randbytes(SMALL.direct_bytes)]])
-        await log.settled()
+        await log.wait_until_durable()
         needed_cut = log.segment_log.needs_cut
         log.truncate(WriteSequence(2), Position(1))
         assert (needed_cut, log.segment_log.needs_cut) == (False, True)

@@ -17,9 +17,9 @@ from jepsen_like.sim.ports.disk import SimDisk
 from replication.errors import StorageFailed
 from replication.types import GroupId, LogPosition, Position, Term, WriteSequence
 from streamlog.storage.entry_codec import BatchEntryCodec
-from streamlog.storage.group.group_files import REPAIRED_WITHIN_S
+from streamlog.storage.group.group_files import REPAIR_TIMEOUT_S
 from streamlog.storage.group.group_log import GroupLog
-from streamlog.storage.segments.segment import Copy
+from streamlog.storage.segments.segment import FetchedEntries
 from streamlog.storage.segments.segment_resources import SegmentSettings
 from streamlog.storage.store_settings import StoreSettings
 from tests.support.simulated.store_harness import (
@@ -72,10 +72,10 @@ class World:
         self.disk.flip_bits(path, 3_000)
         self.cut(CUT)
         self.append(2, b"in its place")
-        await self.log.settled()
+        await self.log.wait_until_durable()
         await asyncio.sleep(1)
         assert self.recorder.failure is None
-        assert [each.start for each in self.store.damage.open.values()] == [0]
+        assert [each.start for each in self.store.damage.unrepaired.values()] == [0]
 
     def cut(self, end: Position) -> None:
         self.write += 1
@@ -85,7 +85,7 @@ class World:
         self.write += 1
         append_values(self.log, self.write, term, [[value]])
 
-    async def fetch(self, start: Position, end: Position) -> Copy:
+    async def fetch(self, start: Position, end: Position) -> FetchedEntries:
         """What another replica has of it."""
         entry = next(each for each in self.sound if each[0] == start)
         return tuple(BatchEntryCodec().split(self.log.creation, entry[3])[0]), entry[3]
@@ -94,7 +94,7 @@ class World:
         """All of it is there, in the files, too, and more can follow."""
         self.append(2, b"the last")
         await self.store.checkpoint_now()
-        assert not self.store.damage.open
+        assert not self.store.damage.unrepaired
         for _ in range(2):
             found = await content(self.log)
             assert found[:CUT] == self.sound[:CUT]
@@ -106,7 +106,7 @@ class World:
         await self.store.stop()
 
 
-async def fail(start: Position, end: Position) -> Copy:
+async def fail(start: Position, end: Position) -> FetchedEntries:
     raise ConnectionError("nobody answers")
 
 
@@ -158,7 +158,7 @@ def test_a_copy_of_the_whole_log_takes_its_place() -> None:
             await installer.write(each[3])
         await installer.finish()
         world.append(2, b"in its place")
-        world.store.damage.close(GroupId(1), Position(0), repaired=False)
+        world.store.damage.close_report(GroupId(1), Position(0), repaired=False)
         await world.check_sound()
 
     run(work())
@@ -171,7 +171,7 @@ def test_the_log_is_deleted() -> None:
         world = World(replace(SMALL, checkpoint_interval_ms=3_600_000))
         await world.begin()
         await world.store.delete(GroupId(1))
-        await asyncio.sleep(2 * REPAIRED_WITHIN_S)
+        await asyncio.sleep(2 * REPAIR_TIMEOUT_S)
         assert world.recorder.failure is None
         assert GroupId(1) not in world.store.logs
         await world.store.stop()
@@ -192,7 +192,7 @@ def test_the_state_of_the_start_is_remembered() -> None:
         for write in range(1, 30):
             append_values(log, write, 1, [[random.Random(write).randbytes(2_000)]])
         log.log_start_committed(Position(12))
-        await log.settled()
+        await log.wait_until_durable()
         await store.checkpoint_now()
         assert log.start.end == 12
         sound = await content(log)
@@ -206,7 +206,7 @@ def test_the_state_of_the_start_is_remembered() -> None:
         again = log_of(store)
         again.truncate(WriteSequence(1), Position(14))
         append_values(again, 2, 2, [[b"in its place"]])
-        await again.settled()
+        await again.wait_until_durable()
         await store.checkpoint_now()
         assert (await content(again))[:2] == sound[:2]
         assert again.end.end == 15
@@ -223,7 +223,7 @@ async def nothing(world: World) -> None:
 async def stop(world: World) -> None:
     """The files are not as a clean stop leaves them."""
     stopping = asyncio.create_task(world.store.stop())
-    await asyncio.sleep(2 * REPAIRED_WITHIN_S)
+    await asyncio.sleep(2 * REPAIR_TIMEOUT_S)
     assert stopping.done()
 
 
@@ -237,7 +237,7 @@ def test_a_log_that_is_not_repaired_stops_the_store(
         world = World()
         await world.begin()
         await then(world)
-        await asyncio.sleep(REPAIRED_WITHIN_S)
+        await asyncio.sleep(REPAIR_TIMEOUT_S)
         assert isinstance(world.recorder.failure, StorageFailed)
         assert "CRC32C" in str(world.recorder.failure)
         await world.store.stop()

@@ -59,7 +59,7 @@ async def lived_twice(disk: SimDisk, *, checkpoints: bool) -> list[Entry]:
     store = await started(disk)
     await store.create(creation_of(1))
     append_values(log_of(store), 1, 1, [[b"old" * 100, b"older"]])
-    await log_of(store).settled()
+    await log_of(store).wait_until_durable()
     if checkpoints:
         await store.checkpoint_now()
     await store.delete(GROUP)
@@ -67,11 +67,11 @@ async def lived_twice(disk: SimDisk, *, checkpoints: bool) -> list[Entry]:
         await store.checkpoint_now()
     await store.create(later_creation())
     entries = append_values(log_of(store), 1, 2, [[b"new"], [b"newer" * 50]])
-    await log_of(store).settled()
+    await log_of(store).wait_until_durable()
     if checkpoints:
         await store.checkpoint_now()
         entries += append_values(log_of(store), 2, 2, [[b"newest"]])
-        await log_of(store).settled()
+        await log_of(store).wait_until_durable()
     return list(entries)
 
 
@@ -105,7 +105,7 @@ def test_a_crash_between_the_two_leaves_one_or_none(seed: int) -> None:
         store = await started(disk)
         await store.create(creation_of(1))
         append_values(log_of(store), 1, 1, [[b"old" * 100]])
-        await log_of(store).settled()
+        await log_of(store).wait_until_durable()
         return store
 
     async def go() -> None:
@@ -132,7 +132,7 @@ def test_a_crash_between_the_two_leaves_one_or_none(seed: int) -> None:
                 await store.delete(GROUP)
         await store.create(later_creation())
         append_values(log_of(store), 1, 2, [[b"new"]])
-        await log_of(store).settled()
+        await log_of(store).wait_until_durable()
         await store.stop()
 
     run(look())
@@ -147,24 +147,24 @@ def test_a_file_that_a_reader_opened_late_is_closed() -> None:
         store = await started(disk)
         await store.create(creation_of(1))
         append_values(log_of(store), 1, 1, [[b"old" * 100]])
-        await log_of(store).settled()
+        await log_of(store).wait_until_durable()
         await store.checkpoint_now()
         path = f"groups/{1:016x}/{1:08x}/{0:020}.segment"
         files = store.segment_logs.resources.files
-        close_alone = GroupLog.close_alone
+        close_alone = GroupLog.close_when_idle
 
         async def close_and_read(self: GroupLog) -> None:
             await close_alone(self)
-            async with files.use(path):
+            async with files.use_file(path):
                 pass
 
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(GroupLog, "close_alone", close_and_read)
+            patch.setattr(GroupLog, "close_when_idle", close_and_read)
             await store.delete(GROUP)
-        assert files.peek(path) is None
+        assert files.get_if_open(path) is None
         await store.create(later_creation())
         append_values(log_of(store), 1, 2, [[b"new"]])
-        await log_of(store).settled()
+        await log_of(store).wait_until_durable()
         await store.checkpoint_now()
         await store.stop()
 
@@ -182,7 +182,7 @@ def test_a_replica_is_whole_though_the_deletion_of_the_one_before_is_corrupt() -
         log = await store.create(creation_of(1))
         assert isinstance(log, GroupLog)
         append_values(log, 1, 1, [[b"of the first"]])
-        await log.settled()
+        await log.wait_until_durable()
         await store.checkpoint_now()
         path = [p for p in disk.files() if p.startswith("journal/") and any(disk.content(p)[4096:])]
         before = disk.content(path[-1])
@@ -191,15 +191,15 @@ def test_a_replica_is_whole_though_the_deletion_of_the_one_before_is_corrupt() -
         log = await store.create(later_creation())
         assert isinstance(log, GroupLog)
         written = append_values(log, 1, 1, [[b"of the second"]])
-        await log.settled()
+        await log.wait_until_durable()
         await asyncio.sleep(0.1)
         at = next(i for i, (a, b) in enumerate(zip(before, after, strict=True)) if a != b)
         crashed = disk.crash(random.Random(1))
         crashed.flip_bits(path[-1], at + 40)
 
         again = await started(crashed)
-        assert again.recovered is not None
-        assert len(again.recovered.gaps) == 1
+        assert again.recovery_result is not None
+        assert len(again.recovery_result.gaps) == 1
         assert again.logs[GroupId(2)].lost
         found = log_of(again)
         assert found.creation == later_creation()

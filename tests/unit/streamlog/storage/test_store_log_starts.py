@@ -18,7 +18,7 @@ from replication.raft.effects import LogStartMoved
 from replication.types import Position, Term, WriteSequence
 from streamlog.storage.entry_codec import BatchEntryCodec
 from streamlog.storage.group.group_log import GroupLog
-from streamlog.storage.segments.segment import Copy
+from streamlog.storage.segments.segment import FetchedEntries
 from streamlog.storage.store import NodeStore
 from tests.support.simulated.store_harness import (
     LATENCY,
@@ -76,7 +76,7 @@ def test_it_is_found_after_a_power_cut(checkpointed: bool, large: bytes) -> None
         store, log = await created(disk)
         move_start(log, 2, 2, large=random.Random(1).randbytes(len(large)))
         assert tuple(log.log_starts) == MOVE
-        await log.settled()
+        await log.wait_until_durable()
         if checkpointed:
             await store.checkpoint_now()
         again = await started(disk.crash(random.Random(3)))
@@ -85,7 +85,7 @@ def test_it_is_found_after_a_power_cut(checkpointed: bool, large: bytes) -> None
         log.log_start_committed(Position(2))
         assert tuple(log.log_starts) == ()
         await again.stop()
-        assert again.recovered is not None
+        assert again.recovery_result is not None
 
     run(work())
 
@@ -125,7 +125,7 @@ def test_a_truncation_takes_it_back(restarted: bool) -> None:
         move_start(log, 2, 2)
         move_start(log, 3, 3)
         log.truncate(WriteSequence(4), Position(4))
-        await log.settled()
+        await log.wait_until_durable()
         if restarted:
             store = await started(disk.crash(random.Random(3)))
         assert tuple(log_of(store).log_starts) == MOVE
@@ -141,7 +141,7 @@ def test_an_installed_copy_brings_it() -> None:
         disk = SimDisk(latency=LATENCY)
         store, log = await created(disk)
         move_start(log, 2, 2)
-        await log.settled()
+        await log.wait_until_durable()
         frames = await log.read(Position(0), log.end.end, 1 << 20)
         target = await store.create(creation_of(2))
         codec = BatchEntryCodec()
@@ -176,7 +176,7 @@ def test_damage_at_the_start_holds_it_back_until_it_is_repaired() -> None:
         assert isinstance(log, GroupLog)
         for write in range(1, 30):
             append_values(log, write, 1, [[random.Random(write).randbytes(2000)]])
-        await log.settled()
+        await log.wait_until_durable()
         await store.checkpoint_now()
         sound = await content(log)
         await store.stop()
@@ -188,21 +188,21 @@ def test_damage_at_the_start_holds_it_back_until_it_is_repaired() -> None:
         begin = Position(int(segments[1].rpartition("/")[2].partition(".")[0]))
         wanted = Position(begin + 2)  # within the segment
         log.log_start_committed(wanted)
-        await log.settled()
+        await log.wait_until_durable()
         await store.checkpoint_now()
         await asyncio.sleep(1)
         assert recorder.failure is None
         assert log.start.end == 0
-        assert [each.start for each in store.damage.open.values()] == [begin]
+        assert [each.start for each in store.damage.unrepaired.values()] == [begin]
 
-        async def fetch(start: Position, end: Position) -> Copy:
+        async def fetch(start: Position, end: Position) -> FetchedEntries:
             frames = b"".join(each[3] for each in sound if start <= each[0] and each[1] <= end)
             return tuple(BatchEntryCodec().split(log.creation, frames)[0]), frames
 
         assert await log.repair(begin, fetch)
         await asyncio.sleep(1)
         assert log.start.end == wanted
-        assert not store.damage.open
+        assert not store.damage.unrepaired
         await store.stop()
 
     run(work())

@@ -18,7 +18,7 @@ from streamlog.storage.group.group_files import GroupFiles
 from streamlog.storage.group.write_queue import WriteQueue
 from streamlog.storage.journal.journal import Journal
 from streamlog.storage.journal.scan import JournalScan
-from streamlog.storage.recovery.recovery import Recovery
+from streamlog.storage.recovery.recovery import StoreRecovery
 from streamlog.storage.recovery.replay import GroupReplay
 from streamlog.storage.segments.segment_directory import SegmentDirectory
 from streamlog.storage.segments.segment_log import SegmentLog
@@ -30,7 +30,7 @@ CONVICTIONS = (AssertionError, LogCorrupt, OffsetOutOfRange, StorageFailed)
 
 
 def complete_before_fsync(patch: pytest.MonkeyPatch) -> None:
-    original = Journal._encode
+    original = Journal._encode_flush
 
     def encode(self: Journal, current: object) -> object:
         found = original(self, current)  # type: ignore[arg-type]
@@ -41,49 +41,49 @@ def complete_before_fsync(patch: pytest.MonkeyPatch) -> None:
         self._on_flushed()
         return found
 
-    patch.setattr(Journal, "_encode", encode)
+    patch.setattr(Journal, "_encode_flush", encode)
 
 
 def recycle_before_the_checkpoint_is_durable(patch: pytest.MonkeyPatch) -> None:
-    original = Checkpointer._take
+    original = Checkpointer._capture_and_write
 
     async def take(self: Checkpointer, *, clean_stop: bool) -> None:
         self._journal.release_below(self._journal.file_holding(self._journal.last_lsn + 1))
         await original(self, clean_stop=clean_stop)
 
-    patch.setattr(Checkpointer, "_take", take)
+    patch.setattr(Checkpointer, "_capture_and_write", take)
 
 
 def cut_before_the_truncation_is_durable(patch: pytest.MonkeyPatch) -> None:
     def truncated(self: GroupFiles) -> Callable[[], None]:
-        self.kick()
+        self.start_work_if_needed()
         return lambda: None
 
-    patch.setattr(GroupFiles, "truncated", truncated)
+    patch.setattr(GroupFiles, "pause_for_truncation", truncated)
 
 
 def checkpoint_without_fsync(patch: pytest.MonkeyPatch) -> None:
     async def sync(self: SegmentDirectory) -> None:
-        self.written.clear()
+        self.unsynced_files.clear()
 
     patch.setattr(SegmentDirectory, "sync", sync)
 
 
 def checkpoint_ahead_of_the_journal(patch: pytest.MonkeyPatch) -> None:
-    original = WriteQueue.settled
+    original = WriteQueue.wait_until_durable
 
     async def settled(self: WriteQueue, index: int) -> None:
         if index != self.last_index or not self.last_index:
             await original(self, index)
 
-    patch.setattr(WriteQueue, "settled", settled)
+    patch.setattr(WriteQueue, "wait_until_durable", settled)
 
 
 def believe_the_page_cache(patch: pytest.MonkeyPatch) -> None:
-    async def prove(_self: Recovery, loaded: LoadedCheckpoint, _scan: JournalScan) -> int:
+    async def prove(_self: StoreRecovery, loaded: LoadedCheckpoint, _scan: JournalScan) -> int:
         return loaded.newest_generation
 
-    patch.setattr(Recovery, "_rewrite_unproven", prove)
+    patch.setattr(StoreRecovery, "_rewrite_unproven", prove)
 
 
 def forget_truncations_in_the_replay(patch: pytest.MonkeyPatch) -> None:
@@ -91,16 +91,16 @@ def forget_truncations_in_the_replay(patch: pytest.MonkeyPatch) -> None:
         while self.pieces and self.pieces[-1].begin.end >= end:
             self.pieces.pop()
         if not self.pieces:
-            self.trusted = min(self.trusted, Position(end))
+            self.trusted_end = min(self.trusted_end, Position(end))
 
-    patch.setattr(GroupReplay, "_truncate", truncate)
+    patch.setattr(GroupReplay, "_replay_truncation", truncate)
 
 
 def write_the_reference_before_the_bytes(patch: pytest.MonkeyPatch) -> None:
     async def write_through(self: SegmentLog) -> None:
         await self.write_pending()
 
-    patch.setattr(SegmentLog, "write_through", write_through)
+    patch.setattr(SegmentLog, "write_and_sync", write_through)
 
 
 def checkpoint_without_fsync_of_its_file(patch: pytest.MonkeyPatch) -> None:

@@ -15,8 +15,8 @@ from replication.types import (
     DirectoryId,
     GroupId,
     HardState,
-    HeardJournal,
     NodeId,
+    PeerJournalPosition,
     Position,
     ReplicaId,
     Term,
@@ -57,7 +57,7 @@ async def written(disk: SimDisk, groups: int = 1, appends: int = 6) -> dict[int,
         entries[number] = []
         for write in range(1, appends + 1):
             entries[number] += append_values(log, write, 1, [[b"%d" % write * 50, b"x"]])
-        await log.settled()
+        await log.wait_until_durable()
     await store.stop()
     return entries
 
@@ -128,12 +128,12 @@ def test_a_removed_state_does_not_come_back_after_a_kill_and_a_power_cut() -> No
         rng = random.Random(1)
         for write in range(1, 8):
             append_values(log, write, 1, [[rng.randbytes(3_500)]])
-        await log.settled()
+        await log.wait_until_durable()
         await store.checkpoint_now()
         log.truncate(WriteSequence(8), Position(2))
         for write in range(9, 14):
             append_values(log, write, 2, [[b"new"]])
-        await log.settled()
+        await log.wait_until_durable()
         await asyncio.sleep(0.1)
 
     def states(disk: SimDisk) -> list[str]:
@@ -173,7 +173,7 @@ def test_a_mark_that_a_power_cut_took_was_no_loss(monkeypatch: pytest.MonkeyPatc
         store = await started(disk)
         await store.create(creation_of(1))
         append_values(log_of(store), 1, 1, [[b"kept"]])
-        await log_of(store).settled()
+        await log_of(store).wait_until_durable()
         monkeypatch.setattr(SimFile, "write_durable", hold_the_journal)
         while store.journal.last_lsn == store.journal.durable_lsn:
             await asyncio.sleep(0.001)
@@ -198,19 +198,19 @@ def test_a_journal_that_ends_before_what_others_heard_is_an_old_copy() -> None:
         store = await started(disk)
         await store.create(creation_of(1))
         append_values(log_of(store), 1, 1, [[b"kept"]])
-        await log_of(store).settled()
-        store.heard[NodeId(2)] = HeardJournal(7, 70)
+        await log_of(store).wait_until_durable()
+        store.peer_journals[NodeId(2)] = PeerJournalPosition(7, 70)
         await store.stop()
         return store.durable_lsn
 
     async def next_start(disk: SimDisk, heard_lsn: int, *, lost: bool, noted: bool) -> None:
         store = new_store(disk)
-        store.heard_lsn = heard_lsn
+        store.lsn_known_to_peers = heard_lsn
         await store.start(Recorder())
         assert log_of(store).lost is lost
         assert store.damage.journal_has_gaps is not noted
         assert store.durable_lsn >= heard_lsn
-        assert store.heard == {NodeId(2): HeardJournal(7, 70)}
+        assert store.peer_journals == {NodeId(2): PeerJournalPosition(7, 70)}
 
     disk = SimDisk(latency=LATENCY)
     lsn = run(first(disk))
@@ -231,26 +231,26 @@ def test_corruption_of_the_journal_takes_groups_out_of_service_not_data() -> Non
             await store.create(creation_of(number))
         quiet, busy = log_of(store, 1), log_of(store, 2)
         kept = append_values(quiet, 1, 1, [[b"quiet"]])
-        await quiet.settled()
+        await quiet.wait_until_durable()
         append_values(busy, 1, 1, [[b"one"]])
-        await busy.settled()
+        await busy.wait_until_durable()
         await store.checkpoint_now()
         quiet.save_hard_state(WriteSequence(2), HardState(Term(3), ReplicaId(2)))
-        await quiet.settled()
+        await quiet.wait_until_durable()
         before = disk.content(journal_path(disk))
         append_values(busy, 2, 1, [[b"two" * 30]])
-        await busy.settled()
+        await busy.wait_until_durable()
         after = disk.content(journal_path(disk))
         append_values(busy, 3, 1, [[b"three"]])
-        await busy.settled()
+        await busy.wait_until_durable()
         await asyncio.sleep(0.1)
         at = next(i for i, (a, b) in enumerate(zip(before, after, strict=True)) if a != b) + 100
         crashed = disk.crash(random.Random(1))
         crashed.flip_bits(journal_path(crashed), at)
 
         again = await started(crashed)
-        assert again.recovered is not None
-        assert len(again.recovered.gaps) == 1
+        assert again.recovery_result is not None
+        assert len(again.recovery_result.gaps) == 1
         for number in (1, 2):
             assert log_of(again, number).lost
             assert log_of(again, number).needs_install
@@ -320,7 +320,7 @@ def test_a_large_append_above_the_checkpoint_is_verified(damage: str) -> None:
         store = await started(disk)
         await store.create(creation_of(1))
         entries = append_values(log_of(store), 1, 1, [[random.Random(seed).randbytes(9_000)]])
-        await log_of(store).settled()
+        await log_of(store).wait_until_durable()
         assert store.counters.direct_bytes > 0
         return disk.crash(random.Random(2)), entries
 
@@ -358,8 +358,8 @@ def test_a_checkpoint_of_another_directory_is_passed_over() -> None:
         foreign = other.content(next(p for p in other.files() if p.endswith(".checkpoint")))
         disk.put("checkpoint/00000000000000ff.checkpoint", foreign)
         store = await started(disk)
-        assert store.recovered is not None
-        (told,) = store.recovered.damaged_checkpoints
+        assert store.recovery_result is not None
+        (told,) = store.recovery_result.damaged_checkpoints
         assert "00000000000000ff.checkpoint: is of directory" in told
         assert not log_of(store).needs_install
         await store.stop()
@@ -441,8 +441,8 @@ async def check_without_the_newest_checkpoint(disk: SimDisk, entries: list[Entry
     newest = max(p for p in disk.files() if p.endswith(".checkpoint"))
     disk.flip_bits(newest, 40)
     again = await started(disk)
-    assert again.recovered is not None
-    assert len(again.recovered.damaged_checkpoints) == 1
+    assert again.recovery_result is not None
+    assert len(again.recovery_result.damaged_checkpoints) == 1
     assert await content(log_of(again)) == tuple(entries)
     await again.stop()
 
@@ -471,7 +471,7 @@ def test_damaged_newest_checkpoint_falls_back_to_the_one_before(seed: int) -> No
             entries = [e for e in entries if e[1] <= cut]
             write += 1
             entries += append_values(log, write, 2 + write, [[rng.randbytes(5000)]])
-            await log.settled()
+            await log.wait_until_durable()
             await store.checkpoint_now()
         disk = disk.crash(rng)
         await check_without_the_newest_checkpoint(disk, entries)
@@ -490,14 +490,14 @@ def test_journal_files_without_a_flush_hide_nothing(starts: int) -> None:
         store = await started(disk)
         await store.create(creation_of(1))
         entries = append_values(log_of(store), 1, 1, [[b"first"]])
-        await log_of(store).settled()
+        await log_of(store).wait_until_durable()
         for number in range(starts):
             disk = disk.crash(random.Random(number))
             await started(disk)
         disk = disk.crash(random.Random(99))
         last = await started(disk)
         entries += append_values(log_of(last), 2, 2, [[b"acknowledged"]])
-        await log_of(last).settled()
+        await log_of(last).wait_until_durable()
         disk = disk.crash(random.Random(100))
         await check_without_the_newest_checkpoint(disk, entries)
 

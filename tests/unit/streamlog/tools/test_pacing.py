@@ -30,7 +30,7 @@ async def test_turns_come_evenly(rate: int, monkeypatch: pytest.MonkeyPatch) -> 
     clock = Clock(monkeypatch)
     pacer = Pacer(rate, clock.now)
     for turn in range(2_000):
-        told_s = await pacer.turn()
+        told_s = await pacer.wait_for_turn()
         due_s = 100 + turn / rate
         assert told_s == pytest.approx(min(due_s, clock.now_s))
         assert due_s - AHEAD_S_MAX - 1e-9 <= clock.now_s <= due_s + 1e-9
@@ -40,11 +40,11 @@ async def test_a_pause_is_not_made_up(monkeypatch: pytest.MonkeyPatch) -> None:
     """After ten seconds without input the rate is the rate, but for a tenth of a second."""
     clock = Clock(monkeypatch)
     pacer = Pacer(1_000, clock.now)
-    await pacer.turn()
+    await pacer.wait_for_turn()
     clock.now_s += 10
     began_s, turns = clock.now_s, 0
     while clock.now_s < began_s + 1:
-        await pacer.turn()
+        await pacer.wait_for_turn()
         turns += 1
     assert turns <= 1_000 * (1 + BEHIND_S_MAX + AHEAD_S_MAX) + 1
     assert turns >= 1_000
@@ -55,6 +55,6 @@ async def test_who_measures_leaves_nothing_out(monkeypatch: pytest.MonkeyPatch) 
     clock = Clock(monkeypatch)
     pacer = Pacer(10, clock.now, behind_s_max=math.inf)
     clock.now_s += 2
-    told = [await pacer.turn() for _ in range(20)]
+    told = [await pacer.wait_for_turn() for _ in range(20)]
     assert told == pytest.approx([100 + turn / 10 for turn in range(20)])
     assert clock.now_s == 102

@@ -29,14 +29,14 @@ def world(make_world):
 @pytest.fixture
 def slow_answers(monkeypatch):
     """A coordinator's answer that a transaction is running takes two seconds to arrive."""
-    join = TransactionalWrites._join
+    join = TransactionalWrites._ask_coordinator
 
     async def slowly(*arguments):
         serial = await join(*arguments)
         await asyncio.sleep(2)
         return serial
 
-    monkeypatch.setattr(TransactionalWrites, "_join", slowly)
+    monkeypatch.setattr(TransactionalWrites, "_ask_coordinator", slowly)
 
 
 @pytest.fixture(params=[False, True], ids=["older flow", "KIP-890"])

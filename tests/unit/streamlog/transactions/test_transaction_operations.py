@@ -18,16 +18,16 @@ from streamlog.cli.topics.erase_text import report_text
 from streamlog.client import Admin, Client, ClientError, PartitionAssignment, Security
 from streamlog.model.command_failure import CommandFailed
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.node.operations import Operations
+from streamlog.node.operations import OperationsHandler
 from streamlog.partitions import transactions as in_partitions
 from streamlog.protocols.kafka.errors import ErrorCode
 from streamlog.protocols.kafka.messages import write_txn_markers as markers
-from streamlog.tools.console.group_state import state_of
+from streamlog.tools.console.group_state import group_badge
 from streamlog.tools.doctor import cleaning, stalls
 from streamlog.tools.doctor.checks import transactions as checks
 from streamlog.transactions import admin_service, machine
-from streamlog.transactions.inspection import Inspection
-from streamlog.transactions.markers import Markers
+from streamlog.transactions.inspection import TransactionInspector
+from streamlog.transactions.markers import TransactionMarkers
 from tests.support.doctor_commands import proves
 from tests.support.simulated.data_directories import export
 from tests.support.simulated.doctor_world import DoctorWorld
@@ -80,7 +80,11 @@ class OperatorWorld(TransactionWorld):
 
     def metrics(self):
         life: Any = self.node(1).life
-        text = self.at(1, Operations(life.node, life.clock).answer("/metrics")).body().decode()
+        text = (
+            self.at(1, OperationsHandler(life.node, life.clock).handle_request("/metrics"))
+            .body()
+            .decode()
+        )
         found = re.findall(r'^streamlog_(\w+)(?:\{topic="c"\})? (.*)$', text, re.MULTILINE)
         return {name: float(value) for name, value in found}
 
@@ -94,7 +98,7 @@ class OperatorWorld(TransactionWorld):
 
 @pytest.fixture
 def make_world(monkeypatch):
-    monkeypatch.setattr(checks, "HELD_MS", 5_000)
+    monkeypatch.setattr(checks, "LONG_TRANSACTION_MS", 5_000)
     worlds = []
 
     def make(*arguments, **options):
@@ -125,7 +129,7 @@ def lose_markers(monkeypatch):
     async def lost(*_):
         pass
 
-    monkeypatch.setattr(Markers, "_send", lost)
+    monkeypatch.setattr(TransactionMarkers, "_send_until_stored", lost)
 
 
 def test_a_transaction_is_listed_described_and_aborted(make_world):
@@ -185,17 +189,17 @@ def test_an_abort_spares_a_later_transaction(world):
 
 
 def test_a_transaction_that_ends_during_a_search_is_not_lost(world, monkeypatch):
-    producer, entries = running(world), Inspection._entries
+    producer, entries = running(world), TransactionInspector._fetch_entries
 
     async def after_commit(inspection, names):
         coordinator = world.parts(1).transactions.coordinators()[0]
         identity = coordinator.state.get(producer.name).producer
-        await coordinator.end(producer.name, identity, commit=True, new_epoch=True)
-        while coordinator.active():
+        await coordinator.end_transaction(producer.name, identity, commit=True, new_epoch=True)
+        while coordinator.active_transactions():
             await asyncio.sleep(0.01)
         return await entries(inspection, names)
 
-    monkeypatch.setattr(Inspection, "_entries", after_commit)
+    monkeypatch.setattr(TransactionInspector, "_fetch_entries", after_commit)
     assert world.json("transaction describe p")["members"] == []
 
 
@@ -304,12 +308,12 @@ def test_the_doctor_and_the_metrics_show_a_transaction_that_holds_readers_up(mak
 
 @proves("transaction_holds_readers", "transaction describe")
 def test_a_transaction_that_is_being_committed_is_not_aborted(world, monkeypatch):
-    producer, send = running(world), Markers._send
+    producer, send = running(world), TransactionMarkers._send_until_stored
 
     async def nowhere(markers, _, marker):
         await send(markers, (10**9, 0), marker)
 
-    monkeypatch.setattr(Markers, "_send", nowhere)
+    monkeypatch.setattr(TransactionMarkers, "_send_until_stored", nowhere)
     assert producer.commit() == OK
     world.run(5)
     (finding,) = world.findings()
@@ -331,7 +335,7 @@ def test_a_partition_near_its_limit_of_aborted_transactions_is_shown(make_world,
 
 def test_a_group_is_not_blamed_for_a_transaction(world, monkeypatch):
     monkeypatch.setattr(stalls, "STUCK_MS", 5_000)
-    monkeypatch.setattr(stalls, "RESTART_MS", 1_000)
+    monkeypatch.setattr(stalls, "RESTART_GRACE_MS", 1_000)
     world.put((b"k", b"read"))
     world.complete(world.operator.reset_group_offsets("g", {("c", 0): 1}, create=True))
     consumer = world.client.consumer(group="g", topics=["c"], auto_commit_ms=None)
@@ -346,7 +350,7 @@ def test_a_group_is_not_blamed_for_a_transaction(world, monkeypatch):
     assert near.remedy.startswith("End the transaction of p")
     assert "! held: the transaction of p" in world.type("streamlog group describe g")
     group = world.group()
-    assert state_of(group, stalls.stall_of(group, 0)).text == "held up"
+    assert group_badge(group, stalls.find_stall(group, 0)).text == "held up"
 
     assert (producer.abort(), world.group().lag_records) == (OK, 0)
     world.put((b"k", b"next"))
@@ -428,7 +432,7 @@ def test_descriptions_do_not_wait_for_the_lookup_of_transactions(make_world, mon
             lambda *arguments: replace(service(*arguments), unary={}),
         )
     else:
-        monkeypatch.setattr(Inspection, "page", lambda *_: asyncio.sleep(3_600))
+        monkeypatch.setattr(TransactionInspector, "list_page", lambda *_: asyncio.sleep(3_600))
     world = make_world()
     add_readers(world)
     running(world)
@@ -440,7 +444,7 @@ def test_descriptions_do_not_wait_for_the_lookup_of_transactions(make_world, mon
 
 
 def test_an_erasure_and_the_cleaner_say_that_they_wait_for_a_transaction(world, monkeypatch):
-    monkeypatch.setattr(cleaning, "LATE_MS", 5_000)
+    monkeypatch.setattr(cleaning, "CLEANING_OVERDUE_MS", 5_000)
     world.put((b"secret", b"erased"))
     producer = running(world)
     receipt = world.complete(world.operator.erase_keys("c", ["secret"]))

@@ -224,7 +224,7 @@ def test_nothing_is_written_outside_a_transaction_in_the_older_flow(world):
     producer.write(b"a")
     assert [producer.produce(b"not added", "t"), producer.stage(1)] == [NOT_OPEN] * 2
     assert [producer.abort(), producer.produce(b"late")] == [OK, NOT_OPEN]
-    assert (world.values(), world.replica(1).held_at) == ([], None)
+    assert (world.values(), world.replica(1).open_transaction_offset) == ([], None)
 
 
 def test_another_transactional_id_cannot_write_into_a_transaction(world):
@@ -259,7 +259,7 @@ def test_a_write_that_its_marker_overtakes_begins_nothing(world, topic):
     assert producer.abort() == OK
     assert not client.answers
     client.answer()
-    assert (world.replica(1).readable_end, world.replica(1).held_at) == (0, None)
+    assert (world.replica(1).readable_end, world.replica(1).open_transaction_offset) == (0, None)
     assert group_offset(world) == -1
 
 
@@ -280,7 +280,7 @@ def test_a_batch_that_waits_for_its_proposal_stays_before_its_marker(world, monk
     def add_behind_another_and_abort(proposer, draft, **options):
         add(proposer, replace(draft, format_and_flags=draft.format_and_flags & 0xFFF), **options)
         waiting = add(proposer, draft, **options)
-        transactions._mark(transactions.table().oldest, commit=False)
+        transactions._write_marker(transactions.table().oldest, commit=False)
         return waiting
 
     monkeypatch.setattr(Proposer, "add", add_behind_another_and_abort)
@@ -349,7 +349,7 @@ def test_wrong_requests_are_refused_and_begin_nothing(world):
 def test_limits_push_back(world, monkeypatch):
     monkeypatch.setattr(machine, "IDS_MAX", 2)
     monkeypatch.setattr(machine, "PARTITIONS_MAX", 1)
-    monkeypatch.setattr(in_partitions, "OPEN_MAX", 1)
+    monkeypatch.setattr(in_partitions, "OPEN_TRANSACTIONS_MAX", 1)
     first, second = world.producer("a"), world.producer("b")
     assert Producer(world, "c").init() == ErrorCode.INVALID_REQUEST
     first.write(b"a")

@@ -10,7 +10,7 @@ from consumer_groups.types import GroupName
 from replication.errors import ReplicationError
 from streamlog.model.errors import StreamlogError
 from streamlog.partitions import append
-from streamlog.partitions.kafka_validation import validated
+from streamlog.partitions.kafka_validation import validate_kafka_batch
 from streamlog.protocols.kafka.errors import ErrorCode
 from streamlog.protocols.kafka.messages.api_versions import ApiVersionsRequest
 from streamlog.protocols.kafka.messages.list_offsets import (
@@ -105,8 +105,8 @@ def test_a_coordinator_without_a_majority_answers_nothing(make_world, call):
         if number != deposed:
             world.cluster.pause(world.node(number))
     calls = {
-        "repeated add": lambda: coordinator.add("p", entry.producer, entry.partitions, ()),
-        "refusal": lambda: coordinator.add("unknown", entry.producer, entry.partitions, ()),
+        "repeated add": lambda: coordinator.add_to_transaction("p", entry.producer, entry.partitions, ()),
+        "refusal": lambda: coordinator.add_to_transaction("unknown", entry.producer, entry.partitions, ()),
         "marker without offsets": lambda: of_groups.end_staging(
             EndStaging(GroupName("g"), 1, 1, True, 0)
         ),
@@ -135,7 +135,7 @@ def test_a_coordinators_stale_state_begins_nothing_after_the_marker(
         hand_over(world, "c", leader)
     monkeypatch.setattr(type(coordinator), "state", stale)
     assert producer.produce(b"late") == ErrorCode.INVALID_TXN_STATE
-    assert world.replica(leader).held_at is None
+    assert world.replica(leader).open_transaction_offset is None
 
 
 @pytest.mark.parametrize("is_open", [False, True])
@@ -167,7 +167,10 @@ def test_a_write_that_waited_through_another_leaders_term_begins_nothing(make_wo
     assert not client.answers
     client.answer()
     world.run(1)
-    assert (world.replica(first).readable_end, world.replica(first).held_at) == (0, None)
+    assert (world.replica(first).readable_end, world.replica(first).open_transaction_offset) == (
+        0,
+        None,
+    )
 
 
 def test_readers_are_told_to_retry_while_the_transactions_are_unknown(world):
@@ -216,9 +219,9 @@ def test_a_batch_that_its_marker_overtakes_after_its_admission_is_refused(world,
 
     async def slowly(*arguments):
         await asyncio.sleep(2)  # A large batch is checked on another thread.
-        return await validated(*arguments)
+        return await validate_kafka_batch(*arguments)
 
-    monkeypatch.setattr(append, "validated", slowly)
+    monkeypatch.setattr(append, "validate_kafka_batch", slowly)
     client = world.connect("c")
     client.send(*producer.producing(b"late"))
     assert producer.abort() == OK

@@ -7,7 +7,7 @@ import pytest
 from streamlog.partitions import transactions as in_partitions
 from streamlog.protocols.kafka.errors import ErrorCode
 from streamlog.storage.segments import log_state
-from streamlog.transactions.markers import Markers
+from streamlog.transactions.markers import TransactionMarkers
 from tests.support.tiers import tiered
 
 OK = ErrorCode.NONE
@@ -46,7 +46,7 @@ def test_open_and_aborted_transactions_survive_a_power_cut(make_world, slot_bits
 
 def test_a_new_coordinator_sends_the_markers_that_are_missing(make_world, monkeypatch):
     world = make_world(nodes=3)
-    producer, send = world.producer(), Markers._send
+    producer, send = world.producer(), TransactionMarkers._send_until_stored
     producer.write(b"a")
     producer.write(b"b", topic="t")
 
@@ -54,7 +54,7 @@ def test_a_new_coordinator_sends_the_markers_that_are_missing(make_world, monkey
         await send(markers, (10**9, 0) if partition[0] == world.topic_id else partition, marker)
 
     with monkeypatch.context() as patch:
-        patch.setattr(Markers, "_send", never_to_c)
+        patch.setattr(TransactionMarkers, "_send_until_stored", never_to_c)
         assert (producer.commit(), world.values()) == (OK, [])
         assert producer.add("c") == ErrorCode.CONCURRENT_TRANSACTIONS
     world.stop(world.leader_of("__transactions"))
@@ -68,7 +68,7 @@ def test_a_new_coordinator_keeps_the_timeout(make_world):
     world.run(20)
     world.stop(world.leader_of("__transactions"))
     world.run(13)
-    assert world.replica(world.leader()).held_at is None
+    assert world.replica(world.leader()).open_transaction_offset is None
 
 
 def test_a_deleted_topic_needs_no_marker(world):
@@ -99,7 +99,7 @@ def test_an_erasure_waits_for_an_open_transaction(world):
     producer.write(b"erased", key=b"secret")
     producer.write(b"kept", key=b"other")
     world.producer("other").write(b"aborted", key=b"other")
-    position = world.at(1, world.replica(1).orders.erase([b"secret"], bytes(16)))
+    position = world.at(1, world.replica(1).orders.erase_keys([b"secret"], bytes(16)))
     assert producer.commit() == OK
     world.run(10)
     assert not world.replica(1).log.records.has_erased(position)

@@ -83,12 +83,12 @@ class FakeGroup:
     def become(self, role: Role, term: int) -> None:
         self.role, self.term = role, Term(term)
         for observer in self.observers:
-            observer.role_changed(role, Term(term), None)
+            observer.on_role_changed(role, Term(term), None)
 
     def commit(self, end: int) -> None:
         self.commit_end = Position(end)
         for observer in self.observers:
-            observer.committed(Position(end))
+            observer.on_commit_advanced(Position(end))
 
 
 class World:

@@ -9,7 +9,7 @@ import random
 import pytest
 
 from jepsen_like.sim.ports.disk import DiskFaults, DiskLatency, DiskOperation, SimDisk
-from replication.ports import Disk, File
+from replication.ports import Disk, DiskFile
 
 
 def as_port(disk: SimDisk) -> Disk:
@@ -17,7 +17,7 @@ def as_port(disk: SimDisk) -> Disk:
     return disk
 
 
-async def synced_file(disk: SimDisk, path: str, data: bytes) -> File:
+async def synced_file(disk: SimDisk, path: str, data: bytes) -> DiskFile:
     """A file whose content and name are durable."""
     file = await as_port(disk).open(path, create=True)
     await file.write(0, [data])

@@ -12,7 +12,7 @@ from jepsen_like.sim.ports.fabric import Fabric, NetworkConditions
 from jepsen_like.sim.ports.network import SimNetwork
 from jepsen_like.sim.ports.scheduler import Scheduler
 from jepsen_like.sim.ports.tls import FOREIGN_CA, Certificates
-from replication.ports import Call, CallFailed, Network, ServerStream, Service, StatusCode
+from replication.ports import CallFailed, IncomingCall, Network, ServerStream, Service, StatusCode
 
 T = TypeVar("T")
 KEEPALIVE_S = 15.0
@@ -40,13 +40,13 @@ class World:
         port: Network = self.server
         self.listener = self.at_server(port.listen("server:1", [service]))
 
-    async def echo(self, _: Call, request: bytes) -> bytes:
+    async def echo(self, _: IncomingCall, request: bytes) -> bytes:
         return b"echo " + request
 
-    async def fail(self, _: Call, request: bytes) -> bytes:
+    async def fail(self, _: IncomingCall, request: bytes) -> bytes:
         raise CallFailed(StatusCode.NOT_FOUND, "no", b"details")
 
-    async def slow(self, _: Call, request: bytes) -> bytes:
+    async def slow(self, _: IncomingCall, request: bytes) -> bytes:
         try:
             await asyncio.sleep(100)
         except asyncio.CancelledError:
@@ -320,7 +320,7 @@ def test_a_defect_of_a_handler_is_reported(world: World) -> None:
         f"{host} {method} {error!r}"
     )
 
-    async def broken(_: Call, request: bytes) -> bytes:
+    async def broken(_: IncomingCall, request: bytes) -> bytes:
         raise KeyError("x")
 
     world.at_server(world.server.listen("server:2", [Service("b", {"B": broken}, {})]))
@@ -333,10 +333,10 @@ def test_a_defect_of_a_handler_is_reported(world: World) -> None:
 def test_who_calls(world: World) -> None:
     """Clients are admitted by their header and miss what is for nodes; nodes are known by id."""
 
-    async def who(call: Call, _: bytes) -> bytes:
+    async def who(call: IncomingCall, _: bytes) -> bytes:
         return f"{call.principal} {call.authorization}".encode()
 
-    async def admit(call: Call) -> str:
+    async def admit(call: IncomingCall) -> str:
         if not call.authorization:
             raise CallFailed(StatusCode.UNAUTHENTICATED, "who?")
         return "ann"

@@ -9,7 +9,11 @@ from pathlib import Path
 
 import pytest
 
-from streamlog.cli.operators.assignments import parse_assignment, read_assignments, to_json
+from streamlog.cli.operators.assignments import (
+    assignments_to_json,
+    parse_assignment,
+    read_assignments,
+)
 from streamlog.client import PartitionAssignment
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 
@@ -33,9 +37,9 @@ def test_what_is_not_of_that_form(text: str) -> None:
 def test_what_is_printed_can_be_read(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A list, or what `cluster rebalance -o json` prints; from a file and from standard input."""
     path = tmp_path / "plan.json"
-    path.write_text(json.dumps(to_json(TWO)))
+    path.write_text(json.dumps(assignments_to_json(TWO)))
     assert read_assignments(str(path)) == TWO
-    printed = json.dumps({"assignments": to_json(TWO), "carried_out": False})
+    printed = json.dumps({"assignments": assignments_to_json(TWO), "carried_out": False})
     monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(printed.encode())))
     assert read_assignments("-") == TWO
 

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 import pytest
 
 from streamlog.cli.operators import waiting
-from streamlog.cli.operators.waiting import advised, wait_until
+from streamlog.cli.operators.waiting import poll_until_done, with_error_advice
 from streamlog.client import ClientError
 from streamlog.model.command_failure import CommandFailed
 
@@ -14,7 +14,7 @@ from streamlog.model.command_failure import CommandFailed
 @pytest.fixture(autouse=True)
 def quick(monkeypatch: pytest.MonkeyPatch) -> None:
     """Looks follow each other at once."""
-    monkeypatch.setattr(waiting, "POLL_S", 0.0)
+    monkeypatch.setattr(waiting, "POLL_INTERVAL_S_MAX", 0.0)
 
 
 async def test_it_waits_until_nothing_is_left() -> None:
@@ -29,11 +29,11 @@ async def test_it_waits_until_nothing_is_left() -> None:
             raise answer
         return answer
 
-    await wait_until(look, timeout_s=None, afterwards="")
+    await poll_until_done(look, timeout_s=None, afterwards="")
     assert next(answers, "all were asked for") == "all were asked for"
     answers = iter([ClientError("no such thing")])
     with pytest.raises(ClientError, match="no such thing"):
-        await wait_until(look, timeout_s=None, afterwards="")
+        await poll_until_done(look, timeout_s=None, afterwards="")
 
 
 async def test_its_patience_ends(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -45,25 +45,25 @@ async def test_its_patience_ends(monkeypatch: pytest.MonkeyPatch) -> None:
         return "3 of 4"
 
     with pytest.raises(CommandFailed) as caught:
-        await wait_until(look, timeout_s=0, afterwards="watch it")
+        await poll_until_done(look, timeout_s=0, afterwards="watch it")
     assert caught.value.message == "not done within 0 s: 3 of 4; watch it"
 
     async def silent() -> str | None:
         raise ClientError("nobody answers", retriable=True)
 
-    monkeypatch.setattr(waiting, "UNANSWERED_S", 0.0)
+    monkeypatch.setattr(waiting, "NO_ANSWER_TIMEOUT_S", 0.0)
     with pytest.raises(ClientError, match="nobody answers"):
-        await wait_until(silent, timeout_s=None, afterwards="")
+        await poll_until_done(silent, timeout_s=None, afterwards="")
 
 
 def test_refusals_end_with_advice() -> None:
     """By reason; an error whose outcome is unknown says that the command may be repeated."""
     with (
         pytest.raises(CommandFailed, match="in use; drain it"),
-        advised(NODE_IN_USE="drain it"),
+        with_error_advice(NODE_IN_USE="drain it"),
     ):
         raise ClientError("in use", reason="NODE_IN_USE")
-    with pytest.raises(CommandFailed, match="run the command again"), advised():
+    with pytest.raises(CommandFailed, match="run the command again"), with_error_advice():
         raise ClientError("no answer", indefinite=True)
-    with pytest.raises(ClientError, match="other"), advised(NODE_IN_USE="drain it"):
+    with pytest.raises(ClientError, match="other"), with_error_advice(NODE_IN_USE="drain it"):
         raise ClientError("other", reason="OTHER")

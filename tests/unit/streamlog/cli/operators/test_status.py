@@ -10,7 +10,7 @@ import pytest
 import typer
 
 from streamlog.cli.operators import status as commands
-from streamlog.cli.output import Output
+from streamlog.cli.output import OutputFormat
 from streamlog.client import (
     Admin,
     ClusterDescription,
@@ -76,12 +76,12 @@ class Nodes:
 
 
 async def status(
-    nodes: Nodes, output: Output, capsys: pytest.CaptureFixture[str]
+    nodes: Nodes, output: OutputFormat, capsys: pytest.CaptureFixture[str]
 ) -> tuple[int, str]:
     """Exit code, and what is printed."""
     code = 0
     try:
-        await commands.status(cast("Admin", nodes), output)
+        await commands.show_cluster_status(cast("Admin", nodes), output)
     except typer.Exit as end:
         code = end.exit_code
     return code, capsys.readouterr().out
@@ -91,7 +91,7 @@ async def test_damage_that_is_not_repaired_is_shown_and_is_not_all_well(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     """By node and partition for people, by range for programs."""
-    code, text = await status(Nodes(), Output.TABLE, capsys)
+    code, text = await status(Nodes(), OutputFormat.TABLE, capsys)
     assert code == 1
     assert (
         "2 topics, 19 partitions, 0 without a leader\n"
@@ -99,7 +99,7 @@ async def test_damage_that_is_not_repaired_is_shown_and_is_not_all_well(
         "node 2 has 4 damaged ranges awaiting repair in the metadata, rides/0, rides/4\n"
     ) in text
     assert text.endswith("what to do: streamlog doctor\n")
-    code, text = await status(Nodes(), Output.JSON, capsys)
+    code, text = await status(Nodes(), OutputFormat.JSON, capsys)
     assert code == 1
     told = json.loads(text)
     assert [node["damaged_ranges"] for node in told["nodes"]] == [0, 4, 0]
@@ -131,10 +131,10 @@ async def test_without_damage_all_is_well(
 ) -> None:
     """Nothing is said of it."""
     sound = Nodes(n2=NodeDamage(2, 0, ()))
-    code, text = await status(sound, Output.TABLE, capsys)
+    code, text = await status(sound, OutputFormat.TABLE, capsys)
     assert code == 0
     assert "damaged" not in text
-    code, text = await status(sound, Output.JSON, capsys)
+    code, text = await status(sound, OutputFormat.JSON, capsys)
     assert (code, json.loads(text)["damage"]) == (0, [])
 
 
@@ -142,10 +142,10 @@ async def test_what_else_is_wrong_with_a_node_is_shown(capsys):
     """By its name for programs, and with what to do for people."""
     full = NodeProblem(2, "disk_full", "the disk is full: make room")
     ailing = Nodes(n2=NodeDamage(2, 0, (), (full,)))
-    code, text = await status(ailing, Output.TABLE, capsys)
+    code, text = await status(ailing, OutputFormat.TABLE, capsys)
     assert code == 1
     assert "under-replicated\nnode 2: the disk is full: make room\n" in text
-    code, text = await status(ailing, Output.JSON, capsys)
+    code, text = await status(ailing, OutputFormat.JSON, capsys)
     assert code == 1
     assert json.loads(text)["problems"] == [
         {"node": 2, "problem": "disk_full", "detail": "the disk is full: make room"}
@@ -157,14 +157,14 @@ async def test_a_live_node_that_does_not_answer_may_have_some(
 ) -> None:
     """It is not told as sound. One that is down is not asked, and is told as down already."""
     silent = Nodes(n2=None)
-    code, text = await status(silent, Output.TABLE, capsys)
+    code, text = await status(silent, OutputFormat.TABLE, capsys)
     assert code == 1
     assert "node 2 does not answer, so its health is unknown\n" in text
-    code, text = await status(silent, Output.JSON, capsys)
+    code, text = await status(silent, OutputFormat.JSON, capsys)
     assert code == 1
     assert [node["damaged_ranges"] for node in json.loads(text)["nodes"]] == [0, None, 0]
     silent.live[1] = False
-    code, text = await status(silent, Output.TABLE, capsys)
+    code, text = await status(silent, OutputFormat.TABLE, capsys)
     assert code == 1
     assert "node 2 (n2) is down" in text
     assert "does not answer" not in text
@@ -174,7 +174,7 @@ async def test_a_certificate_that_is_due_is_warned_of_and_all_is_well(capsys):
     expiry_ms = int(time.time() + 3 * 86_400) * 1_000
     due = NodeSecurity("required", "required", {"clients": "grpc-tls"}, expiry_ms, renewal_due=True)
     nodes = Nodes(n2=NodeDamage(2, 0, (), security=due))
-    await commands.status(cast("Admin", nodes), Output.TABLE)
+    await commands.show_cluster_status(cast("Admin", nodes), OutputFormat.TABLE)
     text, errors = capsys.readouterr()
     assert "2     required  clients=grpc-tls  required" in text
     assert errors.startswith("warning: a certificate of node 2 expires in 3.0 d: streamlog certs")

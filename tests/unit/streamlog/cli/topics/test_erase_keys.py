@@ -4,7 +4,13 @@ import gzip
 
 import pytest
 
-from streamlog.cli.topics.erase_keys import KeyEncoding, Place, places_text, read_keys, tidied
+from streamlog.cli.topics.erase_keys import (
+    KeyEncoding,
+    KeyOrigin,
+    guess_intended_keys,
+    key_origins_text,
+    read_keys,
+)
 from streamlog.model.command_failure import CommandFailed
 
 
@@ -47,12 +53,12 @@ def test_quotes_and_spaces_around_encoded_keys_are_ignored(tmp_path):
     "written", ['"k 1"', "'k 1", "k 1\xa0", "\u200bk 1", "k 1;", "k 1\tAda", '"k 1","A, B"']
 )
 def test_the_intended_key_is_among_the_guesses(written):
-    assert b"k 1" in tidied(written.encode())
-    assert tidied(b"k 1") == tidied(b"\xff") == set()
+    assert b"k 1" in guess_intended_keys(written.encode())
+    assert guess_intended_keys(b"k 1") == guess_intended_keys(b"\xff") == set()
 
 
 def test_every_place_is_listed():
-    lines = [Place(True, number) for number in (*range(1, 901), 902, 904, 905)]
-    assert places_text([*lines, Place(False, 2)]) == (
+    lines = [KeyOrigin(True, number) for number in (*range(1, 901), 902, 904, 905)]
+    assert key_origins_text([*lines, KeyOrigin(False, 2)]) == (
         "--key option 2, and lines 1-900, 902, 904-905 of --keys-from"
     )

@@ -111,7 +111,9 @@ async def test_spaces_in_a_password_file_count_and_a_failed_login_says_so(
 
 @simulated
 async def test_a_node_must_prove_that_it_has_the_credential(world: ClientWorld) -> None:
-    credential = replace(scram.derive(scram.SHA_256, PASSWORD, bytes(32)), server_key=bytes(32))
+    credential = replace(
+        scram.derive_credential(scram.SHA_256, PASSWORD, bytes(32)), server_key=bytes(32)
+    )
     await world.admin.alter_access(put=[User("alice", (credential,))], replace_users=True)
     with pytest.raises(AuthenticationFailed, match="did not prove"):
         await world.client().admin().who_am_i()

@@ -6,7 +6,7 @@ from random import Random
 import pytest
 
 from streamlog.client import DeliveryTimedOut, Quota, RoleMember
-from streamlog.model.access.rules import Usage
+from streamlog.model.access.rules import QuotaKind
 from tests.support.simulated.client_world import simulated
 
 
@@ -60,7 +60,7 @@ async def test_a_group_member_keeps_its_partitions(world):
 
 
 def exhaust_calls(world):
-    world.parts(1).access.quotas.charge("alice", Usage.CALL, 1_000)
+    world.parts(1).access.quotas.charge("alice", QuotaKind.CALL, 1_000)
 
 
 @pytest.mark.long

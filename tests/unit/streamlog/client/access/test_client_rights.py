@@ -27,7 +27,7 @@ from streamlog.client import (
     Worker,
 )
 from streamlog.client.operate.mqtt import MqttOperations
-from streamlog.model.access.rules import RULES, Callers
+from streamlog.model.access.rules import RULES, AllowedCallers
 from tests.support.avro_schemas import FIRST
 from tests.support.simulated.client_world import ClientWorld, simulated
 from tests.support.tiers import tiered
@@ -201,7 +201,10 @@ async def initialize(world: ClientWorld, name: str) -> None:
     """Make a transactional id known to its coordinator."""
     life, routing = world.node(1).life, world.parts(1).transactions.routing
     assert life is not None
-    for work in (routing.locate(name), routing.call(name, lambda at: at.init(name, 1_000, ""))):
+    for work in (
+        routing.locate(name),
+        routing.call(name, lambda at: at.init_producer(name, 1_000, "")),
+    ):
         task = life.loop.create_task(work)
         await asyncio.sleep(3)
         task.result()
@@ -237,7 +240,7 @@ async def test_an_operation_needs_the_grants_of_its_rule_and_no_more(
         "list_subjects",
         "list_transactions",
     }
-    rights = [*rule.needs, *filter(None, [rule.each])]
+    rights = [*rule.permissions, *filter(None, [rule.per_entry_permission])]
     if name in OF_REGISTRY:
         await world.admin.register_schema("s", FIRST)
     if name in OF_ADMIN and "transaction" in name:
@@ -247,7 +250,7 @@ async def test_an_operation_needs_the_grants_of_its_rule_and_no_more(
     if "queue" in name:
         await world.admin.create_queue("g", **OPTIONS["create_queue"])
     if "dead_letters" in name:
-        rights += RULE["ResolveDeadLetters"].needs[1:]
+        rights += RULE["ResolveDeadLetters"].permissions[1:]
         await world.admin.create_queue(
             "g", topic="others", settings={"dead.letter.topic": "orders"}
         )
@@ -262,7 +265,7 @@ async def test_an_operation_needs_the_grants_of_its_rule_and_no_more(
         await attempt(world.client(None))
     if is_list:
         assert await attempt(world.client()) == []
-    elif rights or rule.callers is Callers.NODES:
+    elif rights or rule.callers is AllowedCallers.NODES:
         with pytest.raises(PermissionDenied):
             await attempt(world.client())
     for right in rights:
@@ -270,7 +273,7 @@ async def test_an_operation_needs_the_grants_of_its_rule_and_no_more(
         await world.grant(
             Acl("User:alice", right.operation, kind, NAMES[kind], kind is ResourceType.TOPIC)
         )
-    if rule.callers is not Callers.NODES:
+    if rule.callers is not AllowedCallers.NODES:
         found = await attempt(world.client())
         assert not is_list or len(found) == 1
     assert world.calls.keys() >= {*CALLS[name]}

@@ -24,7 +24,7 @@ UNUSED = "127.0.0.1:1"
 def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     for name in "ba":
-        directory.write_pair(tmp_path / name, pair := authority.make_ca())
+        directory.write_key_and_certificate(tmp_path / name, pair := authority.make_ca())
     for name, content in {
         "locked": pair.key.private_bytes(
             Encoding.PEM, PrivateFormat.PKCS8, BestAvailableEncryption(b"x")
@@ -34,8 +34,8 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         "latin": "MARKERä".encode("latin-1"),
         "huge": b"",
     }.items():
-        files.write(tmp_path / name, content, files.PRIVATE)
-    files.write(tmp_path / "open", b"MARKER", files.PUBLIC)
+        files.write_atomically(tmp_path / name, content, files.PRIVATE_MODE)
+    files.write_atomically(tmp_path / "open", b"MARKER", files.PUBLIC_MODE)
     os.truncate("huge", 5 << 20)
     os.mkfifo("pipe")
 

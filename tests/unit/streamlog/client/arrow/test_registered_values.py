@@ -13,12 +13,12 @@ import pytest
 
 from streamlog.client import RecordUndecodable
 from streamlog.client.arrow import registered_values
-from streamlog.client.arrow.batches import SCHEMA
+from streamlog.client.arrow.batches import RECORD_SCHEMA
 from streamlog.client.arrow.schema_types import FIELDS_MAX
-from streamlog.client.arrow.values import Layout
+from streamlog.client.arrow.values import ArrowLayout
 from streamlog.client.arrow.widening import field_count
 from streamlog.schemas import join_header, parse
-from streamlog.tools.analytics.source import Source
+from streamlog.tools.analytics.source import AnalyticsSource
 
 MOMENT = datetime(2030, 1, 31, 12, 30, 1, 500_000, UTC)
 UUID = "12345678-1234-5678-1234-567812345678"
@@ -56,10 +56,10 @@ def table(*items, keep_invalid=False):
         else:
             values.append(item)
     rows = [{"topic": "t", "partition": 2, "offset": n, "value": v} for n, v in enumerate(values)]
-    batch = pa.RecordBatch.from_pylist(rows, SCHEMA)
+    batch = pa.RecordBatch.from_pylist(rows, RECORD_SCHEMA)
     types, plain, _ = registered_values.infer_type(batch["value"], schemas, pa.struct([]))
-    fields = registered_values.schema_of(reduce(registered_values.widened, types), plain)
-    result = Layout(fields, keep_invalid).apply(batch, schemas)
+    fields = registered_values.schema_of(reduce(registered_values.widen_struct, types), plain)
+    result = ArrowLayout(fields, keep_invalid).convert_batch(batch, schemas)
     result.validate(full=True)
     return result
 
@@ -305,7 +305,9 @@ def test_export_and_query_say_once_that_an_undeclared_field_is_left_out(items, l
     notes: list[str] = []
 
     async def read():
-        source = Source(MagicMock(), MagicMock(), "schema", False, MagicMock(note=notes.append))
+        source = AnalyticsSource(
+            MagicMock(), MagicMock(), "schema", False, MagicMock(note=notes.append)
+        )
         async with source.connect():
             table(*items)
             await asyncio.sleep(0)

@@ -12,7 +12,7 @@ import grpc.aio
 import pytest
 
 from streamlog.client.connections.grpc_transport import GrpcConnector
-from streamlog.client.transport import Channel, ClientStream, TransportError
+from streamlog.client.transport import TransportChannel, TransportError, TransportStream
 
 METHOD = "/test.Service/Talk"
 ASK = "/test.Service/Ask"
@@ -37,7 +37,7 @@ class Node(grpc.GenericRpcHandler):
 
 
 @asynccontextmanager
-async def served(talk: Any) -> AsyncIterator[Channel]:
+async def served(talk: Any) -> AsyncIterator[TransportChannel]:
     server = grpc.aio.server()
     server.add_generic_rpc_handlers((Node(talk),))
     port = server.add_insecure_port("127.0.0.1:0")
@@ -65,7 +65,7 @@ async def listen(requests: Any, context: Any) -> AsyncIterator[bytes]:
     await asyncio.sleep(3600)
 
 
-async def error_of(stream: ClientStream, *, sending: bool) -> TransportError:
+async def error_of(stream: TransportStream, *, sending: bool) -> TransportError:
     while True:
         try:
             await (stream.send(b"x") if sending else stream.receive())
@@ -73,7 +73,7 @@ async def error_of(stream: ClientStream, *, sending: bool) -> TransportError:
             return error
 
 
-async def ended(stream: ClientStream) -> None:
+async def ended(stream: TransportStream) -> None:
     """Wait until gRPC knows that the call is over."""
     async with asyncio.timeout(PATIENCE_S):
         while not stream._call.done():  # type: ignore[attr-defined]

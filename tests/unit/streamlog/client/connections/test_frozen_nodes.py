@@ -160,5 +160,5 @@ async def test_only_a_silent_node_that_is_waited_for_is_pinged(world):
         consumer.assign([("others", 0)])
         await anext(aiter(consumer))
         world.calls.clear()
-        await asyncio.sleep(2 * node_watch.REST_TICKS * node_watch.TICK_S)
+        await asyncio.sleep(2 * node_watch.PING_PAUSE_TICKS * node_watch.TICK_S)
         assert world.calls == {"Handshake": 2}

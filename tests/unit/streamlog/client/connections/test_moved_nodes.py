@@ -15,7 +15,7 @@ import pytest
 
 from streamlog.client.connections import grpc_transport
 from streamlog.client.connections.grpc_transport import GrpcConnector
-from streamlog.client.transport import Channel, TransportError
+from streamlog.client.transport import TransportChannel, TransportError
 from tests.support.fakes.name_server import name_server
 
 NAME = "node-1.test"
@@ -25,7 +25,7 @@ GRPC_LOOKS_AGAIN_S = 30
 """At names, after the last time, unless it is told otherwise."""
 
 
-async def where(channel: Channel) -> str | None:
+async def where(channel: TransportChannel) -> str | None:
     """Which node answers; None: none."""
     try:
         return (await channel.unary(ASK, b"", PATIENCE_S * 1_000)).decode()
@@ -89,7 +89,7 @@ async def test_a_name_that_was_gone_for_long_is_found_when_it_is_back(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """As that of a pod is until the next one is ready: gRPC doubles its pauses up to two minutes."""
-    monkeypatch.setattr(grpc_transport, "RENEW_S", 0)
+    monkeypatch.setattr(grpc_transport, "RECREATE_AFTER_S", 0)
     async with name_server() as names, two_nodes() as (_, port):
         channel = GrpcConnector().connect(names.target(NAME, port))
         for _ in range(5):
@@ -101,7 +101,7 @@ async def test_a_name_that_was_gone_for_long_is_found_when_it_is_back(
 
 async def test_a_channel_in_use_is_not_replaced(monkeypatch: pytest.MonkeyPatch) -> None:
     """Whoever waits on it would be cut off."""
-    monkeypatch.setattr(grpc_transport, "RENEW_S", 0)
+    monkeypatch.setattr(grpc_transport, "RECREATE_AFTER_S", 0)
     released = asyncio.Event()
 
     async def answer(request: bytes, context: Any) -> bytes:

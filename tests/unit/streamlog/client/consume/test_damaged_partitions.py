@@ -9,7 +9,7 @@ import pytest
 from replication.errors import LogCorrupt
 from replication.types import GroupId, Position
 from streamlog.client import DataCorrupt
-from streamlog.partitions.partition import Partition
+from streamlog.partitions.partition import LocalPartition
 from tests.support.simulated.group_consumers import ConsumerWorld, Reader, new_consumer_world
 
 
@@ -28,11 +28,11 @@ def test_a_reader_is_told_of_damage_that_lasts(
     reader = Reader(world, "r1", no_position="earliest")
     assert reader.get(1)[0].value == b"a"
 
-    def damaged(partition: Partition, offset: Position, max_bytes: int) -> bytes:
+    def damaged(partition: LocalPartition, offset: Position, max_bytes: int) -> bytes:
         raise LogCorrupt(GroupId(1), "a segment", "CRC32C is wrong")
 
     with monkeypatch.context() as patch:
-        patch.setattr(Partition, "read_nowait", damaged)
+        patch.setattr(LocalPartition, "read_nowait", damaged)
         world.fill("orders", {0: [b"b"]})
         before = world.scheduler.now
         for _ in range(2):

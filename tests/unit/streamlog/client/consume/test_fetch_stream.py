@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from typing import cast
 
 from streamlog.client.connections.backoff import Backoff
-from streamlog.client.connections.connection import Connection
+from streamlog.client.connections.connection import NodeConnection
 from streamlog.client.connections.node_watch import NodeWatch
 from streamlog.client.consume.fetch_stream import (
     FetchCall,
@@ -78,7 +78,7 @@ async def test_an_answer_to_a_partition_that_came_back_is_not_taken_for_a_new_on
     that answer is of the position before, and would skip records."""
     wire, owner = Wire(), Owner()
     policy = FetchPolicy(response_bytes=1, credit_bytes=100, min_bytes=0, max_wait_ms=0)
-    stream = FetchStream(cast("Connection", wire), owner, policy)
+    stream = FetchStream(cast("NodeConnection", wire), owner, policy)
     before, after = fetched_from(100), fetched_from(61)
     stream.add(before)
     asked = (await wire.sent.get()).partitions[0]

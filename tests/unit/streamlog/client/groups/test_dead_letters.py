@@ -17,7 +17,7 @@ from streamlog.client import (
     TopicUnknown,
     Worker,
 )
-from streamlog.client.groups.worker import Verdict
+from streamlog.client.groups.worker import ErrorAction
 from streamlog.model.dead_letter import dead_letter_headers
 from tests.support.simulated.group_consumers import ConsumerWorld, Reader, new_consumer_world
 
@@ -128,7 +128,7 @@ def test_bad_records_become_dead_letters_as_they_were(world: ConsumerWorld) -> N
 def test_a_function_may_say_what_is_a_dead_letter(world: ConsumerWorld) -> None:
     """At once. A given producer is used as it is, without its serializers, and stays open."""
 
-    def judge(record: ConsumerRecord, error: Exception) -> Verdict:
+    def judge(record: ConsumerRecord, error: Exception) -> ErrorAction:
         return "dead_letter"
 
     reader = Reader(world, "r1", auto_commit_ms=None, value_deserializer=json.loads)

@@ -6,7 +6,7 @@ import pytest
 
 from streamlog.client import BufferFull, ClientError, CommitRefused, OffsetAndMetadata
 from streamlog.client.groups import commits as module
-from streamlog.client.groups.commits import Commit, Commits
+from streamlog.client.groups.commits import OffsetCommitQueue, PendingCommit
 from streamlog.client.records import TopicPartition
 from streamlog.model.errors import Reason
 
@@ -19,9 +19,9 @@ class Queue:
 
     def __init__(self) -> None:
         self.told: list[tuple[str, str]] = []
-        self.commits = Commits()
+        self.commits = OffsetCommitQueue()
 
-    def add(self, name: str, offsets: dict[TopicPartition, int], **options: int) -> Commit:
+    def add(self, name: str, offsets: dict[TopicPartition, int], **options: int) -> PendingCommit:
         return self.commits.add(
             options.get("epoch", 1),
             {IDS[pair]: OffsetAndMetadata(at) for pair, at in offsets.items()},
@@ -30,13 +30,13 @@ class Queue:
             merges=bool(options.get("merges")),
         )
 
-    def send(self) -> Commit:
+    def send(self) -> PendingCommit:
         commit = self.commits.next()
         assert commit is not None
         return commit
 
 
-def offsets_of(commit: Commit) -> dict[int, int]:
+def offsets_of(commit: PendingCommit) -> dict[int, int]:
     return {each.partition: each.offset for each in commit.message()}
 
 
@@ -58,12 +58,12 @@ def test_one_is_on_the_way_at_a_time_in_order() -> None:
     queue.add("second", {A: 2})
     first = queue.send()
     assert queue.commits.next() is None
-    assert queue.commits.answered(first.sequence + 5, None)
+    assert queue.commits.on_response(first.sequence + 5, None)
     assert queue.told == []
-    queue.commits.answered(first.sequence, None)
+    queue.commits.on_response(first.sequence, None)
     second = queue.send()
     assert (offsets_of(first), offsets_of(second)) == ({0: 1}, {0: 2})
-    queue.commits.answered(second.sequence, None)
+    queue.commits.on_response(second.sequence, None)
     assert queue.told == [("first", ""), ("second", "")]
     assert queue.commits.next() is None
 
@@ -80,7 +80,7 @@ def test_what_nobody_waits_for_is_merged_and_the_newest_position_counts() -> Non
     sent: list[tuple[int, dict[int, int]]] = []
     while (commit := queue.commits.next()) is not None:
         sent.append((commit.epoch, offsets_of(commit)))
-        queue.commits.answered(commit.sequence, None)
+        queue.commits.on_response(commit.sequence, None)
     assert sent == [(1, {0: 3, 1: 9}), (1, {0: 4}), (1, {0: 5}), (2, {0: 6})]
     assert [name for name, _ in queue.told] == ["a1", "a2", "a3", "waits", "a5", "other epoch"]
 
@@ -92,12 +92,12 @@ def test_what_is_sent_takes_no_more() -> None:
     queue.add("old", {A: 1}, merges=1)
     sent = queue.send()
     queue.add("new", {A: 2}, merges=1)
-    queue.commits.stream_lost()
+    queue.commits.on_stream_lost()
     again = queue.send()
     assert again is sent
     assert offsets_of(again) == {0: 1}
     assert again.sequence == 2
-    queue.commits.answered(2, None)
+    queue.commits.on_response(2, None)
     assert offsets_of(queue.send()) == {0: 2}
 
 
@@ -106,10 +106,10 @@ def test_a_failure_that_passes_is_tried_again_first() -> None:
     queue = Queue()
     queue.add("first", {A: 1})
     queue.add("second", {A: 2})
-    assert not queue.commits.answered(queue.send().sequence, failure(Reason.REQUEST_TIMED_OUT))
+    assert not queue.commits.on_response(queue.send().sequence, failure(Reason.REQUEST_TIMED_OUT))
     assert queue.told == []
     assert offsets_of(queue.send()) == {0: 1}
-    queue.commits.failed(2, failure(Reason.LEADER_NOT_AVAILABLE))
+    queue.commits.on_retries_exhausted(2, failure(Reason.LEADER_NOT_AVAILABLE))
     assert queue.told == [("first", "LEADER_NOT_AVAILABLE")]
     assert offsets_of(queue.send()) == {0: 2}
 
@@ -117,14 +117,14 @@ def test_a_failure_that_passes_is_tried_again_first() -> None:
 def test_a_refusal_names_its_partitions() -> None:
     """Those that the coordinator named, else all of the commit."""
     errors: list[ClientError | None] = []
-    queue = Commits()
+    queue = OffsetCommitQueue()
     names = {IDS[pair]: pair for pair in (A, B)}
     positions = {key: OffsetAndMetadata(1) for key in names}
     for metadata in ({"partitions": "7/1,8/0"}, {}):
         queue.add(1, positions, names, errors.append, merges=False)
         commit = queue.next()
         assert commit is not None
-        queue.answered(commit.sequence, failure(Reason.STALE_MEMBER_EPOCH, **metadata))
+        queue.on_response(commit.sequence, failure(Reason.STALE_MEMBER_EPOCH, **metadata))
     found = [error.partitions for error in errors if isinstance(error, CommitRefused)]
     assert found == [[B], [A, B]]
 
@@ -135,10 +135,10 @@ def test_the_end_of_the_membership_refuses_everything() -> None:
     queue.add("first", {A: 1})
     queue.add("second", {B: 2}, merges=1)
     queue.send()
-    assert queue.commits.mentions([IDS[B]])
+    assert queue.commits.has_pending_for([IDS[B]])
     queue.commits.refuse_all(failure(Reason.UNKNOWN_MEMBER))
     assert queue.told == [("first", "UNKNOWN_MEMBER"), ("second", "UNKNOWN_MEMBER")]
-    assert not queue.commits.mentions(IDS.values())
+    assert not queue.commits.has_pending_for(IDS.values())
     assert queue.commits.next() is None
 
 
@@ -151,14 +151,14 @@ def test_a_commit_that_nobody_waits_for_any_more() -> None:
     for commit in (sent, waiting):
         queue.commits.abandon(commit)
     assert queue.told == [("waiting", "")]
-    queue.commits.answered(1, None)
+    queue.commits.on_response(1, None)
     assert queue.commits.next() is None
     assert queue.told == [("waiting", ""), ("sent", "")]
 
 
 def test_the_queue_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     """Both by commits and by callers of one; nothing is dropped."""
-    monkeypatch.setattr(module, "WAITING_MAX", 3)
+    monkeypatch.setattr(module, "WAITING_COMMITS_MAX", 3)
     monkeypatch.setattr(module, "CALLBACKS_MAX", 2)
     queue = Queue()
     for number in range(2):
@@ -175,7 +175,7 @@ def test_the_queue_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_a_closed_consumer_leaves_nobody_waiting() -> None:
     """What was sent may be stored or not, what was not is not; both are told at once."""
     told: list[tuple[str, bool]] = []
-    commits = Commits()
+    commits = OffsetCommitQueue()
     for number in (1, 2):
         commits.add(
             1,
@@ -190,5 +190,5 @@ def test_a_closed_consumer_leaves_nobody_waiting() -> None:
     assert sent is not None
     commits.close()
     assert told == [("ClientClosed", True), ("ClientClosed", False)]
-    commits.answered(sent.sequence, None)
+    commits.on_response(sent.sequence, None)
     assert (len(told), commits.next()) == (2, None)

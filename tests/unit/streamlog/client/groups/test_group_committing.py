@@ -7,10 +7,10 @@ from types import SimpleNamespace
 from typing import Any, cast
 
 from streamlog.client import CallPolicy, ClientError, TopicPartition
-from streamlog.client.groups.commits import Commit, Commits
-from streamlog.client.groups.committing import Committing
-from streamlog.client.groups.member import Member
-from streamlog.client.groups.progress import Progress
+from streamlog.client.groups.commits import OffsetCommitQueue, PendingCommit
+from streamlog.client.groups.committing import ConsumerCommitter
+from streamlog.client.groups.member import LocalMemberState
+from streamlog.client.groups.progress import ConsumerProgress
 from streamlog.model.errors import Reason
 from streamlog.v1 import group_service_pb2 as pb
 
@@ -31,18 +31,18 @@ class Part:
     """A member with three partitions, all read up to 5."""
 
     def __init__(self) -> None:
-        self.member = Member(lambda: "m1")
-        self.member.joining(0)
+        self.member = LocalMemberState(lambda: "m1")
+        self.member.on_join_sent(0)
         assignment = pb.MemberAssignment(member_epoch=1)
         for _, number in PAIRS:
             assignment.assigned.add(topic_id=7, topic="t", partition=number, grant_epoch=1)
         self.member.apply_assignment(assignment, 0)
-        self.commits = Commits()
-        self.progress = Progress(cast("Any", None), lambda: True)
+        self.commits = OffsetCommitQueue()
+        self.progress = ConsumerProgress(cast("Any", None), lambda: True)
         for pair in PAIRS:
-            self.progress.begin(pair, 5, None)
+            self.progress.start_partition(pair, 5, None)
         nothing = cast("Any", None)
-        self.committing = Committing(
+        self.committing = ConsumerCommitter(
             "g",
             self.commits,
             self.progress,
@@ -55,7 +55,7 @@ class Part:
         )
         self.committing.member = self.member
 
-    async def sent(self) -> Commit:
+    async def sent(self) -> PendingCommit:
         """The next commit, once it is there."""
         async with asyncio.timeout(60):
             while (commit := self.commits.next()) is None:
@@ -63,36 +63,38 @@ class Part:
         return commit
 
 
-def numbers(commit: Commit) -> list[int]:
+def numbers(commit: PendingCommit) -> list[int]:
     return [number for _, number in commit.offsets]
 
 
 async def test_one_that_was_lost_does_not_cost_the_others_their_positions() -> None:
     """A commit is all or nothing: refused for one partition, it is repeated without it."""
     part = Part()
-    finishing = asyncio.create_task(part.committing.finish(PAIRS, Clock().monotonic_ms() + 60_000))
+    finishing = asyncio.create_task(
+        part.committing.flush_commits(PAIRS, Clock().monotonic_ms() + 60_000)
+    )
     first = await part.sent()
     assert numbers(first) == [0, 1, 2]
     stale = Reason.STALE_MEMBER_EPOCH
-    part.commits.answered(
+    part.commits.on_response(
         first.sequence,
         ClientError("no", reason=stale.name, code=stale.info.code, metadata={"partitions": "7/1"}),
     )
     second = await part.sent()
     assert numbers(second) == [0, 2]
     assert not finishing.done()
-    part.commits.answered(second.sequence, None)
+    part.commits.on_response(second.sequence, None)
     async with asyncio.timeout(60):
         await finishing
-    assert part.progress.uncommitted(PAIRS, handed=False) == {PAIRS[1]: 5}
+    assert part.progress.uncommitted_offsets(PAIRS, handed=False) == {PAIRS[1]: 5}
 
 
 async def test_it_waits_no_longer_than_it_may() -> None:
     """Without an answer the partitions are released all the same."""
     part = Part()
     async with asyncio.timeout(60):
-        await part.committing.finish(PAIRS, Clock().monotonic_ms() + 1)
-    assert part.commits.mentions([(7, 0)])
+        await part.committing.flush_commits(PAIRS, Clock().monotonic_ms() + 1)
+    assert part.commits.has_pending_for([(7, 0)])
 
 
 async def test_positions_of_a_revoked_partition_go_under_the_epoch_they_were_taken_in() -> None:
@@ -108,5 +110,5 @@ async def test_positions_of_a_revoked_partition_go_under_the_epoch_they_were_tak
     for _ in range(2):
         commit = await part.sent()
         found[commit.epoch] = numbers(commit)
-        part.commits.answered(commit.sequence, None)
+        part.commits.on_response(commit.sequence, None)
     assert found == {1: [0], 6: [1, 2]}

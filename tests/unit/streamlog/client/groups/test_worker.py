@@ -12,8 +12,8 @@ import pytest
 
 from streamlog.client.errors import ClientError, WrongUse
 from streamlog.client.groups import worker as module
-from streamlog.client.groups.member import Lease
-from streamlog.client.groups.worker import Verdict, Worker
+from streamlog.client.groups.member import SessionLease
+from streamlog.client.groups.worker import ErrorAction, Worker
 from streamlog.client.records import ConsumerRecord, TopicPartition
 from tests.support.fakes.fake_group_source import FakeGroupSource, pairs, record
 
@@ -291,11 +291,11 @@ async def test_errors_are_judged(is_coroutine: bool, monkeypatch: pytest.MonkeyP
         if each.offset == 1:
             raise ValueError("malformed")
 
-    def judge(each: ConsumerRecord, error: Exception) -> Verdict:
+    def judge(each: ConsumerRecord, error: Exception) -> ErrorAction:
         judged.append((each.offset, str(error)))
         return "retry" if isinstance(error, OSError) else "skip"
 
-    async def judge_slowly(each: ConsumerRecord, error: Exception) -> Verdict:
+    async def judge_slowly(each: ConsumerRecord, error: Exception) -> ErrorAction:
         await asyncio.sleep(0)
         return judge(each, error)
 
@@ -329,7 +329,7 @@ async def test_nothing_begins_while_the_session_is_not_confirmed() -> None:
     """A process that stood still holds records that may be somebody else's: their handlers are
     begun when the session is confirmed, and not at all when the partition was lost."""
     source, handling = FakeGroupSource(), Handling()
-    source.lease = Lease(until_s=0.0)
+    source.lease = SessionLease(until_s=0.0)
     worker = Worker(source, handling, commit_ms=10)
     source.put(record(0, 0), record(1, 0))
     async with working(worker):
@@ -470,7 +470,7 @@ async def test_a_handler_that_was_cancelled_from_within_has_failed() -> None:
         if each.offset == 0:
             raise asyncio.CancelledError
 
-    def skip(each: ConsumerRecord, error: Exception) -> Verdict:
+    def skip(each: ConsumerRecord, error: Exception) -> ErrorAction:
         errors.append(error)
         return "skip"
 

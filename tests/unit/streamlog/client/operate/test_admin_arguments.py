@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from streamlog.client import Admin
-from streamlog.client.arguments import settings, texts
+from streamlog.client.arguments import checked_settings, checked_texts
 from tests.support.fakes.fake_nodes import FakeCluster
 
 
@@ -66,9 +66,9 @@ def test_settings_may_be_numbers() -> None:
     """`config={"retention.ms": 5}` was refused as a "bad argument type for built-in operation"."""
     given = {"retention.ms": 5, "a": True, "b": "7d"}
     assert (
-        settings(given)
-        == settings(list(given.items()))
+        checked_settings(given)
+        == checked_settings(list(given.items()))
         == {"retention.ms": "5", "a": "true", "b": "7d"}
     )
-    assert settings(None) == {}
-    assert texts("unset", "retention.ms") == ["retention.ms"]
+    assert checked_settings(None) == {}
+    assert checked_texts("unset", "retention.ms") == ["retention.ms"]

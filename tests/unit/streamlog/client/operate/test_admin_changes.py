@@ -9,10 +9,10 @@ import pytest
 
 from streamlog.client import Admin, ClientError
 from streamlog.client.transport import (
-    Channel,
-    ClientStream,
     Environment,
+    TransportChannel,
     TransportError,
+    TransportStream,
 )
 from streamlog.v1 import admin_service_pb2 as pb
 from tests.support.fakes.fake_nodes import UNAVAILABLE, Clock, FakeCluster
@@ -26,7 +26,7 @@ class LosesAnswers:
     lost_answers: int
     calls: list[str] = field(default_factory=list)
 
-    def connect(self, address: str) -> Channel:
+    def connect(self, address: str) -> TransportChannel:
         return LossyChannel(self, self.cluster.connect(address))
 
 
@@ -35,7 +35,7 @@ class LossyChannel:
     """To one node."""
 
     network: LosesAnswers
-    inner: Channel
+    inner: TransportChannel
 
     async def unary(self, method: str, request: bytes, timeout_ms: float) -> bytes:
         if "AdminService" not in method:
@@ -45,7 +45,7 @@ class LossyChannel:
             raise TransportError(UNAVAILABLE, "the connection broke")
         return pb.AlterTopicResponse(config={"retention.ms": "5"}).SerializeToString()
 
-    def stream(self, method: str) -> ClientStream:
+    def stream(self, method: str) -> TransportStream:
         return self.inner.stream(method)
 
     async def close(self) -> None:

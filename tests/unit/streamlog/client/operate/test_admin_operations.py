@@ -18,10 +18,10 @@ from streamlog.client import (
     ReplicaCopy,
 )
 from streamlog.client.transport import (
-    Channel,
-    ClientStream,
     Environment,
+    TransportChannel,
     TransportError,
+    TransportStream,
 )
 from streamlog.v1 import admin_service_pb2 as pb
 from streamlog.v1 import log_service_pb2 as log
@@ -42,7 +42,7 @@ class Nodes:
     def __post_init__(self) -> None:
         self.cluster = FakeCluster(*self.answers)
 
-    def connect(self, address: str) -> Channel:
+    def connect(self, address: str) -> TransportChannel:
         return Answering(self, address, self.cluster.connect(address))
 
     def admin(self) -> Admin:
@@ -58,7 +58,7 @@ class Answering:
 
     nodes: Nodes
     address: str
-    inner: Channel
+    inner: TransportChannel
 
     async def unary(self, method: str, request: bytes, timeout_ms: float) -> bytes:
         name = method.rpartition("/")[2]
@@ -71,7 +71,7 @@ class Answering:
         data: bytes = answer.SerializeToString()
         return data
 
-    def stream(self, method: str) -> ClientStream:
+    def stream(self, method: str) -> TransportStream:
         return self.inner.stream(method)
 
     async def close(self) -> None:

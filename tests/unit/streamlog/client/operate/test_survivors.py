@@ -9,7 +9,7 @@ import pytest
 
 from streamlog.client import ClientError, ConnectionLost, Recovery, RecoveryMember, RecoveryNode
 from streamlog.client.operate import survivors
-from streamlog.client.operate.survivors import Survivor, Survivors, find_survivors
+from streamlog.client.operate.survivors import Survivor, SurvivorComparison, find_survivors
 
 
 def plan(
@@ -45,9 +45,9 @@ def test_the_last_term_goes_before_the_end() -> None:
     """The best first; of equals the chosen one."""
     longer = Survivor(5, "n5:1", 6, 91)
     equal = Survivor(6, "n6:1", 5, 100)
-    assert Survivors(TAIL, (NEWER, equal, longer)).ranked() == [longer, NEWER, TAIL, equal]
-    assert Survivors(longer, (TAIL, NEWER, equal)).objections() == []
-    assert Survivors(TAIL, (equal,)).objections() == []
+    assert SurvivorComparison(TAIL, (NEWER, equal, longer)).ranked() == [longer, NEWER, TAIL, equal]
+    assert SurvivorComparison(longer, (TAIL, NEWER, equal)).objections() == []
+    assert SurvivorComparison(TAIL, (equal,)).objections() == []
 
 
 @pytest.mark.parametrize(
@@ -61,7 +61,7 @@ def test_the_last_term_goes_before_the_end() -> None:
 def test_what_can_not_be_said_to_be_worse_is_objected_to(other: Survivor, words: str) -> None:
     """A better one, a node that hears of a majority, or one of an older version; unless it is passed
     over by name."""
-    left = Survivors(TAIL, (other,))
+    left = SurvivorComparison(TAIL, (other,))
     ((better, objection),) = left.objections()
     assert better == other
     assert words in objection
@@ -93,5 +93,5 @@ async def test_every_known_node_is_asked(monkeypatch: pytest.MonkeyPatch) -> Non
     found = await find_survivors(planned, "n3:1", ask)
     assert found.chosen == TAIL
     assert found.others == (NEWER, Survivor(7, "n7:1", 5, 70, "a majority is alive"))
-    assert found.unfit == ((6, "its log is damaged"),)
-    assert found.silent == (1, 2, 8)
+    assert found.unusable_nodes == ((6, "its log is damaged"),)
+    assert found.silent_node_ids == (1, 2, 8)

@@ -51,7 +51,7 @@ async def test_a_worker_finds_the_coordinator_and_makes_no_more_calls(world):
         queue = await working(world, client)
         await handle(world, queue, b"a", b"", None)
         assert not world.calls
-        await asyncio.sleep(2 * consume_stream.IDLE_S)
+        await asyncio.sleep(2 * consume_stream.IDLE_TIMEOUT_S)
         await handle(world, queue, b"b", b"c")
         assert world.calls["Receive"] == 1
 
@@ -60,7 +60,7 @@ async def test_a_worker_finds_the_coordinator_and_makes_no_more_calls(world):
 @simulated
 async def test_a_waiting_worker_is_told_that_its_queue_was_deleted(world, monkeypatch, has_stream):
     if not has_stream:
-        monkeypatch.setattr(consume_stream, "CONSUME", "/streamlog.v1.QueueService/Unknown")
+        monkeypatch.setattr(consume_stream, "CONSUME_METHOD", "/streamlog.v1.QueueService/Unknown")
     async with world.client(None, as_node=True) as client:
         receiving = asyncio.ensure_future((await working(world, client)).receive())
         await asyncio.sleep(0.2)
@@ -72,7 +72,7 @@ async def test_a_waiting_worker_is_told_that_its_queue_was_deleted(world, monkey
 
 @simulated
 async def test_a_worker_goes_on_at_a_node_without_the_stream(world, monkeypatch):
-    monkeypatch.setattr(consume_stream, "CONSUME", "/streamlog.v1.QueueService/Unknown")
+    monkeypatch.setattr(consume_stream, "CONSUME_METHOD", "/streamlog.v1.QueueService/Unknown")
     async with world.client(None, as_node=True) as client:
         await handle(world, await working(world, client), b"a", b"b")
         assert world.calls == {"Receive": 2, "Settle": 2}
@@ -140,7 +140,9 @@ async def test_acknowledgements_that_nobody_awaits_arrive_before_the_close(world
 
 @simulated
 async def test_a_loop_that_awaits_nothing_else_lets_the_event_loop_run(world, monkeypatch):
-    monkeypatch.setattr(prefetcher, "BLOCKED_S", -1)  # No virtual time passes in a blocking call.
+    monkeypatch.setattr(
+        prefetcher, "YIELD_AFTER_S", -1
+    )  # No virtual time passes in a blocking call.
     async with world.client(None, as_node=True) as client:
         queue = await working(world, client, prefetch=10)
         for value in b"abc":

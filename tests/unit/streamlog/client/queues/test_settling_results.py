@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from streamlog.client import ConnectionLost
-from streamlog.client.connections.connection import Connection
+from streamlog.client.connections.connection import NodeConnection
 from streamlog.client.queues.consume_stream import ConsumeStream
 from streamlog.v1 import queue_service_pb2 as pb
 from tests.support.simulated.client_world import simulated
@@ -92,7 +92,7 @@ async def test_an_unawaited_acknowledgement_counts_only_if_it_succeeded(
 @ON_BOTH_PATHS
 @simulated
 async def test_an_acknowledgement_whose_answer_was_lost_succeeds(world, monkeypatch, on_stream):
-    unary, answers = Connection.unary, []
+    unary, answers = NodeConnection.unary, []
 
     async def lose_first_answer(connection, request, *arguments, **options):
         answer = await unary(connection, request, *arguments, **options)
@@ -104,11 +104,11 @@ async def test_an_acknowledgement_whose_answer_was_lost_succeeds(world, monkeypa
 
     def break_stream(stream, response):
         answers.extend(response.results)
-        stream.drop()
+        stream.abort_stream()
 
     async with world.client(None, as_node=True) as client:
         message = await leased(world, client, on_stream=on_stream)
-        monkeypatch.setattr(Connection, "unary", lose_first_answer)
-        monkeypatch.setattr(ConsumeStream, "_take", break_stream)
+        monkeypatch.setattr(NodeConnection, "unary", lose_first_answer)
+        monkeypatch.setattr(ConsumeStream, "_on_response", break_stream)
         assert await message.ack()
         assert answers == [pb.SETTLE_RESULT_OK, pb.SETTLE_RESULT_GONE]

@@ -6,7 +6,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from streamlog.client import CallPolicy, Client, Consumer, DeadLetterFilter, Producer, Queue, Worker
-from streamlog.model.places import read_place
+from streamlog.model.position_specs import parse_position
 from tests.support.simulated.client_world import simulated
 
 NOW_S = 1_800_000_000
@@ -82,7 +82,7 @@ async def test_a_time_in_another_unit_is_refused(world, unit, time):
     with pytest.raises(ValueError, match=words):
         DeadLetterFilter(since=time)
     with pytest.raises(ValueError, match=words):
-        read_place("--from", f"@{time}", 0, lambda moment: moment)
+        parse_position("--from", f"@{time}", 0, lambda moment: moment)
     assert await world.stored() == [b"known"]
 
 

@@ -7,10 +7,10 @@ import pytest
 
 from streamlog.client import ConnectionLost, PermissionDenied, SchemaUnknown
 from streamlog.client.schemas import cache as caching
-from streamlog.client.schemas.cache import REFUSAL_MS, SchemaCache
-from streamlog.client.schemas.decoding import MISSES_MAX, Decoded, LenientDecoder
+from streamlog.client.schemas.cache import ERROR_TTL_MS, SchemaCache
+from streamlog.client.schemas.decoding import FAILED_LOOKUPS_MAX, DecodedValue, LenientDecoder
 from streamlog.cluster import membership_rules
-from streamlog.model.cluster_version import SCHEMA_REGISTRY
+from streamlog.model.cluster_version import VERSION_WITH_SCHEMA_REGISTRY
 from streamlog.schemas import join_header
 from tests.support.avro_schemas import FIRST, MONEY, PRICED, SECOND
 from tests.support.simulated.client_world import simulated
@@ -35,19 +35,19 @@ async def test_concurrent_callers_share_one_fetch_of_a_schema_and_its_references
     await world.admin.delete_subject("a")
     await world.admin.delete_subject("money")
     cache = counted_cache(world)
-    assert cache.cached(2) is None
+    assert cache.get_if_fresh(2) is None
     cancelled = asyncio.create_task(cache.get(2))
     others = asyncio.gather(*(cache.get(2) for _ in range(5)))
     await asyncio.sleep(0)
     cancelled.cancel()
-    assert set(await others) == {cache.cached(2)}
-    assert cache.cached(2).decode(SEVEN) == {"price": {"cents": 7}}
+    assert set(await others) == {cache.get_if_fresh(2)}
+    assert cache.get_if_fresh(2).decode(SEVEN) == {"price": {"cents": 7}}
     assert (world.calls["GetSchema"], world.calls["GetSubjectVersion"]) == (1, 1)
 
 
 @simulated
 async def test_an_entry_expires_but_outlives_the_registry(world, monkeypatch):
-    monkeypatch.setattr(caching, "FRESH_MS", 2_000)
+    monkeypatch.setattr(caching, "SCHEMA_TTL_MS", 2_000)
     admin, cache = world.admin, counted_cache(world)
     await admin.register_schema("a", FIRST)
     await admin.register_schema("b", SECOND)
@@ -57,7 +57,7 @@ async def test_an_entry_expires_but_outlives_the_registry(world, monkeypatch):
     await admin.alter_subject_config("a", mode="IMPORT")
     await admin.import_schema("a", MONEY, 1)
     await asyncio.sleep(2)
-    assert cache.cached(1) is None
+    assert cache.get_if_fresh(1) is None
     assert (await cache.get(1)).decode(SEVEN) == {"cents": 7}
 
     world.cluster.kill(world.node(1), power_cut=True)
@@ -66,7 +66,7 @@ async def test_an_entry_expires_but_outlives_the_registry(world, monkeypatch):
     decoder = LenientDecoder(cache)
     for _ in range(3):
         missing, stale = await shown(decoder, join_header(2, SEVEN), join_header(1, SEVEN))
-        assert stale == Decoded(1, {"cents": 7})
+        assert stale == DecodedValue(1, {"cents": 7})
         assert "did not answer" in missing.problem
     assert world.loop.time() - began < 7
     failures = await asyncio.gather(*(cache.get(2) for _ in range(5)), return_exceptions=True)
@@ -99,8 +99,8 @@ async def test_unknown_and_forbidden_ids_are_remembered_briefly(world):
     (denied,) = await shown(LenientDecoder(cache), join_header(1, SEVEN))
     assert "You may not read schema 1" in denied.problem
     await world.grant(acl("alice", "READ subject a"))
-    await asyncio.sleep(REFUSAL_MS / 1000)
-    assert await shown(LenientDecoder(cache), join_header(1, SEVEN)) == [Decoded(1, {"id": 7})]
+    await asyncio.sleep(ERROR_TTL_MS / 1000)
+    assert await shown(LenientDecoder(cache), join_header(1, SEVEN)) == [DecodedValue(1, {"id": 7})]
 
 
 @simulated
@@ -114,11 +114,11 @@ async def test_the_decoder_explains_what_it_cannot_decode_and_limits_its_calls(w
     *unknown, short, good = await shown(
         decoder, *binary, join_header(1, b""), join_header(1, SEVEN)
     )
-    assert good == Decoded(1, {"id": 7})
+    assert good == DecodedValue(1, {"id": 7})
     assert short.problem.startswith("The payload does not match schema 1. The field 'id'")
     assert unknown[0].problem == "The registry has no schema with the id 1000."
     assert "not looked up" in unknown[-1].problem
-    assert world.calls["GetSchema"] == 1 + MISSES_MAX
+    assert world.calls["GetSchema"] == 1 + FAILED_LOOKUPS_MAX
 
 
 @simulated
@@ -140,7 +140,7 @@ async def test_reading_creates_no_registry(world):
 
 @pytest.fixture
 def old_cluster(monkeypatch):
-    monkeypatch.setattr(membership_rules, "NEWEST", SCHEMA_REGISTRY - 1)
+    monkeypatch.setattr(membership_rules, "NEWEST_VERSION", VERSION_WITH_SCHEMA_REGISTRY - 1)
 
 
 def test_an_old_cluster_has_no_schema_records(old_cluster, world):

@@ -18,8 +18,8 @@ import pydantic
 import pytest
 from pydantic import AliasChoices, AliasPath
 
-from streamlog.client.schemas.derivation import derive
-from streamlog.client.schemas.objects import Builder, plain
+from streamlog.client.schemas.derivation import derive_schema
+from streamlog.client.schemas.objects import ObjectBuilder, to_plain_value
 from streamlog.client.schemas.shapes import shape_of
 from streamlog.schemas import Compatibility, InvalidPayload, incompatibilities, parse
 
@@ -102,13 +102,13 @@ def cls(*fields):
 
 
 def schema_of(annotation, kind):
-    return parse(kind, derive(annotation, kind))
+    return parse(kind, derive_schema(annotation, kind))
 
 
 def passed(value, written_as, read_as, kind):
     schema = schema_of(written_as, kind)
-    decoded = schema.decode(schema.encode(plain(value)), native=True)
-    return Builder(is_json=kind == "JSON").build(shape_of(read_as), decoded)
+    decoded = schema.decode(schema.encode(to_plain_value(value)), native=True)
+    return ObjectBuilder(is_json=kind == "JSON").build(shape_of(read_as), decoded)
 
 
 def an_order():
@@ -126,25 +126,25 @@ def test_every_supported_type_survives(kind):
     friend = Person(fullName="Bo", born=NOON, photo=b"\xff", line=Line(Sku("a")))
     person = Person(fullName="Al", born=NOON, friends=[friend], colour=Colour.GREEN)
     assert passed(person, Person, Person, kind) == person
-    assert "fullName" in derive(Person, kind)
-    assert "secret" not in derive(Person, kind)
+    assert "fullName" in derive_schema(Person, kind)
+    assert "secret" not in derive_schema(Person, kind)
     for annotation, value in ((str, "a"), (UUID, order.id), (list[Line], order.lines)):
         assert passed(value, annotation, annotation, kind) == value
 
 
 def test_other_libraries_accept_the_schemas_and_the_payloads():
-    order = plain(an_order())
+    order = to_plain_value(an_order())
     payload = schema_of(Order, "AVRO").encode(order)
-    reader = avro.io.DatumReader(avro.schema.parse(derive(Order, "AVRO")))
+    reader = avro.io.DatumReader(avro.schema.parse(derive_schema(Order, "AVRO")))
     read: Any = reader.read(avro.io.BinaryDecoder(io.BytesIO(payload)))
     assert all(read[name] == order[name] for name in ("at", "day", "price", "stock", "colour"))
     payload = schema_of(Order, "JSON").encode(order)
-    jsonschema.validate(json.loads(payload), json.loads(derive(Order, "JSON")))
+    jsonschema.validate(json.loads(payload), json.loads(derive_schema(Order, "JSON")))
 
 
 def test_a_literal_field_selects_the_branch_that_other_readers_see():
     cat, dog = (make_dataclass(name, [("kind", Literal[name])]) for name in ("Cat", "Dog"))
-    assert schema_of(cat | dog, "AVRO").encode(plain(dog("Dog"))) == b"\x02\x00"
+    assert schema_of(cat | dog, "AVRO").encode(to_plain_value(dog("Dog"))) == b"\x02\x00"
     assert passed(dog("Dog"), cat | dog, cat | dog, "AVRO") == dog("Dog")
 
 
@@ -152,7 +152,7 @@ def test_avro_defaults_have_the_values_of_the_class():
     order = Order(uuid4(), [], Line(Sku("a")), None)
     given = {"id": order.id, "lines": [], "either": order.either, "token": order.token}
     assert passed(given, Order, Order, "AVRO") == order
-    fields = {each["name"]: each for each in json.loads(derive(Order, "AVRO"))["fields"]}
+    fields = {each["name"]: each for each in json.loads(derive_schema(Order, "AVRO"))["fields"]}
     assert fields["mixed"]["type"] == ["string", "null", "long"]
     assert "default" not in fields["token"]
 
@@ -183,7 +183,7 @@ def test_versions_read_each_other_and_the_registry_would_accept_the_change(kind)
 )
 def test_a_value_that_does_not_fit_names_its_field(read_as, value, words):
     with pytest.raises(InvalidPayload, match=words):
-        Builder(is_json=False).build(shape_of(read_as), value)
+        ObjectBuilder(is_json=False).build(shape_of(read_as), value)
 
 
 @pytest.mark.parametrize(
@@ -206,14 +206,14 @@ def test_a_value_that_does_not_fit_names_its_field(read_as, value, words):
 )
 def test_a_class_without_a_schema_is_refused(annotation, words):
     with pytest.raises(TypeError, match=words):
-        derive(annotation, "AVRO")
+        derive_schema(annotation, "AVRO")
 
 
 def test_a_value_that_contains_itself_is_refused():
     order = an_order()
     order.parent = order
     with pytest.raises(InvalidPayload, match="nested deeper"):
-        plain(order)
+        to_plain_value(order)
 
 
 def test_the_client_imports_the_formats_late_and_pydantic_never():

@@ -23,7 +23,7 @@ from streamlog.client import (
     Worker,
     WrongUse,
 )
-from streamlog.client.schemas.cache import REFUSAL_MS
+from streamlog.client.schemas.cache import ERROR_TTL_MS
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.registry import service
 from streamlog.schemas import join_header
@@ -63,7 +63,7 @@ def refuse_fetches(monkeypatch):
     async def refuse(*_):
         raise StreamlogError(Reason.OVERLOADED, "busy", retry_after_ms=1_000)
 
-    monkeypatch.setitem(service._ANSWERS, "GetSchema", refuse)
+    monkeypatch.setitem(service._HANDLERS, "GetSchema", refuse)
 
 
 @simulated
@@ -167,7 +167,7 @@ async def test_a_denied_consumer_stays_at_the_record(world):
         with pytest.raises(PermissionDenied):
             await consumer.getone()
     await world.grant(acl("alice", "READ subject b"))
-    await asyncio.sleep(REFUSAL_MS / 1000)
+    await asyncio.sleep(ERROR_TTL_MS / 1000)
     assert (await consumer.getone()).value == Order(2)
 
 

@@ -71,7 +71,7 @@ async def test_a_short_outage_needs_no_rebuild(world, rebuilds):
     await compacted_to(world, b"a")
     world.fabric.unblock_all()
     await table.catch_up()
-    assert (table, table._reader.gaps, rebuilds()) == ({}, 1, [])
+    assert (table, table._reader.gap_count, rebuilds()) == ({}, 1, [])
 
 
 def hold_back(monkeypatch, key):
@@ -126,7 +126,7 @@ async def test_an_acknowledged_value_is_not_lost_to_a_newer_one(world, monkeypat
     await world.write((b"x", b"1"))
     await world.write((b"a", b"2"))
     await compacted_to(world, b"a", b"stop", b"x")
-    monkeypatch.setattr("streamlog.client.tables.reader.RECORDS_AT_ONCE", 1)
+    monkeypatch.setattr("streamlog.client.tables.reader.RECORDS_PER_YIELD", 1)
     on_records, (reader,) = readers[0]._on_records, readers
 
     def slowly(records, partitions):
@@ -209,7 +209,7 @@ async def test_catching_up_fails_while_the_leader_refuses_readers(world, monkeyp
     await compacted_to(world, b"a")
     table = world.reader.table(TOPIC)
     with monkeypatch.context() as patch:
-        patch.setattr(StoredRecords, "serves", lambda *_: False)
+        patch.setattr(StoredRecords, "may_serve", lambda *_: False)
         with pytest.raises(ClientError, match="must catch up with its compaction"):
             await table.catch_up(timeout_ms=60_000)
         assert table.last_error is not None

@@ -14,7 +14,7 @@ from streamlog.client import (
     TopicUnknown,
     WrongUse,
 )
-from streamlog.client.tables.contents import ENTRY_BYTES
+from streamlog.client.tables.contents import ENTRY_OVERHEAD_BYTES
 from tests.support.simulated.client_world import simulated
 from tests.support.simulated.table_world import TOPIC, until, waiting_changes
 
@@ -161,7 +161,7 @@ async def test_an_undecodable_value_affects_only_its_key(world):
 async def test_it_fails_at_its_size_limit(world):
     """Replaced and deleted keys do not count."""
     await world.create(partitions=2)
-    size = ENTRY_BYTES + 2
+    size = ENTRY_OVERHEAD_BYTES + 2
     table = await world.table(max_bytes=2 * size)
     watch = table.watch(b"d")
     await world.write((b"a", b"1"), (b"b", b"1"), (b"a", b"2"), (b"b", None))

@@ -11,7 +11,7 @@ import pytest
 
 from streamlog.client import Client, ConsumerRecord, RecordUndecodable, TransactionAborted
 from streamlog.client.log import LOG
-from streamlog.client.transactions.results import Results
+from streamlog.client.transactions.results import PipelineResults
 from tests.support.simulated.client_world import simulated
 from tests.support.simulated.transactional_clients import take
 from tests.support.tiers import tiered
@@ -179,8 +179,8 @@ async def test_a_function_that_never_awaits_lets_other_tasks_run():
     async with Client("127.0.0.1:1") as client:
         pipeline = client.pipeline("in", "out", blocking, group="pay")
         asyncio.get_running_loop().call_soon(turns.append, "heartbeat")
-        await pipeline._apply(
-            Results([ConsumerRecord("in", 0, 0, 0, None, None, ())] * 2, None, None)
+        await pipeline._apply_function(
+            PipelineResults([ConsumerRecord("in", 0, 0, 0, None, None, ())] * 2, None, None)
         )
     assert seen[-1] == 1
 

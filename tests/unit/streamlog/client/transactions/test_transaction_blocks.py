@@ -320,7 +320,9 @@ async def expire(world, monkeypatch):
         patch.setattr(machine, "is_expired", lambda *_: True)
         life, routing = world.node(1).life, world.parts(1).transactions.routing
         life.loop.create_task(
-            routing.call("payer", lambda at: at.execute(machine.Expire("payer", 0, 0)))
+            routing.call(
+                "payer", lambda at: at.execute(machine.ExpireTransactionalId("payer", 0, 0))
+            )
         )
         await asyncio.sleep(1)
 

@@ -5,10 +5,10 @@ from random import Random
 
 import pytest
 
-from streamlog.client.queues.bindings import to_message
-from streamlog.gateways.pubsub.filters import ALTERNATIVES_MAX, FILTER_BYTES_MAX, bindings_of
-from streamlog.model.record_filter import passes
-from streamlog.queues.core.definition import BINDINGS_MAX, checked
+from streamlog.client.queues.bindings import binding_to_proto
+from streamlog.gateways.pubsub.filters import ALTERNATIVES_MAX, FILTER_BYTES_MAX, filter_to_bindings
+from streamlog.model.record_filter import passes_filter
+from streamlog.queues.core.definition import BINDINGS_MAX, validated_definition
 from streamlog.v1.queue_service_pb2 import QueueDefinition
 from streamlog.v1.record_pb2 import Record
 from tests.support.tiers import tiered
@@ -22,11 +22,13 @@ MESSAGES = [
 
 def selected(text, messages):
     """Return the messages that a node would put into the queue, whose definition it must accept."""
-    queue = checked(QueueDefinition(bindings=map(to_message, bindings_of("t", text))))
+    queue = validated_definition(
+        QueueDefinition(bindings=map(binding_to_proto, filter_to_bindings("t", text)))
+    )
 
     def is_taken(message):
         record = Record(headers=[{"name": k, "value": v.encode()} for k, v in message.items()])
-        return any(passes(each.filter, record) for each in queue.bindings)
+        return any(passes_filter(each.filter, record) for each in queue.bindings)
 
     return list(filter(is_taken, messages))
 
@@ -113,13 +115,13 @@ def test_spellings(text, message):
 )
 def test_mistakes_are_explained(text, advice):
     with pytest.raises(ValueError, match=advice):
-        bindings_of("t", text)
+        filter_to_bindings("t", text)
 
 
 def test_the_limit_on_alternatives_is_that_of_a_queue():
     def of(groups):
         either = (" OR ".join(f"attributes:{key}" for key in each) for each in groups.split())
-        return bindings_of("t", " AND ".join(f"({each})" for each in either))
+        return filter_to_bindings("t", " AND ".join(f"({each})" for each in either))
 
     assert len(of("abcdefghijklmnop")) == 1
     assert len(of("ab cd ef gh ij kl mn")) == ALTERNATIVES_MAX == BINDINGS_MAX

@@ -6,7 +6,7 @@ import pytest
 from grpc.aio import AbortError
 
 from streamlog.client import ClientError, Security
-from streamlog.gateways.pubsub.logins import Clients
+from streamlog.gateways.pubsub.logins import PubSubClients
 from tests.support.simulated.client_world import simulated
 from tests.unit.streamlog.gateways.registry import test_registry_gateway
 
@@ -25,13 +25,13 @@ class Context:
 
 
 async def call(clients):
-    async with clients.of(Context()) as client:
+    async with clients.use_client(Context()) as client:
         await client.admin().who_am_i()
 
 
 @simulated
 async def test_a_jwt_works_until_it_expires(world):
-    clients = Clients(lambda token: world.client(Security(token=token)), logins=True)
+    clients = PubSubClients(lambda token: world.client(Security(token=token)), logins=True)
     await call(clients)
     await asyncio.sleep(25)
     with pytest.raises(ClientError):
@@ -43,7 +43,7 @@ async def test_a_jwt_works_until_it_expires(world):
 
 @simulated
 async def test_only_users_are_served_even_if_the_cluster_serves_anybody(world):
-    clients = Clients(lambda _: world.client(Security(), as_node=True), logins=True)
+    clients = PubSubClients(lambda _: world.client(Security(), as_node=True), logins=True)
     with pytest.raises(AbortError, match="does not have authentication"):
         await call(clients)
     await clients.aclose()

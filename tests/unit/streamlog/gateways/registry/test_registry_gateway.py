@@ -10,9 +10,9 @@ from jepsen_like.sim.ports.scheduler import silence
 from streamlog.client import ClientError, ConnectionLost, Security
 from streamlog.gateways import logins
 from streamlog.gateways.registry import application
-from streamlog.gateways.registry.application import Application
+from streamlog.gateways.registry.application import RegistryApplication
 from streamlog.gateways.registry.errors import as_rest_error
-from streamlog.gateways.registry.logins import Logins
+from streamlog.gateways.registry.logins import RegistryLogins
 from streamlog.model.errors import Reason
 from tests.support.simulated.client_world import PASSWORD, ClientWorld, simulated
 
@@ -42,8 +42,8 @@ class Gateway:
             self.clients.append(admin)
             return admin
 
-        self.logins = Logins(Security(), connect)
-        self.application = Application(self.logins, anonymous)
+        self.logins = RegistryLogins(Security(), connect)
+        self.application = RegistryApplication(self.logins, anonymous)
 
     async def status(self, authorization="", method="GET", path="/subjects", **options):
         transport = httpx.ASGITransport(self.application)
@@ -71,7 +71,7 @@ async def test_a_login_is_kept_and_wrong_ones_displace_nothing(world, monkeypatc
 async def test_a_displaced_client_is_closed_after_its_last_request(world, monkeypatch):
     monkeypatch.setattr(logins, "CLIENTS_MAX", 1)
     gateway = Gateway(world)
-    async with gateway.logins.of(basic("alice"), "") as login:
+    async with gateway.logins.use_login(basic("alice"), "") as login:
         assert await gateway.status(basic("admin")) == 200
         assert gateway.closed == []
     assert gateway.closed == [login.client]
@@ -83,7 +83,7 @@ async def test_a_displaced_client_is_closed_after_its_last_request(world, monkey
 @simulated
 async def test_logins_and_bodies_in_progress_are_bounded(world, monkeypatch):
     monkeypatch.setattr(logins, "NEW_LOGINS_MAX", 2)
-    monkeypatch.setattr(application, "HELD_BYTES_MAX", 100)
+    monkeypatch.setattr(application, "BUFFERED_BYTES_MAX", 100)
     gateway = Gateway(world)
     attempts = (gateway.status(basic("alice", "wrong")) for _ in range(3))
     assert sorted(await asyncio.gather(*attempts)) == [401, 401, 429]
@@ -116,7 +116,7 @@ async def test_a_jwt_works_until_it_expires(world):
 def test_an_open_outcome_is_never_a_client_error():
     for reason in Reason:
         error = as_rest_error(ClientError("why", reason=reason.name, indefinite=True))
-        assert (error.code, error.code.status) == (50002, 500)
+        assert (error.code, error.code.http_status) == (50002, 500)
 
 
 @simulated

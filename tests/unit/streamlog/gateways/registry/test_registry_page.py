@@ -3,7 +3,7 @@
 import re
 from pathlib import Path
 
-from streamlog.gateways.registry.errors import Code
+from streamlog.gateways.registry.errors import ConfluentErrorCode
 from streamlog.gateways.registry.routes import ROUTES
 
 PAGE = Path(__file__).parents[5] / "docs" / "developers" / "schema-registry.md"
@@ -17,4 +17,4 @@ def test_every_path_is_listed_with_its_methods():
 
 def test_every_code_is_listed():
     cells = re.findall(r"^\| ([\d, ]+) \|", PAGE.read_text(), re.MULTILINE)
-    assert sorted(map(int, ", ".join(cells).split(", "))) == sorted(Code)
+    assert sorted(map(int, ", ".join(cells).split(", "))) == sorted(ConfluentErrorCode)

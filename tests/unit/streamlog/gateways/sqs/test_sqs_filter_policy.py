@@ -5,8 +5,8 @@ import json
 import pytest
 
 from streamlog.gateways.sqs.errors import AwsError
-from streamlog.gateways.sqs.filter_policy import compiled, values_of
-from streamlog.gateways.sqs.messages import Attribute
+from streamlog.gateways.sqs.filter_policy import attribute_values, compile_policy
+from streamlog.gateways.sqs.messages import MessageAttribute
 
 
 @pytest.mark.parametrize(
@@ -29,12 +29,12 @@ from streamlog.gateways.sqs.messages import Attribute
     ],
 )
 def test_a_condition(condition, passing, failing):
-    test = compiled(json.dumps({"k": [condition]}), on_body=True)
+    test = compile_policy(json.dumps({"k": [condition]}), on_body=True)
     assert [value for value in passing + failing if test({"k": value})] == passing
 
 
 def test_nested_keys_and_alternatives():
-    test = compiled(
+    test = compile_policy(
         '{"a": {"b": [1], "$or": [{"c": [1]}, {"d": [{"exists": false}]}]}}', on_body=True
     )
     assert test({"a": [{"b": 2}, {"b": 1, "c": 1, "d": 1}]})
@@ -44,8 +44,8 @@ def test_nested_keys_and_alternatives():
 
 def test_attributes_have_the_values_of_their_types():
     types = "String", "Number.int", "String.Array", "Binary"
-    attributes = {each: Attribute(each, b"1") for each in types}
-    assert values_of(attributes) == {"String": "1", "Number.int": 1, "String.Array": 1}
+    attributes = {each: MessageAttribute(each, b"1") for each in types}
+    assert attribute_values(attributes) == {"String": "1", "Number.int": 1, "String.Array": 1}
 
 
 @pytest.mark.parametrize(
@@ -70,9 +70,9 @@ def test_attributes_have_the_values_of_their_types():
 )
 def test_a_policy_is_refused(policy, words):
     with pytest.raises(AwsError, match=words):
-        compiled(json.dumps(policy), on_body=True)
+        compile_policy(json.dumps(policy), on_body=True)
 
 
 def test_attributes_are_not_nested():
     with pytest.raises(AwsError, match="does not support nested"):
-        compiled('{"a": {"b": [1]}}', on_body=False)
+        compile_policy('{"a": {"b": [1]}}', on_body=False)

@@ -14,7 +14,7 @@ from streamlog.client import Client
 from streamlog.gateways import log
 from streamlog.gateways.sqs import application
 from streamlog.gateways.sqs.errors import AwsError
-from streamlog.gateways.sqs.keys import Keys, read_keys
+from streamlog.gateways.sqs.keys import GatewayKeys, read_keys
 from streamlog.gateways.sqs.protocols import decode_form
 from tests.support.patience import PATIENCE_S
 
@@ -39,13 +39,13 @@ async def start():
         async def run(keys, connections_max):
             async with (
                 aclosing(keys),
-                aclosing(application.Application(keys)) as gateway,
-                server.serving(gateway, listener, None, connections_max),
+                aclosing(application.SqsApplication(keys)) as gateway,
+                server.serving_asgi(gateway, listener, None, connections_max),
             ):
                 await asyncio.Event().wait()
 
         def serve(keys_file=None, connections_max=10):
-            keys = Keys(keys_file, lambda _: Client(f"127.0.0.1:{deaf.getsockname()[1]}"))
+            keys = GatewayKeys(keys_file, lambda _: Client(f"127.0.0.1:{deaf.getsockname()[1]}"))
             started.append(asyncio.create_task(run(keys, connections_max)))
             return lambda data: connect(listener.getsockname()[1], data)
 
@@ -88,7 +88,9 @@ async def test_a_bad_request_is_told_why(start, data, words):
     assert words in await rest(await start()(data))
 
 
-@pytest.mark.parametrize(("limit", "status"), [("BODY_BYTES_MAX", 413), ("HELD_BYTES_MAX", 503)])
+@pytest.mark.parametrize(
+    ("limit", "status"), [("BODY_BYTES_MAX", 413), ("BUFFERED_BYTES_MAX", 503)]
+)
 async def test_bodies_are_bounded_and_their_room_comes_back(start, monkeypatch, limit, status):
     monkeypatch.setattr(application, limit, 100)
     send = start()
@@ -99,23 +101,23 @@ async def test_bodies_are_bounded_and_their_room_comes_back(start, monkeypatch, 
 
 @pytest.mark.parametrize("data", [b"", b"POST / HTTP/1.1\r\n", post(b"xx")[:-1]])
 async def test_a_slow_client_is_cut_off(start, monkeypatch, data):
-    monkeypatch.setattr(server, "REQUEST_S", 0.1)
+    monkeypatch.setattr(server, "REQUEST_TIMEOUT_S", 0.1)
     assert await rest(await start()(data)) == ""
 
 
 async def test_a_slow_answer_is_not(start, monkeypatch):
     async def slow(_):
-        monkeypatch.setattr(server, "REQUEST_S", 0.01)
+        monkeypatch.setattr(server, "REQUEST_TIMEOUT_S", 0.01)
         await asyncio.sleep(1.2)
         return {"Answer": 42}
 
-    monkeypatch.setattr(server, "REQUEST_S", 1)
+    monkeypatch.setattr(server, "REQUEST_TIMEOUT_S", 1)
     monkeypatch.setitem(application.ACTIONS["sqs"], "CreateQueue", slow)
     assert "42" in await rest(await start()(post(b"{}", JSON)))
 
 
 async def test_idle_connections_make_room_for_a_new_caller(start, monkeypatch):
-    monkeypatch.setattr(server, "REQUEST_S", 2 * PATIENCE_S)
+    monkeypatch.setattr(server, "REQUEST_TIMEOUT_S", 2 * PATIENCE_S)
     send = start(connections_max=2)
     health = b"GET /health HTTP/1.1\r\nHost: x\r\n\r\n"
     await (oldest := await send(health)).readuntil(b"ok\n")
@@ -131,7 +133,7 @@ async def test_connections_that_are_being_served_stay_and_are_bounded(start, mon
         return {"Answer": 42}
 
     began, may_end = asyncio.Event(), asyncio.Event()
-    monkeypatch.setattr(server, "REQUEST_S", 2 * PATIENCE_S)
+    monkeypatch.setattr(server, "REQUEST_TIMEOUT_S", 2 * PATIENCE_S)
     monkeypatch.setitem(application.ACTIONS["sqs"], "CreateQueue", slow)
     send = start(connections_max=1)
     first = await send(post(b"{}", JSON))
@@ -171,7 +173,7 @@ async def test_a_refused_signature_is_logged_with_its_address_and_without_secret
 
 
 def test_a_flood_neither_fills_the_log_nor_hides_another_address(capsys):
-    events = log.Log()
+    events = log.GatewayLog()
     for number in range(1_000):
         events.warn("login_refused", "one", key_id=str(number))
     events.warn("login_refused", "other", address="other")
@@ -179,7 +181,7 @@ def test_a_flood_neither_fills_the_log_nor_hides_another_address(capsys):
         events.warn("login_refused", str(number), address=str(number))
     events.flush()
     lines = [json.loads(line) for line in capsys.readouterr().err.splitlines()]
-    assert len(lines) <= log.DISTINCT_MAX + log.SOURCES_MAX + 2
+    assert len(lines) <= log.LINES_PER_SOURCE_MAX + log.SOURCES_MAX + 2
     assert any(each.get("address") == "other" for each in lines)
     assert sum(each.get("repeated", 1) for each in lines) == 2_001
 

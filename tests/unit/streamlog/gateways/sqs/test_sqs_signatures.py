@@ -9,7 +9,7 @@ from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 
 from streamlog.gateways.sqs.errors import AwsError
-from streamlog.gateways.sqs.signatures import Signed, parse, verify
+from streamlog.gateways.sqs.signatures import SignedRequest, parse_authorization, verify
 
 TARGET = b"x-amz-target", b"AmazonSQS.SendMessage"
 
@@ -22,7 +22,7 @@ def signed(url="http://127.0.0.1/", **headers):
         for k, v in [*request.headers.items(), ("host", "127.0.0.1")]
     ]
     parts = urlsplit(url.encode())
-    return parse(request.headers["Authorization"]), Signed(
+    return parse_authorization(request.headers["Authorization"]), SignedRequest(
         "POST", parts.path, parts.query, sent, b"body"
     )
 

@@ -7,7 +7,7 @@ import pytest
 from streamlog.client import AccessChange
 from streamlog.model.access.checks import check_entry
 from streamlog.model.access.entries import Acl, Operation, ResourceType
-from streamlog.model.access.policy import Policy
+from streamlog.model.access.policy import AccessPolicy
 from streamlog.model.errors import StreamlogError
 
 READ, KIND = Operation.READ, ResourceType.MQTT_TOPIC
@@ -23,7 +23,7 @@ def acl(name, prefixed=False, deny=False):
 
 
 def allows(acls, name, prefixed=False):
-    return Policy(acls).decide(["User:ann"], READ, KIND, name, prefixed=prefixed).allowed
+    return AccessPolicy(acls).decide(["User:ann"], READ, KIND, name, prefixed=prefixed).allowed
 
 
 def topics_of(name, prefixed):

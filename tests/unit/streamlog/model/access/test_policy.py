@@ -9,8 +9,14 @@ import pytest
 
 from consumer_groups.patterns import literal_prefixes
 from contract.pages.permissions import render
-from streamlog.model.access.entries import OPERATIONS, Acl, Operation, ResourceType, RoleMember
-from streamlog.model.access.policy import Policy
+from streamlog.model.access.entries import (
+    OPERATIONS_BY_RESOURCE_TYPE,
+    Acl,
+    Operation,
+    ResourceType,
+    RoleMember,
+)
+from streamlog.model.access.policy import AccessPolicy
 
 TOPIC = ResourceType.TOPIC
 NAMES = ["".join(each) for length in (1, 2, 3) for each in product("abc", repeat=length)]
@@ -45,9 +51,9 @@ def test_a_denial_wins_and_silence_is_a_no():
             )
             for _ in range(seed % 25)
         ]
-        policy = Policy([*acls, RoleMember("r", "a"), RoleMember("a", "r")])
+        policy = AccessPolicy([*acls, RoleMember("r", "a"), RoleMember("a", "r")])
         principals = policy.principals_of("a")
-        for operation in OPERATIONS[TOPIC]:
+        for operation in OPERATIONS_BY_RESOURCE_TYPE[TOPIC]:
             expected = {name: is_allowed(acls, operation, name) for name in NAMES}
             for name in NAMES:
                 assert (
@@ -81,5 +87,5 @@ def test_no_wildcard_shows_a_topic_with_the_data_of_other_resources(topic):
         ("_", True, False),
         (topic, False, True),
     ]:
-        policy = Policy([Acl("User:a", Operation.ALL, TOPIC, name, prefixed)])
+        policy = AccessPolicy([Acl("User:a", Operation.ALL, TOPIC, name, prefixed)])
         assert policy.decide(OWN, Operation.READ, TOPIC, topic).allowed == allowed

@@ -23,9 +23,9 @@ def new_client():
 
 def test_the_client_says_what_the_rfc_does_and_checks_the_node():
     client = new_client()
-    assert client.first == CLIENT_FIRST
-    salted = scram.salted_password(scram.SHA_256, "pencil", *client.challenge(SERVER_FIRST))
-    assert client.final(salted) == CLIENT_FINAL
+    assert client.first_message == CLIENT_FIRST
+    salted = scram.salted_password(scram.SHA_256, "pencil", *client.read_challenge(SERVER_FIRST))
+    assert client.final_message(salted) == CLIENT_FINAL
     client.verify(SERVER_FINAL)
     with pytest.raises(scram.ScramFailed):
         client.verify(SERVER_FINAL.replace(b"6", b"7"))
@@ -35,14 +35,17 @@ def test_the_node_says_what_the_rfc_does(monkeypatch):
     # The example's nonce is no base64.
     monkeypatch.setattr(scram, "b64encode", lambda data: b64encode(data) if data else NONCE[20:])
     server = scram.ScramServer(CLIENT_FIRST)
-    assert server.first(scram.derive(scram.SHA_256, "pencil", SALT, 4_096), b"") == SERVER_FIRST
-    assert server.final(CLIENT_FINAL) == SERVER_FINAL
+    assert (
+        server.first_message(scram.derive_credential(scram.SHA_256, "pencil", SALT, 4_096), b"")
+        == SERVER_FIRST
+    )
+    assert server.final_message(CLIENT_FINAL) == SERVER_FINAL
 
 
 @pytest.mark.parametrize(("old", "new"), [(b"4096", b"1"), (b"4096", b"999999999"), (b"rOp", b"x")])
 def test_a_false_node_gets_no_weak_proof_and_costs_no_time(old, new):
     with pytest.raises(scram.ScramFailed):
-        new_client().challenge(SERVER_FIRST.replace(old, new))
+        new_client().read_challenge(SERVER_FIRST.replace(old, new))
 
 
 @pytest.mark.parametrize("header", [b"n,a=admin,", b"p=tls-unique,,", b"n,,m=must,"])
@@ -55,7 +58,7 @@ def test_what_the_node_does_not_do_is_refused(header):
 def test_the_stored_credential_serves_librdkafka(mechanism):
     """Around it stands only as much of Kafka's protocol as leads to a login."""
     metadata, handshake, versions, authenticate = 3, 17, 18, 36
-    credential = scram.derive(mechanism, "pässword ²", SALT)
+    credential = scram.derive_credential(mechanism, "pässword ²", SALT)
     with socket.create_server(("127.0.0.1", 0)) as listener:
         listener.settimeout(60)
         kafka = Producer(
@@ -89,8 +92,8 @@ def test_the_stored_credential_serves_librdkafka(mechanism):
             answer(take(handshake)[0], struct.pack(">ih13s", 1, 13, mechanism.encode()))
             number, message = take(authenticate)
             server = scram.ScramServer(message)
-            step(number, server.first(credential, bytes(24)))
+            step(number, server.first_message(credential, bytes(24)))
             number, message = take(authenticate)
-            step(number, server.final(message))
+            step(number, server.final_message(message))
             take(metadata)  # It has verified the node's proof, too.
         del kafka

@@ -24,8 +24,8 @@ def test_what_may_change_does() -> None:
     change = settings.apply(wanted)
     assert change.changed == {"default.partitions": "12", "retention.check.ms": "500"}
     assert change.need_restart == {"journal.files": "20"}
-    assert settings.now == replace(CONFIG, default_partitions=12, retention_check_ms=500)
-    assert heard == [settings.now]
+    assert settings.current == replace(CONFIG, default_partitions=12, retention_check_ms=500)
+    assert heard == [settings.current]
 
 
 def test_nothing_new_is_nothing() -> None:
@@ -33,7 +33,7 @@ def test_nothing_new_is_nothing() -> None:
     settings = LiveSettings(CONFIG)
     settings.on_change(lambda _: pytest.fail("nothing changed"))
     assert settings.apply(CONFIG).changed == {}
-    assert settings.now is CONFIG
+    assert settings.current is CONFIG
 
 
 def test_identity_and_addresses_never_change() -> None:
@@ -57,7 +57,7 @@ def test_a_wrong_value_changes_nothing() -> None:
     settings = LiveSettings(CONFIG)
     with pytest.raises(StreamlogError, match=r"default\.partitions"):
         settings.apply(replace(CONFIG, default_partitions=0))
-    assert settings.now is CONFIG
+    assert settings.current is CONFIG
 
 
 async def test_a_larger_budget_lets_waiters_in() -> None:

@@ -10,15 +10,15 @@ from hypothesis import strategies as st
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.address import ListenerConfig
 from streamlog.model.settings.node import NODE_SETTINGS, NodeConfig
-from streamlog.model.settings.quantity import parse_quantity, quantity_text
-from streamlog.model.settings.setting import IntegerSetting, Setting, field_of
+from streamlog.model.settings.quantity import format_quantity, parse_quantity
+from streamlog.model.settings.setting import IntegerSetting, Setting, field_name_of
 from streamlog.model.settings.topic import TOPIC_SETTINGS, TopicConfig
 
 
 def test_each_field_declares_the_setting_of_its_name() -> None:
-    """`field_of` is what makes options, sources and live changes reach the right field."""
+    """`field_name_of` is what makes options, sources and live changes reach the right field."""
     for settings, config in ((TOPIC_SETTINGS, TopicConfig), (NODE_SETTINGS, NodeConfig)):
-        assert [each.name for each in fields(config)] == [field_of(key) for key in settings]
+        assert [each.name for each in fields(config)] == [field_name_of(key) for key in settings]
         for key, setting in settings.items():
             assert setting.key == key
             assert setting.documentation.endswith(".")
@@ -117,7 +117,7 @@ def test_what_may_mean_something_else_is_refused(key: str, text: str) -> None:
 @given(st.integers(0, 2**62), st.sampled_from(["ms", "bytes", "bytes/s", "records", ""]))
 def test_what_people_read_can_be_given(value: int, unit: str) -> None:
     """Nothing is rounded."""
-    assert parse_quantity(quantity_text(value, unit), unit) == value
+    assert parse_quantity(format_quantity(value, unit), unit) == value
 
 
 def test_examples_of_errors_are_allowed() -> None:
@@ -307,7 +307,7 @@ def test_a_listener_on_all_interfaces_needs_an_advertised_address() -> None:
 def test_only_higher_values_raise_a_setting() -> None:
     config = TopicConfig(retention_ms=5_000, segment_ms=5_000)
     wanted = {"retention.ms": "-1", "segment.ms": "4s", "retention.bytes": "1GiB"}
-    assert config.raised_by(wanted) == {"retention.ms": "-1"}
-    assert config.raised_by({"segment.ms": "6s"}) == {"segment.ms": "6s"}
+    assert config.increasing_overrides(wanted) == {"retention.ms": "-1"}
+    assert config.increasing_overrides({"segment.ms": "6s"}) == {"segment.ms": "6s"}
     with pytest.raises(StreamlogError, match=r"cleanup\.policy.*only whole numbers"):
-        config.raised_by({"cleanup.policy": "compact"})
+        config.increasing_overrides({"cleanup.policy": "compact"})

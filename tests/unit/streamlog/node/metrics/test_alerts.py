@@ -13,7 +13,7 @@ from contract.pages.alerts import ALERTS
 from contract.pages.dashboard import dashboard
 from contract.pages.monitoring import files
 from streamlog.model.errors import Reason
-from streamlog.node.metrics.catalog import METRICS, Kind
+from streamlog.node.metrics.catalog import METRICS, MetricKind
 
 ROOT = Path(__file__).parents[5]
 MONITORING = ROOT / "deploy" / "monitoring"
@@ -262,8 +262,8 @@ def labels_of(name):
     if name in others:
         return others[name]
     metric = METRICS[name.removesuffix("_bucket")]
-    assert name.endswith("_bucket") == (metric.kind is Kind.HISTOGRAM), name
-    return {*metric.labels, *(["le"] if metric.kind is Kind.HISTOGRAM else [])}
+    assert name.endswith("_bucket") == (metric.kind is MetricKind.HISTOGRAM), name
+    return {*metric.labels, *(["le"] if metric.kind is MetricKind.HISTOGRAM else [])}
 
 
 def promtool(*arguments):

@@ -12,13 +12,13 @@ from jepsen_like.sim.ports.clock import SimClock
 from jepsen_like.sim.ports.disk import SimDisk
 from jepsen_like.sim.ports.loop import SimLoop
 from jepsen_like.sim.ports.scheduler import Scheduler
-from replication.ports import Call, CallFailed, File, ServerStream, Service, StatusCode
+from replication.ports import CallFailed, DiskFile, IncomingCall, ServerStream, Service, StatusCode
 from streamlog.model import status_details
 from streamlog.model.errors import Reason
 from streamlog.model.histogram import Histogram
 from streamlog.node.calls import CallCounters, CallGate
 from streamlog.node.metrics.measured_disk import DiskCounters, MeasuredDisk
-from streamlog.node.operations import LAG_INTERVAL_MS, watch_loop
+from streamlog.node.operations import LOOP_LAG_INTERVAL_MS, measure_loop_lag
 from tests.support.fakes.calls import CALL
 
 
@@ -67,9 +67,9 @@ def test_the_disk_behaves_as_before_and_durable_operations_are_timed() -> None:
         b"batchlar",
         b"framesmore",
     ]
-    counts = {name: histogram.count for name, histogram in counters.durable_ms.items()}
+    counts = {name: histogram.count for name, histogram in counters.durations_ms.items()}
     assert counts == {"journal": 2, "direct": 1, "sync": 1, "directory": 1}
-    assert all(histogram.total > 0 for histogram in counters.durable_ms.values())
+    assert all(histogram.total > 0 for histogram in counters.durations_ms.values())
     assert not any(counters.failures.values())
     world.scheduler.dispose([world.loop])
 
@@ -89,7 +89,7 @@ class BrokenFile:
 class BrokenDisk(SimDisk):
     async def open(  # type: ignore[override]
         self, path: str, *, create: bool = False, writable: bool = True, journal: bool = False
-    ) -> File:
+    ) -> DiskFile:
         del path, create, writable, journal
         return BrokenFile()  # type: ignore[return-value]
 
@@ -116,7 +116,7 @@ def test_failures_are_counted_and_passed_on() -> None:
 
     world.scheduler.complete(world.loop.create_task(use()), 10)
     assert counters.failures == {"journal": 1, "direct": 1, "sync": 1, "directory": 1}
-    assert not any(histogram.count for histogram in counters.durable_ms.values())
+    assert not any(histogram.count for histogram in counters.durations_ms.values())
     world.scheduler.dispose([world.loop])
 
 
@@ -141,11 +141,11 @@ def test_calls_are_counted_by_method() -> None:
     gate = asyncio.Event()
     reason = status_details.encode(Reason.OVERLOADED, "too much")
 
-    async def answer(_: Call, request: bytes) -> bytes:
+    async def answer(_: IncomingCall, request: bytes) -> bytes:
         await asyncio.sleep(0.25)
         return request + b"!"
 
-    async def refuse(_: Call, _request: bytes) -> bytes:
+    async def refuse(_: IncomingCall, _request: bytes) -> bytes:
         raise CallFailed(StatusCode.RESOURCE_EXHAUSTED, "too much", reason)
 
     async def serve(_: ServerStream) -> None:
@@ -155,7 +155,7 @@ def test_calls_are_counted_by_method() -> None:
     async def break_(_: ServerStream) -> None:
         raise ZeroDivisionError
 
-    service = CallGate(world.clock, counters, 1 << 20).guarded(
+    service = CallGate(world.clock, counters, 1 << 20).wrap_service(
         Service(
             "streamlog.v1.LogService",
             {"Answer": answer, "Refuse": refuse},
@@ -170,7 +170,7 @@ def test_calls_are_counted_by_method() -> None:
         assert caught.value.details == reason
         serving = asyncio.ensure_future(service.streams["Serve"](Stream()))
         await asyncio.sleep(0.01)
-        assert counters.streams["LogService/Serve"].open == 1
+        assert counters.streams["LogService/Serve"].open_calls == 1
         gate.set()
         with pytest.raises(CallFailed, match="gone"):
             await serving
@@ -184,9 +184,9 @@ def test_calls_are_counted_by_method() -> None:
     world.scheduler.complete(world.loop.create_task(use()), 10)
     assert service.name == "streamlog.v1.LogService"
     answered = counters.unary["LogService/Answer"]
-    assert (answered.begun, answered.open, answered.ended) == (2, 0, 2)
-    assert answered.ended_ms == pytest.approx(260, abs=1)
-    assert counters.streams["LogService/Serve"].open == 0
+    assert (answered.begun_calls, answered.open_calls, answered.ended_calls) == (2, 0, 2)
+    assert answered.total_duration_ms == pytest.approx(260, abs=1)
+    assert counters.streams["LogService/Serve"].open_calls == 0
     assert refused == [
         ("LogService/Refuse", "OVERLOADED"),
         ("LogService/Serve", "CANCELLED"),
@@ -199,10 +199,10 @@ def test_a_loop_that_is_held_up_shows() -> None:
     """On an idle loop the lag is nothing; a process that was stopped for half a second comes back
     half a second late."""
     world, lag_ms = World(), Histogram()
-    world.loop.create_task(watch_loop(world.clock, lag_ms))
+    world.loop.create_task(measure_loop_lag(world.clock, lag_ms))
     world.scheduler.run(world.scheduler.now + 2.0)
     quiet = lag_ms.count
-    assert quiet == pytest.approx(2_000 / LAG_INTERVAL_MS, abs=1)
+    assert quiet == pytest.approx(2_000 / LOOP_LAG_INTERVAL_MS, abs=1)
     assert lag_ms.total < 1.0
     world.scheduler.pause(world.loop)
     world.scheduler.run(world.scheduler.now + 0.5)

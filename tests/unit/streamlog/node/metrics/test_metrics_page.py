@@ -11,7 +11,13 @@ from pathlib import Path
 import pytest
 
 from contract.pages.metrics import render
-from streamlog.node.metrics.catalog import METRICS, QUEUES_SHOWN, SECTIONS, Kind, MetricInfo
+from streamlog.node.metrics.catalog import (
+    METRICS,
+    QUEUES_SHOWN_MAX,
+    SECTIONS,
+    MetricInfo,
+    MetricKind,
+)
 from tests.architecture import test_shown_texts, test_standard_terms
 
 ROOT = Path(__file__).parents[5]
@@ -41,8 +47,8 @@ def test_every_metric_is_filled_and_everything_that_is_filled_is_a_metric() -> N
 def test_a_metric_is_named_and_explained(metric: MetricInfo) -> None:
     """Prometheus' conventions, sentences that end, and labels whose values are bounded."""
     assert re.fullmatch(r"streamlog(_[a-z]+)+", metric.name)
-    assert metric.name.endswith("_total") == (metric.kind is Kind.COUNTER)
-    if metric.kind in {Kind.HISTOGRAM, Kind.SUMMARY}:
+    assert metric.name.endswith("_total") == (metric.kind is MetricKind.COUNTER)
+    if metric.kind in {MetricKind.HISTOGRAM, MetricKind.SUMMARY}:
         assert metric.name.endswith("_seconds")
     assert not metric.name.endswith(("_ms", "_milliseconds", "_kb", "_mb"))
     for text in (metric.meaning, metric.advice):
@@ -58,7 +64,7 @@ def test_a_metric_is_named_and_explained(metric: MetricInfo) -> None:
 def test_the_texts_give_the_real_limit_on_queues() -> None:
     """The data file cannot refer to the constant."""
     metric = METRICS["streamlog_queues"]
-    assert re.findall(r"\d+", f"{metric.meaning} {metric.advice}") == [str(QUEUES_SHOWN)] * 2
+    assert re.findall(r"\d+", f"{metric.meaning} {metric.advice}") == [str(QUEUES_SHOWN_MAX)] * 2
 
 
 def test_loading_the_commands_and_the_node_does_not_parse_the_catalog() -> None:

@@ -3,16 +3,16 @@
 import pytest
 
 from streamlog.client import AuthenticationFailed, Security
-from streamlog.model.cluster_version import COMPACTION
+from streamlog.model.cluster_version import VERSION_WITH_COMPACTION
 from streamlog.model.node_security import NodeSecurity
-from streamlog.node.operations import Operations
+from streamlog.node.operations import OperationsHandler
 from tests.support.cluster_versions import release_with
 from tests.support.simulated.client_world import ClientWorld
 
 
 @pytest.fixture
 def world(monkeypatch):
-    release_with(monkeypatch, COMPACTION)
+    release_with(monkeypatch, VERSION_WITH_COMPACTION)
     made = ClientWorld()
     yield made
     made.dispose()
@@ -20,7 +20,9 @@ def world(monkeypatch):
 
 def scrape(world, prefix):
     life = world.node(1).life
-    answering = life.loop.create_task(Operations(life.node, life.clock).answer("/metrics"))
+    answering = life.loop.create_task(
+        OperationsHandler(life.node, life.clock).handle_request("/metrics")
+    )
     lines = world.scheduler.complete(answering, 60).body().decode().splitlines()
     return [line.removeprefix(prefix) for line in lines if line.startswith(prefix)]
 
@@ -35,9 +37,11 @@ def test_failed_logins_are_counted_from_zero(world):
 
 def test_a_node_without_a_certificate_tells_of_none(world):
     problems = world.node(1).life.node.problems
-    problems.security = lambda: NodeSecurity("off", "off", {})
+    problems.get_security = lambda: NodeSecurity("off", "off", {})
     assert scrape(world, "streamlog_certificate_") == []
-    problems.security = lambda: NodeSecurity("required", "required", {}, 5_000, renewal_due=True)
+    problems.get_security = lambda: NodeSecurity(
+        "required", "required", {}, 5_000, renewal_due=True
+    )
     told = ["expiry_timestamp_seconds 5.0", "renewal_due 1.0"]
     assert scrape(world, "streamlog_certificate_") == told
 

@@ -7,7 +7,7 @@ from typing import Any, cast
 
 import pytest
 
-from replication.multiraft.group import Group
+from replication.multiraft.group import RaftGroup
 from replication.raft.effects import Role
 from replication.types import (
     DirectoryId,
@@ -18,9 +18,9 @@ from replication.types import (
     Replica,
     ReplicaId,
 )
-from streamlog.cluster.membership_steps import LAG_MAX
+from streamlog.cluster.membership_steps import LAG_OFFSETS_MAX
 from streamlog.node.metrics import survey as module
-from streamlog.node.metrics.survey import WORST_SHOWN, Survey, worst
+from streamlog.node.metrics.survey import LAGGING_PARTITIONS_SHOWN_MAX, ReplicaSurvey, most_lagging
 
 KEY = (7, 2)
 LIVE = frozenset(NodeId(number) for number in (1, 2, 3))
@@ -29,7 +29,7 @@ MEMBERS = Membership(
 )
 
 
-def look_at(live: frozenset[NodeId] = LIVE, **changes: Any) -> Survey:
+def look_at(live: frozenset[NodeId] = LIVE, **changes: Any) -> ReplicaSurvey:
     """The survey of one replica: of node 1, in term 5, which holds and knows 100 offsets."""
     progress = changes.pop("progress", {ReplicaId(n): 100 for n in (1, 2, 3)})
     end, needs_install = changes.pop("end", 100), changes.pop("needs_install", False)
@@ -39,17 +39,19 @@ def look_at(live: frozenset[NodeId] = LIVE, **changes: Any) -> Survey:
         "role": Role.FOLLOWER,
         "term": 5,
         "leader": NodeId(2),
-        "established": False,
-        "installing": False,
-        "heard_commit": (5, 100),
+        "is_established_leader": False,
+        "is_installing": False,
+        "last_leader_commit": (5, 100),
         "commit_end": 100,
         "membership": MEMBERS,
         "replica_id": ReplicaId(1),
         "log": SimpleNamespace(end=SimpleNamespace(end=end), needs_install=needs_install),
         "replica_progress": lambda: progress,
     }
-    survey = Survey()
-    module._look_at(cast("Group", SimpleNamespace(**(values | changes))), live, survey)
+    survey = ReplicaSurvey()
+    module._count_replica_state(
+        cast("RaftGroup", SimpleNamespace(**(values | changes))), live, survey
+    )
     assert survey.replicas == 1
     return survey
 
@@ -61,7 +63,7 @@ def look_at(live: frozenset[NodeId] = LIVE, **changes: Any) -> Survey:
         ({"leader": None}, "without_leader"),
         ({"live": frozenset({NodeId(1)})}, "without_leader"),
         ({"role": Role.CANDIDATE, "leader": None}, "without_leader"),
-        ({"role": Role.LEADER, "leader": NodeId(1), "established": True}, "led"),
+        ({"role": Role.LEADER, "leader": NodeId(1), "is_established_leader": True}, "led"),
         ({"role": Role.LEADER, "leader": NodeId(1)}, "without_leader"),
         ({"failed": ValueError()}, "failed"),
     ],
@@ -77,11 +79,11 @@ def test_a_replica_is_one_of_four(changes: dict[str, Any], counted: str) -> None
         ({}, None, 0),
         ({"end": 90}, None, 10),
         ({"end": 150}, None, 0),
-        ({"heard_commit": (5, 100 + LAG_MAX)}, None, LAG_MAX),
-        ({"heard_commit": (5, 101 + LAG_MAX)}, "behind", LAG_MAX + 1),
-        ({"heard_commit": None}, "unheard", 0),
-        ({"heard_commit": (4, 100)}, "unheard", 0),
-        ({"installing": True}, "installing", 0),
+        ({"last_leader_commit": (5, 100 + LAG_OFFSETS_MAX)}, None, LAG_OFFSETS_MAX),
+        ({"last_leader_commit": (5, 101 + LAG_OFFSETS_MAX)}, "behind", LAG_OFFSETS_MAX + 1),
+        ({"last_leader_commit": None}, "unheard", 0),
+        ({"last_leader_commit": (4, 100)}, "unheard", 0),
+        ({"is_installing": True}, "installing", 0),
         ({"needs_install": True, "end": 0}, "installing", 100),
     ],
 )
@@ -116,7 +118,7 @@ def test_a_leader_knows_which_replicas_lack_something(
         live,
         role=Role.LEADER,
         leader=NodeId(1),
-        established=True,
+        is_established_leader=True,
         progress=matches,
     )
     assert survey.under_replicated == short
@@ -126,11 +128,11 @@ def test_a_leader_knows_which_replicas_lack_something(
 
 def test_a_replica_far_behind_is_a_worry() -> None:
     """More than a leadership may lack to move there."""
-    far = LAG_MAX + 200
+    far = LAG_OFFSETS_MAX + 200
     survey = look_at(
         role=Role.LEADER,
         leader=NodeId(1),
-        established=True,
+        is_established_leader=True,
         commit_end=far,
         progress={ReplicaId(2): far, ReplicaId(3): 100},
     )
@@ -140,6 +142,8 @@ def test_a_replica_far_behind_is_a_worry() -> None:
 def test_only_the_worst_are_named() -> None:
     """Series by partition stay few, however many partitions lag."""
     lags = {(topic, number): topic * number for topic in range(20) for number in range(20)}
-    named = worst(lags)
-    assert len(named) == WORST_SHOWN
-    assert [lag for _, lag in named] == sorted(lags.values(), reverse=True)[:WORST_SHOWN]
+    named = most_lagging(lags)
+    assert len(named) == LAGGING_PARTITIONS_SHOWN_MAX
+    assert [lag for _, lag in named] == sorted(lags.values(), reverse=True)[
+        :LAGGING_PARTITIONS_SHOWN_MAX
+    ]

@@ -118,7 +118,7 @@ def test_a_lost_object_is_never_served_and_can_be_put_back(make_world, harm):
 
 
 def test_a_missing_object_is_noticed_without_a_reader_and_a_trim_ends_that(make_world, monkeypatch):
-    monkeypatch.setattr(garbage, "SWEEP_MS", 1_000)
+    monkeypatch.setattr(garbage, "SWEEP_INTERVAL_MS", 1_000)
     world = make_world()
     world.fill()
     del world.store.contents[world.objects()[1]]
@@ -210,18 +210,18 @@ def test_an_erasure_waits_for_the_upload_of_a_deposed_leader(make_world, monkeyp
 
 @pytest.mark.long
 def test_a_deposed_leader_deletes_nothing_of_its_successor(make_world, monkeypatch):
-    monkeypatch.setattr(garbage, "SWEEP_MS", 500)
+    monkeypatch.setattr(garbage, "SWEEP_INTERVAL_MS", 500)
     world = make_world(nodes=3)
     world.fill()
-    objects = world.store.objects
+    objects = world.store.list_objects
 
     async def stalled(folder):
         if not folder.endswith("partitions"):
-            monkeypatch.setattr(world.store, "objects", objects)
+            monkeypatch.setattr(world.store, "list_objects", objects)
             await asyncio.sleep(5)
         return await objects(folder)
 
-    monkeypatch.setattr(world.store, "objects", stalled)
+    monkeypatch.setattr(world.store, "list_objects", stalled)
     world.run(2)
     world.hand_over(world.follower())
     world.fill(wait_s=6)

@@ -10,9 +10,9 @@ import pytest
 
 from jepsen_like.sim.numbering import new_topics_with
 from streamlog.client import ClientError
-from streamlog.cluster.metadata.checks import changed_overrides
+from streamlog.cluster.metadata.checks import apply_override_changes
 from streamlog.model.errors import StreamlogError
-from streamlog.model.settings.kafka_topic import declarations, to_kafka
+from streamlog.model.settings.kafka_topic import declaration_overrides, to_kafka
 from streamlog.partitions.tiering import change, garbage
 from streamlog.protocols.kafka.messages import list_offsets
 from streamlog.storage.tier.cache import RemoteCache
@@ -85,7 +85,7 @@ def test_many_partitions_are_read_through_a_small_cache_without_waste(make_world
     for number in range(80):
         world.write(7, value=random.Random(number).randbytes(5_000), partition=number)
     world.run(5)
-    cache = world.parts(1).data.remote
+    cache = world.parts(1).data.remote_cache
     cache.store.read_bytes = 0
     assert len(world.read()) == 560
     assert 0 < cache.used_bytes <= limit_bytes
@@ -155,7 +155,7 @@ def test_records_stay_on_the_disk_while_their_ids_count(make_world):
 
 
 def test_an_erasure_rewrites_only_the_objects_that_have_the_key(make_world, monkeypatch):
-    monkeypatch.setattr(change, "STEP_OBJECTS", 2)
+    monkeypatch.setattr(change, "OBJECTS_PER_CHANGE_MAX", 2)
     world = make_world()
     world.fill()
     world.write(key=b"rare key")
@@ -171,7 +171,7 @@ def test_an_erasure_rewrites_only_the_objects_that_have_the_key(make_world, monk
 
 
 def test_a_deleted_topic_leaves_the_store_and_other_clusters_stay(make_world, monkeypatch):
-    monkeypatch.setattr(garbage, "SWEEP_MS", 3_000)
+    monkeypatch.setattr(garbage, "SWEEP_INTERVAL_MS", 3_000)
     world = make_world()
     world.fill()
     contents, late = world.store.contents, world.objects()[0]
@@ -227,13 +227,13 @@ def test_a_lookup_among_thousands_of_objects_takes_few_requests(make_world, monk
 
 def test_a_cluster_without_a_store_refuses_the_setting(make_world):
     world = make_world(1, kind=DoctorWorld)
-    for config in (TIERED, declarations(TIERED)):
+    for config in (TIERED, declaration_overrides(TIERED)):
         with pytest.raises(ClientError, match=r"set remote\.storage\.location on every node"):
             world.complete(world.admin.create_topic("new", config=config))
     assert [each.name for each in world.complete(world.admin.list_topics())] == [TOPIC]
 
 
-@pytest.mark.parametrize("written", [dict, declarations])
+@pytest.mark.parametrize("written", [dict, declaration_overrides])
 @pytest.mark.parametrize(
     ("more", "version", "why"),
     [
@@ -243,12 +243,12 @@ def test_a_cluster_without_a_store_refuses_the_setting(make_world):
 )
 def test_the_setting_is_refused_where_it_cannot_work(written, more, version, why):
     with pytest.raises(StreamlogError, match=why):
-        changed_overrides((), written(TIERED) | more, (), version)
+        apply_override_changes((), written(TIERED) | more, (), version)
 
 
 def test_kafkas_clients_set_and_see_the_settings():
     wanted = TIERED | {"local.retention.ms": "-2", "local.retention.bytes": "5"}
     del wanted["segment.bytes"]
-    _, config = changed_overrides((), declarations(wanted), (), 13)
+    _, config = apply_override_changes((), declaration_overrides(wanted), (), 13)
     assert (config.local_retention_ms, config.local_retention_bytes) == (-1, 5)
     assert wanted.items() <= to_kafka(config, 3).items()

@@ -6,7 +6,7 @@ import pytest
 
 from jepsen_like.fuzz.amqp import sample_arguments, sample_envelope
 from jepsen_like.fuzz.mutations import mutate_bytes
-from streamlog.protocols.amqp.content import HEADER_START, content_frames, encode_properties
+from streamlog.protocols.amqp.content import HEADER_START, encode_content_frames, encode_properties
 from streamlog.protocols.amqp.methods import (
     BODY,
     FRAME_START,
@@ -15,7 +15,7 @@ from streamlog.protocols.amqp.methods import (
     METHOD,
     METHODS,
     PROTOCOL_HEADER,
-    frame,
+    encode_frame,
 )
 from tests.support.simulated.amqp_world import message, method
 from tests.support.tiers import tiered
@@ -25,7 +25,7 @@ MESSAGING = "streamlog.protocols.messaging"
 
 
 def header(size, class_id=60, flags=b"\0\0", channel=1):
-    return frame(HEADER, channel, HEADER_START.pack(class_id, size) + flags)
+    return encode_frame(HEADER, channel, HEADER_START.pack(class_id, size) + flags)
 
 
 PUBLISH = method("basic.publish", routing_key="q")
@@ -33,25 +33,25 @@ BAD = {
     "connection 501": (
         method("tx.select")[:-1] + b"\0",
         FRAME_START.pack(BODY, 1, 1 << 31),
-        frame(9, 1, b""),
-        frame(METHOD, 1, b""),
-        frame(METHOD, 1, b"\0\x63\0\x0a"),
-        frame(METHOD, 1, method("basic.ack")[7:-2]),
-        PUBLISH + frame(HEADER, 1, b"\0"),
+        encode_frame(9, 1, b""),
+        encode_frame(METHOD, 1, b""),
+        encode_frame(METHOD, 1, b"\0\x63\0\x0a"),
+        encode_frame(METHOD, 1, method("basic.ack")[7:-2]),
+        PUBLISH + encode_frame(HEADER, 1, b"\0"),
         PUBLISH + header(0, flags=b"\x80\0"),
-        PUBLISH + header(1) + frame(BODY, 1, b"ab"),
+        PUBLISH + header(1) + encode_frame(BODY, 1, b"ab"),
     ),
     "connection 503": (method("connection.open", 0), method("basic.deliver")),
     "connection 504": (method("channel.open"), method("tx.select", 2), method("tx.select", 0)),
     "connection 505": (
         header(1),
-        frame(BODY, 1, b"a"),
-        frame(BODY, 0, b"a"),
-        frame(HEARTBEAT, 1, b""),
+        encode_frame(BODY, 1, b"a"),
+        encode_frame(BODY, 0, b"a"),
+        encode_frame(HEARTBEAT, 1, b""),
         PUBLISH + PUBLISH,
-        PUBLISH + frame(BODY, 1, b"a"),
+        PUBLISH + encode_frame(BODY, 1, b"a"),
         PUBLISH + header(1, class_id=50),
-        PUBLISH + header(2) + frame(BODY, 1, b"a") + header(1),
+        PUBLISH + header(2) + encode_frame(BODY, 1, b"a") + header(1),
     ),
     "connection 530": (method("channel.open", 2_048),),
     "connection 540": (
@@ -60,7 +60,7 @@ BAD = {
         method("channel.flow", active=False),
     ),
     "channel 406": (
-        PUBLISH + header(1 << 60) + frame(BODY, 1, b"a"),
+        PUBLISH + header(1 << 60) + encode_frame(BODY, 1, b"a"),
         method("basic.ack", delivery_tag=1),
         method("tx.commit"),
         method("tx.select") + method("confirm.select"),
@@ -90,7 +90,7 @@ def test_a_bad_handshake_is_refused(world):
     tuned = login + method("connection.tune-ok", 0)
     for data, code in (
         (FRAME_START.pack(METHOD, 0, 40_000), 501),
-        (frame(HEARTBEAT, 0, b"") * 5_000, 501),
+        (encode_frame(HEARTBEAT, 0, b"") * 5_000, 501),
         (method("connection.open", 0), 503),
         (message(), 505),
         (method("connection.start-ok", 0, mechanism="EXTERNAL"), 403),
@@ -103,7 +103,7 @@ def test_a_bad_handshake_is_refused(world):
 
 
 def test_connections_that_do_not_log_in_are_bounded_in_number_and_time(world, monkeypatch):
-    monkeypatch.setattr("streamlog.protocols.connections.BEFORE_LOGIN_MAX", 2)
+    monkeypatch.setattr("streamlog.protocols.connections.CONNECTIONS_BEFORE_LOGIN_MAX", 2)
     client, silent = world.amqp(), []
     for _ in range(3):
         silent.append(world.socket())
@@ -118,7 +118,7 @@ def test_connections_that_do_not_log_in_are_bounded_in_number_and_time(world, mo
 def test_heartbeats_keep_a_connection_and_silence_ends_it(world):
     client, without = world.amqp(heartbeat=2), world.amqp()
     for _ in range(8):
-        client.send(frame(HEARTBEAT, 0, b""))
+        client.send(encode_frame(HEARTBEAT, 0, b""))
         world.run(1)
     assert not client.received
     assert client.heartbeats >= 6
@@ -130,7 +130,7 @@ def test_heartbeats_keep_a_connection_and_silence_ends_it(world):
 def test_unfinished_bodies_and_transactions_are_bounded(start, monkeypatch):
     monkeypatch.setattr(f"{MESSAGING}.resources.HELD_BYTES_MAX", 100_000)
     monkeypatch.setattr(f"{MESSAGING}.resources.NODE_HELD_BYTES_MAX", 150_000)
-    world, piece = start(), frame(BODY, 1, bytes(90_000))
+    world, piece = start(), encode_frame(BODY, 1, bytes(90_000))
     first, second, third = world.amqp(), world.amqp(), world.amqp()
     for each in (first, second):
         each.send(PUBLISH + header(1 << 20) + piece)
@@ -193,7 +193,9 @@ def test_random_frames_cause_no_defect_and_leave_no_session(world, client, seed,
             data = method(name, **sample_arguments(rng, name))
             if name == "basic.publish":
                 properties = encode_properties(sample_envelope(rng))
-                data = rng.choice((data, PUBLISH)) + content_frames(1, properties, b"m", 4_096)
+                data = rng.choice((data, PUBLISH)) + encode_content_frames(
+                    1, properties, b"m", 4_096
+                )
             wild.send(mutate_bytes(rng, data) if rng.random() < 0.05 else data)
             wild.send(reopen * rng.randrange(2))
         world.run(0.3)

@@ -1,6 +1,6 @@
 """The order and the framing of what a channel sends, which client libraries hide."""
 
-from streamlog.protocols.amqp.methods import BODY, frame
+from streamlog.protocols.amqp.methods import BODY, encode_frame
 from tests.support.simulated.amqp_world import message, method
 
 
@@ -13,8 +13,8 @@ def drained(client):
 
 def test_frames_may_be_split_anywhere_and_channels_may_interleave(client):
     client.ok("channel.open", 2)
-    data = message(body=b"ab")[:-10] + frame(BODY, 1, b"a") + message(body=b"", channel=2)
-    client.send(*(bytes([byte]) for byte in data + frame(BODY, 1, b"b")))
+    data = message(body=b"ab")[:-10] + encode_frame(BODY, 1, b"a") + message(body=b"", channel=2)
+    client.send(*(bytes([byte]) for byte in data + encode_frame(BODY, 1, b"b")))
     assert drained(client) == [b"", b"ab"]
 
 

@@ -11,10 +11,14 @@ from pamqp import commands, decode, frame, header
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.envelope import TEXT_PROPERTIES, Envelope
 from streamlog.model.messaging.values import Scalar
-from streamlog.protocols.amqp.content import content_frames, decode_envelope, encode_properties
-from streamlog.protocols.amqp.errors import AmqpError, Code
-from streamlog.protocols.amqp.fields import NESTING_MAX, Reader, encode_field
-from streamlog.protocols.amqp.methods import METHODS, decode_method, method_frame
+from streamlog.protocols.amqp.content import (
+    decode_envelope,
+    encode_content_frames,
+    encode_properties,
+)
+from streamlog.protocols.amqp.errors import AmqpError, AmqpReplyCode
+from streamlog.protocols.amqp.fields import NESTING_MAX, AmqpFieldReader, encode_field
+from streamlog.protocols.amqp.methods import METHODS, decode_method, encode_method_frame
 
 
 @pytest.mark.filterwarnings("ignore:This command is deprecated")
@@ -27,7 +31,9 @@ def test_every_method_is_encoded_as_pamqp_does():
             for n, (field, kind) in enumerate(method.fields, 1)
             if field != "_"
         }
-        _, channel, theirs = frame.unmarshal(data := method_frame(7, name, *arguments.values()))
+        _, channel, theirs = frame.unmarshal(
+            data := encode_method_frame(7, name, *arguments.values())
+        )
         assert (channel, theirs.name.lower()) == (7, name.replace("-", ""))
         for field, value in arguments.items():
             assert getattr(theirs, field) == ("data" if value == b"data" else value), name
@@ -51,7 +57,7 @@ def test_every_type_of_value_is_encoded_as_pamqp_expects():
     for ours, theirs in pairs:
         data = encode_field("F", {"v": ours})
         assert decode.field_table(data) == (len(data), {"v": theirs})
-        assert Reader(data).field("F") == {"v": ours}
+        assert AmqpFieldReader(data).read_field("F") == {"v": ours}
 
 
 def test_every_property_is_encoded_as_pamqp_does():
@@ -68,7 +74,7 @@ def test_every_property_is_encoded_as_pamqp_does():
     )
     data = frame.marshal(header.ContentHeader(0, 0, theirs), 3)
     ours = Envelope("x", "k", {**values, "type": "t", "timestamp": 5}, {"a": "b"})
-    assert content_frames(3, encode_properties(ours), b"", 100) == data
+    assert encode_content_frames(3, encode_properties(ours), b"", 100) == data
     assert decode_envelope("x", "k", data[19:-1]) == ours
 
 
@@ -77,20 +83,22 @@ def test_nesting_is_bounded(wrap):
     value = None
     for _ in range(NESTING_MAX - 1):
         value = wrap(value)
-    assert Reader(encode_field("F", {"": value})).field("F") == {"": value}
+    assert AmqpFieldReader(encode_field("F", {"": value})).read_field("F") == {"": value}
     with pytest.raises(AmqpError, match="more than 32 levels"):
-        Reader(encode_field("F", {"": wrap(value)})).field("F")
+        AmqpFieldReader(encode_field("F", {"": wrap(value)})).read_field("F")
 
 
 def test_a_payload_of_the_wrong_length_is_refused():
-    payload = method_frame(1, "queue.bind", "q", "x", "k", False, {"a": [1]})[7:-1]
+    payload = encode_method_frame(1, "queue.bind", "q", "x", "k", False, {"a": [1]})[7:-1]
     for data in (*(payload[:size] for size in range(len(payload))), payload + b"\0"):
         with pytest.raises(AmqpError, match="FRAME_ERROR"):
             decode_method(data)
 
 
 def test_a_long_reply_text_is_cut_between_characters():
-    _, text, *ids = AmqpError(Code.NOT_FOUND, "é" * 200).close_arguments(METHODS["queue.bind"].id)
+    _, text, *ids = AmqpError(AmqpReplyCode.NOT_FOUND, "é" * 200).close_arguments(
+        METHODS["queue.bind"].id
+    )
     assert (len(text.encode()), ids) == (254, [50, 20])
 
 
@@ -104,9 +112,13 @@ def test_a_table_that_ends_within_a_pair_is_refused():
     pair = encode_field("F", {"name": "text"})[4:]
     for size in range(1, len(pair)):
         with pytest.raises(AmqpError, match="longer than"):
-            Reader(pair[:size]).table()
+            AmqpFieldReader(pair[:size]).read_table()
 
 
 def test_failures_of_the_cluster_close_the_connection():
     reasons = Reason.REQUEST_TIMED_OUT, Reason.LEADERSHIP_LOST, Reason.UNSUPPORTED_VERSION
-    assert [AmqpError.of(StreamlogError(each, "")).code for each in reasons] == [320, 320, 530]
+    assert [AmqpError.from_error(StreamlogError(each, "")).code for each in reasons] == [
+        320,
+        320,
+        530,
+    ]

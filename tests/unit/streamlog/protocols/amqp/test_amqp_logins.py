@@ -5,8 +5,8 @@ from dataclasses import replace
 
 import pytest
 
-from replication.ports import Worker
-from streamlog.access.ports import Claims, KeysUnavailable
+from replication.ports import ComputeWorker
+from streamlog.access.ports import JwtClaims, KeysUnavailable
 from streamlog.model.access.entries import Quota, User
 from streamlog.protocols.amqp.fields import encode_field
 from streamlog.protocols.amqp.methods import PROTOCOL_HEADER
@@ -60,7 +60,7 @@ def test_a_jwt_expires_unless_its_user_updates_it(start):
         user, seconds, *roles = token.split("-")[1:]
         if user == "down":
             raise KeysUnavailable("the provider is down")
-        return Claims(user, tuple(roles), now_ms + 1_000 * int(seconds), lambda: True)
+        return JwtClaims(user, tuple(roles), now_ms + 1_000 * int(seconds), lambda: True)
 
     world, jwt = start(TlsWorld, verify_jwt=verify), ".".join(["eyJ" + "a" * 20] * 3)
     idle, updated, changed = (world.amqp("", f"{jwt}-ann-3") for _ in range(3))
@@ -95,8 +95,8 @@ def test_only_a_guessing_address_is_closed_while_it_waits_for_checks(
         return work()
 
     world = start(TlsWorld)
-    monkeypatch.setattr(Worker, "run", run_slowly)
-    monkeypatch.setattr("streamlog.protocols.connections.BEFORE_LOGIN_MAX", 3)
+    monkeypatch.setattr(ComputeWorker, "run", run_slowly)
+    monkeypatch.setattr("streamlog.protocols.connections.CONNECTIONS_BEFORE_LOGIN_MAX", 3)
     monkeypatch.setattr("streamlog.access.login.FAILURES_IN_A_ROW_MAX", 1)
     clients, response = [], f"\0admin\0{PASSWORD}{'x' * is_guessing}".encode()
     for _ in range(50):

@@ -9,9 +9,9 @@ from jepsen_like.fuzz.amqp1 import sample_frames
 from jepsen_like.fuzz.mutations import mutate_bytes
 from streamlog.model.access.entries import Quota, User
 from streamlog.protocols.amqp1.connection import Amqp1Connection
-from streamlog.protocols.amqp1.frames import HEARTBEAT, SASL_HEADER, compose, encode_frame
-from streamlog.protocols.amqp1.values import Described
-from streamlog.protocols.messaging.resources import Holding
+from streamlog.protocols.amqp1.frames import HEARTBEAT, SASL_HEADER, build_composite, encode_frame
+from streamlog.protocols.amqp1.values import DescribedValue
+from streamlog.protocols.messaging.resources import ConnectionMemory
 from tests.support.simulated.amqp1_world import message, summary
 from tests.support.simulated.closed_world import PASSWORD
 from tests.support.tiers import tiered
@@ -59,7 +59,7 @@ def test_virtual_hosts_and_client_ids(world):
 
 
 def test_a_quota_delays_a_sender_and_silence_ends_a_connection(world, monkeypatch):
-    monkeypatch.setattr("streamlog.protocols.amqp1.connection.IDLE_MS", 2_000)
+    monkeypatch.setattr("streamlog.protocols.amqp1.connection.IDLE_TIMEOUT_MS", 2_000)
     key = world.user("ann", "WRITE mqtt_topic a")
     world.alter(Quota("ann", 10_000))
     ann = world.amqp1(key, idle_time_out=1_000).fill(["m" * 60_000], TOPIC)
@@ -97,17 +97,17 @@ def test_partial_messages_and_those_behind_a_window_are_bounded(world, monkeypat
 
 
 def test_a_refusal_ends_only_its_link_or_message(world, monkeypatch):
-    monkeypatch.setattr("streamlog.protocols.amqp1.links.Incoming.bytes_max", 150_000)
+    monkeypatch.setattr("streamlog.protocols.amqp1.links.IncomingLink.message_bytes_max", 150_000)
     link = (peer := world.amqp1().fill("a")).sender()
     txn = peer.declare()
     for refusal, words in (
         (peer.receiver(distribution_mode="copy"), "not-implemented: browsing"),
-        (peer.receiver(filter={"s": Described(0x468C00000004, "a = 1")}), "only on topics"),
+        (peer.receiver(filter={"s": DescribedValue(0x468C00000004, "a = 1")}), "only on topics"),
         (peer.receiver(TOPIC, filter={"x": 1}), "the filter 'x'"),
         (peer.receiver(link={"unsettled": {b"t": None}}), "link recovery"),
         (peer.receiver("/queues/missing"), "not-found"),
         (peer.sender("/typo/q"), "/queue/NAME"),
-        (peer.send(peer.coordinator, compose("declare", global_id=b"x")), "XA"),
+        (peer.send(peer.coordinator, build_composite("declare", global_id=b"x")), "XA"),
         (peer.send(peer.sender(None)), "`to`"),
         (peer.send(link, "m" * 400_000, txn=txn), "rejected message-size-exceeded"),
         (peer.discharge(txn), "at most 150,000 bytes"),
@@ -154,13 +154,13 @@ def test_a_bad_frame_ends_only_its_own_connection_and_says_why(world):
 
 @pytest.mark.parametrize("seed", tiered(range(8), quick=1))
 def test_random_frames_cause_no_defect_and_leave_nothing_behind(world, seed, caplog, monkeypatch):
-    rng, holdings = Random(seed), list[Holding]()
+    rng, holdings = Random(seed), list[ConnectionMemory]()
 
     def watched(*parts):
-        holdings.append(Holding(*parts))
+        holdings.append(ConnectionMemory(*parts))
         return holdings[-1]
 
-    monkeypatch.setattr("streamlog.protocols.amqp1.connection.Holding", watched)
+    monkeypatch.setattr("streamlog.protocols.amqp1.connection.ConnectionMemory", watched)
     gc.disable()
     before = {each for each in gc.get_objects() if type(each) is Amqp1Connection}
     try:
@@ -176,5 +176,5 @@ def test_random_frames_cause_no_defect_and_leave_nothing_behind(world, seed, cap
         assert {each for each in gc.get_objects() if type(each) is Amqp1Connection} <= before
     finally:
         gc.enable()
-    assert not any(each._size for each in holdings)
+    assert not any(each._held_bytes for each in holdings)
     assert not [each for each in caplog.records if each.levelname == "ERROR"]

@@ -3,8 +3,8 @@
 import pytest
 
 from streamlog.protocols.amqp1.frames import encode_frame
-from streamlog.protocols.amqp1.sections import APPLICATION
-from streamlog.protocols.amqp1.values import Described
+from streamlog.protocols.amqp1.sections import APPLICATION_PROPERTIES
+from streamlog.protocols.amqp1.values import DescribedValue
 from tests.support.simulated.amqp1_world import message, summary
 from tests.support.tiers import tiered
 
@@ -12,7 +12,7 @@ TOPIC = "/topic/a"
 
 
 def selector(text):
-    return {"s": Described("apache.org:selector-filter:string", text)}
+    return {"s": DescribedValue("apache.org:selector-filter:string", text)}
 
 
 def test_credit_limits_deliveries_and_a_drain_uses_it_up(world):
@@ -81,7 +81,7 @@ def test_an_undeliverable_message_neither_loops_nor_is_lost(world):
     peer.settle(peer.take(), "modified", undeliverable_here=True).receiver()
     (letter,) = peer.take(2)
     assert (letter.body, letter.parts.properties.absolute_expiry_time) == ({"k": 1}, None)
-    assert letter.parts.maps[APPLICATION]["x-first-death-queue"] == "p"
+    assert letter.parts.map_sections[APPLICATION_PROPERTIES]["x-first-death-queue"] == "p"
 
 
 def test_a_message_that_is_not_stored_is_not_accepted(world):
@@ -103,7 +103,7 @@ def test_a_message_that_is_not_stored_is_not_accepted(world):
 
 def test_subscriptions_filter_persist_and_can_be_deleted(world):
     peer, other = world.amqp1(), world.amqp1(container_id="other")
-    filters = selector("n > 1") | {"l": Described("apache.org:no-local-filter:list", [])}
+    filters = selector("n > 1") | {"l": DescribedValue("apache.org:no-local-filter:list", [])}
     source = {"address": "a", "capabilities": ["topic"], "durable": 2, "filter": filters}
     peer.ask("detach", handle=peer.receiver(**source))
     other.fill("a", TOPIC, own={"n": 1}).fill("b", TOPIC, own={"n": 2})

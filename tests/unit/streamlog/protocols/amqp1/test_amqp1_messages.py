@@ -8,21 +8,21 @@ from streamlog.model.messaging.addresses import Address
 from streamlog.model.messaging.envelope import Envelope
 from streamlog.model.messaging.values import Scalar
 from streamlog.protocols.amqp1.errors import Amqp1Error
-from streamlog.protocols.amqp1.messages import message_of, stored_form
-from streamlog.protocols.amqp1.sections import APPLICATION, Sections
-from streamlog.protocols.amqp1.values import NUMBERS, Reader
+from streamlog.protocols.amqp1.messages import encode_message, to_envelope_and_body
+from streamlog.protocols.amqp1.sections import APPLICATION_PROPERTIES, MessageSections
+from streamlog.protocols.amqp1.values import NUMBER_CLASSES, Amqp1ValueReader
 from tests.support.simulated import amqp_world, mqtt_world
 from tests.support.simulated.amqp1_world import message
 
 
 def stored(data):
-    return stored_form(data, Sections(data), Address("", "q"), 0)
+    return to_envelope_and_body(data, MessageSections(data), Address("", "q"), 0)
 
 
 def test_the_stored_format():
     original = b"text:amqp1:" + bytes.fromhex("c01303 a005005377a102 810000000000000002 a000")
     envelope, body = stored(message("hi"))
-    assert (envelope.original, body) == (original, b"hi")
+    assert (envelope.protocol_details, body) == (original, b"hi")
     assert stored(message(b"a") + message(b"b"))[1] == b"ab"
 
 
@@ -33,7 +33,7 @@ def test_only_valid_text_becomes_a_text_message():
         (text, b"\xff", b"\xff"),
         (Envelope(), b"a", b"a"),
     ):
-        assert message_of(envelope, body, 0)[0].endswith(message(expected))
+        assert encode_message(envelope, body, 0)[0].endswith(message(expected))
 
 
 @pytest.mark.parametrize(
@@ -50,17 +50,20 @@ def test_only_valid_text_becomes_a_text_message():
 )
 def test_bad_values_are_refused(data):
     with pytest.raises(Amqp1Error):
-        Reader(bytes.fromhex(data)).value()
+        Amqp1ValueReader(bytes.fromhex(data)).read_value()
 
 
 def test_properties_map_but_do_not_act_as_those_of_amqp_0_9_1(world):
-    own = {"CC": "p", "BCC": ["p"], "priority": "high", "n": NUMBERS["int32"](7)}
+    own = {"CC": "p", "BCC": ["p"], "priority": "high", "n": NUMBER_CLASSES["int32"](7)}
     peer = world.amqp1().fill("x", "p").fill("ab", own=own, subject="s", user_id=b"admin")
     got = world.connect().get().envelope
     assert (got.headers["x-amqp1-CC"], got.headers["n"]) == ("p", Scalar("int32", 7))
     assert got.properties == {"type": "s", "user_id": "admin", "priority": 4, "delivery_mode": 1}
     peer.receiver()
-    assert (peer.take()[0].parts.maps[APPLICATION], world.left("p")) == (own, "x")
+    assert (peer.take()[0].parts.map_sections[APPLICATION_PROPERTIES], world.left("p")) == (
+        own,
+        "x",
+    )
 
 
 def test_requests_and_replies_cross_protocols_in_both_directions(world):

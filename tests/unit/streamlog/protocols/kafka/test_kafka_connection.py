@@ -9,14 +9,14 @@ import pytest
 from jepsen_like.kafka_wire import request_frame
 from jepsen_like.sim.ports.scheduler import silence
 from streamlog.access import login
-from streamlog.access.ports import Claims, KeysUnavailable
+from streamlog.access.ports import JwtClaims, KeysUnavailable
 from streamlog.model.access import scram
 from streamlog.model.access.entries import Quota, User
 from streamlog.model.settings.address import KAFKA_TLS
 from streamlog.node.calls import CallGate
 from streamlog.protocols.kafka import connection, service
-from streamlog.protocols.kafka.api import Api, CloseConnection, Deferred
-from streamlog.protocols.kafka.errors import ErrorCode, code_of
+from streamlog.protocols.kafka.api import CloseConnection, DeferredResponse, KafkaApi
+from streamlog.protocols.kafka.errors import ErrorCode, kafka_error_code
 from streamlog.protocols.kafka.messages.api_versions import ApiVersionsRequest
 from streamlog.protocols.kafka.messages.fetch import (
     FetchableTopicResponse,
@@ -52,13 +52,13 @@ def produce(wait_ms=0, size=0, acks=1):
     return ProduceRequest(acks=acks, timeout_ms=wait_ms, topic_data=[data])
 
 
-class Delayed(Deferred):
+class Delayed(DeferredResponse):
     """Is complete after the request's `timeout_ms`."""
 
     def __init__(self, body):
         super().__init__()
         self.acks = body.acks
-        asyncio.get_running_loop().call_later(body.timeout_ms / 1_000, self.complete)
+        asyncio.get_running_loop().call_later(body.timeout_ms / 1_000, self.mark_complete)
 
     def response(self):
         if self.acks > 1:
@@ -81,7 +81,7 @@ def begun(monkeypatch):
         data = PartitionData(records=bytes(request.body.min_bytes))
         return FetchResponse(responses=[FetchableTopicResponse("t", partitions=[data])])
 
-    apis = [Api(ProduceRequest, produced), Api(FetchRequest, fetched)]
+    apis = [KafkaApi(ProduceRequest, produced), KafkaApi(FetchRequest, fetched)]
     monkeypatch.setattr(service, "record_apis", lambda _: apis)
     return callers
 
@@ -108,9 +108,9 @@ def log_in(client, mechanism, user, password=PASSWORD):
     if mechanism == "PLAIN":
         return client.sasl(mechanism, f"\0{user}\0{password}".encode())
     exchange = scram.ScramClient(mechanism, user, b"nonce")
-    challenge = exchange.challenge(client.sasl(mechanism, exchange.first).auth_bytes)
+    challenge = exchange.read_challenge(client.sasl(mechanism, exchange.first_message).auth_bytes)
     return client.ask(
-        SaslAuthenticateRequest(exchange.final(salted(mechanism, password, *challenge)))
+        SaslAuthenticateRequest(exchange.final_message(salted(mechanism, password, *challenge)))
     )
 
 
@@ -123,7 +123,10 @@ def test_produce_requests_overlap_and_are_answered_in_order(make, begun):
     assert (len(begun), client.answers) == (3, [])
     assert [type(client.answer()) for _ in range(3)] == [ProduceResponse] * 2 + [FetchResponse]
     calls = world.node(1).life.node.counters.calls
-    assert (calls.unary["Kafka/Produce"].ended, calls.streams["Kafka/Connection"].open) == (3, 1)
+    assert (
+        calls.unary["Kafka/Produce"].ended_calls,
+        calls.streams["Kafka/Connection"].open_calls,
+    ) == (3, 1)
     client.send(produce(1_000, acks=2))
     assert client.ask(produce()) is None
 
@@ -136,7 +139,7 @@ def test_a_request_times_out_by_its_own_limit_and_in_its_turn(make, monkeypatch)
         response.timeout_ms = request.body.timeout_ms
         return response
 
-    monkeypatch.setattr(service, "record_apis", lambda _: [Api(ProduceRequest, produced)])
+    monkeypatch.setattr(service, "record_apis", lambda _: [KafkaApi(ProduceRequest, produced)])
     world = make(KafkaWorld)
     client, began_s = world.kafka(), world.scheduler.now
     assert client.ask(produce(30_000))
@@ -153,12 +156,12 @@ def test_the_requests_of_a_closed_connection_end(make):
         client.send(produce(5_000))
     world.run(1)
     calls = world.node(1).life.node.counters.calls.unary["Kafka/Produce"]
-    assert calls.open == 3
+    assert calls.open_calls == 3
     client.close()
     world.run(1)
-    assert (calls.open, calls.ended) == (0, 3)
+    assert (calls.open_calls, calls.ended_calls) == (0, 3)
     world.run(5)
-    assert (calls.open, calls.ended) == (0, 3)
+    assert (calls.open_calls, calls.ended_calls) == (0, 3)
 
 
 @pytest.mark.parametrize(("size", "count"), [(0, connection.OPEN_REQUESTS_MAX), (5 << 20, 3)])
@@ -211,8 +214,8 @@ def stalled_sockets(initialize):
 
 
 def test_answers_that_wait_do_not_hold_up_the_fetches_of_other_users(make, monkeypatch):
-    monkeypatch.setattr(service, "ANSWER_BYTES_MAX", 70_000)
-    frames = service._WholeFrames
+    monkeypatch.setattr(service, "UNREAD_RESPONSE_BYTES_MAX", 70_000)
+    frames = service._MessageFramedStream
     monkeypatch.setattr(frames, "__init__", stalled_sockets(frames.__init__))
     world = make()
     stalled = world.kafka(token=world.user("ann"))
@@ -223,7 +226,7 @@ def test_answers_that_wait_do_not_hold_up_the_fetches_of_other_users(make, monke
 
 
 def test_idle_connections_are_closed(make, monkeypatch):
-    monkeypatch.setattr(connection, "IDLE_MS", 3_000)
+    monkeypatch.setattr(connection, "IDLE_TIMEOUT_MS", 3_000)
     client = make(KafkaWorld).kafka()
     assert client.ask(FetchRequest(max_wait_ms=6_000))
     assert client.answer() is None
@@ -294,10 +297,12 @@ def test_nothing_is_served_before_or_within_a_login(make, begun):
 def test_a_request_is_under_its_rule_and_those_of_its_native_calls(make, monkeypatch):
     async def create(request):
         wanted = CreateTopicRequest(name=request.body.member_id, partition_count=1)
-        await request.native("CreateTopic", wanted, CreateTopicResponse)
+        await request.call_native("CreateTopic", wanted, CreateTopicResponse)
         return HeartbeatResponse()
 
-    api = Api(HeartbeatRequest, create, lambda _, error: HeartbeatResponse(0, code_of(error)))
+    api = KafkaApi(
+        HeartbeatRequest, create, lambda _, error: HeartbeatResponse(0, kafka_error_code(error))
+    )
     monkeypatch.setattr(service, "group_apis", lambda *_: [api])
     world = make()
     client = world.kafka(token=world.user("ann", "READ group g", "CREATE topic t"))
@@ -325,7 +330,7 @@ def test_optional_logins(make, begun):
 
 
 def test_strangers_are_few_and_do_not_stay(make, monkeypatch):
-    monkeypatch.setattr("streamlog.protocols.connections.BEFORE_LOGIN_MAX", 2)
+    monkeypatch.setattr("streamlog.protocols.connections.CONNECTIONS_BEFORE_LOGIN_MAX", 2)
     world = make()
     clients = [world.kafka(token=world.admin)]
     for _ in range(3):
@@ -340,7 +345,7 @@ def test_a_jwt_is_renewed_on_its_connection_or_ends_it(make):
     async def verify(token, now_ms):
         if token == "early":
             raise KeysUnavailable
-        return Claims("ann", (), now_ms + 5_000, lambda: True)
+        return JwtClaims("ann", (), now_ms + 5_000, lambda: True)
 
     world = make(verify_jwt=verify)
     assert world.kafka().bearer("early") is None
@@ -372,6 +377,6 @@ def test_a_failed_login_is_counted_for_the_alert():
     assert world.kafka().bearer("wrong").error_code
     life = world.node(1).life
     assert life
-    refused = life.node.counters.traffic.refused
+    refused = life.node.counters.traffic.error_counts
     assert refused == {("Kafka/SaslAuthenticate", "AUTHENTICATION_FAILED"): 1}
     world.dispose()

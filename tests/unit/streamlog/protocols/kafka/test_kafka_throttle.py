@@ -4,7 +4,7 @@ import pytest
 
 from jepsen_like.sim.ports.scheduler import silence
 from streamlog.model.access.entries import Quota
-from streamlog.model.access.rules import Usage
+from streamlog.model.access.rules import QuotaKind
 from streamlog.protocols.kafka.errors import ErrorCode as Code
 from streamlog.protocols.kafka.messages.consumer_group_heartbeat import (
     ConsumerGroupHeartbeatRequest,
@@ -105,7 +105,7 @@ def test_producers_that_pause_as_told_are_answered_at_once_and_share_the_rate(wo
         due_s[number % 2] = world.scheduler.now + answer.throttle_time_ms / 1_000
     assert 118 < max(due_s) - began_s < 122
     assert world.stored() == [0, *range(7)]
-    assert world.parts(1).access.quotas.throttled_ms[Usage.PRODUCE] > 118_000
+    assert world.parts(1).access.quotas.throttled_ms[QuotaKind.PRODUCE] > 118_000
 
 
 def test_a_producer_that_does_not_pause_is_held_to_the_rate(world):
@@ -232,7 +232,7 @@ def test_other_requests_are_told_to_pause_and_held_if_they_do_not(world):
 
 def test_a_change_over_the_quota_says_when_to_try_again(world):
     client = world.slow(changes_per_second=1)
-    world.parts(1).access.quotas.charge("slow", Usage.CHANGE, 5)
+    world.parts(1).access.quotas.charge("slow", QuotaKind.CHANGE, 5)
     answer = client.ask(CreateTopicsRequest([CreatableTopic("new", 1, 1)]))
     assert answer.topics[0].error_code == Code.THROTTLING_QUOTA_EXCEEDED
     assert answer.throttle_time_ms == 1_000

@@ -10,7 +10,7 @@ from jepsen_like.sim.ports.scheduler import silence
 from replication.ports import CallFailed
 from streamlog.model.access import scram
 from streamlog.protocols.kafka.admin.configs import TOPIC
-from streamlog.protocols.kafka.frames import produce_terms
+from streamlog.protocols.kafka.frames import peek_acks_and_timeout
 from streamlog.protocols.kafka.messages import list_offsets
 from streamlog.protocols.kafka.messages.api_versions import ApiVersionsRequest
 from streamlog.protocols.kafka.messages.fetch import FetchPartition, FetchRequest, FetchTopic
@@ -119,7 +119,7 @@ def test_old_producers_are_read_by_new_consumers(ask, version, magic, compressio
 def test_quotas_find_the_timeout_of_every_version_of_produce():
     for version in ProduceRequest.VERSIONS:
         frame = request_frame(ProduceRequest(acks=1, timeout_ms=7_000), version, 0, b"test")
-        assert produce_terms(frame) == (1, 7_000)
+        assert peek_acks_and_timeout(frame) == (1, 7_000)
 
 
 @pytest.mark.long
@@ -181,9 +181,9 @@ def test_after_the_first_sasl_handshake_tokens_travel_without_headers(world, pas
             return await stream.receive()
 
         await ask(request_frame(SaslHandshakeRequest(scram.SHA_256), 0, 1, b"old"))
-        challenge = exchange.challenge(await ask(exchange.first))
+        challenge = exchange.read_challenge(await ask(exchange.first_message))
         try:
-            final = await ask(exchange.final(salted(scram.SHA_256, password, *challenge)))
+            final = await ask(exchange.final_message(salted(scram.SHA_256, password, *challenge)))
             return final and (final[:2], await ask(request_frame(MetadataRequest(), 1, 2, b"old")))
         except CallFailed:
             return None

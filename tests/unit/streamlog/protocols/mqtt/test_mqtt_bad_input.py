@@ -7,7 +7,7 @@ import pytest
 from jepsen_like.fuzz.mqtt import TYPES, sample_packet
 from jepsen_like.fuzz.mutations import mutate_bytes
 from streamlog.protocols.mqtt import packets
-from streamlog.protocols.mqtt.packets import packet, sized
+from streamlog.protocols.mqtt.packets import encode_packet, with_size_prefix
 from tests.support.simulated.mqtt_world import (
     connect,
     publish,
@@ -35,9 +35,9 @@ BAD = {
     ),
     0x82: (
         connect(),
-        packet(packets.AUTH, b""),
-        packet(packets.PUBACK, b"\0\1\1"),
-        packet(packets.DISCONNECT, b"\0\5\x11\0\0\0\1"),
+        encode_packet(packets.AUTH, b""),
+        encode_packet(packets.PUBACK, b"\0\1\1"),
+        encode_packet(packets.DISCONNECT, b"\0\5\x11\0\0\0\1"),
         publish("a/+"),
         publish(""),
         publish("", topic_alias=1),
@@ -99,7 +99,7 @@ def test_random_packets_cause_no_defect_and_leave_no_session(world, seed, caplog
         wild.may_read.clear()
         for kind in (packets.CONNECT, *rng.choices(TYPES[1:], k=12)):
             first, fields = sample_packet(rng, kind, version)
-            data = bytes([first]) + sized(fields)
+            data = bytes([first]) + with_size_prefix(fields)
             wild.send(mutate_bytes(rng, data) if rng.random() < 0.05 else data)
         world.run(rng.choice((0.005, 0.3)))
         wild.drop()

@@ -4,7 +4,7 @@ import gc
 from random import Random
 
 from streamlog.protocols.mqtt import packets
-from streamlog.protocols.mqtt.packets import packet
+from streamlog.protocols.mqtt.packets import encode_packet
 from tests.support.simulated.mqtt_world import (
     GOODBYE,
     PING,
@@ -20,7 +20,7 @@ def test_messages_in_flight_are_bounded(world, monkeypatch):
     client = world.mqtt()
     for number in (1, 2, 2):
         assert client.ask(publish(qos=2, packet_id=number)).type == packets.PUBREC
-    assert client.ask(packet(packets.PUBREL, b"\0\1")).code == 0
+    assert client.ask(encode_packet(packets.PUBREL, b"\0\1")).code == 0
     assert client.ask(publish(qos=2, packet_id=3)).type == packets.PUBREC
     assert client.ask(publish(packet_id=4)).code == 0x93
     (old := world.mqtt(version=4)).send(publish(version=4) * 3_000)

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from streamlog.messaging.messaging import Messaging
+from streamlog.messaging.messaging import MessagingRuntime
 from streamlog.protocols.mqtt import packets
 from tests.support.simulated.amqp_world import message
 from tests.support.simulated.mqtt_world import (
@@ -92,13 +92,17 @@ def test_packets_count_although_their_client_has_gone(world):
 
 
 def test_a_connect_is_given_up_when_its_client_has_gone(world, monkeypatch):
-    client, may_open, open_session = world.mqtt(name="lamp"), asyncio.Event(), Messaging.open
+    client, may_open, open_session = (
+        world.mqtt(name="lamp"),
+        asyncio.Event(),
+        MessagingRuntime.open_session,
+    )
 
     async def open_later(*arguments):
         await may_open.wait()
         return await open_session(*arguments)
 
-    monkeypatch.setattr(Messaging, "open", open_later)
+    monkeypatch.setattr(MessagingRuntime, "open_session", open_later)
     (stale := world.mqtt_socket()).send(connect("lamp"))
     world.run(1)
     stale.hang_up()

@@ -13,7 +13,7 @@ from replication.ports import CallFailed
 from replication.types import NodeId
 from streamlog.cluster import membership_rules
 from streamlog.model import status_details
-from streamlog.model.cluster_version import LISTENERS
+from streamlog.model.cluster_version import VERSION_WITH_LISTENERS
 from streamlog.model.settings.address import ListenerConfig
 from streamlog.model.settings.node import NodeConfig
 from streamlog.v1 import admin_service_pb2 as admin
@@ -169,7 +169,7 @@ def test_who_recovers_without_a_majority_is_told_where_the_others_are(world: Wor
 def test_listeners_are_told_from_a_cluster_version_on(monkeypatch: pytest.MonkeyPatch) -> None:
     """An older release that leads the metadata, or writes a snapshot of it, would lose them. Once the
     version is raised, nodes register again by themselves."""
-    monkeypatch.setattr(membership_rules, "NEWEST", LISTENERS - 1)
+    monkeypatch.setattr(membership_rules, "NEWEST_VERSION", VERSION_WITH_LISTENERS - 1)
     with new_world(World) as world:
         view = world.parts(3).cluster.view
         assert view.address_of(NodeId(1), "outside") == world.node(1).address

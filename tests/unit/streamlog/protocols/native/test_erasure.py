@@ -16,10 +16,10 @@ from streamlog.client import (
     PermissionDenied,
     TopicUnknown,
 )
-from streamlog.client.operate.erasure_receipt import Receipt
-from streamlog.model.cluster_version import COMPACTION
+from streamlog.client.operate.erasure_receipt import ErasureReceipt
+from streamlog.model.cluster_version import VERSION_WITH_COMPACTION
 from streamlog.model.erasure import KEY_BYTES_MAX, KEYS_MAX
-from streamlog.queues.topic_access import CACHE_S
+from streamlog.queues.topic_access import CACHE_LIFETIME_S
 from streamlog.v1 import log_service_pb2 as pb
 from tests.support.byte_search import contains
 from tests.support.cluster_versions import release_with
@@ -108,7 +108,7 @@ class World(ClientWorld):
 def make(monkeypatch):
     worlds = []
 
-    def world(nodes=1, assignments=((1,),), version=COMPACTION):
+    def world(nodes=1, assignments=((1,),), version=VERSION_WITH_COMPACTION):
         release_with(monkeypatch, version)
         worlds.append(World(nodes, assignments))
         return worlds[-1]
@@ -226,7 +226,9 @@ def test_replicas_that_are_being_moved_are_erased(make, after_s):
 def test_a_slow_purge_keeps_the_erasure_incomplete(make):
     world = make()
     world.erase("another key")
-    world.wait(lambda: world.parts(1).store.purger.count == 1)  # The next must wait for its turn.
+    world.wait(
+        lambda: world.parts(1).store.purger.purge_count == 1
+    )  # The next must wait for its turn.
     receipt = world.erase()
     world.run(2)
     world.node(1).disk.faults.extra_ms = 300
@@ -251,7 +253,9 @@ def test_a_forced_recovery_that_lost_the_order_is_reported(make):
     request = {"accept_data_loss": f"{TOPIC}/0"}
     cluster = world.complete(world.admin.describe_cluster())
     order = pb.ErasureOrdered(position=1)
-    receipt = Receipt.of(cluster.cluster_id, world.cluster.topic_id(TOPIC), 1, 1, [order]).encode()
+    receipt = ErasureReceipt.of(
+        cluster.cluster_id, world.cluster.topic_id(TOPIC), 1, 1, [order]
+    ).encode()
     world.complete(world.admin.force_recover(world.node(1).address, TOPIC, 0, **request))
     assert (1, "recovered") in states(world.check(receipt))
 
@@ -273,7 +277,7 @@ def test_no_queue_delivers_an_erased_record_from_its_cache(make, is_checked):
     if is_checked:
         world.until(receipt)
     else:
-        world.run(CACHE_S + 10)
+        world.run(CACHE_LIFETIME_S + 10)
     assert sorted(world.complete(values())) == sorted(v for v in before if v not in {VALUE, None})
 
 
@@ -290,7 +294,7 @@ def test_the_key_is_in_no_audit_line_and_no_log_event(make, caplog):
         world.until(receipt)
     report = world.check(receipt)
     assert (report.ordered_by, report.reference) == ("User:alice", "Löschung 12")
-    assert KEY.decode() not in repr((report, Receipt.decode(receipt)))
+    assert KEY.decode() not in repr((report, ErasureReceipt.decode(receipt)))
     for reference in (f"for {KEY.decode()}", "x" * 201, "12\nChecked: never"):
         with pytest.raises(ValueError, match="the reference"):
             world.complete(alice.erase_keys(TOPIC, [KEY], reference=reference))
@@ -308,7 +312,7 @@ def test_the_key_is_in_no_audit_line_and_no_log_event(make, caplog):
 
 
 def test_an_older_cluster_version_refuses_erasures(make):
-    world = make(version=COMPACTION - 1)
+    world = make(version=VERSION_WITH_COMPACTION - 1)
     with pytest.raises(ClientError, match="erasures need cluster version 9"):
         world.erase()
 
@@ -345,7 +349,7 @@ def test_bad_requests_are_refused_and_erase_nothing(make):
     ]
     for wrong, text in wrongs:
         request = pb.EraseKeysRequest(**good | wrong)
-        call = world.admin._metadata.call_any(request, pb.EraseKeysResponse, idempotent=True)
+        call = world.admin._metadata.call_any_node(request, pb.EraseKeysResponse, idempotent=True)
         with pytest.raises(ClientError, match=text):
             world.complete(call)
     world.run(10)
@@ -354,9 +358,9 @@ def test_bad_requests_are_refused_and_erase_nothing(make):
 
 def test_a_receipt_is_valid_only_unchanged_and_for_its_topic():
     orders = [pb.ErasureOrdered(partition=n, position=40_961 * n) for n in range(3)]
-    receipt = Receipt.of("cluster", 7, 1_800_000_000_000, 2, orders)
+    receipt = ErasureReceipt.of("cluster", 7, 1_800_000_000_000, 2, orders)
     text = receipt.encode()
-    assert Receipt.decode(f" {text}\n").orders() == orders
+    assert ErasureReceipt.decode(f" {text}\n").orders() == orders
     receipt.check("cluster", "t", 7)
     for cluster_id, topic_id in [("other", 7), ("cluster", 8)]:
         with pytest.raises(ValueError, match="the receipt belongs to"):
@@ -369,7 +373,7 @@ def test_a_receipt_is_valid_only_unchanged_and_for_its_topic():
     damaged += [receipt._replace(**bad).encode() for bad in fields]
     for each in damaged:
         with pytest.raises(ValueError, match="not the receipt"):
-            Receipt.decode(each)
+            ErasureReceipt.decode(each)
 
 
 def test_trimmed_records_are_erased_from_a_segment_that_no_trim_has_closed(monkeypatch):

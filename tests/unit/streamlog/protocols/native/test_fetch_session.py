@@ -12,7 +12,7 @@ from typing import Any, cast
 
 import pytest
 
-from replication.ports import CallFailed, Worker
+from replication.ports import CallFailed, ComputeWorker
 from replication.raft.effects import LeaderNoOp
 from replication.types import (
     DirectoryId,
@@ -27,13 +27,13 @@ from replication.types import (
 )
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.record_set import draft_of_values
-from streamlog.partitions.conversion import Conversions
+from streamlog.partitions.conversion import BatchConverter
 from streamlog.partitions.counters import TrafficCounters
-from streamlog.partitions.partition import Partition, Run
+from streamlog.partitions.partition import LocalPartition, StoredBatchRun
 from streamlog.protocols.native.log import fetch
 from streamlog.protocols.native.log.fetch import FetchService
 from streamlog.serving.budget import ByteBudget
-from streamlog.serving.by_listener import ByListener
+from streamlog.serving.caller_bound import CallerBoundService
 from streamlog.serving.error_mapping import to_streamlog_error
 from streamlog.storage.entry_codec import BatchEntryCodec
 from streamlog.v1.log_service_pb2 import FetchPartition, FetchRequest, FetchResponse
@@ -49,12 +49,12 @@ NO_RACKS: Any = None
 """A reader without a rack must not touch them."""
 
 
-class Leader(ByListener):
+class Leader(CallerBoundService):
     """Partitions of one topic that this node leads; implements what a session asks of Partitions."""
 
     def __init__(self, count: int) -> None:
         self.groups = [self._group(number) for number in range(count)]
-        self.partitions = [Partition(group) for group in self.groups]
+        self.partitions = [LocalPartition(group) for group in self.groups]
 
     def _group(self, number: int) -> MemoryGroup:
         voters = Membership((Replica(ReplicaId(1), NodeId(1), DirectoryId(1)),))
@@ -74,15 +74,15 @@ class Leader(ByListener):
         )
         group.commit()
 
-    def find_leader(self, topic_id: int, number: int) -> Partition:
+    def find_leader(self, topic_id: int, number: int) -> LocalPartition:
         if topic_id != TOPIC:
             raise StreamlogError(Reason.UNKNOWN_TOPIC, f"no topic has the id {topic_id}")
         return self.partitions[number]
 
-    def explain(self, partition: Partition, error: BaseException) -> StreamlogError:
+    def to_client_error(self, partition: LocalPartition, error: BaseException) -> StreamlogError:
         return to_streamlog_error(error)
 
-    def not_leading(self, partition: Partition) -> StreamlogError:
+    def cannot_serve_error(self, partition: LocalPartition) -> StreamlogError:
         return StreamlogError(Reason.NOT_LEADER, "elsewhere")
 
 
@@ -123,7 +123,7 @@ def service_of(
         partitions=leader,
         racks=NO_RACKS,
         fetch_budget=budget or ByteBudget(BIG),
-        conversions=Conversions(Worker()),
+        conversions=BatchConverter(ComputeWorker()),
         counters=TrafficCounters(),
     )
     return FetchService(cast("Any", data), appended_bytes)
@@ -385,7 +385,7 @@ async def test_control_batches_are_read_and_not_counted_as_records() -> None:
     no_op = BatchEntryCodec().control(leader.groups[0].creation, LeaderNoOp(), 1)
     leader.groups[0].propose(no_op)
     leader.append(0, b"c")
-    run = Run.of(await leader.partitions[0].read(Offset(FIRST), BIG))
+    run = StoredBatchRun.from_frames(await leader.partitions[0].read(Offset(FIRST), BIG))
     assert run.next_offset == leader.partitions[0].readable_end == FIRST + 4
     assert run.records == 3
     async with session(leader) as client:

@@ -31,15 +31,17 @@ class View:
 
 def asked(cluster: Cluster, node_id: int, **fields: Any) -> pb.ForceRecoverResponse:
     """Of partition t/0, which is group 7."""
-    partition = SimpleNamespace(group_id=GroupId(7), renewed=())
+    partition = SimpleNamespace(group_id=GroupId(7), lost_leaving_replicas=())
     metadata: Any = SimpleNamespace(
         find_topic=lambda name: SimpleNamespace(name=name, partitions=[partition])
     )
-    settings: Any = SimpleNamespace(now=SimpleNamespace(node_id=node_id, request_timeout_ms=30_000))
+    settings: Any = SimpleNamespace(
+        current=SimpleNamespace(node_id=node_id, request_timeout_ms=30_000)
+    )
     view: Any = View(node_id)
     service = RecoveryService(settings, metadata, view, cluster.nodes[node_id].host)
     request = pb.ForceRecoverPartitionRequest(topic="t", node_id=node_id, **fields)
-    return cluster.run(node_id, service.partition(request))
+    return cluster.run(node_id, service.recover_partition(request))
 
 
 def test_of_two_survivors_the_shorter_log_may_be_the_better() -> None:

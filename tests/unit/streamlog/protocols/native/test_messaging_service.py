@@ -90,7 +90,7 @@ def test_mistakes_are_explained_and_change_nothing(world):
 
 @pytest.mark.long
 def test_pages_have_each_visible_thing_once(world, monkeypatch):
-    monkeypatch.setattr(pages, "PAGE_BYTES", 1)
+    monkeypatch.setattr(pages, "PAGE_BYTES_MAX", 1)
     client = world.connect()
     for name in ("b2", "a", "b1", "c"):
         client.queue(name, transient=True)

@@ -14,7 +14,7 @@ from streamlog.protocols.native.admin import metric_history, queue_samples
 from streamlog.protocols.native.admin.metric_history import (
     STEP_MS,
     STEPS_MAX,
-    TRAFFIC,
+    TRAFFIC_METRICS,
     MetricHistory,
 )
 from streamlog.v1 import admin_service_pb2 as pb
@@ -51,7 +51,7 @@ async def test_rates_add_up_to_what_was_sent_and_read(world):
     await asyncio.sleep(25)
     nodes, rides = await admin.metric_history(), await admin.metric_history("rides")
     assert [(each.node_id, each.name) for each in nodes] == [
-        (node, name) for node in (1, 2, 3) for name in TRAFFIC
+        (node, name) for node in (1, 2, 3) for name in TRAFFIC_METRICS
     ]
     assert (amount(nodes, "records_in"), amount(rides, "records_in")) == (32, 30)
     assert amount(rides, "records_out") == 30
@@ -97,7 +97,7 @@ async def test_the_depth_and_the_rates_of_a_queue_come_from_its_coordinator(worl
     await asyncio.sleep(40)
     history = await world.admin.queue_history("work")
     backlog, _, deliveries, acknowledged = ([v for _, v in each.points] for each in history)
-    assert [each.name for each in history] == list(queue_samples.QUEUE)
+    assert [each.name for each in history] == list(queue_samples.QUEUE_METRICS)
     assert (backlog[0], backlog[-1], deliveries[0], deliveries[-1]) == (100, 75, 0, 0)
     assert (max(deliveries), max(acknowledged)) == pytest.approx((1, 0.5), rel=0.1)
     assert await world.admin.queue_history("other") == []
@@ -113,7 +113,7 @@ async def test_an_owner_of_many_full_queues_does_not_push_out_the_queue_of_anoth
     ]
     sampler = queue_samples.QueueSampler(SimpleNamespace(wall_ms=iter((0, 5)).__next__))
     running: list[Any] = [SimpleNamespace(name=q.name, description=lambda q=q: q) for q in queues]
-    sampler.running = lambda: running
+    sampler.get_running_queues = lambda: running
     assert list(await sampler.sample()) == ["a9", "b0", "a8"]
 
 
@@ -122,7 +122,7 @@ async def test_an_owner_of_many_full_queues_does_not_push_out_the_queue_of_anoth
 async def test_a_node_that_hangs_or_refuses_is_left_out(world):
     await world.admin.metric_history()
     world.cluster.pause(world.node(3))
-    world.parts(2).native._handlers.close()
+    world.parts(2).native._handlers.stop_accepting()
     async with asyncio.timeout(1.1):
         assert {each.node_id for each in await world.admin.metric_history()} == {1}
 
@@ -149,11 +149,11 @@ class Alone(MetricHistory):
 
     def step(self, records_by_topic):
         for topic_id, records in records_by_topic.items():
-            self.step_of(topic_id)[0] += records
+            self.current_traffic_row(topic_id)[0] += records
         self.now_ms += STEP_MS
 
     async def first(self, **request):
-        answer = await self.get(pb.GetMetricHistoryRequest(**request))
+        answer = await self.get_metric_history(pb.GetMetricHistoryRequest(**request))
         return list(answer.series[0].values) if answer.series else []
 
 
@@ -175,7 +175,14 @@ async def test_a_topic_that_was_not_kept_has_no_point_instead_of_zero(monkeypatc
     assert await history.first() == [0, 1, 6]
     assert await history.first(topic="1") == [0, 1, 2]
     assert await history.first(topic="3") == [0, 0]
-    assert len((await history.get(pb.GetMetricHistoryRequest(topic_rates=True))).topic_rates) == 3
+    assert (
+        len(
+            (
+                await history.get_metric_history(pb.GetMetricHistoryRequest(topic_rates=True))
+            ).topic_rates
+        )
+        == 3
+    )
 
 
 async def test_times_that_come_again_after_the_clock_was_set_back_have_the_new_values():
@@ -190,6 +197,6 @@ async def test_times_that_come_again_after_the_clock_was_set_back_have_the_new_v
 
 async def test_a_lag_that_nobody_looks_at_any_more_ends():
     history = Alone()
-    history.surveyed([GroupTotals(GroupName("g"), 1, 7, 0)], STEP_MS)
+    history.record_group_lags([GroupTotals(GroupName("g"), 1, 7, 0)], STEP_MS)
     history.now_ms += 100 * STEP_MS
     assert await history.first(group="g") == [7] * 4

@@ -17,7 +17,7 @@ from streamlog.model.settings.topic import TopicConfig
 from streamlog.protocols.native.admin import replicas
 from streamlog.protocols.native.admin.replicas import ReplicaService
 from streamlog.protocols.native.metadata import MetadataService
-from streamlog.storage.damage import DamagedRange, DamageReports
+from streamlog.storage.damage import DamagedLogRange, DamageReports
 from streamlog.v1 import admin_service_pb2 as pb
 from tests.support.fakes.memory_group import MemoryGroup
 from tests.support.simulated.store_harness import creation_of
@@ -69,7 +69,7 @@ class Node:
 
     def report(self, group: int, start: int, end: int, *, of_snapshot: bool = False) -> None:
         self.damage.report(
-            DamagedRange(
+            DamagedLogRange(
                 GroupId(group),
                 Position(start),
                 Position(end),
@@ -108,7 +108,7 @@ def test_open_damage_is_told_with_its_partitions() -> None:
     assert answer.damaged_range_count == 4
     of_topic = node.describe("rides")
     assert (named(of_topic), of_topic.damaged_range_count) == (ours, 2)
-    node.damage.close(GroupId(7), Position(10), repaired=True)
+    node.damage.close_report(GroupId(7), Position(10), repaired=True)
     assert named(node.describe("rides")) == ours[1:]
 
 
@@ -134,8 +134,8 @@ def test_an_answer_names_so_many_and_counts_all() -> None:
 def test_what_else_is_wrong_with_the_node_is_told():
     """As long as it lasts, also to who asks for damage only."""
     node = Node()
-    node.problems.found(Problem.DISK_FULL, "make room")
+    node.problems.report(Problem.DISK_FULL, "make room")
     (told,) = node.describe(damage_only=True).problems
     assert (told.name, told.detail) == ("disk_full", "make room")
-    node.problems.over(Problem.DISK_FULL)
+    node.problems.clear(Problem.DISK_FULL)
     assert not node.describe().problems

@@ -49,7 +49,9 @@ def test_a_pong_waits_for_subscriptions_through_a_failover(world):
     assert len(json.loads(reader.next().removeprefix("INFO"))["connect_urls"]) == 3
     world.kill(1)
     reader.do("SUB a 1")
-    assert all(each.live.is_settled for each in world.parts(2).messaging.sessions.values())
+    assert all(
+        each.live_subscriber.is_announced for each in world.parts(2).messaging.sessions.values()
+    )
     sender.do(pub("a"))
     assert reader.take() == ["MSG a 1 0\r\n"]
     world.kill(3)
@@ -215,7 +217,7 @@ def test_nothing_works_without_a_login(world):
 
 
 def test_only_a_client_that_ignores_pings_is_stale(world, monkeypatch):
-    monkeypatch.setattr("streamlog.protocols.nats.connection.PING_MS", 2_000)
+    monkeypatch.setattr("streamlog.protocols.nats.connection.PING_INTERVAL_MS", 2_000)
     silent, alive = world.nats(), world.nats()
     for _ in range(5):
         assert alive.next() == "PING"
@@ -227,7 +229,7 @@ def test_ended_subscriptions_and_connections_are_freed(world):
     client = world.nats()
     client.do("SUB a 1", "UNSUB 1 1", "SUB r 2", "UNSUB 2 1", "SUB c 3", pub("a"), pub("b r"))
     (session,) = world.parts(1).messaging.sessions.values()
-    assert list(session._on_end.__self__._pubsub._by_sid) == [b"3"]
+    assert list(session._on_end.__self__._pubsub._subscription_by_sid) == [b"3"]
     freed = weakref.ref(session._on_end.__self__)
     del session
     gc.disable()

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from streamlog.messaging.hosts.log_store import LogStore
+from streamlog.messaging.hosts.log_store import NativeQueueStore
 from streamlog.messaging.v1.catalog_pb2 import ACTION_DELETE_IF_UNUSED, ACTION_FENCE
 from tests.support.simulated.redis_world import command
 
@@ -13,7 +13,7 @@ three_nodes = pytest.mark.parametrize("world", [3], indirect=True)
 
 @pytest.fixture(autouse=True)
 def short_lives(monkeypatch):
-    monkeypatch.setattr("streamlog.messaging.hosts.lifetime.EMPTY_MS", 2_000)
+    monkeypatch.setattr("streamlog.messaging.hosts.lifetime.EMPTY_LIST_KEPT_MS", 2_000)
 
 
 def mirror(world, node=1):
@@ -82,7 +82,7 @@ def test_a_killed_node_is_invisible_to_the_clients_of_the_others(world, kills_ho
     host = world.parts(world.host_of("q")).messaging.core.hosts.running["mq.default.q"]
     pushes = b"".join(command("RPUSH", "q", number) for number in range(40))
     world.loop.create_task(pusher.stream.send(pushes))
-    world.wait(lambda: host.ready > 0)  # The pushes are stored, but not yet confirmed.
+    world.wait(lambda: host.ready_count > 0)  # The pushes are stored, but not yet confirmed.
     world.kill(victim)
     assert all(pusher.next() >= 1 for _ in range(40))
     assert sorted(int(worker.next()[1]) for _ in range(40)) == list(range(40))
@@ -92,12 +92,12 @@ def test_a_killed_node_is_invisible_to_the_clients_of_the_others(world, kills_ho
 def test_a_slow_append_is_not_confirmed_behind_the_last_check_of_a_deletion(world, monkeypatch):
     client, entries = world.redis(), delay(world, 1, ACTION_DELETE_IF_UNUSED)
     client.pipeline("RPUSH q a", "LPOP q")
-    append = LogStore.append
+    append = NativeQueueStore.append
 
     async def late(*arguments):
         await asyncio.sleep(0 if entries else 2.5)
         await append(*arguments)
 
-    monkeypatch.setattr(LogStore, "append", late)
+    monkeypatch.setattr(NativeQueueStore, "append", late)
     assert client.send("RPUSH q b").take(6) == [1]
     assert client.ask("LPOP q 9") == ["b"]

@@ -4,8 +4,8 @@ import asyncio
 
 import pytest
 
-from streamlog.messaging.hosts.log_store import LogStore
-from streamlog.messaging.lists.lists import VISIBLE_MAX
+from streamlog.messaging.hosts.log_store import NativeQueueStore
+from streamlog.messaging.lists.lists import READABLE_ELEMENTS_MAX
 from streamlog.messaging.lists.queues import ELEMENTS_MAX
 from streamlog.model.access.entries import Quota
 from tests.support.simulated.closed_world import acl
@@ -90,8 +90,10 @@ def test_long_lists(world):
     client, elements = world.redis(), list(map(str, range(ELEMENTS_MAX)))
     assert "at most 10,000 elements" in client.ask("RPUSH", "q", "x", *elements)
     assert client.ask("RPUSH", "q", *elements) == client.ask("LLEN q") == ELEMENTS_MAX
-    assert client.ask("LRANGE", "q", 0, VISIBLE_MAX - 1) == elements[:VISIBLE_MAX]
-    assert f"at the indexes 0 to {VISIBLE_MAX - 1}" in client.ask("LRANGE q 0 -1")
+    assert (
+        client.ask("LRANGE", "q", 0, READABLE_ELEMENTS_MAX - 1) == elements[:READABLE_ELEMENTS_MAX]
+    )
+    assert f"at the indexes 0 to {READABLE_ELEMENTS_MAX - 1}" in client.ask("LRANGE q 0 -1")
     assert client.ask("LPOP q 99999999999") == elements
 
 
@@ -116,13 +118,13 @@ def test_a_waiter_takes_only_one_of_two_simultaneous_elements(world):
 
 
 def test_an_element_that_is_on_its_way_at_the_timeout_returns(world, monkeypatch):
-    client, waiter, take = world.redis(), world.redis(), LogStore.take
+    client, waiter, take = world.redis(), world.redis(), NativeQueueStore.take
 
     async def slowly(*arguments):
         await asyncio.sleep(2)
         return await take(*arguments)
 
-    monkeypatch.setattr(LogStore, "take", slowly)
+    monkeypatch.setattr(NativeQueueStore, "take", slowly)
     waiter.send("BLPOP q 2").take(1)
     client.ask("RPUSH q a")
     assert waiter.take(3) == [None]

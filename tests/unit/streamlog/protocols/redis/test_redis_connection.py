@@ -7,10 +7,10 @@ from random import Random
 
 from jepsen_like.sim.ports.scheduler import silence
 from streamlog.model.access.entries import User
-from streamlog.model.cluster_version import STREAMS
+from streamlog.model.cluster_version import VERSION_WITH_STREAMS
 from streamlog.protocols.messaging import resources
 from streamlog.protocols.redis import resp, table
-from streamlog.protocols.redis.commands import Command
+from streamlog.protocols.redis.commands import RedisCommand
 from tests.support.cluster_versions import release_with
 from tests.support.simulated.closed_world import PASSWORD
 from tests.support.simulated.redis_world import CLOSED, RedisWorld, command
@@ -106,10 +106,13 @@ def test_replies_do_not_pile_up_before_a_login(world, caplog):
 
 
 def test_the_decoder_never_reads_an_argument_twice():
-    decoder, buffer = resp.Decoder(), bytearray(b"*1000\r\n")
+    decoder, buffer = resp.RespDecoder(), bytearray(b"*1000\r\n")
     for _ in range(999):
         buffer += b"$1\r\na\r\n"
-        assert (decoder.take(buffer, resp.AFTER_LOGIN), buffer) == (None, bytearray())
+        assert (decoder.take_command(buffer, resp.LIMITS_AFTER_LOGIN), buffer) == (
+            None,
+            bytearray(),
+        )
 
 
 def test_no_arguments_cause_an_internal_error(world):
@@ -130,7 +133,7 @@ def test_a_blocked_command_ends_at_its_timeout_or_when_the_client_leaves(world, 
         async with client.blocking(int(arguments[0])):
             await asyncio.Event().wait()
 
-    monkeypatch.setitem(table.COMMANDS, "wait", Command(wait, 2))
+    monkeypatch.setitem(table.COMMANDS, "wait", RedisCommand(wait, 2))
     client = world.redis()
     assert client.pipeline("WAIT 1", "MULTI", "WAIT 0", "EXEC") == [None, "OK", "QUEUED", [None]]
     assert client.send("WAIT 0").send("ECHO", "a" * 200_000).take(5) == []
@@ -154,7 +157,7 @@ def test_a_connection_is_freed_without_the_garbage_collector(world):
 
 def test_an_older_cluster_gives_its_reason_to_every_command(monkeypatch):
     """Clients begin with CLIENT SETINFO, and ignore its errors."""
-    release_with(monkeypatch, STREAMS - 1)
+    release_with(monkeypatch, VERSION_WITH_STREAMS - 1)
     with silence():
         world = RedisWorld(authentication="optional")
         for reply in world.socket().pipeline("CLIENT SETINFO LIB-NAME a", "PING"):

@@ -6,7 +6,7 @@ import pytest
 
 from streamlog.messaging.streams import reading
 from streamlog.model.access.entries import Quota
-from streamlog.partitions.leader_calls import unavailable
+from streamlog.partitions.leader_calls import leader_unavailable_error
 from streamlog.queues.topic_access import TopicAccess
 from tests.support.simulated.redis_world import command
 
@@ -91,15 +91,15 @@ def test_a_blocked_read_survives_creation_deletion_and_failover(world):
 
 @three_nodes
 def test_a_batch_that_is_repeated_at_a_new_leader_keeps_its_ids(world, monkeypatch):
-    added, stored, append = add(world.redis(), 1), [], TopicAccess.send
+    added, stored, append = add(world.redis(), 1), [], TopicAccess.send_append
     old = leader(world)
     client = world.redis(node=old % 3 + 1)
 
     async def lose_the_answer(*arguments):
         stored.append(await append(*arguments))
-        raise unavailable("the answer was lost")
+        raise leader_unavailable_error("the answer was lost")
 
-    monkeypatch.setattr(TopicAccess, "send", lose_the_answer)
+    monkeypatch.setattr(TopicAccess, "send_append", lose_the_answer)
     client.write(command("XADD s * a b") * 3)
     world.wait(lambda: stored)
     world.send(b"other", topic="s")
@@ -127,9 +127,9 @@ def test_an_entry_for_a_stream_that_is_deleted_meanwhile_creates_it_again(world,
     add(client, 2)
 
     def fail(*_):
-        raise unavailable("the leader is changing")
+        raise leader_unavailable_error("the leader is changing")
 
-    monkeypatch.setattr(TopicAccess, "send", fail)
+    monkeypatch.setattr(TopicAccess, "send_append", fail)
     client.write(command("XADD s NOMKSTREAM * a b"), command("XADD s * c d")).take(0.1)
     world.call("DeleteTopic", world.admin, name="s")
     monkeypatch.undo()
@@ -215,7 +215,7 @@ def test_quotas_slow_a_user_down(world, quota):
 
 def test_a_read_that_times_out_returns_what_was_added_until_then(world, monkeypatch):
     """A reader may be slow to find a new leader, and its next `$` would skip the entry."""
-    monkeypatch.setattr(reading.Reading, "_watch", lambda *_: asyncio.sleep(60))
+    monkeypatch.setattr(reading.StreamReplyReader, "_wait_for_cursor", lambda *_: asyncio.sleep(60))
     reader = world.redis().send("XREAD BLOCK 2000 STREAMS s $")
     assert reader.take(0.1) == []
     assert add(world.redis(), 1) == ids(reader.next()[0][1])
@@ -224,12 +224,12 @@ def test_a_read_that_times_out_returns_what_was_added_until_then(world, monkeypa
 def test_the_end_is_that_of_the_arrival_even_if_the_leader_answers_late(world, monkeypatch):
     async def refuse(*_):
         await asyncio.sleep(0)
-        raise unavailable("the leader is being elected")
+        raise leader_unavailable_error("the leader is being elected")
 
     writer, reader = world.redis(), world.redis()
     add(writer, 1)
     with monkeypatch.context() as patch:
-        patch.setattr(TopicAccess, "_read", refuse)
+        patch.setattr(TopicAccess, "_read_from_leader", refuse)
         assert reader.send("XREAD BLOCK 1000 STREAMS s $").take(0.1) == []
         entry = [writer.ask("XADD s * c d"), ["c", "d"]]
     assert reader.next() == [["s", [entry]]]

@@ -38,7 +38,7 @@ def test_writes_to_one_key_need_no_transaction(world):
     added = execute(client, "XADD s * a 1", "XADD s * a 2")
     assert [each[0] for each in client.ask("XRANGE s - +")] == added
     assert execute(client, "RPUSH l a b", "RPUSH l c") == [2, 3]
-    assert world.parts(1).transactions.topic.known is None
+    assert world.parts(1).transactions.topic.known_topic is None
 
 
 def test_a_write_sees_the_type_and_the_end_of_the_writes_before_it(world):

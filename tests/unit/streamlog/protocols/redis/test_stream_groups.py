@@ -6,11 +6,11 @@ from random import Random
 import pytest
 
 from jepsen_like.sim.ports.scheduler import silence
-from streamlog.messaging.streams.groups import queue_of
+from streamlog.messaging.streams.groups import group_queue_name
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.queues.core import pending
 from streamlog.queues.core.definition import check_queue_name
-from streamlog.queues.stream_groups.pages import PAGE_ENTRIES
+from streamlog.queues.stream_groups.pages import PAGE_ENTRIES_MAX
 from tests.support.simulated.backup_world import BackupWorld
 from tests.support.simulated.closed_world import acl
 from tests.support.simulated.queue_world import values
@@ -58,10 +58,10 @@ def test_blocked_readers_are_served_in_order_and_one_that_left_gets_nothing(worl
 
 
 def test_a_reader_that_leaves_during_the_commit_gives_its_entry_back(world, redis):
-    reader, (queue,) = world.redis(), world.parts(1).queues.coordinators.running()
+    reader, (queue,) = world.redis(), world.parts(1).queues.coordinators.running_queues()
     assert reader.send(BLOCKED.format("bob")).take() == []
     redis.send("XADD s * a b")
-    world.wait(lambda: queue.group.pending.count() > 0)
+    world.wait(lambda: queue.stream_group.pending.count() > 0)
     *_, session = world.parts(1).messaging.sessions.values()
     world.on(1, session.end, StreamlogError(Reason.INVALID_REQUEST, "closed"))
     added = redis.take()
@@ -176,9 +176,9 @@ def test_a_full_group_says_so_instead_of_looking_empty(world, redis):
 
 
 def test_a_read_that_fills_the_group_with_a_whole_page_succeeds(world, redis):
-    alter(world, {"max.open": str(PAGE_ENTRIES)})
-    world.send(*[b"x"] * (PAGE_ENTRIES + 1), topic="s")
-    assert len(read(redis)) == PAGE_ENTRIES
+    alter(world, {"max.open": str(PAGE_ENTRIES_MAX)})
+    world.send(*[b"x"] * (PAGE_ENTRIES_MAX + 1), topic="s")
+    assert len(read(redis)) == PAGE_ENTRIES_MAX
 
 
 def test_a_new_consumer_replaces_only_one_that_holds_nothing(redis, monkeypatch):
@@ -294,7 +294,9 @@ def test_bad_input_is_refused_by_name(redis):
 
 def test_different_groups_have_different_valid_queues():
     groups = [b"", b"b.c", b"c", b":", b"_3a", b"\xff" * 255, b"\xff" * 254]
-    names = {queue_of(topic, group) for topic in ("a", "a.b", "t" * 249) for group in groups}
+    names = {
+        group_queue_name(topic, group) for topic in ("a", "a.b", "t" * 249) for group in groups
+    }
     assert len(names) == 3 * len(groups)
     for name in names:
         check_queue_name(name)

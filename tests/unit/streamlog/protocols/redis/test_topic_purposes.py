@@ -3,8 +3,8 @@
 import pytest
 
 from jepsen_like.sim.ports.scheduler import silence
-from streamlog.model.cluster_version import PURPOSES
-from streamlog.model.purposes import with_purpose, without_purpose
+from streamlog.model.cluster_version import VERSION_WITH_TOPIC_PURPOSES
+from streamlog.model.purposes import with_inferred_purpose, without_inferable_purpose
 from tests.support.cluster_versions import release_with
 from tests.support.simulated.messaging_world import reason_of
 from tests.support.simulated.redis_world import RedisWorld
@@ -38,7 +38,7 @@ def test_the_segment_size_neither_gives_a_topic_a_purpose_nor_takes_it_away(worl
 def test_raising_the_cluster_version_marks_the_existing_topics(monkeypatch):
     with silence():
         with monkeypatch.context() as patch:
-            release_with(patch, PURPOSES - 1)
+            release_with(patch, VERSION_WITH_TOPIC_PURPOSES - 1)
             world = RedisWorld()
             world.connect().queue()
             redis = world.redis()
@@ -57,5 +57,5 @@ def test_raising_the_cluster_version_marks_the_existing_topics(monkeypatch):
 @pytest.mark.parametrize(("size", "is_sent"), [(15 << 20, False), (1 << 20, True)])
 def test_a_restore_names_a_purpose_only_if_an_older_release_could_not_tell_it(size, is_sent):
     saved = {"segment.bytes": str(size), "purpose": "queue"}
-    sent = without_purpose(QUEUE_TOPIC, saved)
-    assert ("purpose" in sent, with_purpose(QUEUE_TOPIC, sent)) == (is_sent, saved)
+    sent = without_inferable_purpose(QUEUE_TOPIC, saved)
+    assert ("purpose" in sent, with_inferred_purpose(QUEUE_TOPIC, sent)) == (is_sent, saved)

@@ -8,13 +8,19 @@ import pytest
 
 from jepsen_like.fuzz.amqp1 import sample_frames, sample_message, sample_value
 from jepsen_like.fuzz.mutations import mutate_bytes
-from streamlog.protocols.amqp1.frames import compose
-from streamlog.protocols.amqp1.sections import ANNOTATIONS, APPLICATION, DATA, HOP, Sections
-from streamlog.protocols.amqp1.values import NUMBERS, Described, Symbol, encode
-from streamlog.protocols.messaging.resources import Holding
+from streamlog.protocols.amqp1.frames import build_composite
+from streamlog.protocols.amqp1.sections import (
+    ANNOTATIONS,
+    APPLICATION_PROPERTIES,
+    DATA,
+    DELIVERY_ANNOTATIONS,
+    MessageSections,
+)
+from streamlog.protocols.amqp1.values import NUMBER_CLASSES, DescribedValue, Symbol, encode
+from streamlog.protocols.messaging.resources import ConnectionMemory
 from streamlog.protocols.servicebus.connection import OPERATIONS, ServiceBusConnection
-from streamlog.protocols.servicebus.receiving import Receiver
-from streamlog.protocols.servicebus.sessions import FILTER
+from streamlog.protocols.servicebus.receiving import BusReceiverLink
+from streamlog.protocols.servicebus.sessions import SESSION_FILTER
 from tests.support.simulated.amqp1_world import message, summary
 from tests.support.simulated.servicebus_world import tokens
 from tests.support.tiers import tiered
@@ -57,7 +63,10 @@ def test_each_settlement_gets_its_own_answer(world):
     peer.receiver(link={"snd_settle_mode": 1})
     assert peer.texts() == "a*d*"
     peer.receiver(DEAD)
-    assert peer.take()[0].parts.maps[APPLICATION] == {"DeadLetterReason": "bad", "n": 1}
+    assert peer.take()[0].parts.map_sections[APPLICATION_PROPERTIES] == {
+        "DeadLetterReason": "bad",
+        "n": 1,
+    }
     assert (peer.ask("close"), world.left()) == ("close", "")
 
 
@@ -65,8 +74,8 @@ def test_a_link_forgets_its_expired_locks(world, monkeypatch):
     monkeypatch.setattr("streamlog.protocols.servicebus.receiving.ENDED_LOCKS_KEPT", 2)
     (peer := world.entity("brief", lock_duration=50).bus()).fill("a", "brief").receiver("brief")
     assert len(received := peer.take(2)) == 10
-    [link] = [each for each in alive(Receiver) if each.entity == "brief"]
-    assert len(link.tokens) == len(link.unsettled) <= 5
+    [link] = [each for each in alive(BusReceiverLink) if each.entity == "brief"]
+    assert len(link.lock_tokens) == len(link.unsettled) <= 5
     assert "message-lock-lost" in peer.finish(received[0])
 
 
@@ -77,7 +86,7 @@ def test_the_time_to_live_begins_when_a_message_is_due_and_the_queue_caps_it(wor
     peer.fill(["b" * 2_000], header={"ttl": 9_000}).receiver()
     b, a = (each.parts for each in peer.take(5))
     assert (a.header.ttl, b.header.ttl, peer.largest <= 512) == (1_000, 5_000, True)
-    enqueued_ms = a.maps[ANNOTATIONS]["x-opt-enqueued-time"]
+    enqueued_ms = a.map_sections[ANNOTATIONS]["x-opt-enqueued-time"]
     assert due_ms <= enqueued_ms == a.properties.absolute_expiry_time - 1_000
 
 
@@ -90,26 +99,30 @@ def test_a_message_without_an_expiry_shows_none_and_the_longest_one_means_none(w
 
 def test_a_waiting_attach_keeps_its_credit_and_is_answered_before_its_detach(world):
     peer = world.entity(requires_session=True).bus()
-    source = compose("source", address="q", filter={FILTER: Described(0x137_0000_000C, None)})
+    source = build_composite(
+        "source", address="q", filter={SESSION_FILTER: DescribedValue(0x137_0000_000C, None)}
+    )
     for handle in 8, 9:
         peer.tell("attach", name="n", handle=handle, is_receiver=True, source=source)
     assert (peer.flow(9, 1).ask("detach", handle=8), peer.next().kind) == ("attach", "detach")
     world.bus().fill("m", group_id="a")
-    assert (peer.next().source.filter[FILTER].value, peer.texts()) == ("a", "m")
+    assert (peer.next().source.filter[SESSION_FILTER].value, peer.texts()) == ("a", "m")
 
 
 def test_a_session_id_may_be_empty(world):
     peer = world.entity(requires_session=True).bus().fill("m", group_id="")
-    source = compose("source", address="q", filter={FILTER: ""})
+    source = build_composite("source", address="q", filter={SESSION_FILTER: ""})
     peer.tell("attach", name="n", handle=9, is_receiver=True, source=source).flow(9, 1)
-    assert peer.next().source.filter == {FILTER: ""}
+    assert peer.next().source.filter == {SESSION_FILTER: ""}
     assert [each.parts.properties.group_id for each in peer.take()] == [""]
     assert peer.manage("renew-session-lock", session_id="") == "200 OK"
 
 
 def test_a_response_goes_to_its_reply_address_when_it_has_credit(world):
     peer = world.bus()
-    first, _ = (peer.receiver("$cbs", 0, {"target": compose("target", address=e)}) for e in "ab")
+    first, _ = (
+        peer.receiver("$cbs", 0, {"target": build_composite("target", address=e)}) for e in "ab"
+    )
     peer.fill("m", "$cbs", reply_to="a")
     assert not peer.take()
     assert [each.handle for each in peer.flow(first, 1).take()] == [first]
@@ -139,7 +152,7 @@ def test_a_refusal_names_the_mistake_and_leaves_the_connection_open(world):
         (peer.sender(None), "1 to 255 bytes"),
         (peer.sender(DEAD), "not-allowed"),
         (peer.sender("t/Subscriptions/s"), "not-allowed"),
-        (peer.attach(target=compose("coordinator")), "transactions"),
+        (peer.attach(target=build_composite("coordinator")), "transactions"),
         (peer.receiver(filter={"f": 1}), "the filter 'f'"),
         (peer.send(link, notes={DUE: "noon"}), "'noon'"),
         (summary(peer.transfer(link, message(), message_format=5).next().state), "0x5"),
@@ -158,7 +171,7 @@ def test_a_refusal_names_the_mistake_and_leaves_the_connection_open(world):
 
 
 def random_arguments(rng, received):
-    number = rng.choice((-1, 0, 1, 1 << 62, NUMBERS["uint64"]((1 << 64) - 1)))
+    number = rng.choice((-1, 0, 1, 1 << 62, NUMBER_CLASSES["uint64"]((1 << 64) - 1)))
     valid = {
         "lock-tokens": tokens(rng.choice(received)),
         "disposition-status": rng.choice(("completed", "abandoned", "suspended")),
@@ -175,13 +188,13 @@ def random_arguments(rng, received):
 
 @pytest.mark.parametrize("seed", tiered(range(20), quick=1))
 def test_random_input_causes_no_defect_and_leaves_nothing_behind(world, seed, caplog, monkeypatch):
-    rng, holdings = Random(seed), list[Holding]()
+    rng, holdings = Random(seed), list[ConnectionMemory]()
 
     def watched(*parts):
-        holdings.append(Holding(*parts))
+        holdings.append(ConnectionMemory(*parts))
         return holdings[-1]
 
-    monkeypatch.setattr("streamlog.protocols.amqp1.connection.Holding", watched)
+    monkeypatch.setattr("streamlog.protocols.amqp1.connection.ConnectionMemory", watched)
     world.entity().entity("t/subscriptions/s").connect().declare_exchange("t", "fanout")
     gc.disable()
     before = alive(ServiceBusConnection)
@@ -206,7 +219,7 @@ def test_random_input_causes_no_defect_and_leaves_nothing_behind(world, seed, ca
         assert alive(ServiceBusConnection) <= before
     finally:
         gc.enable()
-    assert not any(each._size for each in holdings)
+    assert not any(each._held_bytes for each in holdings)
     assert not [each for each in caplog.records if each.levelname == "ERROR"]
 
 
@@ -214,11 +227,18 @@ def test_random_input_causes_no_defect_and_leaves_nothing_behind(world, seed, ca
 def test_a_delivery_has_its_lock_token_and_the_delivery_annotations_of_its_sender(world, order):
     peer = world.entity().bus()
     given = {Symbol("route"): 3, Symbol("x-opt-lock-token"): UUID(int=7)}
-    sections = encode(Described(HOP, given)), encode(Described(DATA, b"a"))
+    sections = (
+        encode(DescribedValue(DELIVERY_ANNOTATIONS, given)),
+        encode(DescribedValue(DATA, b"a")),
+    )
     assert peer.send_batch(peer.sender(), b"".join(sections[::order])) == "accepted"
     peer.manage("peek-message", from_sequence_number=0, message_count=1)
-    assert Sections(peer.result["messages"][0]["message"]).maps[HOP] == {"route": 3}
+    assert MessageSections(peer.result["messages"][0]["message"]).map_sections[
+        DELIVERY_ANNOTATIONS
+    ] == {"route": 3}
     peer.receiver()
     (got,) = peer.take()
-    assert got.parts.maps[HOP] == given | {"x-opt-lock-token": UUID(bytes_le=got.delivery_tag)}
+    assert got.parts.map_sections[DELIVERY_ANNOTATIONS] == given | {
+        "x-opt-lock-token": UUID(bytes_le=got.delivery_tag)
+    }
     assert (got.parts.header.durable, got.parts.header.priority) == (None, None)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from streamlog.access.ports import Claims, KeysUnavailable
+from streamlog.access.ports import JwtClaims, KeysUnavailable
 from streamlog.model.access.entries import Quota, User
 from streamlog.model.access.tokens import TOKEN_CHARACTERS_MAX
 from streamlog.protocols.amqp1.frames import HEARTBEAT
@@ -18,7 +18,7 @@ async def verify(token, now_ms):
     user, seconds, *roles = token.split("-")[1:]
     if user == "down":
         raise KeysUnavailable("the provider is down")
-    return Claims(user, tuple(roles), now_ms + 1_000 * int(seconds), lambda: True)
+    return JwtClaims(user, tuple(roles), now_ms + 1_000 * int(seconds), lambda: True)
 
 
 def test_only_cbs_works_before_a_valid_token(world):

@@ -7,7 +7,7 @@ from urllib.parse import quote_plus, urlencode
 import pytest
 
 from streamlog.model.access.entries import ApiKey
-from streamlog.model.cluster_version import SHARED_ACCESS
+from streamlog.model.cluster_version import VERSION_WITH_SHARED_ACCESS
 from streamlog.node.process.logs import redacted
 from streamlog.protocols.servicebus import scopes
 from tests.support.cluster_versions import release_with
@@ -148,7 +148,7 @@ def test_where_logins_are_optional_the_id_of_a_key_makes_a_login(world, key):
 
 
 def test_an_older_cluster_stores_no_key_with_shared_access(monkeypatch, request):
-    release_with(monkeypatch, SHARED_ACCESS - 1)
+    release_with(monkeypatch, VERSION_WITH_SHARED_ACCESS - 1)
     world = request.getfixturevalue("world")
     with pytest.raises(Exception, match="shared access need cluster version 17"):
         world.api_key("admin", shared_access=True)

@@ -8,7 +8,7 @@ import pytest
 from jepsen_like.fuzz.mutations import mutate_bytes
 from jepsen_like.fuzz.stomp import sample_frame
 from jepsen_like.sim.ports.scheduler import silence
-from streamlog.access.ports import Claims, KeysUnavailable
+from streamlog.access.ports import JwtClaims, KeysUnavailable
 from streamlog.model.access.entries import Quota, User
 from streamlog.protocols.stomp.connection import StompConnection
 from tests.support.simulated.closed_world import PASSWORD, acl
@@ -38,7 +38,7 @@ def test_logins_and_permissions_are_checked_and_audited(world):
 async def verify_jwt(token, now_ms):
     if (user := token.rpartition("-")[2]) == "down":
         raise KeysUnavailable("the provider is down")
-    return Claims(user, ("readers",), now_ms + 5_000, lambda: True)
+    return JwtClaims(user, ("readers",), now_ms + 5_000, lambda: True)
 
 
 @pytest.fixture
@@ -97,7 +97,7 @@ def test_partial_frames_and_transactions_are_bounded_and_released(monkeypatch, r
 
 
 def test_a_bad_frame_ends_only_its_own_connection_and_says_why(world, monkeypatch):
-    monkeypatch.setattr("streamlog.protocols.stomp.subscriptions.TEMPORARY_MAX", 1)
+    monkeypatch.setattr("streamlog.protocols.stomp.subscriptions.TEMPORARY_QUEUES_MAX", 1)
     monkeypatch.setattr("streamlog.protocols.stomp.frames.BODY_BYTES_MAX", 2_000)
     bystander = world.stomp().ok("SUBSCRIBE", TOPIC)
     for data, words in (

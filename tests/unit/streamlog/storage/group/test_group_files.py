@@ -10,7 +10,7 @@ import pytest
 
 from replication.errors import LogCorrupt, StorageFailed
 from replication.types import GroupId
-from streamlog.storage.group.group_files import REPAIRED_WITHIN_S, GroupFiles, LogHost
+from streamlog.storage.group.group_files import REPAIR_TIMEOUT_S, GroupFiles, LogHost
 from streamlog.storage.group.write_queue import WriteQueue
 from streamlog.storage.segments.segment_log import SegmentLog
 from tests.support.simulated.store_harness import run
@@ -65,7 +65,7 @@ class World:
             if name == "repair":
                 self.segments.damaged = False
 
-        return asyncio.create_task(self.files.run_alone(job, before_cut=before_cut))
+        return asyncio.create_task(self.files.run_exclusively(job, before_cut=before_cut))
 
 
 @pytest.mark.parametrize("help_first", [True, False])
@@ -74,7 +74,7 @@ def test_other_jobs_wait_for_the_cut_and_the_cut_for_help(*, help_first: bool) -
 
     async def work() -> None:
         world = World()
-        durable = world.files.truncated()
+        durable = world.files.pause_for_truncation()
         durable()
         calls = [("useless", True), ("repair", True), ("checkpoint", False)]
         for name, before_cut in calls if help_first else reversed(calls):
@@ -95,9 +95,9 @@ def test_nothing_helps_before_the_truncation_is_durable() -> None:
 
     async def work() -> None:
         world = World()
-        world.files.truncated()()
+        world.files.pause_for_truncation()()
         await asyncio.sleep(0.1)
-        durable = world.files.truncated()
+        durable = world.files.pause_for_truncation()
         world.begin("repair", before_cut=True)
         await asyncio.sleep(0.1)
         assert world.ran == []
@@ -116,10 +116,10 @@ def test_help_is_waited_for_so_long_and_no_longer() -> None:
         world = World()
         waiting = world.begin("checkpoint", before_cut=False)
         for _ in range(10):
-            await asyncio.sleep(REPAIRED_WITHIN_S / 11)
+            await asyncio.sleep(REPAIR_TIMEOUT_S / 11)
             assert world.failure is None
             await world.begin("useless", before_cut=True)
-        await asyncio.sleep(REPAIRED_WITHIN_S / 5)
+        await asyncio.sleep(REPAIR_TIMEOUT_S / 5)
         assert "rot" in str(world.failure)
         with pytest.raises(StorageFailed, match="rot"):
             await waiting
@@ -133,7 +133,7 @@ def test_help_is_waited_for_so_long_and_no_longer() -> None:
 def test_a_disk_that_fails_ends_the_waiting() -> None:
     async def work() -> None:
         world = World()
-        world.files.truncated()()
+        world.files.pause_for_truncation()()
         await asyncio.sleep(0.1)
         world.fail(StorageFailed("fsync", "EIO"))
         await asyncio.sleep(0.1)

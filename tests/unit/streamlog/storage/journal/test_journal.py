@@ -13,14 +13,14 @@ from streamlog.storage.journal import journal_file
 from streamlog.storage.journal.frame import (
     BLOCK_BYTES,
     FrameKind,
+    checksum_salt,
     decode_file_header,
     decode_frame,
     encode_file_header,
     encode_frame,
-    salt,
 )
 from streamlog.storage.journal.journal import Journal, JournalSettings, PendingFrame
-from streamlog.storage.journal.scan import Gap, JournalFiles, JournalScan
+from streamlog.storage.journal.scan import JournalFileReader, JournalGap, JournalScan
 from tests.support.simulated.store_harness import run
 
 JOURNAL_ID = 0xABCDEF
@@ -44,7 +44,7 @@ class Life:
 
     async def open(self, next_lsn: int = 1, old: Sequence[int] = ()) -> Journal:
         await self.journal.open(next_lsn=next_lsn, previous_crc32c=0, old_sequences=old)
-        self.journal.begin()
+        self.journal.start()
         return self.journal
 
     def put(self, content: bytes, group: int = 5) -> PendingFrame:
@@ -73,9 +73,9 @@ class Life:
         self.changed.set()
 
 
-async def scan(disk: SimDisk, first_lsn: int = 1) -> tuple[list[bytes], list[Gap]]:
+async def scan(disk: SimDisk, first_lsn: int = 1) -> tuple[list[bytes], list[JournalGap]]:
     """Contents of all frames, and the gaps."""
-    files = JournalFiles(disk)
+    files = JournalFileReader(disk)
     sequences = await journal_file.list_sequences(disk)
     walk = JournalScan(files, JOURNAL_ID, sequences, first_lsn)
     found: list[bytes] = []
@@ -87,7 +87,7 @@ async def scan(disk: SimDisk, first_lsn: int = 1) -> tuple[list[bytes], list[Gap
 
 def test_frame_passes_only_in_its_own_file_life() -> None:
     """The checksum covers journal id, file sequence, LSN, chain and content."""
-    here = salt(1, 1)
+    here = checksum_salt(1, 1)
     header, crc = encode_frame(
         here, FrameKind.TRUNCATE, (b"content",), previous_crc32c=7, lsn=9, group_id=3
     )
@@ -97,8 +97,8 @@ def test_frame_passes_only_in_its_own_file_life() -> None:
     assert (found[0].lsn, found[0].group_id, found[0].previous_crc32c) == (9, 3, 7)
     assert found[0].crc32c == crc
     assert found[1] == b"content"
-    assert decode_frame(salt(1, 2), data, 0, len(data)) is None, "another life of the file"
-    assert decode_frame(salt(2, 1), data, 0, len(data)) is None, "another journal"
+    assert decode_frame(checksum_salt(1, 2), data, 0, len(data)) is None, "another life of the file"
+    assert decode_frame(checksum_salt(2, 1), data, 0, len(data)) is None, "another journal"
     for at in range(len(data)):
         corrupt = bytearray(data)
         corrupt[at] ^= 1
@@ -146,7 +146,7 @@ def test_idle_journal_writes_one_mark_and_then_nothing() -> None:
         journal = await life.open()
         life.put(b"x")
         await asyncio.sleep(5)
-        assert journal.counters.marks_alone == 1
+        assert journal.counters.mark_only_flushes == 1
         assert journal.counters.flushes == 2
         await journal.stop()
 
@@ -168,7 +168,7 @@ def test_files_are_recycled_after_release_and_old_frames_never_replay() -> None:
         assert len(sequences) <= TINY.files_max
         assert journal.counters.file_switches > 10
         first = journal.first_lsn_of(journal.file_holding(journal.last_lsn))
-        files = JournalFiles(life.disk)
+        files = JournalFileReader(life.disk)
         current = journal.file_holding(journal.last_lsn)
         walk = JournalScan(files, JOURNAL_ID, [s for s in sequences if s >= current], first)
         found: list[bytes] = []
@@ -346,7 +346,7 @@ def test_the_file_in_use_is_missed_by_the_spare_one_behind_it() -> None:
 async def unread_damage(disk: SimDisk) -> str | None:
     """After all that can be read."""
     sequences = await journal_file.list_sequences(disk)
-    walk = JournalScan(JournalFiles(disk), JOURNAL_ID, sequences, 1)
+    walk = JournalScan(JournalFileReader(disk), JOURNAL_ID, sequences, 1)
     while await walk.next_flush() is not None:
         pass
-    return await walk.unread_damage()
+    return await walk.find_damage_beyond_end()

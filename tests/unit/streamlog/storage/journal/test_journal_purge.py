@@ -53,7 +53,7 @@ async def write(log, flushes, value=SECRET):
     written = []
     for _ in range(flushes):
         written += append_values(log, log.end.end + 1, 1, [[value]])
-        await log.settled()
+        await log.wait_until_durable()
     return written
 
 
@@ -88,7 +88,7 @@ def test_frames_that_wait_for_a_later_file_are_purged_too():
         for number in range(1, 60):
             append_values(log, number, 1, [[SECRET + random.Random(number).randbytes(3_000)]])
         await store.purge_journal()
-        await log.settled()
+        await log.wait_until_durable()
         assert holding(disk) == []
 
     run(work())
@@ -134,7 +134,7 @@ def test_either_checkpoint_is_enough_after_a_crash_at_any_step(files_max):
     async def recovered(image):
         image.flip_bits(max(p for p in image.files() if p.endswith(".checkpoint")), 30)
         store = await started(image, with_files(files_max))
-        assert not store.recovered.gaps
+        assert not store.recovery_result.gaps
         return await content(log_of(store))
 
     written, images = run(crashes())
@@ -167,12 +167,12 @@ def test_many_deletions_share_few_purges():
         for number in range(1, 41):
             await write(await store.create(creation_of(number)), 1)
         await asyncio.sleep(10 * INTERVAL_S)
-        assert store.purger.count == 0
+        assert store.purger.purge_count == 0
         for number in range(1, 41):
             await store.delete(GroupId(number))
             await asyncio.sleep(INTERVAL_S / 50)
         await asyncio.sleep(10 * INTERVAL_S)
-        assert store.purger.count == 2
+        assert store.purger.purge_count == 2
         assert holding(disk, "") == []
 
     run(work())
@@ -221,7 +221,7 @@ def test_a_requested_purge_happens_after_a_restart(end, after_ms):
             while store.purger.waiting_for is None:
                 await asyncio.sleep(0.001)
             await asyncio.sleep(after_ms / 1000)
-        assert store.purger.count == 0
+        assert store.purger.purge_count == 0
         if end == "stop":
             await store.stop()
         return disk.crash(random.Random(1)) if end == "power cut" else disk.process_killed()
@@ -256,7 +256,7 @@ def test_a_purge_says_that_it_waits_for_space(caplog):
         store = await started(disk)
         await write(await store.create(creation_of(1)), 3)
         disk.faults.capacity_bytes = disk.volume.used_bytes()
-        store.space.hold(1 << 20)
+        store.space.set_reserve_bytes(1 << 20)
         purge = asyncio.ensure_future(store.purge_journal())
         await asyncio.sleep(150)
         assert not purge.done()

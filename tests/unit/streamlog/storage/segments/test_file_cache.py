@@ -31,7 +31,7 @@ async def turns() -> None:
 
 async def hold(cache: FileCache, path: str, held: list[str], release: asyncio.Event) -> None:
     """Use a file until it may be released."""
-    async with cache.use(path):
+    async with cache.use_file(path):
         held.append(path)
         await release.wait()
 
@@ -111,7 +111,7 @@ def test_an_fsync_whose_caller_gave_up_is_made_again(monkeypatch: pytest.MonkeyP
 
     async def work() -> None:
         cache = await made(SimDisk(latency=SLOW_SYNC), 1, 2)
-        async with cache.use("0", write=True) as file:
+        async with cache.use_file("0", write=True) as file:
             await file.write(0, [b"y"])
         monkeypatch.setattr(SimFile, "sync", noted)
         release = asyncio.Event()

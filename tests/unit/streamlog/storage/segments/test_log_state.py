@@ -10,11 +10,11 @@ from streamlog.model.batch import HAS_PRODUCER, BatchHeader, draft_of_payload, r
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.storage.segments.log_state import (
     SEQUENCE_COUNT,
-    Duplicate,
-    Fresh,
+    DuplicateBatch,
+    FreshBatch,
     LogState,
     restore_log_state,
-    thaw,
+    thaw_log_state,
 )
 
 
@@ -54,15 +54,17 @@ def reason_of(state: LogState, *question: int) -> Reason:
 def test_the_next_sequence_is_fresh() -> None:
     """Of a producer that is known, and the first one of one that is not."""
     state = of_one_producer(3)
-    assert state.check_sequence(7, 0, 6, 4) == Fresh()
-    assert state.check_sequence(8, 0, 0, 4) == Fresh()
+    assert state.check_sequence(7, 0, 6, 4) == FreshBatch()
+    assert state.check_sequence(8, 0, 0, 4) == FreshBatch()
 
 
 def test_the_last_five_batches_are_known_as_duplicates() -> None:
     """With the place where they were stored first."""
     state = of_one_producer(8)
     for n in range(3, 8):
-        assert state.check_sequence(7, 0, 2 * n, 2) == Duplicate(2 * n, 2 * n + 1, 1_000 + 2 * n)
+        assert state.check_sequence(7, 0, 2 * n, 2) == DuplicateBatch(
+            2 * n, 2 * n + 1, 1_000 + 2 * n
+        )
     assert reason_of(state, 7, 0, 4, 2) is Reason.DUPLICATE_SEQUENCE
     assert reason_of(state, 7, 0, 14, 1) is Reason.DUPLICATE_SEQUENCE
 
@@ -79,7 +81,7 @@ def test_a_gap_is_refused_with_what_comes_next() -> None:
 def test_a_newer_epoch_begins_anew_and_fences_the_older() -> None:
     """What the old one had is not asked for again."""
     state = of_one_producer(2)
-    assert state.check_sequence(7, 1, 0, 1) == Fresh()
+    assert state.check_sequence(7, 1, 0, 1) == FreshBatch()
     assert reason_of(state, 7, 1, 4, 1) is Reason.OUT_OF_ORDER_SEQUENCE
     state.apply(batch(4, producer=(7, 1, 0)), b"")
     assert reason_of(state, 7, 0, 4, 1) is Reason.PRODUCER_FENCED
@@ -89,8 +91,8 @@ def test_sequences_wrap() -> None:
     """After 2^31 - 1 comes 0."""
     state = LogState()
     state.apply(batch(0, 2, producer=(7, 0, SEQUENCE_COUNT - 1)), b"")
-    assert state.check_sequence(7, 0, 1, 1) == Fresh()
-    assert state.check_sequence(7, 0, SEQUENCE_COUNT - 1, 2) == Duplicate(0, 1, 1_000)
+    assert state.check_sequence(7, 0, 1, 1) == FreshBatch()
+    assert state.check_sequence(7, 0, SEQUENCE_COUNT - 1, 2) == DuplicateBatch(0, 1, 1_000)
 
 
 def test_undo_is_exact() -> None:
@@ -116,12 +118,12 @@ def test_what_was_applied_while_the_state_was_not_exact_can_not_be_undone() -> N
     undo = state.apply(batch(4, 2, producer=(7, 0, 4)), b"")
     rebuilt = of_one_producer(3)
     state.adopt(rebuilt)
-    assert state.check_sequence(7, 0, 4, 2) == Duplicate(4, 5, 1_004)
+    assert state.check_sequence(7, 0, 4, 2) == DuplicateBatch(4, 5, 1_004)
     state.undo(undo)
     assert not state.exact
     assert reason_of(state, 7, 0, 4, 2) is Reason.OVERLOADED
     state.adopt(of_one_producer(2))
-    assert state.check_sequence(7, 0, 4, 2) == Fresh()
+    assert state.check_sequence(7, 0, 4, 2) == FreshBatch()
 
 
 def test_a_snapshot_says_all() -> None:
@@ -132,11 +134,11 @@ def test_a_snapshot_says_all() -> None:
     assert frozen is not None
     restored, end = restore_log_state(frozen.serialize(), "here")
     assert end == 15
-    for other in (restored, thaw(frozen)):
+    for other in (restored, thaw_log_state(frozen)):
         assert other.freeze(15) == frozen
         assert other.data_end == 15
         assert other.terms == [(1, 0), (4, 12)]
-        assert other.check_sequence(8, 2, 0, 3) == Duplicate(12, 14, 1_012)
+        assert other.check_sequence(8, 2, 0, 3) == DuplicateBatch(12, 14, 1_012)
 
 
 def test_terms_tell_who_wrote_an_offset() -> None:

@@ -24,10 +24,10 @@ def test_what_left_the_budget_is_freed_at_once() -> None:
         for tail in tails:
             made.append(frame(number, undo))
             tail.push(made[-1])
-            tail.mark_written(tail.next_run(1 << 40, 1 << 20, 16))
+            tail.mark_written(tail.next_frames_to_write(1 << 40, 1 << 20, 16))
     held = sum(len(each.frame) for each in made)
     assert held <= LIMIT_BYTES
-    newest = tails[0].collect(199, 200, 1 << 20)
+    newest = tails[0].read_frames(199, 200, 1 << 20)
     assert [len(one) for one in newest] == [FRAME_BYTES]
 
 
@@ -36,7 +36,7 @@ def test_a_tail_keeps_no_object_of_the_frames_that_have_left_it() -> None:
     tail = LogTail(TailMemory(0))
     for number in range(100):
         tail.push(frame(number, StateUndo(data_end=0, producer=None)))
-        tail.mark_written(tail.next_run(1 << 40, 1 << 20, 16))
+        tail.mark_written(tail.next_frames_to_write(1 << 40, 1 << 20, 16))
     assert not tail._frames
 
 
@@ -49,17 +49,17 @@ def test_the_frames_of_deleted_logs_do_not_pile_up() -> None:
         tail.mark_written([made])
         tail.clear()
         assert not made.frame
-    assert len(memory._written) == TAIL_FRAMES_MAX
+    assert len(memory._written_frames) == TAIL_FRAMES_MAX
 
 
 def test_a_tail_with_a_limit_of_its_own_does_not_displace_the_others() -> None:
     memory, undo = TailMemory(LIMIT_BYTES), StateUndo(data_end=0, producer=None)
     other, limited = LogTail(memory), LogTail(memory)
     other.push(frame(0, undo))
-    other.mark_written(other.next_run(1 << 40, 1 << 20, 16))
+    other.mark_written(other.next_frames_to_write(1 << 40, 1 << 20, 16))
     for number in range(100):
         limited.pop_from(number)
         for each in (number, number + 1):
             limited.push(frame(each, undo))
-        limited.mark_written(limited.next_run(1 << 40, 1 << 20, 16), 3 * FRAME_BYTES)
+        limited.mark_written(limited.next_frames_to_write(1 << 40, 1 << 20, 16), 3 * FRAME_BYTES)
     assert [len(each.frames_from(0)) for each in (other, limited)] == [1, 3]

@@ -45,7 +45,7 @@ async def filled(*groups: int) -> tuple[SimDisk, NodeStore]:
         assert isinstance(log, GroupLog)
         for entry in range(ENTRIES):
             append_values(log, entry + 1, 1, [[random.Random(entry).randbytes(4_000)]])
-            await log.settled()
+            await log.wait_until_durable()
         assert log.segment_count > 2
     await store.stop()
     again = new_store(disk)
@@ -123,7 +123,7 @@ def test_a_reader_that_finds_the_files_gone_reports_no_damage_of_a_closed_log(
         go.set()
         with pytest.raises(LogCorrupt):
             await reading
-        assert (store.damage.found, len(store.damage.open)) == (found, found)
+        assert (store.damage.reported_count, len(store.damage.unrepaired)) == (found, found)
         await store.stop()
 
     run(work())
@@ -136,7 +136,7 @@ def test_a_log_that_is_deleted_while_it_is_scrubbed_raises_no_alarm() -> None:
         _, store = await filled(1, 2)
         scrubber, groups = scrubber_of(store, 20_000)
         size = log_of(store).size_bytes
-        round_ = asyncio.create_task(scrubber.round())
+        round_ = asyncio.create_task(scrubber.run_round())
         while not 0 < scrubber.scrubbed_bytes % size < size // 2:
             await asyncio.sleep(0.01)
         for group_id in list(groups):
@@ -144,8 +144,8 @@ def test_a_log_that_is_deleted_while_it_is_scrubbed_raises_no_alarm() -> None:
             await store.delete(group_id)
         assert not round_.done()
         await round_
-        assert (scrubber.rounds, scrubber.incomplete_rounds) == (1, 0)
-        assert (store.damage.found, store.damage.open) == (0, {})
+        assert (scrubber.complete_rounds, scrubber.incomplete_rounds) == (1, 0)
+        assert (store.damage.reported_count, store.damage.unrepaired) == (0, {})
         await store.stop()
 
     run(work())
@@ -171,15 +171,15 @@ def test_too_many_open_files_do_not_end_a_round() -> None:
 
         disk.faults.hook = hook
         for _ in range(4):
-            await scrubber.round()
-        assert (scrubber.rounds, scrubber.incomplete_rounds, refused) == (0, 4, 4)
+            await scrubber.run_round()
+        assert (scrubber.complete_rounds, scrubber.incomplete_rounds, refused) == (0, 4, 4)
         one_log = scrubber.scrubbed_bytes // 4
         assert one_log > ENTRIES * 4_000
         disk.faults.hook = None
-        await scrubber.round()
+        await scrubber.run_round()
         assert scrubber.scrubbed_bytes == 6 * one_log
-        assert scrubber.rounds == 1
-        assert (store.damage.found, store.damage.open) == (0, {})
+        assert scrubber.complete_rounds == 1
+        assert (store.damage.reported_count, store.damage.unrepaired) == (0, {})
         await store.stop()
 
     run(work())

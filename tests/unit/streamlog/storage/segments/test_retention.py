@@ -10,8 +10,8 @@ from streamlog.storage.segments.retention import (
     UNLIMITED,
     RetentionPolicy,
     SegmentExtent,
-    is_stale,
-    retained_from,
+    first_retained_offset,
+    is_active_segment_stale,
 )
 from streamlog.storage.segments.segment_index import NO_TIMESTAMP
 
@@ -31,7 +31,7 @@ def log(*timestamps: int, size: int = 100) -> list[SegmentExtent]:
 def test_a_segment_that_a_wrong_clock_closed_stays() -> None:
     """Its records say how old they are."""
     segments = [SegmentExtent(10 * n, 100, NOW - 100, 0) for n in (1, 2, 3)]
-    assert retained_from(segments, 0, RetentionPolicy(500, UNLIMITED), NOW) == 0
+    assert first_retained_offset(segments, 0, RetentionPolicy(500, UNLIMITED), NOW) == 0
 
 
 @pytest.mark.parametrize(
@@ -55,7 +55,7 @@ def test_a_prefix_of_whole_segments_goes(
 ) -> None:
     """By the newest record, by size, and with timestamps in the far future by the time of
     closing; the segment that is written to stays."""
-    assert retained_from(segments, 0, policy, NOW) == kept_from
+    assert first_retained_offset(segments, 0, policy, NOW) == kept_from
 
 
 @given(
@@ -67,7 +67,7 @@ def test_a_prefix_of_whole_segments_goes(
 def test_what_goes_may_go(timestamps: list[int], age_ms: int, size_bytes: int, start: int) -> None:
     """Nothing goes that is young and within the size; starts never go back nor past the last."""
     segments = log(*timestamps)
-    kept_from = retained_from(segments, start, RetentionPolicy(age_ms, size_bytes), NOW)
+    kept_from = first_retained_offset(segments, start, RetentionPolicy(age_ms, size_bytes), NOW)
     assert kept_from >= start
     assert kept_from == start or kept_from in {segment.end for segment in segments[:-1]}
     left = [segment for segment in segments if segment.end > kept_from]
@@ -98,4 +98,7 @@ def test_a_segment_that_nobody_writes_to_is_closed(
 ) -> None:
     """So that the last records of a quiet topic go too."""
     segment = SegmentExtent(10, 100, stamp, NOW - 2_000)
-    assert is_stale(segment, RetentionPolicy(age_ms, UNLIMITED), segment_age_ms, NOW) is stale
+    assert (
+        is_active_segment_stale(segment, RetentionPolicy(age_ms, UNLIMITED), segment_age_ms, NOW)
+        is stale
+    )

@@ -7,8 +7,8 @@ import math
 from hypothesis import given
 from hypothesis import strategies as st
 
-from streamlog.tools.bench.latency import Latencies
-from streamlog.tools.bench.load import VALUES_BYTES_MAX, VALUES_MAX, values_of
+from streamlog.tools.bench.latency import LatencyHistogram
+from streamlog.tools.bench.load import VALUES_BYTES_MAX, VALUES_MAX, random_values
 
 
 @given(
@@ -17,7 +17,7 @@ from streamlog.tools.bench.load import VALUES_BYTES_MAX, VALUES_MAX, values_of
 )
 def test_percentiles(values: list[int], fraction: float) -> None:
     """Exact up to a millisecond, and never more than 0.2 % too high above it."""
-    latencies = Latencies()
+    latencies = LatencyHistogram()
     for value in values:
         latencies.add(value)
     exact = sorted(values)[math.ceil(fraction * len(values)) - 1]
@@ -31,15 +31,15 @@ def test_percentiles(values: list[int], fraction: float) -> None:
 
 def test_no_latencies() -> None:
     """Nothing was measured."""
-    assert Latencies().percentile_us(0.99) == 0
-    backwards = Latencies()
+    assert LatencyHistogram().percentile_us(0.99) == 0
+    backwards = LatencyHistogram()
     backwards.add(-5)
     assert (backwards.percentile_us(0.5), backwards.max_us) == (0, 0)
 
 
 def test_memory_is_bounded() -> None:
     """However different the latencies are."""
-    latencies = Latencies()
+    latencies = LatencyHistogram()
     for value in range(0, 10**9, 10_007):
         latencies.add(value)
     assert len(latencies._buckets) < 15_000
@@ -48,8 +48,8 @@ def test_memory_is_bounded() -> None:
 def test_values() -> None:
     """Of the size that was asked for, different from each other, and not too many to hold."""
     for size in (1, 7, 100):
-        values = values_of(size)
+        values = random_values(size)
         assert {len(value) for value in values} == {size}
         assert len(values) == VALUES_MAX
-    assert len(set(values_of(100))) == VALUES_MAX
-    assert sum(map(len, values_of(1_000_000))) <= VALUES_BYTES_MAX
+    assert len(set(random_values(100))) == VALUES_MAX
+    assert sum(map(len, random_values(1_000_000))) <= VALUES_BYTES_MAX

@@ -4,7 +4,7 @@ import pytest
 
 from streamlog.client import Acl, Admin, Operation, ResourceType
 from streamlog.tools.cluster_file.access import access_steps
-from streamlog.tools.cluster_file.layout import Layout
+from streamlog.tools.cluster_file.layout import ClusterLayout
 from streamlog.tools.cluster_file.parsing import parse_layout
 from streamlog.tools.cluster_file.queues import queue_step
 from streamlog.tools.cluster_file.topics import topic_steps
@@ -69,7 +69,7 @@ def test_denials_are_added_first_and_deleted_last(admin):
         Acl("User:*", Operation.READ, ResourceType.TOPIC, f"t{n}", deny=n in {599, 600})
         for n in range(1_200)
     ]
-    wanted = Layout(["acls"], access=dict.fromkeys(acls[:600], 1))
-    first, last = access_steps(admin, Layout(["acls"]), wanted, acls[600:])
+    wanted = ClusterLayout(["acls"], access=dict.fromkeys(acls[:600], 1))
+    first, last = access_steps(admin, ClusterLayout(["acls"]), wanted, acls[600:])
     assert str(first.changes[0]).startswith("create acl deny")
     assert str(last.changes[-1]).startswith("delete acl deny")

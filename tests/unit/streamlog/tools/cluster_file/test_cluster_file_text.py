@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from streamlog.client import Binding, HeaderCondition
 from streamlog.files.small_files import decode_text
-from streamlog.tools.cluster_file.layout import Layout, Queue, redacted_label
+from streamlog.tools.cluster_file.layout import ClusterLayout, QueueLayout, redacted_label
 from streamlog.tools.cluster_file.parsing import parse_layout
 from streamlog.tools.cluster_file.writing import json_text, yaml_text
 from streamlog.tools.cluster_file.yaml_values import InvalidFile
@@ -79,9 +79,11 @@ def test_own_keys_override_merged_ones():
 @example("“a” \x85\u2028\u202e\ufeff\U000e0001😀\\ud83d\\ude00\r\n", b"\xff", 1e22)
 def test_what_is_written_is_read_back(text, data, number):
     conditions = [HeaderCondition("h", equals=data), HeaderCondition("h", most=number)]
-    queue = Queue((Binding("010", any_of=conditions),), {}, dict([redacted_label(text, text)]))
-    layout = Layout(["queues"], queues={"no": queue})
+    queue = QueueLayout(
+        (Binding("010", any_of=conditions),), {}, dict([redacted_label(text, text)])
+    )
+    layout = ClusterLayout(["queues"], queues={"no": queue})
     json.loads(json_text(layout), parse_constant=pytest.fail)
     for write in (yaml_text, json_text):
         read = parse_layout(decode_text(write(layout).encode())).queues["no"]
-        assert Queue(read.bindings, read.settings, read.labels) == queue
+        assert QueueLayout(read.bindings, read.settings, read.labels) == queue

@@ -6,7 +6,7 @@ from contextlib import suppress
 
 from starlette.responses import PlainTextResponse
 
-from streamlog.adapters.http.asgi_server import serving
+from streamlog.adapters.http.asgi_server import serving_asgi
 
 
 async def test_another_address_is_served_while_one_holds_every_connection():
@@ -25,7 +25,7 @@ async def test_another_address_is_served_while_one_holds_every_connection():
 
     with socket.create_server(("127.0.0.1", 0)) as listener:
         address = listener.getsockname()
-        async with serving(PlainTextResponse("ok"), listener, None, 8):
+        async with serving_asgi(PlainTextResponse("ok"), listener, None, 8):
             served = [await is_served("127.0.0.1") for _ in range(9)]
             served.append(await is_served("127.0.0.2"))
             for writer in writers:

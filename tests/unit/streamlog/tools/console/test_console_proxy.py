@@ -7,7 +7,7 @@ import pytest
 from starlette.requests import Request
 
 from streamlog.tools import console
-from streamlog.tools.console.proxy import Proxy, without_prefix
+from streamlog.tools.console.proxy import ProxySettings, without_prefix
 
 OWN = ["/", "/queues", "/topic/tail"]
 
@@ -24,7 +24,7 @@ OWN = ["/", "/queues", "/topic/tail"]
     ],
 )
 def test_a_public_url_gives_the_host_as_a_browser_writes_it_and_the_prefix(text, host, prefix):
-    proxy = Proxy(text, (), OWN)
+    proxy = ProxySettings(text, (), OWN)
     assert (proxy.host, proxy.prefix) == (host, prefix)
 
 
@@ -45,7 +45,7 @@ def test_a_public_url_gives_the_host_as_a_browser_writes_it_and_the_prefix(text,
 )
 def test_a_prefix_that_could_not_work_is_refused(text):
     with pytest.raises(ValueError, match=re.escape(f"--public-url {text!r} is not allowed")):
-        Proxy(text, (), OWN)
+        ProxySettings(text, (), OWN)
 
 
 def test_only_whole_segments_are_stripped():
@@ -66,7 +66,7 @@ def test_only_whole_segments_are_stripped():
 def test_only_a_trusted_proxy_may_name_the_visitor(peer, forwarded, visitor):
     headers = [(b"x-forwarded-for", forwarded.encode())]
     request = Request({"type": "http", "client": (peer, 1), "headers": headers})
-    assert Proxy("", ["10.0.0.0/8"], OWN).address_of(request) == visitor
+    assert ProxySettings("", ["10.0.0.0/8"], OWN).visitor_address(request) == visitor
 
 
 def test_no_template_or_script_writes_an_address_without_the_prefix():

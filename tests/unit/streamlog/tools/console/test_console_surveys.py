@@ -9,8 +9,13 @@ import pytest
 
 from streamlog.client import ClientError
 from streamlog.tools.console import surveys
-from streamlog.tools.console.sessions import KEPT_MAX, Kept
-from streamlog.tools.console.surveys import SHOWN_S_MAX, SURVEYS_MAX, Survey, Surveys
+from streamlog.tools.console.sessions import STORED_VALUES_MAX, LinkedValueStore
+from streamlog.tools.console.surveys import (
+    RESULT_AGE_S_MAX,
+    SURVEYS_MAX,
+    ConsoleSurvey,
+    SurveyCache,
+)
 
 
 @pytest.fixture
@@ -22,49 +27,49 @@ def clock(monkeypatch):
 
 
 async def test_a_slow_survey_rests_and_its_last_answer_is_shown_meanwhile(clock):
-    survey, asked = Survey[int](), []
+    survey, asked = ConsoleSurvey[int](), []
 
     async def ask():
         asked.append(clock.now_s)
         clock.now_s += 2
         return len(asked)
 
-    await asyncio.gather(survey.look(ask, 60), survey.look(ask, 60))
+    await asyncio.gather(survey.refresh_if_due(ask, 60), survey.refresh_if_due(ask, 60))
     clock.now_s += 19
-    await survey.look(ask, 60)
+    await survey.refresh_if_due(ask, 60)
     assert (asked, survey.value, survey.is_pending) == ([0], 1, False)
     clock.now_s += 2
-    await survey.look(ask, 1)
+    await survey.refresh_if_due(ask, 1)
     assert (survey.value, survey.is_pending) == (1, True)
-    await survey.look(ask, 60)
+    await survey.refresh_if_due(ask, 60)
     assert survey.value == 2
-    clock.now_s += SHOWN_S_MAX + 1
-    await survey.look(ask, 1)
+    clock.now_s += RESULT_AGE_S_MAX + 1
+    await survey.refresh_if_due(ask, 1)
     assert survey.value is None
-    await survey.look(ask, 60)
+    await survey.refresh_if_due(ask, 60)
 
 
 async def test_a_refusal_replaces_the_answer_and_a_defect_is_raised(clock):
-    survey, outcomes = Survey[str](), iter([None, ClientError("no"), KeyError("defect")])
+    survey, outcomes = ConsoleSurvey[str](), iter([None, ClientError("no"), KeyError("defect")])
 
     async def ask():
         if error := next(outcomes):
             raise error
         return "secret"
 
-    await survey.look(ask, 60)
+    await survey.refresh_if_due(ask, 60)
     clock.now_s += 2
-    await survey.look(ask, 60)
+    await survey.refresh_if_due(ask, 60)
     assert (survey.value, str(survey.error)) == (None, "no")
     clock.now_s += 2
     with pytest.raises(KeyError):
-        await survey.look(ask, 60)
+        await survey.refresh_if_due(ask, 60)
 
 
 async def test_surveys_beyond_the_limit_are_ended():
-    kept, before = Surveys(), len(asyncio.all_tasks())
+    kept, before = SurveyCache(), len(asyncio.all_tasks())
     for key in range(3 * SURVEYS_MAX):
-        await kept.of(key).look(asyncio.Event().wait, 0)
+        await kept.of(key).refresh_if_due(asyncio.Event().wait, 0)
     await asyncio.sleep(0)
     assert len(asyncio.all_tasks()) == before + SURVEYS_MAX
     await kept.close()
@@ -72,6 +77,6 @@ async def test_surveys_beyond_the_limit_are_ended():
 
 
 def test_the_oldest_cursor_is_forgotten():
-    kept = Kept[int]()
-    names = [kept.put(number) for number in range(KEPT_MAX + 1)]
-    assert [kept.get(name) for name in names] == [None, *range(1, KEPT_MAX + 1)]
+    kept = LinkedValueStore[int]()
+    names = [kept.put(number) for number in range(STORED_VALUES_MAX + 1)]
+    assert [kept.get(name) for name in names] == [None, *range(1, STORED_VALUES_MAX + 1)]

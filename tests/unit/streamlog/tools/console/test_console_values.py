@@ -10,10 +10,16 @@ from hypothesis import strategies as st
 
 from streamlog.client import HeldRecords, Series, TopicPartition
 from streamlog.tools.console import values
-from streamlog.tools.console.charts import BYTES, COUNT, SECONDS, chart, combined
-from streamlog.tools.console.group_state import state_of
-from streamlog.tools.console.rendering import compact, moment
-from streamlog.tools.doctor.stalls import stall_of
+from streamlog.tools.console.charts import (
+    BYTES_SCALE,
+    COUNT_SCALE,
+    SECONDS_SCALE,
+    build_chart,
+    combine_series,
+)
+from streamlog.tools.console.group_state import group_badge
+from streamlog.tools.console.rendering import compact_number_text, timestamp_text
+from streamlog.tools.doctor.stalls import find_stall
 from tests.support.fakes.described_group import COMMITTED_AT_MS, described, member, partition
 
 ASCII = st.text(st.characters(max_codepoint=126))
@@ -75,13 +81,19 @@ def test_a_group_is_green_only_while_it_keeps_up(lag, changes, state):
     """A report about a record that has been committed since then does not count."""
     owner = member("m", TopicPartition("t", 0), **{"idle_ms": 0, **changes})
     group = described(partition("t", 0, lag=lag, member="m"), members=(owner,))
-    assert state_of(group, stall_of(group, COMMITTED_AT_MS + 3_600_000)) == state
+    assert group_badge(group, find_stall(group, COMMITTED_AT_MS + 3_600_000)) == state
 
 
 def test_numbers_and_times():
-    assert list(map(compact, (0, 0.42, 1234, 12_345, 2e6))) == ["0", "0.4", "1,234", "12.3k", "2M"]
-    assert moment(1_500, "milliseconds") == "1970-01-01 00:00:01.500"
-    assert moment(2**62) == f"@{2**62}"
+    assert list(map(compact_number_text, (0, 0.42, 1234, 12_345, 2e6))) == [
+        "0",
+        "0.4",
+        "1,234",
+        "12.3k",
+        "2M",
+    ]
+    assert timestamp_text(1_500, "milliseconds") == "1970-01-01 00:00:01.500"
+    assert timestamp_text(2**62) == f"@{2**62}"
 
 
 def test_a_chart_sums_the_nodes_and_leaves_gaps_open():
@@ -90,13 +102,16 @@ def test_a_chart_sums_the_nodes_and_leaves_gaps_open():
         Series(2, "records_in", ((10_000, 2.0),)),
         Series(2, "bytes_in", ((10_000, 99.0),)),
     ]
-    drawn = chart({"In": combined(history, "records_in")}, COUNT)
+    drawn = build_chart({"In": combine_series(history, "records_in")}, COUNT_SCALE)
     assert drawn is not None
     assert drawn.lines[0].stroke == "M0,87.5 83,50.0h0M1000,0.0h0"
     assert drawn.lines[0].values == ["1", "4", *["–"] * 10, "8"]
-    assert chart({"In": {}}, COUNT) is None
+    assert build_chart({"In": {}}, COUNT_SCALE) is None
 
 
 def test_axes_end_at_round_numbers_of_their_unit():
-    assert (COUNT.top_above(0), COUNT.top_above(701)) == (2, 800)
-    assert (BYTES.top_above(19_000), SECONDS.top_above(770)) == (20 * 1_024, 20 * 60)
+    assert (COUNT_SCALE.axis_top_for(0), COUNT_SCALE.axis_top_for(701)) == (2, 800)
+    assert (BYTES_SCALE.axis_top_for(19_000), SECONDS_SCALE.axis_top_for(770)) == (
+        20 * 1_024,
+        20 * 60,
+    )

@@ -28,20 +28,20 @@ from streamlog.client import (
 from streamlog.cluster.problems import Problem
 from streamlog.model.node_security import NodeSecurity
 from streamlog.tools.doctor import Severity
-from streamlog.tools.doctor.checks import CHECKS, judge
-from streamlog.tools.doctor.facts import Facts
+from streamlog.tools.doctor.checks import CHECKS, run_checks
+from streamlog.tools.doctor.facts import ClusterFacts
 from tests.support.fakes.described_group import COMMITTED_AT_MS, described, member, partition
 
 NOW_MS = COMMITTED_AT_MS + 3_600_000
 NODE = NodeDescription(1, "n1:1", "", live=True, controller=True)
 CLUSTER = ClusterDescription("c", (NODE,), 1, 0, 0, 0)
-WELL = Facts(NOW_MS, CLUSTER, health={1: NodeDamage(1, 0, ())})
+WELL = ClusterFacts(NOW_MS, CLUSTER, health={1: NodeDamage(1, 0, ())})
 ROOMY = 1 << 40
 
 
 def found(**changes):
     """Each command parses."""
-    findings = judge(replace(WELL, **changes))
+    findings = run_checks(replace(WELL, **changes))
     for each in filter(lambda finding: finding.command, findings):
         _, *words = shlex.split(each.command)
         command = typer.main.get_command(build(words[:1]))

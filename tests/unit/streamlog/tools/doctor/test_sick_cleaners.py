@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 
 from jepsen_like.sim.ports.disk import UNLIMITED_BYTES
-from streamlog.node.operations import Operations
+from streamlog.node.operations import OperationsHandler
 from streamlog.tools.doctor import cleaning
 from tests.support.doctor_commands import proves
 from tests.support.simulated.compacted_world import EAGER
@@ -18,7 +18,7 @@ SLOW = 65_536
 
 @pytest.fixture(autouse=True)
 def impatient(monkeypatch):
-    monkeypatch.setattr(cleaning, "LATE_MS", 5_000)
+    monkeypatch.setattr(cleaning, "CLEANING_OVERDUE_MS", 5_000)
 
 
 @pytest.fixture
@@ -53,7 +53,9 @@ def described(world, topic="orders"):
 def metrics(world, number=1, topic="orders"):
     """Return the node's values that concern the cleaner and the topic, by their short names."""
     life = world.node(number).life
-    answering = life.loop.create_task(Operations(life.node, life.clock).answer("/metrics"))
+    answering = life.loop.create_task(
+        OperationsHandler(life.node, life.clock).handle_request("/metrics")
+    )
     text = world.scheduler.complete(answering, 60).body().decode()
     pattern = rf'^streamlog_(?:cleaner|topic)_(\w+)(?:{{topic="{topic}"}})? (.*)$'
     return {name: float(value) for name, value in re.findall(pattern, text, re.MULTILINE)}
@@ -61,7 +63,7 @@ def metrics(world, number=1, topic="orders"):
 
 def set_on(world, number, **settings):
     live = world.parts(number).data.cleaner._settings
-    live.apply(replace(live.now, **settings))
+    live.apply(replace(live.current, **settings))
 
 
 def test_only_a_cleaned_topic_shows_its_cleaning(world_of):
@@ -180,7 +182,7 @@ def test_a_queue_postpones_compaction(world_of):
 
 
 def test_a_held_partition_is_not_up_to_date_on_any_replica(world_of, monkeypatch):
-    monkeypatch.setattr(cleaning, "LATE_MS", 3_600_000)
+    monkeypatch.setattr(cleaning, "CLEANING_OVERDUE_MS", 3_600_000)
     world = world_of(3, groups_partitions=1)
     world.type("streamlog queue create jobs --topic orders --set hold.retention=true")
     compact(world)

@@ -11,11 +11,11 @@ import pytest
 from jepsen_like.sim.ports.disk import UNLIMITED_BYTES
 from streamlog.client import ClientError, Security
 from streamlog.cluster import membership_rules
-from streamlog.model.cluster_version import ACCESS, COMPACTION
+from streamlog.model.cluster_version import VERSION_WITH_ACLS, VERSION_WITH_COMPACTION
 from streamlog.model.node_security import NodeSecurity
 from streamlog.tools.doctor import Severity
-from streamlog.tools.doctor.protection import Protection
-from streamlog.tools.doctor.stalls import NOT_KNOWN
+from streamlog.tools.doctor.protection import ClusterProtection
+from streamlog.tools.doctor.stalls import UNKNOWN_CAUSE_TEXT
 from streamlog.tools.doctor.survey import TOTAL_TIMEOUT_MS
 from tests.support.cluster_versions import release_with
 from tests.support.doctor_commands import proves
@@ -219,7 +219,7 @@ def test_three_nodes_have_one_controller(cluster_of):
 @proves("version_not_raised", "cluster raise-version")
 @proves("cluster_open", "cluster raise-version")
 def test_the_cluster_version_was_not_raised(cluster_of, monkeypatch):
-    monkeypatch.setattr(membership_rules, "NEWEST", ACCESS - 1)
+    monkeypatch.setattr(membership_rules, "NEWEST_VERSION", VERSION_WITH_ACLS - 1)
     world = cluster_of(1)
     world.cluster.kill(world.node(1), power_cut=False)
     monkeypatch.undo()
@@ -228,7 +228,9 @@ def test_the_cluster_version_was_not_raised(cluster_of, monkeypatch):
     def next_step():
         """What `cluster_open` advises. Simulated nodes do not report their security."""
         version = world.complete(world.admin.describe_cluster()).cluster_version
-        return Protection(version, {1: NodeSecurity("off", "off", {"clients": "grpc"})}).next_step
+        return ClusterProtection(
+            version, {1: NodeSecurity("off", "off", {"clients": "grpc"})}
+        ).next_step
 
     (old,) = world.finds("version_not_raised")
     assert old.command in world.type("streamlog cluster status")
@@ -294,7 +296,7 @@ def test_a_group_is_stuck_on_a_record(cluster_of, how):
     world.run(105)
     for _ in range(20):  # A member that has just started has not reported its record yet.
         (stuck,) = world.finds("group_stuck")
-        if NOT_KNOWN not in stuck.problem:
+        if UNKNOWN_CAUSE_TEXT not in stuck.problem:
             break
         assert "reset" not in stuck.command
         world.run(1)
@@ -334,7 +336,7 @@ def test_a_group_subscribes_to_a_topic_that_is_missing(cluster_of):
 @pytest.mark.parametrize("setting", ["retention.ms=1h", "retention.bytes=16KiB"])
 @proves("group_near_retention", "topic alter")
 def test_a_lag_is_near_retention(cluster_of, setting, monkeypatch):
-    release_with(monkeypatch, COMPACTION)
+    release_with(monkeypatch, VERSION_WITH_COMPACTION)
     world = cluster_of(1)
     now_ms = world.connection["environment"].clock.wall_ms()
     world.write(10, value=random.Random(1).randbytes(1_000), timestamp_ms=now_ms - HOUR_MS * 2 // 3)

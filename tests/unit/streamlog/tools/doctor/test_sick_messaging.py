@@ -155,7 +155,7 @@ def test_only_a_connection_that_waits_is_blocked(world):
     client.publish(bytes(50_000))
     world.run(6)
     assert world.findings() == []
-    waiting = world.node(1).life.loop.create_task(client.session.flow.until_may_publish())
+    waiting = world.node(1).life.loop.create_task(client.session.flow.wait_until_may_publish())
     assert "quota" in world.type(world.finds("connections_blocked")[0].command)
     world.finds()
     assert waiting.done()

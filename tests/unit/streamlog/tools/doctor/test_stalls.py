@@ -6,8 +6,8 @@ import json
 import pytest
 
 from streamlog.client import Worker
-from streamlog.groups.held import HELD_MAX, Held, HeldRecords
-from streamlog.tools.doctor.stalls import NOT_KNOWN
+from streamlog.groups.held import HELD_RANGES_MAX, HeldOffsetRange, HeldRecordsTracker
+from streamlog.tools.doctor.stalls import UNKNOWN_CAUSE_TEXT
 from tests.support.doctor_commands import proves
 
 ALARM = {"groups_alarm_no_progress_ms": 30_000}
@@ -106,11 +106,11 @@ def test_records_of_two_partitions_that_were_taken_together_are_not_blamed(clust
 
     start(world, take_both)
     (stuck,) = world.finds("group_stuck")
-    assert (len(taken), stuck.problem.endswith(NOT_KNOWN)) == (2, True)
+    assert (len(taken), stuck.problem.endswith(UNKNOWN_CAUSE_TEXT)) == (2, True)
     world.complete(world.admin.reset_group_offsets("billing", {("orders", 1): poison + 1}))
     world.run(40)
     (stuck,) = world.finds("group_stuck")
-    assert stuck.problem.endswith(NOT_KNOWN)
+    assert stuck.problem.endswith(UNKNOWN_CAUSE_TEXT)
 
 
 @pytest.mark.long
@@ -126,9 +126,9 @@ def test_a_member_that_hangs_between_records_gets_no_record_blamed(cluster_of):
 
     start(world, hang_after_a_commit, client_id="till-7")
     (stuck,) = world.finds("group_stuck")
-    assert stuck.problem.endswith(NOT_KNOWN)
+    assert stuck.problem.endswith(UNKNOWN_CAUSE_TEXT)
     described = world.type(stuck.command)
-    assert NOT_KNOWN in described
+    assert UNKNOWN_CAUSE_TEXT in described
     assert "till-7" in described
 
 
@@ -176,8 +176,11 @@ def test_a_slow_member_is_not_stuck_and_one_that_keeps_up_reports_nothing(cluste
 
 
 def test_a_coordinator_keeps_few_entries_and_counts_only_confirmed_time():
-    kept, many = HeldRecords(), [Held(1, number, 5, 6) for number in range(2 * HELD_MAX)]
+    kept, many = (
+        HeldRecordsTracker(),
+        [HeldOffsetRange(1, number, 5, 6) for number in range(2 * HELD_RANGES_MAX)],
+    )
     kept.report(many, 1_000)
-    assert len(kept.durations_ms()) == HELD_MAX
-    kept.report([many[0], Held(1, 1, 6, 7)], 6_000)
+    assert len(kept.durations_ms()) == HELD_RANGES_MAX
+    kept.report([many[0], HeldOffsetRange(1, 1, 6, 7)], 6_000)
     assert list(kept.durations_ms().values()) == [5_000, 0]

@@ -2,7 +2,7 @@
 
 import pytest
 
-from streamlog.tools.kafka_import.checkpoints import Checkpoint, Intent
+from streamlog.tools.kafka_import.checkpoints import AppendIntent, ImportCheckpoint
 
 RELEASED = (
     '{"source_identity":"é-id","topic_id":3,"position":10,"end":8,'
@@ -12,10 +12,10 @@ RELEASED = (
 
 
 def test_the_released_form_is_read_and_written():
-    checkpoint = Checkpoint(
-        "é-id", 3, 10, 8, (Intent(((10, 12), (14, 15)), "ab"),), ((7, 10),), 8, 7
+    checkpoint = ImportCheckpoint(
+        "é-id", 3, 10, 8, (AppendIntent(((10, 12), (14, 15)), "ab"),), ((7, 10),), 8, 7
     )
-    assert Checkpoint.from_json(RELEASED) == checkpoint
+    assert ImportCheckpoint.from_json(RELEASED) == checkpoint
     assert checkpoint.to_json() == RELEASED
 
 
@@ -35,4 +35,4 @@ def test_the_released_form_is_read_and_written():
 )
 def test_anything_else_is_refused(value):
     with pytest.raises(ValueError):  # noqa: PT011 - the message is not shown
-        Checkpoint.from_json(value)
+        ImportCheckpoint.from_json(value)

@@ -4,7 +4,7 @@ import pytest
 
 from streamlog.tools.kafka_import.checkpoints import checkpoint_topic
 from streamlog.tools.kafka_import.properties import security_settings
-from streamlog.tools.kafka_import.settings import carried
+from streamlog.tools.kafka_import.settings import translate_settings
 
 
 @pytest.mark.parametrize(
@@ -13,22 +13,24 @@ from streamlog.tools.kafka_import.settings import carried
 )
 def test_retention_does_not_stand_in_for_compaction(policy, limits):
     values = {"cleanup.policy": policy, "retention.ms": "5", "retention.bytes": "7"}
-    final = carried(values, (), {}, {"retention.ms": "5"}, 3).final
+    final = translate_settings(values, (), {}, {"retention.ms": "5"}, 3).final
     assert (final["retention.ms"], final["retention.bytes"]) == limits
 
 
 def test_compaction_is_carried_and_begins_after_the_copy():
     values = {"cleanup.policy": "compact", "retention.ms": "5", "delete.retention.ms": "9"}
-    settings = carried(values, values, {}, {}, 3, can_compact=True)
+    settings = translate_settings(values, values, {}, {}, 3, can_compact=True)
     assert settings.final.items() >= values.items()
-    assert "cleanup.policy" not in settings.meanwhile
-    declined = carried(values, values, {"cleanup.policy": "delete"}, {}, 3, can_compact=True)
+    assert "cleanup.policy" not in settings.during_copy
+    declined = translate_settings(
+        values, values, {"cleanup.policy": "delete"}, {}, 3, can_compact=True
+    )
     assert (declined.final["cleanup.policy"], declined.final["retention.ms"]) == ("delete", "-1")
 
 
 def test_what_is_not_carried_is_named():
     values = {"compression.type": "lz4", "max.message.bytes": "99000000", "vendor.default": "1"}
-    settings = carried(values, ["compression.type"], {}, {}, 3)
+    settings = translate_settings(values, ["compression.type"], {}, {}, 3)
     assert (
         settings.notes[0] == "settings not copied: compression.type=lz4 max.message.bytes=99000000"
     )
@@ -37,10 +39,10 @@ def test_what_is_not_carried_is_named():
 
 def test_a_later_run_keeps_the_users_retention_and_releases_the_rest():
     values = {"retention.ms": "5", "message.timestamp.type": "LogAppendTime"}
-    first = carried(values, (), {"retention.ms": "-1"}, {}, 3)
-    assert first.meanwhile["message.timestamp.type"] == "create"
+    first = translate_settings(values, (), {"retention.ms": "-1"}, {}, 3)
+    assert first.during_copy["message.timestamp.type"] == "create"
     assert first.final["message.timestamp.type"] == "append"
-    assert carried(values, (), {}, first.meanwhile, 3).final == first.final
+    assert translate_settings(values, (), {}, first.during_copy, 3).final == first.final
 
 
 def test_the_longest_names_have_checkpoint_topics_of_their_own():

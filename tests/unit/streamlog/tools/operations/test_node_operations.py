@@ -8,7 +8,7 @@ from typing import cast
 
 import pytest
 
-from streamlog.cli.operators.nodes import check_stop
+from streamlog.cli.operators.nodes import check_safe_to_stop
 from streamlog.client import (
     Admin,
     ClientError,
@@ -24,15 +24,15 @@ from streamlog.client import (
     TopicUnknown,
 )
 from streamlog.model.command_failure import CommandFailed
-from streamlog.tools.doctor.replicas import LAG_MAX
-from streamlog.tools.operations.restart_safety import risks
-from streamlog.tools.operations.selection import Selection
+from streamlog.tools.doctor.replicas import IN_SYNC_LAG_MAX
+from streamlog.tools.operations.restart_safety import find_stop_risks
+from streamlog.tools.operations.selection import NodeSelection
 from streamlog.tools.operations.trackers import (
     STALE_POLLS_MAX,
     DrainTracker,
     MoveTracker,
     VoterTracker,
-    progress_of,
+    move_progress_text,
 )
 
 
@@ -100,11 +100,11 @@ async def test_partitions_arrive() -> None:
     """A node that does not know of the wish yet does not make it look done, nor refused."""
     fake = FakeAdmin(partitions=[partition(1, 3)])
     arrival = MoveTracker(fake.admin(), [PartitionAssignment("t", 0, (1, 4))])
-    assert await arrival.look() == "0 of 1 partition moved"
+    assert await arrival.poll_progress() == "0 of 1 partition moved"
     fake.moves, fake.partitions = [move(ReplicaCopy(4, 150))], [partition(1, 4, moving=True)]
-    assert await arrival.look() == "0 of 1 partition moved; under way: t/0 (node 4: 25%)"
+    assert await arrival.poll_progress() == "0 of 1 partition moved; under way: t/0 (node 4: 25%)"
     fake.moves, fake.partitions = [], [partition(1, 4)]
-    assert await arrival.look() is None
+    assert await arrival.poll_progress() is None
 
 
 async def test_partitions_arrive_elsewhere_or_nowhere() -> None:
@@ -112,47 +112,47 @@ async def test_partitions_arrive_elsewhere_or_nowhere() -> None:
     fake = FakeAdmin(partitions=[partition(2, 3)])
     arrival = MoveTracker(fake.admin(), [PartitionAssignment("t", 0, (1, 4))])
     for _ in range(STALE_POLLS_MAX - 1):
-        assert await arrival.look() is not None
+        assert await arrival.poll_progress() is not None
     with pytest.raises(CommandFailed, match="t/0 is on nodes 2, 3 and not on 1, 4"):
-        await arrival.look()
+        await arrival.poll_progress()
     gone = MoveTracker(fake.admin(), [PartitionAssignment("gone", 0, (1, 4))])
-    assert await gone.look() is None
+    assert await gone.poll_progress() is None
 
 
 async def test_a_node_becomes_empty() -> None:
     """What it held at most is the whole; when nothing of it moves, that is told."""
     fake = FakeAdmin([node(3)], moves=[move(ReplicaCopy(4, 300))], held=iter([8, 6, 6, 0]))
     emptying = DrainTracker(fake.admin(), 3)
-    assert await emptying.look() == "nothing has moved yet"
+    assert await emptying.poll_progress() == "nothing has moved yet"
     fake.nodes = [node(3, NodeCondition.DRAINING)]
-    assert await emptying.look() == "0 of 8 replicas moved; under way: t/0 (node 4: 100%)"
-    assert await emptying.look() == "2 of 8 replicas moved; under way: t/0 (node 4: 100%)"
+    assert await emptying.poll_progress() == "0 of 8 replicas moved; under way: t/0 (node 4: 100%)"
+    assert await emptying.poll_progress() == "2 of 8 replicas moved; under way: t/0 (node 4: 100%)"
     fake.moves = []
-    left = await emptying.look()
+    left = await emptying.poll_progress()
     assert left is not None
     assert "nothing is moving" in left
-    assert await emptying.look() is None
+    assert await emptying.poll_progress() is None
     fake.nodes = [node(3)]
     for _ in range(STALE_POLLS_MAX - 1):
-        await emptying.look()
+        await emptying.poll_progress()
     with pytest.raises(CommandFailed, match="returned it to service"):
-        await emptying.look()
+        await emptying.poll_progress()
     fake.nodes = []
-    assert await emptying.look() is None
+    assert await emptying.poll_progress() is None
 
 
 async def test_controllers_vote() -> None:
     """Both must be so: what is wanted, and who votes; another wish of somebody is told."""
     fake = FakeAdmin([node(1), node(2), node(3)], voters=(1,))
     voting = VoterTracker(fake.admin(), [1, 2, 3])
-    assert await voting.look() == "the metadata's voters are 1, and should be 1, 2, 3"
+    assert await voting.poll_progress() == "the metadata's voters are 1, and should be 1, 2, 3"
     fake.voters = (1, 2, 3)
-    assert await voting.look() is None
+    assert await voting.poll_progress() is None
     other = VoterTracker(fake.admin(), [1, 2])
     for _ in range(STALE_POLLS_MAX - 1):
-        assert await other.look() is not None
+        assert await other.poll_progress() is not None
     with pytest.raises(CommandFailed, match="now set to 1, 2, 3 and not 1, 2"):
-        await other.look()
+        await other.poll_progress()
 
 
 @pytest.mark.parametrize(
@@ -166,19 +166,19 @@ async def test_controllers_vote() -> None:
 )
 def test_how_far_a_move_is(present: PartitionMove, told: str) -> None:
     """In shares of the leader's log."""
-    assert progress_of(present) == told
+    assert move_progress_text(present) == told
 
 
 def replica(node_id: int, end: int, committed: int) -> ReplicaDescription:
     return ReplicaDescription(node_id, "t", 0, "follower", 0, end, committed, 0, 0)
 
 
-FAR = LAG_MAX + 1_000
+FAR = IN_SYNC_LAG_MAX + 1_000
 SOUND = FakeAdmin(
     [node(1), node(2), node(3)],
     (1, 2, 3),
     [partition(1, 2, 3)],
-    replicas=[replica(1, FAR, FAR), replica(2, FAR, FAR), replica(3, FAR - LAG_MAX, 0)],
+    replicas=[replica(1, FAR, FAR), replica(2, FAR, FAR), replica(3, FAR - IN_SYNC_LAG_MAX, 0)],
 )
 
 
@@ -203,21 +203,21 @@ SOUND = FakeAdmin(
 async def test_whether_node_1_may_stop(changes: dict[str, object], risk: str) -> None:
     """Its partitions keep a majority that lives and has caught up, nothing of it moves, and the
     metadata's leader, who knows the members in force, has nothing against it."""
-    found = await risks(replace(SOUND, **changes).admin(), Selection((1,)))  # type: ignore[arg-type]
+    found = await find_stop_risks(replace(SOUND, **changes).admin(), NodeSelection((1,)))  # type: ignore[arg-type]
     assert len(found) == (1 if risk else 0), found
     assert risk in "".join(found)
 
 
 async def test_a_node_in_maintenance_is_not_said_to_be_free_to_stop() -> None:
     """Asked for again, when another one has died since: it stays in maintenance, and must run."""
-    await check_stop(SOUND.admin(), Selection((1,)))
+    await check_safe_to_stop(SOUND.admin(), NodeSelection((1,)))
     at_risk = ClientError("only 1 lives", reason="MAJORITY_AT_RISK")
     with pytest.raises(CommandFailed, match="must not be stopped now: only 1 lives"):
-        await check_stop(replace(SOUND, refusal=at_risk).admin(), Selection((1,)))
+        await check_safe_to_stop(replace(SOUND, refusal=at_risk).admin(), NodeSelection((1,)))
 
 
 async def test_an_unknown_node_is_refused() -> None:
     """It is no node that may stop."""
     unknown = ClientError("there is no node 1", reason="UNKNOWN_NODE")
     with pytest.raises(ClientError, match="there is no node 1"):
-        await risks(replace(SOUND, refusal=unknown).admin(), Selection((1,)))
+        await find_stop_risks(replace(SOUND, refusal=unknown).admin(), NodeSelection((1,)))

@@ -3,8 +3,8 @@
 import pytest
 
 from streamlog.model.command_failure import CommandFailed
-from streamlog.tools.outbox.batches import encoded
-from streamlog.tools.outbox.table import Row, connection_options, quoted
+from streamlog.tools.outbox.batches import encode_row
+from streamlog.tools.outbox.table import OutboxRow, connection_options, quote_table_name
 from streamlog.v1.record_pb2 import Record, RecordSet
 
 
@@ -33,18 +33,18 @@ def test_the_dsn_overrides_defaults():
 
 
 def test_names_are_quoted():
-    assert quoted('Shop.my "box"') == '"Shop"."my ""box"""'
+    assert quote_table_name('Shop.my "box"') == '"Shop"."my ""box"""'
 
 
 @pytest.mark.parametrize("name", ["", "a.", "a.b.c", "x" * 64, "\udcff"])
 def test_what_is_no_name_is_refused(name):
     with pytest.raises(CommandFailed, match="--table"):
-        quoted(name)
+        quote_table_name(name)
 
 
 def test_null_is_not_empty():
-    row = Row(7, "t", "", None, [["a", None]], 0, None)
-    (record,) = RecordSet.FromString(encoded(row, 0, "ab")).records
+    row = OutboxRow(7, "t", "", None, [["a", None]], 0, None)
+    (record,) = RecordSet.FromString(encode_row(row, 0, "ab")).records
     assert record == Record(
         key=b"", headers=[{"name": "a"}, {"name": "outbox.id", "value": b"ab:7"}]
     )

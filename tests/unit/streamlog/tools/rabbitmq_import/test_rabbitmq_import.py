@@ -10,8 +10,8 @@ import pytest
 
 from streamlog.files.small_files import UnusableFile
 from streamlog.tools.rabbitmq_import.definitions import read_definitions
-from streamlog.tools.rabbitmq_import.permissions import matches_of
-from streamlog.tools.rabbitmq_import.translation import plan_of
+from streamlog.tools.rabbitmq_import.permissions import translate_pattern
+from streamlog.tools.rabbitmq_import.translation import build_import_plan
 from tests.support.doctor_commands import ROOT, commands_in
 from tests.support.simulated.messaging_operator import operated
 from tests.support.simulated.messaging_world import reason_of
@@ -27,7 +27,9 @@ def world():
 
 
 def planned(content, vhost=None):
-    return plan_of(read_definitions(content, vhost), applies_policies=True, with_users=True)
+    return build_import_plan(
+        read_definitions(content, vhost), applies_policies=True, with_users=True
+    )
 
 
 @pytest.mark.long
@@ -96,7 +98,7 @@ def test_acls_never_match_more_than_their_pattern_and_say_if_they_match_less():
     names = ["".join(each) for n in (1, 2, 3) for each in product("ab.", repeat=n)]
     pieces = ["", "^", "$", "a", ".", r"\.", ".*", ".+", "|", "(a|b$)", "(?!a)", "b?", "(a|)+"]
     for pattern in filter(None, map("".join, product(pieces, repeat=4))):
-        matches, is_complete = matches_of(pattern)
+        matches, is_complete = translate_pattern(pattern)
         granted = {name for name in names if any(each.covers(name) for each in matches)}
         allowed = set(filter(re.compile(pattern).search, names))
         assert granted == allowed if is_complete else granted <= allowed, pattern

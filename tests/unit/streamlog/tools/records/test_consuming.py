@@ -23,8 +23,8 @@ from streamlog.client import (
     TopicPartition,
 )
 from streamlog.model.command_failure import CommandFailed
-from streamlog.model.places import TopicChoice
-from streamlog.tools.records.consuming import RangeConsumption
+from streamlog.model.position_specs import PartitionSelection
+from streamlog.tools.records.consuming import RangeConsumeRun
 
 Logs = dict[TopicPartition, list[int]]
 """Offsets of the records of each partition; their times are ten times as much."""
@@ -34,7 +34,7 @@ class FakeCluster:
     """Consumer and administrator of logs in memory; each question brings a record more, as when
     somebody goes on writing."""
 
-    _held = AsyncMock()
+    _transaction_watch = AsyncMock()
 
     def __init__(self, logs: Logs, starts: Mapping[TopicPartition, int], batch: int) -> None:
         self.logs, self.starts, self.batch = logs, starts, batch
@@ -122,9 +122,9 @@ async def consume(
     sink: Any = SimpleNamespace(
         prepare=partial(asyncio.sleep, 0), write=written.extend, flush=int, is_closed=bool
     )
-    reading = RangeConsumption(fake, fake, [TopicChoice("t", partitions)])
+    reading = RangeConsumeRun(fake, fake, [PartitionSelection("t", partitions)])
     counter: Any = nullcontext(fake)
-    await reading.begin(parse_range("--from", place), lambda: counter)
+    await reading.assign_range(parse_range("--from", place), lambda: counter)
     assert await reading.copy_to(sink, count) == len(written)
     return [(record.partition, record.offset) for record in written]
 
@@ -209,7 +209,7 @@ async def test_some_partitions() -> None:
 
 async def test_partitions_that_are_added(monkeypatch: pytest.MonkeyPatch) -> None:
     """Are read from their start by whoever follows all of them."""
-    monkeypatch.setattr("streamlog.tools.records.consuming.GROWTH_CHECK_S", -1.0)
+    monkeypatch.setattr("streamlog.tools.records.consuming.PARTITION_CHECK_INTERVAL_S", -1.0)
     first, second = TopicPartition("t", 0), TopicPartition("t", 1)
 
     class Growing(FakeCluster):

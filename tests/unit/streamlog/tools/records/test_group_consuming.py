@@ -12,14 +12,14 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from streamlog.cli.output import note
-from streamlog.cli.records.printer import StandardOutput, raw_printer
+from streamlog.cli.output import print_note
+from streamlog.cli.records.printer import StandardOutputSink, raw_printer
 from streamlog.client import ClientError, Consumer, ConsumerRecord, TopicPartition
 from streamlog.tools.records import group_consuming
-from streamlog.tools.records.group_consuming import GroupConsumption
+from streamlog.tools.records.group_consuming import GroupConsumeRun
 
 PAIR, OTHER = TopicPartition("t", 0), TopicPartition("t", 1)
-SINK = StandardOutput(raw_printer)
+SINK = StandardOutputSink(raw_printer)
 
 
 @dataclass
@@ -39,7 +39,7 @@ class FakeConsumer:
     refusal: ClientError | None = None
     at: int = 0
     committed: list[int] = field(default_factory=list)
-    _held: AsyncMock = field(default_factory=AsyncMock)
+    _transaction_watch: AsyncMock = field(default_factory=AsyncMock)
 
     async def getmany(
         self, *, max_records: int, timeout_ms: float
@@ -84,8 +84,8 @@ def opened(monkeypatch: pytest.MonkeyPatch, *, nobody: bool = False) -> io.Bytes
     return written
 
 
-def reading(consumer: FakeConsumer, *, exit_at_end: bool = False) -> GroupConsumption:
-    return GroupConsumption(cast("Consumer", consumer), note, exit_at_end=exit_at_end)
+def reading(consumer: FakeConsumer, *, exit_at_end: bool = False) -> GroupConsumeRun:
+    return GroupConsumeRun(cast("Consumer", consumer), print_note, exit_at_end=exit_at_end)
 
 
 async def test_so_many(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -5,8 +5,8 @@ from typing import Any
 
 import pytest
 
-from streamlog.cli.output import Output
-from streamlog.cli.progress import Progress
+from streamlog.cli.output import OutputFormat
+from streamlog.cli.progress import ProgressDisplay
 from streamlog.cli.records.input_options import InputOptions
 from streamlog.cli.records.report import ProduceReport
 from streamlog.client import ClientError
@@ -17,7 +17,7 @@ from streamlog.tools.records import producing
 async def test_lines_without_a_record_are_not_counted_as_stored(monkeypatch):
     """The partition of line 5 fails. Of the lines after it, only line 7 has a record."""
     monkeypatch.setattr(producing, "gc", SimpleNamespace(freeze=int, set_threshold=max))
-    splitter, parse = InputOptions(template="csv").reader(0, None, print)
+    splitter, parse = InputOptions(template="csv").build_reader(0, None, print)
 
     async def source():
         yield splitter.feed(b'a,b\n1,"x\ny"\n\n2,lost\n\n3,z\n')
@@ -30,16 +30,16 @@ async def test_lines_without_a_record_are_not_counted_as_stored(monkeypatch):
 
     producer: Any = SimpleNamespace(flush=flush)
     writer: Any = SimpleNamespace(send_nowait=send_nowait)
-    production = producing.Production(
+    production = producing.ProduceRun(
         producer,
         writer,
         splitter,
         parse,
-        Progress(shown=False),
+        ProgressDisplay(shown=False),
         separator=None,
         start=("line", 1),
         pacer=None,
-        report=ProduceReport("t", Output.TABLE, each=False),
+        report=ProduceReport("t", OutputFormat.TABLE, each=False),
         note=print,
     )
     with pytest.raises(CommandFailed) as caught:

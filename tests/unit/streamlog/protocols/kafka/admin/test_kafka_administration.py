@@ -10,7 +10,7 @@ from jepsen_like.fuzz.kafka import sample
 from jepsen_like.sim.ports.scheduler import silence
 from streamlog.model.access import scram
 from streamlog.model.access.entries import Operation, Quota
-from streamlog.model.cluster_version import KAFKA
+from streamlog.model.cluster_version import VERSION_WITH_KAFKA
 from streamlog.protocols.kafka.admin.acls import ALLOW, DENY, FILTER_ANY, LITERAL, MATCH, PREFIXED
 from streamlog.protocols.kafka.admin.configs import APPEND, BROKER, DELETE, SET, SUBTRACT, TOPIC
 from streamlog.protocols.kafka.errors import ErrorCode
@@ -218,7 +218,7 @@ def test_what_is_refused_or_only_validated_changes_nothing(world):
 
 def test_what_an_older_leader_would_overlook_waits_for_the_cluster_version(world):
     uuid, view = world.ask(asking("t")).topics[0].topic_id, world.view
-    view.update(replace(view.state, cluster_version=KAFKA - 1), view.metadata_offset)
+    view.update(replace(view.state, cluster_version=VERSION_WITH_KAFKA - 1), view.metadata_offset)
     for request in (creating(on=[[1]]), growing(2, [1]), deleting(uuid=uuid), password()):
         assert errors(world.ask(request)) == ["UNSUPPORTED_VERSION"]
 

@@ -5,7 +5,7 @@ from base64 import urlsafe_b64decode
 import pytest
 
 from jepsen_like.sim.ports.scheduler import silence
-from streamlog.model.internal_topics import CONSUMER_OFFSETS, QUEUES
+from streamlog.model.internal_topics import CONSUMER_OFFSETS_TOPIC, QUEUES_TOPIC
 from streamlog.protocols.kafka.messages.describe_cluster import DescribeClusterRequest
 from streamlog.protocols.kafka.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from tests.support.kafka_administration import asking, errors
@@ -38,7 +38,7 @@ def test_internal_topics_are_neither_listed_nor_readable(world):
     world.call("FindCoordinator", world.admin, group="g")
     ask = world.kafka(token=world.admin).ask
     assert not [each.name for each in ask(asking()).topics if each.name.startswith("__")]
-    for name in (CONSUMER_OFFSETS, QUEUES):
+    for name in (CONSUMER_OFFSETS_TOPIC, QUEUES_TOPIC):
         (topic,) = ask(asking(name)).topics  # Tools that move replicas ask by name.
         assert topic.is_internal
         wanted = FetchTopic(name, topic.topic_id, [FetchPartition(0, partition_max_bytes=1_000)])

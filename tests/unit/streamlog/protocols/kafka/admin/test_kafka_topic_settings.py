@@ -4,7 +4,7 @@ import pytest
 
 from jepsen_like.sim.ports.scheduler import silence
 from streamlog.cluster.metadata import checks
-from streamlog.model.cluster_version import COMPACTION
+from streamlog.model.cluster_version import VERSION_WITH_COMPACTION
 from streamlog.protocols.kafka.admin.configs import APPEND, DELETE, SET, SUBTRACT, TOPIC
 from streamlog.protocols.kafka.messages import alter_configs as whole
 from streamlog.protocols.kafka.messages import create_topics as create
@@ -75,7 +75,7 @@ def set_for_the_topic(configs):
 
 @pytest.fixture
 def world(monkeypatch):
-    release_with(monkeypatch, COMPACTION)
+    release_with(monkeypatch, VERSION_WITH_COMPACTION)
     with silence():
         world = World()
         yield world

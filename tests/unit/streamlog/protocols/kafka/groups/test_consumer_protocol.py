@@ -83,13 +83,13 @@ def test_heartbeats_keep_the_session_and_write_nothing():
         a = Member(world, "a", server_assignor="range", rebalance_timeout_ms=2**31 - 1)
         a.report()
         (coordinator,) = world.parts(1).consumer_groups.coordinators()
-        before = coordinator.applied
+        before = coordinator.applied_end
         for _ in range(3):
             world.run(4)
             a.client = world.connect()
             assert a.beat(subscribed_topic_names=["t"], topic_partitions=a.told) == a.beat() == 0
         assert (a.answer.assignment, a.answer.heartbeat_interval_ms) == (None, 1_000)
-        assert (coordinator.applied, describe(a.client).assignor_name) == (before, "range")
+        assert (coordinator.applied_end, describe(a.client).assignor_name) == (before, "range")
         world.run(6.5)
         assert a.beat() == Code.UNKNOWN_MEMBER_ID
         assert Member(world, "a").epoch > a.epoch
@@ -180,7 +180,7 @@ def test_bad_requests_are_told_why_and_make_no_group(world, monkeypatch):
     refused(Code.INVALID_REGULAR_EXPRESSION, "(t", subscribed_topic_regex="(t")
     for epoch in (-2, -1, 1):
         refused(Code.UNKNOWN_MEMBER_ID, "not a member", member_epoch=epoch)
-    monkeypatch.setattr(consumer_heartbeat, "KAFKA", 99)
+    monkeypatch.setattr(consumer_heartbeat, "VERSION_WITH_KAFKA", 99)
     refused(Code.INVALID_REQUEST, "raise-version")
     for _ in ("unknown", "with offsets only"):
         assert describe(world.connect()).error_code == Code.GROUP_ID_NOT_FOUND

@@ -8,7 +8,7 @@ import pytest
 from consumer_groups.commands import ClassicJoin
 from consumer_groups.types import GroupName, MemberId, MemberInfo, Subscription
 from streamlog.groups import classic, classic_waits
-from streamlog.model.cluster_version import KAFKA
+from streamlog.model.cluster_version import VERSION_WITH_KAFKA
 from streamlog.protocols.kafka.codec import encode
 from streamlog.protocols.kafka.errors import ErrorCode as Code
 from streamlog.protocols.kafka.messages.api_versions import ApiVersionsRequest
@@ -262,8 +262,8 @@ def test_operators_see_groups_of_every_kind(world):
     assert [[p.partition for p in each.assigned] for each in group.members] == [[0], [1]]
     assert (group.summary.protocol_type, group.summary.assignor) == ("consumer", "mine")
     world.call("Publish", world.admin, topic="t", records=[{"value": b"v", "partition": 0}])
-    world.complete((watch := world.parts(1).native.group_watch).round())
-    assert [(each.members, each.records) for each in watch.latest.groups] == [(2, 1)]
+    world.complete((watch := world.parts(1).native.group_watch).run_round())
+    assert [(each.members, each.records) for each in watch.latest_report.groups] == [(2, 1)]
     assert world.open("Membership", world.admin).ask(join=NATIVE) == "INCONSISTENT_GROUP_PROTOCOL"
     a.leave()
     assert described(client).group_state == "PreparingRebalance"
@@ -282,7 +282,7 @@ def test_the_log_says_why_a_member_is_refused(world, caplog):
     a, view = Member(world), world.parts(1).cluster.view
     assert a.join(9, session_timeout_ms=5).joined().error_code == Code.INVALID_SESSION_TIMEOUT
     assert a.sync(*[(a, b"")] * 1_001).pop().error_code == Code.INVALID_REQUEST
-    view.update(replace(view.state, cluster_version=KAFKA - 1), view.metadata_offset)
+    view.update(replace(view.state, cluster_version=VERSION_WITH_KAFKA - 1), view.metadata_offset)
     assert a.join().joined().error_code == a.join().joined().error_code == Code.UNSUPPORTED_VERSION
     session, _, version = (e.reason for e in caplog.records if e.msg == "kafka_member_refused")
     assert "1000 to 1800000" in session

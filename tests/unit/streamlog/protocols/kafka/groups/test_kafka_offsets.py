@@ -179,7 +179,7 @@ def test_offsets_need_rights_on_group_and_topic(world):
 
 def test_a_commit_waits_for_a_coordinator_that_was_just_elected(world):
     client, (at,) = world.connect(), world.parts(1).consumer_groups.coordinators()
-    at.log_replaced()
+    at.on_log_replaced()
     assert commit(client, T) == [Code.NOT_COORDINATOR]
-    world.loop.call_later(1, at.leadership_established, at.term)
+    world.loop.call_later(1, at.on_leadership_established, at.term)
     assert commit(client, T) == [0]

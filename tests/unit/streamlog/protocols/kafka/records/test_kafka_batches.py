@@ -9,7 +9,7 @@ import cramjam
 import pytest
 import zstandard
 
-from replication.ports import Worker
+from replication.ports import ComputeWorker
 from streamlog.client import compiled
 from streamlog.client.consume.decoding import decode_records
 from streamlog.model import batch as layout
@@ -18,9 +18,9 @@ from streamlog.model.errors import StreamlogError
 from streamlog.model.record_set import new_decompressor
 from streamlog.model.settings.topic import TopicConfig
 from streamlog.partitions import conversion
-from streamlog.partitions.conversion import Conversions, convert
-from streamlog.partitions.kafka_validation import validated
-from streamlog.protocols.kafka.records.batches import draft_of, kafka_header
+from streamlog.partitions.conversion import BatchConverter, convert
+from streamlog.partitions.kafka_validation import validate_kafka_batch
+from streamlog.protocols.kafka.records.batches import kafka_header, parse_produced_batch
 from streamlog.storage.validation import BatchValidator
 from streamlog.v1.batch_pb2 import BatchSet
 from streamlog.v1.record_pb2 import Record, RecordSet
@@ -48,7 +48,7 @@ PACKERS = [
 ]
 
 
-class CountingWorker(Worker):
+class CountingWorker(ComputeWorker):
     runs = 0
 
     async def run(self, work):
@@ -58,13 +58,15 @@ class CountingWorker(Worker):
 
 
 async def stored(sent, base=0, stamp=None, worker=None, **config):
-    draft = await validated(draft_of(sent, 7, 2), TopicConfig(**config), worker or Worker())
+    draft = await validate_kafka_batch(
+        parse_produced_batch(sent, 7, 2), TopicConfig(**config), worker or ComputeWorker()
+    )
     return draft.frame(base, 3, stamp)
 
 
 def parts_of(frame):
     header = layout.read_header(frame)
-    assert layout.check_payload(header, header.payload(frame, 0))
+    assert layout.is_payload_intact(header, header.payload(frame, 0))
     return header, header.payload(frame, 0)
 
 
@@ -106,14 +108,14 @@ async def test_conversions_keep_the_records(compression, stamp):
 @pytest.mark.parametrize(("size", "counts"), [(1, [16_384, 3]), (600_000, [2, 2, 1])])
 async def test_large_batches_become_several_that_a_native_producer_might_have_sent(size, counts):
     events = [Event(b"v" * size, timestamp_ms=BASE_MS + n) for n in range(sum(counts))]
-    frame, conversions = await stored(batch(events, "lz4")), Conversions(Worker())
-    pieces = await conversions.frames_in(1, frame, 0, BIG)
+    frame, conversions = await stored(batch(events, "lz4")), BatchConverter(ComputeWorker())
+    pieces = await conversions.frames_in_format(1, frame, 0, BIG)
     assert read_natively(pieces) == dict(enumerate(events))
     for piece, count in zip(BatchSet.FromString(b"".join(pieces)).batches, counts, strict=True):
         assert BatchValidator().validate(piece, topic_id=7, max_batch_bytes=BIG).span == count
         assert piece.max_timestamp_ms == BASE_MS + piece.base_offset + count - 1
-    assert await conversions.frames_in(1, frame, counts[0] - 1, 1) == pieces[:1]
-    assert await conversions.frames_in(1, frame, counts[0], BIG) == pieces[1:]
+    assert await conversions.frames_in_format(1, frame, counts[0] - 1, 1) == pieces[:1]
+    assert await conversions.frames_in_format(1, frame, counts[0], BIG) == pieces[1:]
 
 
 def test_what_a_native_producer_got_past_the_leader_misleads_no_kafka_reader():
@@ -231,10 +233,10 @@ async def test_only_short_calls_of_c_run_on_the_loop(compression, pack):
 async def test_a_batch_is_converted_once_and_remembered_within_a_bound(monkeypatch):
     monkeypatch.setattr(conversion, "CACHE_BYTES", 25_000)
     worker = CountingWorker()
-    conversions = Conversions(worker)
+    conversions = BatchConverter(worker)
     frames = [await stored(batch([Event(bytes(10_000))]), n) for n in range(3)]
-    await asyncio.gather(*(conversions.frames_in(1, frames[0], 0, BIG) for _ in range(5)))
+    await asyncio.gather(*(conversions.frames_in_format(1, frames[0], 0, BIG) for _ in range(5)))
     for offset, runs in ((0, 1), (1, 2), (0, 2), (2, 3), (0, 3), (1, 4)):
-        found = await conversions.frames_in(1, b"".join(frames[offset:]), offset, 1)
+        found = await conversions.frames_in_format(1, b"".join(frames[offset:]), offset, 1)
         assert (list(read_natively(found)), worker.runs) == ([offset], runs)
         assert conversions.cached_bytes <= 25_000

@@ -16,13 +16,13 @@ class World(KafkaWorld, CompactedWorld):
 
 def test_a_response_has_no_record_twice_if_its_batches_are_merged_meanwhile(monkeypatch):
     """A client may drop only the records below the offset that it asked for."""
-    read = fetch._Poll._read
+    read = fetch._FetchPoll._read_frames
 
     async def one_batch_and_then_a_pause(poll, partition, cursor, _room):
         await asyncio.sleep(10 if cursor.size_bytes else 0)
         return await read(poll, partition, cursor, 1)
 
-    monkeypatch.setattr(fetch._Poll, "_read", one_batch_and_then_a_pause)
+    monkeypatch.setattr(fetch._FetchPoll, "_read_frames", one_batch_and_then_a_pause)
     with silence():
         world = World()
         for key in (b"a", b"b", b"c"):

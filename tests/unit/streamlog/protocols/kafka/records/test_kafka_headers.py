@@ -4,7 +4,7 @@ import pytest
 
 from jepsen_like.kafka_wire import request_frame
 from jepsen_like.sim.ports.scheduler import silence
-from streamlog.protocols.kafka.frames import Frame
+from streamlog.protocols.kafka.frames import KafkaRequestFrame
 from streamlog.protocols.kafka.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from streamlog.protocols.kafka.messages.metadata import MetadataRequest
 from streamlog.protocols.kafka.messages.produce import (
@@ -61,5 +61,5 @@ def test_they_reach_kafkas_consumers_queues_and_dead_letters(world):
 def test_a_request_header_may_have_any_client_id_and_any_number_of_tags(client_id):
     frame, at = request_frame(MetadataRequest([]), 12, 7, client_id), 10 + len(client_id)
     tags = bytes([100]) + b"".join(bytes([tag, 1, 0]) for tag in range(100))
-    decoded = Frame.decoded(MetadataRequest, frame[:at] + tags + frame[at + 1 :])
+    decoded = KafkaRequestFrame.decode(MetadataRequest, frame[:at] + tags + frame[at + 1 :])
     assert (decoded.correlation_id, decoded.body) == (7, MetadataRequest([]))

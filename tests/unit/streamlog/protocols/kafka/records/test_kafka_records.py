@@ -6,7 +6,7 @@ import pytest
 
 from jepsen_like.sim.ports.scheduler import silence
 from streamlog.model.batch import payload_crc32c
-from streamlog.model.cluster_version import KAFKA
+from streamlog.model.cluster_version import VERSION_WITH_KAFKA
 from streamlog.protocols.kafka.errors import ErrorCode
 from streamlog.protocols.kafka.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from streamlog.protocols.kafka.messages.init_producer_id import InitProducerIdRequest
@@ -22,7 +22,7 @@ from streamlog.protocols.kafka.messages.produce import (
 )
 from streamlog.protocols.kafka.records import fetch
 from streamlog.protocols.kafka.records.offsets import EARLIEST, LATEST, MAX_TIMESTAMP
-from streamlog.protocols.kafka.topic_ids import NO_UUID, uuid_of
+from streamlog.protocols.kafka.topic_ids import NO_UUID, kafka_topic_uuid
 from streamlog.v1.log_service_pb2 import OFFSET_SPEC_RECORD
 from streamlog.v1.record_pb2 import RecordSet
 from tests.support.kafka_batches import BASE_MS, KINDS, Event, batch, read_batches
@@ -64,7 +64,7 @@ class World(ClosedKafkaWorld):
     def __init__(self, nodes):
         super().__init__(nodes=nodes)
         self.topic_id = self.create("t", **{"retention.ms": "-1"})
-        self.uuid = uuid_of(self.parts(1).cluster.view, self.topic_id)
+        self.uuid = kafka_topic_uuid(self.parts(1).cluster.view, self.topic_id)
         self.connect()
 
     def create(self, name, **config):
@@ -78,7 +78,7 @@ class World(ClosedKafkaWorld):
     def connect(self, *but):
         def leaders():
             up = [n for n, node in self.cluster.nodes.items() if node.is_serving and n not in but]
-            return [n for n in up if self.partition(n).group.established]
+            return [n for n in up if self.partition(n).group.is_established_leader]
 
         self.wait(lambda: bool(leaders()))
         self.leader = leaders()[0]
@@ -172,7 +172,7 @@ def test_refusals(world):
     assert world.look_up(-6) == ErrorCode.UNSUPPORTED_VERSION
     assert world.client.ask(InitProducerIdRequest("")).error_code == ErrorCode.INVALID_REQUEST
     view = world.parts(1).cluster.view
-    view.update(replace(view.state, cluster_version=KAFKA - 1), view.metadata_offset)
+    view.update(replace(view.state, cluster_version=VERSION_WITH_KAFKA - 1), view.metadata_offset)
     assert "raise-version" in world.produce(batch()).error_message
     assert world.values() == []
 
@@ -273,7 +273,7 @@ def test_batches_hold_their_memory_until_they_are_settled(world):
     world.client.close()
     world.run(0.05)
     assert budget.used > 4 * len(batch())
-    world.wait(lambda: not world.partition().leads)
+    world.wait(lambda: not world.partition().is_leader)
     world.run(0.05)
     assert budget.used == 0
 
@@ -404,7 +404,7 @@ def test_requests_wait_for_the_budgets_of_the_node(world):
         world.client.send(body)
         world.run(1)
         assert not world.client.answers
-        loop.call_soon(budget.give, budget.limit, "admin")
+        loop.call_soon(budget.give_back, budget.limit, "admin")
         assert world.client.answer()
         assert budget.used == 0
 

@@ -64,7 +64,7 @@ def world(request):
 @pytest.mark.long
 @pytest.mark.parametrize("world", [{"nodes": 3}], indirect=True)
 def test_every_node_knows_the_members_of_all_nodes(world, monkeypatch):
-    monkeypatch.setattr(directory, "SESSION_MS", 5_000)
+    monkeypatch.setattr(directory, "MEMBER_TIMEOUT_MS", 5_000)
     for node, member in enumerate("abc", start=1):
         world.beat(member, "t", node=node)
     assert [world.members(node) for node in (1, 2, 3)] == [("Stable", ["a", "b", "c"])] * 3

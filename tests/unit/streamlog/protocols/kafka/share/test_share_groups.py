@@ -11,7 +11,7 @@ from streamlog.protocols.kafka.messages.metadata import MetadataRequest
 from streamlog.protocols.kafka.messages.share_group_heartbeat import ShareGroupHeartbeatRequest
 from streamlog.protocols.kafka.share import sessions
 from streamlog.protocols.kafka.share.acknowledgements import ACCEPT, REJECT, RELEASE
-from streamlog.queues.core.open_messages import READ_AHEAD
+from streamlog.queues.core.open_messages import READ_AHEAD_MESSAGES
 from tests.support.kafka_batches import BASE_MS, Event, read_batches
 from tests.support.simulated.closed_world import acl
 from tests.support.simulated.kafka_world import KafkaWorld
@@ -177,7 +177,7 @@ def test_a_lease_excludes_other_members_and_native_workers_until_it_ends(world):
 @pytest.mark.long
 def test_a_session_gets_its_partitions_only_and_waits_for_no_backlog_of_others(world):
     world.create()
-    for _ in range(2 * READ_AHEAD // 500):
+    for _ in range(2 * READ_AHEAD_MESSAGES // 500):
         world.fill(*[b"nobody's"] * 500)
     world.run(1)
     world.fill(b"mine", partition=1)

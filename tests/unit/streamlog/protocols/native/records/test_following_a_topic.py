@@ -39,7 +39,7 @@ async def test_partitions_that_came_while_it_began() -> None:
     grow(1, 1, 2)
     reading = Reading(0)
     subscription = _Subscription(SubscribeRequest(topic="t"), cast("Any", reading), view)
-    following = asyncio.create_task(subscription.follow())
+    following = asyncio.create_task(subscription.follow_new_partitions())
     for count in (2, 3):
         for _ in range(3):
             await asyncio.sleep(0)

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from streamlog.model.batch import CODEC_NONE, CODEC_ZSTD, RECORDS_PER_BATCH_MAX
 from streamlog.model.record_set import MalformedPayload, new_compressor
-from streamlog.protocols.native.records.record_runs import RecordRuns
+from streamlog.protocols.native.records.record_runs import RecordRunReader
 from streamlog.v1.record_pb2 import Record, RecordSet
 
 
@@ -22,17 +22,17 @@ async def runs_of(
     payload: bytes, codec: int, content_bytes: int, run_bytes: int, skipped: int = 0
 ) -> list[bytes]:
     """All runs, after some records."""
-    runs = RecordRuns(payload, codec, content_bytes, run_bytes)
-    while runs.passed < skipped and (run := runs.next(skipped - runs.passed)):
-        async for _ in runs.read(run):
+    runs = RecordRunReader(payload, codec, content_bytes, run_bytes)
+    while runs.records_read < skipped and (run := runs.peek_run(skipped - runs.records_read)):
+        async for _ in runs.read_run(run):
             pass
-    assert runs.passed == skipped
+    assert runs.records_read == skipped
     found = []
-    while run := runs.next(RECORDS_PER_BATCH_MAX):
-        before = runs.passed
-        found.append(b"".join([part async for part in runs.read(run)]))
+    while run := runs.peek_run(RECORDS_PER_BATCH_MAX):
+        before = runs.records_read
+        found.append(b"".join([part async for part in runs.read_run(run)]))
         assert len(found[-1]) == run.size_bytes
-        assert runs.passed == before + run.records
+        assert runs.records_read == before + run.records
     return found
 
 

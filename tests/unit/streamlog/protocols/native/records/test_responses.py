@@ -8,7 +8,7 @@ from typing import Final
 
 import pytest
 
-from replication.ports import Worker
+from replication.ports import ComputeWorker
 from streamlog.client.consume.consumer import StoredBatch
 from streamlog.model.batch import BatchDraft
 from streamlog.model.errors import StreamlogError
@@ -19,7 +19,10 @@ from streamlog.model.record_set import (
     new_decompressor,
 )
 from streamlog.protocols.native.records import responses
-from streamlog.protocols.native.records.responses import RECORDS_BYTES, Responses
+from streamlog.protocols.native.records.responses import (
+    MESSAGE_RECORDS_BYTES_MAX,
+    SubscribeResponseSender,
+)
 from streamlog.serving.budget import ByteBudget
 from streamlog.v1.batch_pb2 import BatchSet, RecordBatch
 from streamlog.v1.record_service_pb2 import SubscribeResponse
@@ -60,9 +63,13 @@ def batch(*sizes: int) -> RecordBatch:
     return BatchSet.FromString(draft.frame(BASE, 1)).batches[0]
 
 
-def to(stream: Stream, message_bytes_max: int = 4 * MIB, budget: int = 128 * MIB) -> Responses:
+def to(
+    stream: Stream, message_bytes_max: int = 4 * MIB, budget: int = 128 * MIB
+) -> SubscribeResponseSender:
     """A subscriber."""
-    return Responses(stream, new_decompressor(), Worker(), ByteBudget(budget), message_bytes_max)
+    return SubscribeResponseSender(
+        stream, new_decompressor(), ComputeWorker(), ByteBudget(budget), message_bytes_max
+    )
 
 
 def offsets(sent: list[SubscribeResponse]) -> list[int]:
@@ -80,7 +87,7 @@ async def test_many_records_that_are_more_than_a_message() -> None:
     stored = StoredBatch("t", 3, BASE, batch(*[10_000] * 2_000))
     await to(stream).send(stored)
     assert offsets(stream.sent) == list(range(BASE, BASE + 2_000))
-    assert max(response.ByteSize() for response in stream.sent) <= RECORDS_BYTES + 64
+    assert max(response.ByteSize() for response in stream.sent) <= MESSAGE_RECORDS_BYTES_MAX + 64
     little = Stream()
     await to(little, message_bytes_max=15_000).send(stored)
     assert offsets(little.sent) == list(range(BASE, BASE + 2_000))
@@ -102,14 +109,16 @@ async def test_a_sparse_batch_is_decoded_off_the_event_loop(monkeypatch) -> None
         threads.append(threading.current_thread())
         return decode_payload(*arguments)
 
-    class Threads(Worker):
+    class Threads(ComputeWorker):
         async def run(self, work):
             return await asyncio.to_thread(work)
 
     monkeypatch.setattr(responses, "decode_payload", noted)
     stream, frame = Stream(), sparse_draft([2, 70_000, 90_000], 100_000).frame(BASE, 1)
     stored = StoredBatch("t", 0, BASE + 3, BatchSet.FromString(frame).batches[0])
-    await Responses(stream, new_decompressor(), Threads(), ByteBudget(MIB), MIB).send(stored)
+    await SubscribeResponseSender(stream, new_decompressor(), Threads(), ByteBudget(MIB), MIB).send(
+        stored
+    )
     assert [record.offset_delta for record in stream.sent[0].records] == [70_000, 90_000]
     assert len(threads) == 1
     assert threading.current_thread() not in threads
@@ -134,15 +143,17 @@ async def test_a_record_that_the_subscriber_does_not_take() -> None:
 
 async def test_large_records_on_their_way_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     """Others wait until there is room, but not for ever; small records do not."""
-    monkeypatch.setattr(responses, "ROOM_WITHIN_S", 0.1)
+    monkeypatch.setattr(responses, "BUDGET_WAIT_S_MAX", 0.1)
     budget = ByteBudget(10 * MIB)
     large, small = (StoredBatch("t", 3, BASE, batch(size)) for size in (4 * MIB, 10))
     slow, others = [Stream(), Stream()], [Stream(), Stream()]
     for stream in slow:
         stream.reads.clear()
 
-    def subscriber(stream: Stream) -> Responses:
-        return Responses(stream, new_decompressor(), Worker(), budget, 64 * MIB)
+    def subscriber(stream: Stream) -> SubscribeResponseSender:
+        return SubscribeResponseSender(
+            stream, new_decompressor(), ComputeWorker(), budget, 64 * MIB
+        )
 
     sending = [asyncio.create_task(subscriber(stream).send(large)) for stream in slow]
     while budget.used < 8 * MIB:
@@ -152,7 +163,7 @@ async def test_large_records_on_their_way_are_bounded(monkeypatch: pytest.Monkey
     with pytest.raises(StreamlogError, match=r"subscribe\.buffer\.bytes") as caught:
         await subscriber(others[1]).send(large)
     assert caught.value.reason.name == "OVERLOADED"
-    monkeypatch.setattr(responses, "ROOM_WITHIN_S", 60)
+    monkeypatch.setattr(responses, "BUDGET_WAIT_S_MAX", 60)
     waiting = asyncio.create_task(subscriber(others[1]).send(large))
     slow[0].reads.set()
     await waiting

@@ -18,13 +18,13 @@ from datetime import datetime
 from typing import Final, Literal
 
 from streamlog.model.command_failure import CommandFailed
-from streamlog.model.time_units import check_unit
+from streamlog.model.time_units import check_is_milliseconds
 
 RANGES_SHOWN_MAX: Final = 5
 OFFSET_MAX: Final = 2**63 - 1
 TIME_MS_MAX: Final = 253_402_300_799_999
 """The end of the year 9999."""
-WORDS: Final[dict[str, Literal["start", "end"]]] = {
+POSITION_KEYWORDS: Final[dict[str, Literal["start", "end"]]] = {
     **dict.fromkeys(("start", "earliest", "beginning", "oldest"), "start"),
     **dict.fromkeys(("end", "latest", "newest"), "end"),
 }
@@ -36,22 +36,22 @@ _UNIT_MS: Final = {
     "d": 86_400_000,
     "w": 604_800_000,
 }
-AGO: Final = re.compile(r"-((?:[0-9]{1,9}(?:ms|[smhdw]))+)")
-_PART: Final = re.compile(r"([0-9]+)(ms|[smhdw])")
-TIMES: Final = (
+RELATIVE_TIME_PATTERN: Final = re.compile(r"-((?:[0-9]{1,9}(?:ms|[smhdw]))+)")
+_DURATION_PART_PATTERN: Final = re.compile(r"([0-9]+)(ms|[smhdw])")
+TIME_FORMS_HELP: Final = (
     "-15m, -2h or -1d12h (that long ago), 2026-01-31, 2026-01-31T12:00 (local time, unless a zone"
     " such as Z or +02:00 follows), @1767225600000 (Unix milliseconds) or @now"
 )
-PLACES: Final = (
+POSITION_FORMS_HELP: Final = (
     "start, end, an offset, -N (the last N records of each partition) or a time. The words earliest,"
-    f" beginning and oldest mean start, and latest and newest mean end. Times are written as {TIMES}"
+    f" beginning and oldest mean start, and latest and newest mean end. Times are written as {TIME_FORMS_HELP}"
 )
 
-Zoned = Callable[[datetime], datetime]
+AddTimeZone = Callable[[datetime], datetime]
 
 
 @dataclass(frozen=True, slots=True)
-class Place:
+class PositionSpec:
     """A position in a log as a user wrote it, before it is resolved to an offset.
 
     Depending on `kind`, `number` is an offset, a number of records before the end, or a time in Unix
@@ -62,31 +62,33 @@ class Place:
     number: int = 0
 
 
-def read_place(field: str, text: str, now_ms: int, zoned: Zoned) -> Place:
+def parse_position(field: str, text: str, now_ms: int, add_zone: AddTimeZone) -> PositionSpec:
     """Parse a position. Raises ValueError with a message that lists the accepted forms."""
-    if text.lower() in WORDS:
-        return Place(WORDS[text.lower()])
+    if text.lower() in POSITION_KEYWORDS:
+        return PositionSpec(POSITION_KEYWORDS[text.lower()])
     if re.fullmatch(r"-?[0-9]{1,19}", text) and abs(int(text)) <= OFFSET_MAX:
-        return Place("last" if text.startswith("-") else "offset", abs(int(text)))
+        return PositionSpec("last" if text.startswith("-") else "offset", abs(int(text)))
     if re.fullmatch(r"@[0-9]{1,19}", text):
-        check_unit(field, int(text[1:]))
+        check_is_milliseconds(field, int(text[1:]))
     try:
-        return Place("time", read_time(field, text, now_ms, zoned))
+        return PositionSpec("time", parse_time_ms(field, text, now_ms, add_zone))
     except ValueError:
         if text.startswith("@"):
             raise
-        raise ValueError(f"{field} {text!r} is none of {PLACES}") from None
+        raise ValueError(f"{field} {text!r} is none of {POSITION_FORMS_HELP}") from None
 
 
-def read_time(field: str, text: str, now_ms: int, zoned: Zoned) -> int:
+def parse_time_ms(field: str, text: str, now_ms: int, add_zone: AddTimeZone) -> int:
     """Parse a time into Unix milliseconds. A number needs a leading @, or it would be an offset.
 
     Raises ValueError if the text is not a time, or is outside the years 1970 to 9999.
     """
     written = text.removeprefix("@")
     found: int | None = None
-    if ago := AGO.fullmatch(written):
-        found = now_ms - sum(int(number) * _UNIT_MS[unit] for number, unit in _PART.findall(ago[1]))
+    if ago := RELATIVE_TIME_PATTERN.fullmatch(written):
+        found = now_ms - sum(
+            int(number) * _UNIT_MS[unit] for number, unit in _DURATION_PART_PATTERN.findall(ago[1])
+        )
     elif text == "@now":
         found = now_ms
     elif re.fullmatch(r"[0-9]+", written):
@@ -94,20 +96,20 @@ def read_time(field: str, text: str, now_ms: int, zoned: Zoned) -> int:
     else:
         with suppress(ValueError, OverflowError):
             moment = datetime.fromisoformat(written)
-            found = int((moment if moment.tzinfo else zoned(moment)).timestamp() * 1_000)
+            found = int((moment if moment.tzinfo else add_zone(moment)).timestamp() * 1_000)
     if found is None or not 0 <= found <= TIME_MS_MAX:
-        raise ValueError(f"{field} {text!r} is not a time. Use {TIMES}")
+        raise ValueError(f"{field} {text!r} is not a time. Use {TIME_FORMS_HELP}")
     return found
 
 
-def clipped(offset: int, bounds: tuple[int, int]) -> int:
+def clamp_offset(offset: int, bounds: tuple[int, int]) -> int:
     """Return the offset, clamped to the log's start and end."""
     start, end = bounds
     return min(max(offset, start), end)
 
 
 @dataclass(frozen=True, slots=True)
-class TopicChoice:
+class PartitionSelection:
     """A selection of a topic's partitions."""
 
     topic: str
@@ -116,14 +118,16 @@ class TopicChoice:
 
 
 @dataclass(frozen=True, slots=True)
-class Range:
+class PositionRange:
     """A range of positions. `until` is exclusive, and None means that the range has no end."""
 
-    start: Place
-    until: Place | None = None
+    start: PositionSpec
+    until: PositionSpec | None = None
 
 
-def refuse_outside(place: Place, bounds: Mapping[tuple[str, int], tuple[int, int]]) -> None:
+def check_offset_in_range(
+    place: PositionSpec, bounds: Mapping[tuple[str, int], tuple[int, int]]
+) -> None:
     """Raise CommandFailed if the position is an offset that is outside all of these partitions."""
     if place.kind != "offset" or not bounds:
         return

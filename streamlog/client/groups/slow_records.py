@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from itertools import islice
 from typing import Final, Protocol, runtime_checkable
 
-from streamlog.client.groups.member import Hold
+from streamlog.client.groups.member import OwnedPartition
 from streamlog.client.records import TopicPartition
 from streamlog.v1 import group_service_pb2 as pb
 
@@ -19,7 +19,7 @@ REPORTED_MAX: Final = 32
 
 
 @runtime_checkable
-class Holder(Protocol):
+class UnfinishedRecordsSource(Protocol):
     """A part of the client that knows which records the application is working on."""
 
     def unfinished(self) -> Mapping[TopicPartition, range]:
@@ -27,16 +27,19 @@ class Holder(Protocol):
         ...
 
 
-class HeldReport:
+class SlowRecordTracker:
     """Finds the records that the application was still processing at two heartbeats in a row."""
 
     def __init__(self) -> None:
-        self._before: Mapping[TopicPartition, range] = {}
+        self._previous_unfinished: Mapping[TopicPartition, range] = {}
 
-    def next(self, holder: object, owned: Mapping[TopicPartition, Hold]) -> list[pb.HeldRecords]:
-        """Return the entries for a heartbeat. There are none unless `holder` is a `Holder`."""
-        now = holder.unfinished() if isinstance(holder, Holder) else {}
-        before, self._before = self._before, now
+    def next(
+        self, holder: object, owned: Mapping[TopicPartition, OwnedPartition]
+    ) -> list[pb.HeldRecords]:
+        """Return the entries for a heartbeat. There are none unless `holder` is a `UnfinishedRecordsSource`."""
+        now = holder.unfinished() if isinstance(holder, UnfinishedRecordsSource) else {}
+        before = self._previous_unfinished
+        self._previous_unfinished = now
         lasting = (
             pb.HeldRecords(
                 topic_id=owned[pair].partition[0],

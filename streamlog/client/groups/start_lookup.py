@@ -13,48 +13,50 @@ from typing import Final
 
 from streamlog.client.connections.backoff import Backoff
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
-from streamlog.client.consume.placement import Placement
+from streamlog.client.consume.placement import StartOffsetResolver
 from streamlog.client.errors import ClientError, TopicUnknown
-from streamlog.client.groups.member import Member
+from streamlog.client.groups.member import LocalMemberState
 from streamlog.client.records import TopicPartition
 
 RETRY_MS_FIRST: Final = 20.0
 RETRY_MS_MAX: Final = 1_000.0
 
 
-class Placer:
+class MemberStartLookup:
     """Finds the start offsets of a member's partitions in the background."""
 
     def __init__(
         self,
-        placement: Placement,
+        placement: StartOffsetResolver,
         metadata: ClusterMetadata,
-        member: Member,
+        member: LocalMemberState,
     ) -> None:
-        self._placement, self._metadata, self._member = placement, metadata, member
+        self._placement = placement
+        self._metadata = metadata
+        self._member = member
         self._backoff = Backoff(RETRY_MS_FIRST, RETRY_MS_MAX, metadata.environment.random)
 
     async def run(self) -> None:
         """Look up start offsets whenever partitions need them, until cancelled."""
         while True:
-            await self._placement.missing.wait()
-            self._placement.missing.clear()
+            await self._placement.start_needed.wait()
+            self._placement.start_needed.clear()
             self._backoff.reset()
-            while by_topic := self._unplaced():
-                await asyncio.gather(*map(self._place, by_topic.values()))
-                if self._placement.unplaced:
+            while by_topic := self._unresolved_by_topic():
+                await asyncio.gather(*map(self._resolve_topic, by_topic.values()))
+                if self._placement.unresolved_partitions:
                     await asyncio.sleep(self._backoff.next_ms() / 1_000)
 
-    def _unplaced(self) -> dict[str, dict[TopicPartition, int]]:
+    def _unresolved_by_topic(self) -> dict[str, dict[TopicPartition, int]]:
         """Return the partitions without a start offset, with their topic ids, grouped by topic."""
         by_topic: dict[str, dict[TopicPartition, int]] = {}
-        for pair in self._placement.unplaced:
-            hold = self._member.by_pair.get(pair)
+        for pair in self._placement.unresolved_partitions:
+            hold = self._member.owned_by_name.get(pair)
             if hold is not None:
                 by_topic.setdefault(pair.topic, {})[pair] = hold.partition[0]
         return by_topic
 
-    async def _place(self, topic_ids: Mapping[TopicPartition, int]) -> None:
+    async def _resolve_topic(self, topic_ids: Mapping[TopicPartition, int]) -> None:
         name = next(iter(topic_ids)).topic
         try:
             known = await self._metadata.topic(name)
@@ -69,4 +71,4 @@ class Placer:
             if not error.retriable:
                 for pair in topic_ids:
                     self._placement.hold(pair)
-                self._placement.fetcher.report(error)
+                self._placement.fetcher.report_error(error)

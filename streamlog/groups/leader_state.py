@@ -18,10 +18,15 @@ from typing import Any, Final
 from consumer_groups.commands import Command, ExpireMember, TopicsChanged
 from consumer_groups.coordinator.queries import groups_to_refresh
 from consumer_groups.coordinator.state import CoordinatorState, Group
-from consumer_groups.deadlines import Deadlines, MemberInactivity, StalledMember, UnownedPartition
+from consumer_groups.deadlines import (
+    MemberDeadlines,
+    MemberInactivity,
+    StalledMember,
+    UnownedPartition,
+)
 from consumer_groups.errors import GroupError
-from consumer_groups.errors import Reason as GroupReason
-from consumer_groups.responses import Expired, Response
+from consumer_groups.errors import GroupErrorReason as GroupReason
+from consumer_groups.responses import MemberExpiryResult, Response
 from consumer_groups.types import (
     GroupName,
     InstanceId,
@@ -32,36 +37,36 @@ from consumer_groups.types import (
 from replication.errors import ReplicationError
 from replication.intervals import gather_bounded
 from replication.ports import Clock
-from streamlog.groups.catalogs import Catalogs, same_topics
-from streamlog.groups.classic_waits import ClassicWaits
-from streamlog.groups.findings import AlarmBounds, Finding, findings_of
-from streamlog.groups.held import Held
+from streamlog.groups.catalogs import TopicCatalogCache, have_same_topics
+from streamlog.groups.classic_waits import ClassicGroupWaiters
+from streamlog.groups.findings import AlarmThresholds, Finding, findings_of
+from streamlog.groups.held import HeldOffsetRange
 from streamlog.groups.sessions import MemberSession
-from streamlog.groups.waiting_commits import WaitingCommits
+from streamlog.groups.waiting_commits import CommitBatcher
 from streamlog.model.errors import Reason, StreamlogError
 
-CONCURRENT: Final = 64
+CONCURRENT_COMMANDS_MAX: Final = 64
 """The most member expiries, or refreshes of groups' topics, that run concurrently."""
 REFRESH_RETRY_MS: Final = 1_000
 """The delay before a failed refresh of a group's topics is retried."""
 
-Execute = Callable[[Command], Awaitable[Response]]
+ExecuteCommand = Callable[[Command], Awaitable[Response]]
 
 _log = logging.getLogger(__name__)
 
 
-class Leading:
+class GroupLeaderState:
     """Runs a group coordinator's timers, member sessions and topic refreshes for one term as leader."""
 
     def __init__(
         self,
         state: CoordinatorState,
         *,
-        execute: Execute,
+        execute: ExecuteCommand,
         now_state: Callable[[], CoordinatorState],
         clock: Clock,
-        catalogs: Catalogs,
-        commits: WaitingCommits,
+        catalogs: TopicCatalogCache,
+        commits: CommitBatcher,
         no_progress_ms: int,
     ) -> None:
         """Give every member in `state` a full session timeout, starting now.
@@ -69,80 +74,82 @@ class Leading:
         If `no_progress_ms` is 0, no member expires for lack of progress. `execute` raises the
         errors of the state machine runtime.
         """
-        self._execute, self._now_state = execute, now_state
-        self._clock, self._catalogs = clock, catalogs
-        self._deadlines = Deadlines(state, clock.monotonic_ms(), no_progress_ms or None)
+        self._execute = execute
+        self._current_state = now_state
+        self._clock = clock
+        self._catalogs = catalogs
+        self._deadlines = MemberDeadlines(state, clock.monotonic_ms(), no_progress_ms or None)
         self._sessions: dict[GroupName, dict[MemberId, MemberSession]] = {}
-        self._joining: dict[tuple[GroupName, InstanceId], MemberId] = {}
-        self.awaiting_offsets: dict[GroupName, dict[MemberSession, None]] = {}
+        self._joining_by_instance: dict[tuple[GroupName, InstanceId], MemberId] = {}
+        self.sessions_awaiting_offsets: dict[GroupName, dict[MemberSession, None]] = {}
         """The sessions from which a grant is withheld, because a transaction has staged its offset."""
         self.commits = commits
-        self.classic = ClassicWaits()
+        self.classic_waiters = ClassicGroupWaiters()
         self._sleeps_until_ms = float("inf")
-        self._timer_moved = asyncio.Event()
-        self._to_refresh: dict[GroupName, None] = {}
+        self._deadline_moved = asyncio.Event()
+        self._groups_to_refresh: dict[GroupName, None] = {}
         self._refresh_due = asyncio.Event()
 
-    def duties(self) -> Sequence[Coroutine[Any, Any, None]]:
+    def background_tasks(self) -> Sequence[Coroutine[Any, Any, None]]:
         """Return the coroutines that run for as long as this node leads."""
         return self.watch_deadlines(), self.watch_topics()
 
     # Applied records.
 
-    def follow(self, names: Iterable[GroupName], state: CoordinatorState) -> None:
+    def on_groups_changed(self, names: Iterable[GroupName], state: CoordinatorState) -> None:
         """Update the timers, assignments and streams of groups that have changed."""
         now_ms = self._clock.monotonic_ms()
         for name in names:
             group = state.groups.get(name)
-            if not self._deadlines.follow(name, group, now_ms):
+            if not self._deadlines.update_group(name, group, now_ms):
                 continue  # A change such as a commit affects no other member.
             for session in list(self._sessions.get(name, {}).values()):
-                self._follow_member(session, group)
-        next_ms = self._deadlines.next_ms()
+                self._update_session(session, group)
+        next_ms = self._deadlines.next_deadline_ms()
         if next_ms is not None and next_ms < self._sleeps_until_ms:
-            self._timer_moved.set()
+            self._deadline_moved.set()
 
-    def _follow_member(self, session: MemberSession, group: Group | None) -> None:
+    def _update_session(self, session: MemberSession, group: Group | None) -> None:
         member = group.members.get(session.member_id) if group is not None else None
         if member is not None:
-            session.follow(member)
+            session.on_member_updated(member)
             return
-        session.end(gone(session.group, session.member_id))
-        self.disconnected(session)
+        session.end(member_removed_error(session.group, session.member_id))
+        self.on_disconnected(session)
 
     # Streams.
 
     @contextmanager
-    def joining(self, name: GroupName, info: MemberInfo) -> Iterator[bool]:
+    def track_join(self, name: GroupName, info: MemberInfo) -> Iterator[bool]:
         """Wrap a join, and yield whether another connected or joining member has its instance id."""
         if not info.instance_id:
             yield False
             return
         key = name, info.instance_id
-        group = self._now_state().groups.get(name)
+        group = self._current_state().groups.get(name)
         holder = group.instances.get(info.instance_id) if group is not None else None
-        rivals = {holder: self.is_connected(name, holder), self._joining.get(key): True}
+        rivals = {holder: self.is_connected(name, holder), self._joining_by_instance.get(key): True}
         held = any(
             there and rival is not None and rival != info.member_id
             for rival, there in rivals.items()
         )
-        self._joining.setdefault(key, info.member_id)
+        self._joining_by_instance.setdefault(key, info.member_id)
         try:
             yield held
         finally:
-            if self._joining.get(key) == info.member_id:
-                del self._joining[key]
+            if self._joining_by_instance.get(key) == info.member_id:
+                del self._joining_by_instance[key]
 
-    def connect(self, name: GroupName, member_id: MemberId) -> MemberSession:
+    def open_session(self, name: GroupName, member_id: MemberId) -> MemberSession:
         """Create the session of a member that has joined. Raises GroupError(UNKNOWN_MEMBER)."""
-        group = self._now_state().groups.get(name)
+        group = self._current_state().groups.get(name)
         member = group.members.get(member_id) if group is not None else None
         if member is None:
-            raise gone(name, member_id)
+            raise member_removed_error(name, member_id)
         sessions = self._sessions.setdefault(name, {})
         before = sessions.get(member_id)
         if before is not None:
-            self.awaiting_offsets.get(name, {}).pop(before, None)
+            self.sessions_awaiting_offsets.get(name, {}).pop(before, None)
             before.end(
                 StreamlogError(
                     Reason.STREAM_REPLACED,
@@ -150,36 +157,36 @@ class Leading:
                 )
             )
         session = sessions[member_id] = MemberSession(name, member_id)
-        session.follow(member)
-        self._deadlines.heard(name, member_id, self._clock.monotonic_ms())
+        session.on_member_updated(member)
+        self._deadlines.record_contact(name, member_id, self._clock.monotonic_ms())
         return session
 
-    def disconnected(self, session: MemberSession) -> None:
+    def on_disconnected(self, session: MemberSession) -> None:
         """Forget the stream. The member's session timeout continues from its last contact."""
         sessions = self._sessions.get(session.group)
         if sessions is None or sessions.get(session.member_id) is not session:
             return
         del sessions[session.member_id]
-        self.awaiting_offsets.get(session.group, {}).pop(session, None)
+        self.sessions_awaiting_offsets.get(session.group, {}).pop(session, None)
         if not sessions:
             del self._sessions[session.group]
 
-    def heard(self, session: MemberSession, handled_count: int | None = None) -> None:
+    def record_contact(self, session: MemberSession, handled_count: int | None = None) -> None:
         """Renew the member's session, and record progress if `handled_count` has grown."""
         now_ms = self._clock.monotonic_ms()
-        self._deadlines.heard(session.group, session.member_id, now_ms)
+        self._deadlines.record_contact(session.group, session.member_id, now_ms)
         if handled_count is not None and handled_count > session.handled_count:
             session.handled_count = handled_count
-            self._deadlines.progressed(session.group, session.member_id, now_ms)
+            self._deadlines.record_progress(session.group, session.member_id, now_ms)
 
-    def polled(self, name: GroupName, member_id: MemberId) -> None:
+    def record_poll(self, name: GroupName, member_id: MemberId) -> None:
         """Record a request of a Kafka consumer as both contact and progress.
 
         Kafka's consumers leave their group by themselves when they stall.
         """
         now_ms = self._clock.monotonic_ms()
-        self._deadlines.heard(name, member_id, now_ms)
-        self._deadlines.progressed(name, member_id, now_ms)
+        self._deadlines.record_contact(name, member_id, now_ms)
+        self._deadlines.record_progress(name, member_id, now_ms)
 
     def is_connected(self, name: GroupName, member_id: MemberId | None) -> bool:
         """Return whether the member has a stream to this node."""
@@ -191,57 +198,63 @@ class Leading:
             for session in sessions.values():
                 session.end(reason)
         self._sessions.clear()
-        self.classic.end()
-        self.commits.refuse()
+        self.classic_waiters.wake_all()
+        self.commits.fail_waiting()
 
     # Queries for operators.
 
-    def vitals(self, name: GroupName, member_id: MemberId) -> MemberInactivity | None:
+    def inactivity_of(self, name: GroupName, member_id: MemberId) -> MemberInactivity | None:
         """Return the milliseconds since the member's last contact and since its last progress."""
-        return self._deadlines.vitals(name, member_id, self._clock.monotonic_ms())
+        return self._deadlines.inactivity_of(name, member_id, self._clock.monotonic_ms())
 
-    def held(self, name: GroupName, member_id: MemberId) -> dict[Held, int]:
+    def records_in_progress(
+        self, name: GroupName, member_id: MemberId
+    ) -> dict[HeldOffsetRange, int]:
         """Return the offset ranges that a connected member is working on, and for how many ms."""
         session = self._sessions.get(name, {}).get(member_id)
-        return {} if session is None else session.held.durations_ms()
+        return {} if session is None else session.held_records.durations_ms()
 
-    def findings(self, group: Group, bounds: AlarmBounds) -> tuple[Finding, ...]:
+    def findings(self, group: Group, bounds: AlarmThresholds) -> tuple[Finding, ...]:
         """Return the group's current problems."""
         return findings_of(group, self._deadlines, self._clock.monotonic_ms(), bounds)
 
-    def stalled(self, bound_ms: float) -> list[StalledMember]:
+    def stalled_members(self, bound_ms: float) -> list[StalledMember]:
         """Return the members that have made no progress for `bound_ms`, with the durations."""
-        return self._deadlines.stalled(self._clock.monotonic_ms(), bound_ms)
+        return self._deadlines.stalled_members(self._clock.monotonic_ms(), bound_ms)
 
-    def unowned(self, bound_ms: float) -> list[UnownedPartition]:
+    def unowned_partitions(self, bound_ms: float) -> list[UnownedPartition]:
         """Return the partitions that have had no owner for `bound_ms`, with the durations."""
-        return self._deadlines.unowned(self._clock.monotonic_ms(), bound_ms)
+        return self._deadlines.unowned_partitions(self._clock.monotonic_ms(), bound_ms)
 
     # Timers.
 
     async def watch_deadlines(self) -> None:
         """Expire members whose timers run out, until cancelled."""
         while True:
-            due = self._deadlines.due(self._clock.monotonic_ms(), self._clock.wall_ms())
-            await gather_bounded([partial(self._expire, command) for command in due], CONCURRENT)
-            next_ms = self._deadlines.next_ms()
-            self._timer_moved.clear()
+            due = self._deadlines.take_due_expiries(
+                self._clock.monotonic_ms(), self._clock.wall_ms()
+            )
+            await gather_bounded(
+                [partial(self._expire_member, command) for command in due], CONCURRENT_COMMANDS_MAX
+            )
+            next_ms = self._deadlines.next_deadline_ms()
+            self._deadline_moved.clear()
             self._sleeps_until_ms = float("inf") if next_ms is None else next_ms
             try:
                 now_ms = self._clock.monotonic_ms()
                 # A timer that fires a little early must not make this spin.
                 wait_s = None if next_ms is None else max(next_ms - now_ms, 1.0) / 1_000
                 async with asyncio.timeout(wait_s):
-                    await self._timer_moved.wait()
+                    await self._deadline_moved.wait()
             except TimeoutError:
                 pass
 
-    async def _expire(self, command: ExpireMember) -> None:
+    async def _expire_member(self, command: ExpireMember) -> None:
         try:
             response = await self._execute(command)
         except (GroupError, ReplicationError, StreamlogError):
             return  # The expiry is retried while the member exists and this node leads.
-        if isinstance(response, Expired) and response.expired:
+        if isinstance(response, MemberExpiryResult) and response.expired:
             _log.info(
                 "group_member_expired",
                 extra={
@@ -253,12 +266,12 @@ class Leading:
 
     # Topics.
 
-    def refresh_soon(self, name: GroupName) -> None:
+    def schedule_topic_refresh(self, name: GroupName) -> None:
         """Schedule a refresh of this group's topics."""
-        self._to_refresh[name] = None
+        self._groups_to_refresh[name] = None
         self._refresh_due.set()
 
-    def topics_changed(self) -> None:
+    def on_topics_changed(self) -> None:
         """Schedule a refresh of the groups that the latest change of topics affects."""
         self._refresh_due.set()
 
@@ -268,32 +281,38 @@ class Leading:
         while True:
             self._refresh_due.clear()
             catalog = self._catalogs.current()
-            names, self._to_refresh = self._to_refresh, {}
-            if before is None or not same_topics(catalog, before):
-                concerned = groups_to_refresh(self._now_state(), catalog, before)
+            names = self._groups_to_refresh
+            self._groups_to_refresh = {}
+            if before is None or not have_same_topics(catalog, before):
+                concerned = groups_to_refresh(self._current_state(), catalog, before)
                 names.update(dict.fromkeys(concerned))
             before = catalog
-            await gather_bounded([partial(self._refresh, name) for name in names], CONCURRENT)
+            await gather_bounded(
+                [partial(self._refresh_group_topics, name) for name in names],
+                CONCURRENT_COMMANDS_MAX,
+            )
             try:
-                async with asyncio.timeout(REFRESH_RETRY_MS / 1_000 if self._to_refresh else None):
+                async with asyncio.timeout(
+                    REFRESH_RETRY_MS / 1_000 if self._groups_to_refresh else None
+                ):
                     await self._refresh_due.wait()
             except TimeoutError:
                 pass
 
-    async def _refresh(self, name: GroupName) -> None:
+    async def _refresh_group_topics(self, name: GroupName) -> None:
         command = TopicsChanged(name, self._catalogs.current(), self._clock.wall_ms())
         try:
             await self._execute(command)
         except GroupError as error:
             if error.reason is GroupReason.STALE_CATALOG:
-                self._to_refresh[name] = None
+                self._groups_to_refresh[name] = None
             elif error.reason is not GroupReason.UNKNOWN_GROUP:
                 _log.warning("group_topics_refused", extra={"group": name, "reason": str(error)})
         except (ReplicationError, StreamlogError):
-            self._to_refresh[name] = None
+            self._groups_to_refresh[name] = None
 
 
-def gone(name: GroupName, member_id: MemberId) -> GroupError:
+def member_removed_error(name: GroupName, member_id: MemberId) -> GroupError:
     """Return the error that ends the stream of a removed member."""
     return GroupError(
         GroupReason.UNKNOWN_MEMBER,

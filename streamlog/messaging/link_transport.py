@@ -11,16 +11,16 @@ from contextlib import suppress
 from functools import partial
 from typing import Final, Protocol
 
-from replication.ports import CallFailed, Channel, ServerStream, Service
+from replication.ports import CallFailed, NetworkChannel, ServerStream, Service
 from replication.tasks import TaskOwner
 from replication.types import NodeId
 from streamlog.messaging.v1 import links_pb2 as pb
 from streamlog.partitions.leader_calls import (
     PING_S,
-    LeaderCalls,
-    Messages,
+    PartitionLeaderCalls,
+    ProtobufOutbox,
+    leader_unavailable_error,
     receive_until_silent,
-    unavailable,
 )
 from streamlog.serving.duplex import run_duplex
 from streamlog.serving.error_mapping import parse, to_proto
@@ -30,7 +30,7 @@ SERVICE: Final = "streamlog.messaging.v1.LinkService"
 Respond = Callable[[pb.CarryResponse], None]
 
 
-class FarEnd(Protocol):
+class TransportServerEnd(Protocol):
     """The end of a link transport at the node that hosts the queues."""
 
     def receive(self, request: pb.CarryRequest) -> None: ...
@@ -38,7 +38,7 @@ class FarEnd(Protocol):
     def close(self) -> None: ...
 
 
-class Wire:
+class LinkTransport:
     """The clients' end of the stream that carries all links from this node to another."""
 
     send: Callable[[pb.CarryRequest], object]
@@ -52,70 +52,82 @@ class Wire:
             respond(response)
 
 
-class Wires:
+class LinkTransports:
     """One node's link transports. `accept` creates the server end of each one that leads to this node."""
 
     def __init__(
         self,
         node_id: int,
-        calls: LeaderCalls,
-        accept: Callable[[Respond], FarEnd],
+        calls: PartitionLeaderCalls,
+        accept: Callable[[Respond], TransportServerEnd],
         tasks: TaskOwner,
     ) -> None:
-        self._node_id, self._calls, self._accept, self._tasks = node_id, calls, accept, tasks
-        self._wires: dict[int, Wire] = {}
+        self._node_id = node_id
+        self._calls = calls
+        self._accept = accept
+        self._tasks = tasks
+        self._by_node: dict[int, LinkTransport] = {}
 
     def service(self) -> Service:
         """Return the service that other nodes call."""
-        return Service(SERVICE, {}, {"Carry": self._serve}, nodes_only=True)
+        return Service(SERVICE, {}, {"Carry": self._serve_stream}, nodes_only=True)
 
-    def to(self, node_id: int) -> Wire:
+    def to_node(self, node_id: int) -> LinkTransport:
         """Return the transport to a node, which may be this one. Raises LEADER_NOT_AVAILABLE."""
-        if node_id not in self._wires:
-            wire = Wire()
+        if node_id not in self._by_node:
+            transport = LinkTransport()
             if node_id == self._node_id:
                 soon = asyncio.get_running_loop().call_soon
 
                 def respond(response: pb.CarryResponse) -> None:
-                    soon(wire.receive, response)
+                    soon(transport.receive, response)
 
-                wire.send = self._accept(respond).receive
+                transport.send = self._accept(respond).receive
             elif channel := self._calls.connect(NodeId(node_id)):
-                wire.send = (requests := Messages()).put
-                self._tasks.start(self._run(node_id, wire, channel, requests), "wire")
+                transport.send = (requests := ProtobufOutbox()).put
+                self._tasks.start(
+                    self._run_client_stream(node_id, transport, channel, requests), "wire"
+                )
             else:
-                raise unavailable(f"the address of node {node_id} is not known")
-            self._wires[node_id] = wire
-        return self._wires[node_id]
+                raise leader_unavailable_error(f"the address of node {node_id} is not known")
+            self._by_node[node_id] = transport
+        return self._by_node[node_id]
 
-    async def _run(self, node_id: int, wire: Wire, channel: Channel, requests: Messages) -> None:
+    async def _run_client_stream(
+        self,
+        node_id: int,
+        transport: LinkTransport,
+        channel: NetworkChannel,
+        requests: ProtobufOutbox,
+    ) -> None:
         async def ping() -> None:
             while True:
                 await asyncio.sleep(PING_S)
                 requests.put(pb.CarryRequest())
 
-        pinging, decode = self._tasks.start(ping(), "ping"), partial(parse, pb.CarryResponse)
+        pinging = self._tasks.start(ping(), "ping")
+        decode = partial(parse, pb.CarryResponse)
         try:
             with suppress(CallFailed):
                 stream = channel.stream(f"/{SERVICE}/Carry")
-                reader = receive_until_silent(stream, lambda data: wire.receive(decode(data)))
+                reader = receive_until_silent(stream, lambda data: transport.receive(decode(data)))
                 await run_duplex(reader, requests.drain(stream), drain=False)
         finally:
-            del self._wires[node_id]
+            del self._by_node[node_id]
             if pinging is not None:
                 pinging.cancel()
-            error = to_proto(unavailable(f"node {node_id} does not answer"))
-            for link in list(wire.links):
-                wire.receive(pb.CarryResponse(link=link, error=error))
+            error = to_proto(leader_unavailable_error(f"node {node_id} does not answer"))
+            for link in list(transport.links):
+                transport.receive(pb.CarryResponse(link=link, error=error))
             await channel.close()
 
-    async def _serve(self, stream: ServerStream) -> None:
-        responses = Messages()
-        far_end = self._accept(responses.put)
+    async def _serve_stream(self, stream: ServerStream) -> None:
+        responses = ProtobufOutbox()
+        server_end = self._accept(responses.put)
 
         def take(data: bytes) -> None:
             if (request := parse(pb.CarryRequest, data)).link:
-                far_end.receive(request)
+                server_end.receive(request)
             else:
                 responses.put(pb.CarryResponse())
 
@@ -124,4 +136,4 @@ class Wires:
                 receive_until_silent(stream, take), responses.drain(stream), drain=False
             )
         finally:
-            far_end.close()
+            server_end.close()

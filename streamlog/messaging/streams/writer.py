@@ -11,57 +11,61 @@ from dataclasses import dataclass
 from functools import partial
 
 from replication.ports import Clock
-from streamlog.messaging.outlets import Epochs, Outlet, Refusals, Sending
 from streamlog.messaging.streams.entries import EntryId
-from streamlog.messaging.streams.stream import Bounds, Stream, Trim
+from streamlog.messaging.streams.stream import StreamBounds, StreamTrim, TopicStream
 from streamlog.messaging.waiting import retrying
+from streamlog.messaging.writers import BatchWriter, ProducerEpochs, Refusals, WriterResources
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.queues.v1.leader_service_pb2 import AppendRequest, AppendResponse
 from streamlog.v1.record_pb2 import Record
 
-Added = EntryId | StreamlogError
+AddResult = EntryId | StreamlogError
 
 
 @dataclass(slots=True)
-class Addition:
+class PendingAddition:
     """An entry that XADD has accepted, and that waits to be stored."""
 
     record: Record
     size_bytes: int
-    trim: Trim | None
+    trim: StreamTrim | None
     create: Callable[[], Awaitable[object]] | None
     """A function that creates the stream again if it has been deleted meanwhile."""
-    done: Callable[[Added], None]
+    done: Callable[[AddResult], None]
 
     def __len__(self) -> int:
         return self.size_bytes
 
 
-class StreamOutlet(Outlet[Addition]):
+class RedisStreamWriter(BatchWriter[PendingAddition]):
     """The writer for one Redis stream.
 
-    It must not share its epochs with a `TopicOutlet`, whose batches would fence its own.
+    It must not share its epochs with a `TopicBatchWriter`, whose batches would fence its own.
     """
 
-    def __init__(self, stream: Stream, sending: Sending, epochs: Epochs, clock: Clock) -> None:
+    def __init__(
+        self, stream: TopicStream, sending: WriterResources, epochs: ProducerEpochs, clock: Clock
+    ) -> None:
         super().__init__(sending)
-        self._stream, self._epochs, self._clock = stream, epochs, clock
+        self._stream = stream
+        self._epochs = epochs
+        self._clock = clock
 
-    def add(self, *additions: Addition) -> None:
+    def add(self, *additions: PendingAddition) -> None:
         """Store entries in one batch after all earlier ones, and then call the `done` of each."""
         self.put(additions, lambda _: None)
 
-    async def _store(self, records: list[Addition]) -> Refusals:
+    async def _store_batch(self, records: list[PendingAddition]) -> Refusals:
         while records:
-            stream = self._stream = self._stream.latest()
+            stream = self._stream = self._stream.current_by_name()
             try:
-                producer_id, epoch = await self._epochs.next()
+                producer_id, epoch = await self._epochs.allocate()
                 request = AppendRequest(producer_id=producer_id, epoch=epoch)
-                request.records.records.extend(stamped(records, self._clock))
-                results = await finish(stream, records, await stream.append(request))
+                request.records.records.extend(timestamped_records(records, self._clock))
+                results = await finish_additions(stream, records, await stream.append(request))
             except StreamlogError as error:
                 if error.reason is Reason.UNKNOWN_TOPIC:
-                    records = await _after_deletion(records, error)
+                    records = await _recreate_stream(records, error)
                     continue
                 results = [error] * len(records)
             for addition, result in zip(records, results, strict=True):
@@ -70,21 +74,24 @@ class StreamOutlet(Outlet[Addition]):
         return {}
 
 
-def stamped(batch: Sequence[Addition], clock: Clock) -> list[Record]:
+def timestamped_records(batch: Sequence[PendingAddition], clock: Clock) -> list[Record]:
     """Give the records of a batch the present time, and return them."""
-    records, now_ms = [each.record for each in batch], clock.wall_ms()
+    records = [each.record for each in batch]
+    now_ms = clock.wall_ms()
     for record in records:
         record.timestamp_delta_ms = now_ms
     return records
 
 
-async def finish(stream: Stream, batch: Sequence[Addition], stored: AppendResponse) -> list[Added]:
+async def finish_additions(
+    stream: TopicStream, batch: Sequence[PendingAddition], stored: AppendResponse
+) -> list[AddResult]:
     """Apply the trims of a committed batch, and return the id or the error for each of its entries."""
     time_ms, base = stream.id_of(stored.base_offset, stored.timestamp_ms)
     ids = [EntryId(time_ms, base + index) for index in range(len(batch))]
     try:
         if trims := _due_trims(batch, stored):
-            await retrying(partial(_trim, stream, trims), None)
+            await retrying(partial(_apply_trims, stream, trims), None)
     except StreamlogError as error:
         if error.reason is not Reason.UNKNOWN_TOPIC:
             why = f"the entry was added, but the stream was not trimmed: {error.message}"
@@ -93,11 +100,14 @@ async def finish(stream: Stream, batch: Sequence[Addition], stored: AppendRespon
     return list(ids)
 
 
-async def _after_deletion(batch: list[Addition], error: StreamlogError) -> list[Addition]:
+async def _recreate_stream(
+    batch: list[PendingAddition], error: StreamlogError
+) -> list[PendingAddition]:
     """Create the stream again, at most once for each entry, and return the entries to repeat."""
     repeated = []
     for addition in batch:
-        create, addition.create = addition.create, None
+        create = addition.create
+        addition.create = None
         if create is None:
             addition.done(error)
             continue
@@ -109,18 +119,20 @@ async def _after_deletion(batch: list[Addition], error: StreamlogError) -> list[
     return repeated
 
 
-def _due_trims(batch: Sequence[Addition], stored: AppendResponse) -> dict[Trim, int]:
+def _due_trims(batch: Sequence[PendingAddition], stored: AppendResponse) -> dict[StreamTrim, int]:
     """Return the trims that may remove something, each with the end of the last entry that has it."""
     ends = {each.trim: end for end, each in enumerate(batch, stored.base_offset + 1) if each.trim}
-    return {trim: end for trim, end in ends.items() if trim.may_remove(Bounds(stored.start, end))}
+    return {
+        trim: end for trim, end in ends.items() if trim.may_remove(StreamBounds(stored.start, end))
+    }
 
 
-async def _trim(stream: Stream, trims: dict[Trim, int]) -> None:
-    left = bounds = await stream.bounds()
+async def _apply_trims(stream: TopicStream, trims: dict[StreamTrim, int]) -> None:
+    left = bounds = await stream.read_bounds()
     for trim, end in reversed(
         trims.items()
     ):  # The last one usually leaves the others nothing to do.
         if trim.may_remove(seen := left._replace(end=min(end, left.end))):
-            left = left._replace(start=await stream.trim_point(trim, seen))
+            left = left._replace(start=await stream.start_after_trim(trim, seen))
     if left.start > bounds.start:
         await stream.remove_below(left.start)

@@ -12,55 +12,59 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-from streamlog.messaging.hub.routes import Route
-from streamlog.messaging.hub.rows import Message, Retained, Rows, Session
+from streamlog.messaging.hub.routes import RouteKey
+from streamlog.messaging.hub.rows import HubMessage, HubRetainedMessage, HubRows, HubSession
 from streamlog.messaging.v1 import hub_pb2 as pb
-from streamlog.partitions.leader_calls import unavailable
+from streamlog.partitions.leader_calls import leader_unavailable_error
 
-FETCHED_MAX: Final = 100
+FETCHED_MESSAGES_MAX: Final = 100
 
-_Noted = dict[str, tuple[int, Retained | None]]
+_RetainedUpdates = dict[str, tuple[int, HubRetainedMessage | None]]
 """The position and the newest message of each key. None stands for a deletion."""
 
 
-class Watches:
+class RetainedWatches:
     """Records the retained messages that arrive while new subscriptions fetch the existing ones.
 
     Watches are not stored, because a node repeats a subscription that fails.
     """
 
-    def __init__(self, rows: Rows) -> None:
+    def __init__(self, rows: HubRows) -> None:
         self._rows = rows
-        self.by_route: dict[Route, dict[Session, _Noted]] = {}
-        self._patterns: dict[Session, dict[str, None]] = {}
-        self._fetched: dict[int, Message] = {}
+        self.by_route: dict[RouteKey, dict[HubSession, _RetainedUpdates]] = {}
+        self._patterns: dict[HubSession, dict[str, None]] = {}
+        self._fetched: dict[int, HubMessage] = {}
         """The latest messages by their numbers at the central hub, so that sessions share them."""
 
-    def begin(self, session: Session, pattern: str) -> None:
+    def begin(self, session: HubSession, pattern: str) -> None:
         """Begin or restart a watch for a session's pattern. Every node must have the pattern's route."""
         self.by_route.setdefault((session.vhost, pattern), {})[session] = {}
         self._patterns.setdefault(session, {})[pattern] = None
 
-    def note(self, routes: Iterable[Route], key: str, position: int, new: Retained | None) -> None:
+    def record_update(
+        self, routes: Iterable[RouteKey], key: str, position: int, new: HubRetainedMessage | None
+    ) -> None:
         """Record a new or deleted retained message in the watches of these routes."""
         for route in routes:
             for noted in self.by_route.get(route, {}).values():
                 noted[key] = position, new
 
-    def current(self, session: Session, pattern: str, page: pb.RetainedPage) -> list[Retained]:
+    def merge_with_page(
+        self, session: HubSession, pattern: str, page: pb.RetainedPage
+    ) -> list[HubRetainedMessage]:
         """Return a fetched page's messages, corrected by the updates that the watch has recorded.
 
         Raises LEADER_NOT_AVAILABLE if the watch was lost.
         """
         if (noted := self.by_route.get((session.vhost, pattern), {}).get(session)) is None:
-            raise unavailable("the session's hub has changed during the subscription")
+            raise leader_unavailable_error("the session's hub has changed during the subscription")
         newer = {key: each for key, (at, each) in noted.items() if not 0 < at <= page.position}
         found = [
-            Retained(
+            HubRetainedMessage(
                 session.vhost,
                 row.key,
                 "",
-                self._shared(row.message, Message(message.record, message.expires_at_ms)),
+                self._deduplicate(row.message, HubMessage(message.record, message.expires_at_ms)),
                 row.qos,
             )
             for row, message in zip(page.rows, page.messages, strict=True)
@@ -68,15 +72,15 @@ class Watches:
         ]
         return found if page.after else [*found, *filter(None, newer.values())]
 
-    def _shared(self, number: int, new: Message) -> Message:
+    def _deduplicate(self, number: int, new: HubMessage) -> HubMessage:
         """Return this hub's existing row for a fetched message if it has one, or else the new row."""
         known = self._fetched.get(number)
-        if known and self._rows.all.get(known.number) is known:
+        if known and self._rows.by_number.get(known.number) is known:
             return known
         self._fetched[number] = new
         return new
 
-    def end(self, session: Session, pattern: str | None = None) -> list[Route]:
+    def end(self, session: HubSession, pattern: str | None = None) -> list[RouteKey]:
         """End one or all of a session's watches, and return their routes."""
         patterns = self._patterns.get(session, {})
         routes = [(session.vhost, each) for each in patterns if pattern in (None, each)]
@@ -88,9 +92,9 @@ class Watches:
             self._patterns.pop(session, None)
         return routes
 
-    def tidy(self) -> None:
+    def forget_unused(self) -> None:
         """Forget the fetched messages that no mailbox holds."""
         if self._fetched:
-            rows = self._rows.all
+            rows = self._rows.by_number
             held = [each for each in self._fetched.items() if rows.get(each[1].number) is each[1]]
-            self._fetched = dict(held[-FETCHED_MAX:])
+            self._fetched = dict(held[-FETCHED_MESSAGES_MAX:])

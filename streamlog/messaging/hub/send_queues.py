@@ -8,79 +8,84 @@ from __future__ import annotations
 from collections import deque
 from typing import Any, Final
 
-from streamlog.messaging.hub.rows import Message, Sender, Session
+from streamlog.messaging.hub.rows import HubMessage, HubSession, LastAppliedBatch
 from streamlog.messaging.v1 import hub_pb2 as pb
 
-NOTICES_MAX: Final = 200_000
+NOTIFICATIONS_MAX: Final = 200_000
 WAITING_BYTES_MAX: Final = 64 << 20
 """QoS 0 messages are dropped while this many bytes, or NOTICES_MAX notifications, wait for a node.
 
 The mailboxes limit the messages with QoS 1 and 2.
 """
-RESPONSE_NOTICES: Final = 1_000
-RESPONSE_BYTES: Final = 1 << 20
-HUB_MEMBERS: Final = range(1, 1_000)
+RESPONSE_NOTIFICATIONS_MAX: Final = 1_000
+RESPONSE_BYTES_MAX: Final = 1 << 20
+HUB_MEMBER_IDS: Final = range(1, 1_000)
 """The member ids that stand for hubs. A hub uses its number plus 1, and a node's process a random id."""
 
 
-class Audience:
+class NodeSendQueue:
     """The notifications that wait for one node's process or for another hub, and its sessions here."""
 
-    def __init__(self, sender: Sender) -> None:
-        self.sender, self.generation = sender, 0
-        self.is_hub = sender.member in HUB_MEMBERS
-        self.sessions: dict[int, Session] = {}
+    def __init__(self, sender: LastAppliedBatch) -> None:
+        self.last_batch = sender
+        self.generation = 0
+        self.is_hub = sender.member in HUB_MEMBER_IDS
+        self.sessions: dict[int, HubSession] = {}
         """The sessions by the numbers of their connections."""
-        self._notices: deque[tuple[Message | None, int, dict[str, Any]]] = deque()
+        self._notifications: deque[tuple[HubMessage | None, int, dict[str, Any]]] = deque()
         self._size_bytes = 0
-        self.ready = 0
+        self.committed_count = 0
         """How many of the first notifications are committed, and so may be sent."""
 
     @property
     def has_room(self) -> bool:
         """Whether another QoS 0 message may be queued for the node."""
-        return len(self._notices) < NOTICES_MAX and self._size_bytes < WAITING_BYTES_MAX
+        return len(self._notifications) < NOTIFICATIONS_MAX and self._size_bytes < WAITING_BYTES_MAX
 
-    def add(self, message: Message | None, **fields: Any) -> None:
+    def add(self, message: HubMessage | None, **fields: Any) -> None:
         """Queue a notification with these fields. A message for many connections is counted once."""
-        is_counted = self._notices and self._notices[-1][0] is message
+        is_counted = self._notifications and self._notifications[-1][0] is message
         size_bytes = 0 if message is None or is_counted else len(message.record)
-        self._notices.append((message, size_bytes, fields))
+        self._notifications.append((message, size_bytes, fields))
         self._size_bytes += size_bytes
 
-    def committed(self) -> None:
+    def mark_committed(self) -> None:
         """Allow all notifications so far to be sent."""
-        self.ready = len(self._notices)
+        self.committed_count = len(self._notifications)
 
-    def drop_copies(self) -> None:
+    def drop_unacknowledged(self) -> None:
         """Forget the QoS 1 and 2 deliveries, because they are about to be sent again in order."""
-        self._notices = deque(each for each in self._notices if not each[2].get("copy"))
-        self._size_bytes, self.ready = sum([size for _, size, _ in self._notices]), 0
+        self._notifications = deque(each for each in self._notifications if not each[2].get("copy"))
+        self._size_bytes = sum([size for _, size, _ in self._notifications])
+        self.committed_count = 0
 
-    def take(self) -> pb.ListenResponse:
+    def take_response(self) -> pb.ListenResponse:
         """Remove the next committed notifications, and return them as one response."""
-        response, room = pb.ListenResponse(), RESPONSE_BYTES
-        positions: dict[Message | None, int] = {None: 0}
-        for _ in range(min(self.ready, RESPONSE_NOTICES)):
-            message, size_bytes, fields = self._notices[0]
+        response = pb.ListenResponse()
+        room = RESPONSE_BYTES_MAX
+        positions: dict[HubMessage | None, int] = {None: 0}
+        for _ in range(min(self.committed_count, RESPONSE_NOTIFICATIONS_MAX)):
+            message, size_bytes, fields = self._notifications[0]
             if message and message not in positions:
                 if room <= 0:
                     break
                 positions[message], room = len(positions), room - len(message.record)
                 response.messages.add(record=message.record, expires_at_ms=message.expires_at_ms)
             response.notices.add(message=positions[message], **fields)
-            self._notices.popleft()
+            self._notifications.popleft()
             self._size_bytes -= size_bytes
-            self.ready -= 1
+            self.committed_count -= 1
         return response
 
 
-class Audiences(dict[int, Audience]):
+class NodeSendQueues(dict[int, NodeSendQueue]):
     """A hub's send queues, by member id. A missing one is created on access."""
 
     def __init__(self) -> None:
-        self.former: dict[int, Sender] = {}
+        self.former_batches: dict[int, LastAppliedBatch] = {}
         """The last applied batch of each process that has left the catalog, to recognize a repetition."""
 
-    def __missing__(self, member: int) -> Audience:
-        return self.setdefault(member, Audience(self.former.pop(member, Sender(member))))
+    def __missing__(self, member: int) -> NodeSendQueue:
+        return self.setdefault(
+            member, NodeSendQueue(self.former_batches.pop(member, LastAppliedBatch(member)))
+        )

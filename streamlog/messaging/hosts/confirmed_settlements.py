@@ -10,24 +10,24 @@ from __future__ import annotations
 
 from collections.abc import Container, Iterable
 
-from streamlog.messaging.hosts.consumers import Attachment
-from streamlog.messaging.hosts.store import Store, Taken
+from streamlog.messaging.hosts.consumers import LinkAttachment
+from streamlog.messaging.hosts.store import MessageStore, TakenMessage
 from streamlog.messaging.v1 import links_pb2 as pb
-from streamlog.model.messaging.deaths import with_given_headers
+from streamlog.model.messaging.deaths import with_rejection_headers
 from streamlog.model.messaging.envelope import Envelope
 from streamlog.model.messaging.values import Table
 from streamlog.v1.record_pb2 import Record
 
 
-class Verdicts:
+class ConfirmedSettlements:
     """The confirmed settlements of one queue that have not been answered yet."""
 
-    def __init__(self, store: Store) -> None:
+    def __init__(self, store: MessageStore) -> None:
         self._store = store
-        self._open: dict[bytes, tuple[Attachment | None, bytes]] = {}
+        self._unanswered: dict[bytes, tuple[LinkAttachment | None, bytes]] = {}
         """The link that sent each settlement, and the headers for its dead letter, by receipt."""
 
-    def admit(self, sender: Attachment, update: pb.Update) -> None:
+    def accept_update(self, sender: LinkAttachment, update: pb.Update) -> None:
         """Add an update's confirmed settlements to its ordinary ones, or report their messages as lost.
 
         This may be repeated.
@@ -36,35 +36,37 @@ class Verdicts:
         for each in update.verdicts:
             if each.outcome and self._store.is_taken(each.receipt):
                 getattr(update, each.outcome).append(each.receipt)
-                self._open[each.receipt] = sender, each.headers
+                self._unanswered[each.receipt] = sender, each.headers
             elif each.outcome:
-                sender.held.pop(each.receipt, None)
+                sender.unsettled_receipts.pop(each.receipt, None)
                 lost.append(each.receipt)
             each.outcome = ""
         if lost and not self._store.has_ended:
             sender.send(pb.CarryResponse(link=sender.link, lost=lost))
 
-    def explain(self, receipts: Iterable[bytes], headers: Table) -> None:
+    def set_dead_letter_headers(self, receipts: Iterable[bytes], headers: Table) -> None:
         """Add headers to the dead letters of messages that the host itself is about to reject."""
-        self._open |= dict.fromkeys(receipts, (None, Envelope(headers=headers).record(b"")))
+        self._unanswered |= dict.fromkeys(
+            receipts, (None, Envelope(headers=headers).serialize_record(b""))
+        )
 
-    def letter_of(self, taken: Taken) -> Record:
+    def dead_letter_record(self, taken: TakenMessage) -> Record:
         """Return a message's record, with the headers that its consumer added when it rejected it."""
-        if not (headers := self._open.get(taken.receipt, (None, b""))[1]):
+        if not (headers := self._unanswered.get(taken.receipt, (None, b""))[1]):
             return taken.record
-        given = Envelope.of(Record.FromString(headers)).headers or {}
-        message = with_given_headers(Envelope.of(taken.record), given)
-        return Record.FromString(message.record(taken.record.value))
+        added_headers = Envelope.from_record(Record.FromString(headers)).headers or {}
+        message = with_rejection_headers(Envelope.from_record(taken.record), added_headers)
+        return Record.FromString(message.serialize_record(taken.record.value))
 
-    def answer(self, receipts: Iterable[bytes], lost: Container[bytes] = ()) -> None:
+    def confirm(self, receipts: Iterable[bytes], lost: Container[bytes] = ()) -> None:
         """Confirm the settlements of these messages after the next commit.
 
         Messages that still wait to be dead-lettered are left for a later call.
         """
-        responses: dict[Attachment, pb.CarryResponse] = {}
+        responses: dict[LinkAttachment, pb.CarryResponse] = {}
         for receipt in receipts:
-            if receipt in self._open and not self._store.is_taken(receipt):
-                if (to := self._open.pop(receipt)[0]) is None:
+            if receipt in self._unanswered and not self._store.is_taken(receipt):
+                if (to := self._unanswered.pop(receipt)[0]) is None:
                     continue
                 response = responses.setdefault(to, pb.CarryResponse(link=to.link))
                 (response.lost if receipt in lost else response.committed).append(receipt)
@@ -75,4 +77,4 @@ class Verdicts:
                     to.send(response)
 
         if responses:
-            self._store.when_committed(send, at_once=True)
+            self._store.call_when_committed(send, at_once=True)

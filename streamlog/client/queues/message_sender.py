@@ -7,26 +7,26 @@ from contextlib import suppress
 from math import inf
 from typing import Any, Final
 
-from streamlog.client.arguments import TimeMs, topic_name, whole_number
+from streamlog.client.arguments import TimeMs, checked_int, topic_name
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
-from streamlog.client.errors import ClientError, PermissionDenied, closed, copy_of
+from streamlog.client.errors import ClientError, PermissionDenied, closed_error, copy_error
 from streamlog.client.produce.producer import CLOSE_AFTER_ERROR_MS, Producer
-from streamlog.client.produce.record_encoder import Headers, headers_fields
-from streamlog.client.queues.calls import call_queues
+from streamlog.client.produce.record_encoder import Headers, encode_headers
+from streamlog.client.queues.calls import call_queue_service
 from streamlog.client.queues.message import ID_HEADER, Duration, duration_ms, position_id
-from streamlog.client.queues.schedule import checked_bytes, send_later
+from streamlog.client.queues.schedule import checked_bytes, schedule_message
 from streamlog.model import record_filter
 from streamlog.model.schedule import DELAY_MS_MAX
-from streamlog.model.settings.queue import PRIORITIES, PRIORITY_HEADER
+from streamlog.model.settings.queue import PRIORITY_HEADER, PRIORITY_LEVELS_MAX
 from streamlog.v1 import queue_service_pb2 as pb
 from streamlog.v1.record_pb2 import Record
 
-DEFINITION_AGE_S: Final = 10.0
+DEFINITION_CACHE_S: Final = 10.0
 """How long a queue's definition is used before it is read again."""
 DEFINITIONS_MAX: Final = 1_000
 
 
-class Jobs:
+class QueueMessageSender:
     """Sends messages to queues. All queues of one `Client` share one instance, and so one producer."""
 
     def __init__(self, settings: dict[str, Any]) -> None:
@@ -35,7 +35,7 @@ class Jobs:
         self._producer: Producer | None = None
         self._definitions: dict[str, tuple[float, pb.QueueDefinition | None]] = {}
         """When each queue's definition was read, and the definition, or None if it was denied."""
-        self._describing: dict[str, asyncio.Task[pb.QueueDefinition | ClientError]] = {}
+        self._describe_tasks: dict[str, asyncio.Task[pb.QueueDefinition | ClientError]] = {}
         """The running calls that read a queue's definition. Concurrent sends share one call."""
         self._is_closed = False
 
@@ -52,20 +52,21 @@ class Jobs:
         topic: str | None,
     ) -> str:
         """Send or schedule a message for a queue, and return its id. See `Queue.send`."""
-        value, key = checked_bytes("value", value), checked_bytes("key", key)
+        value = checked_bytes("value", value)
+        key = checked_bytes("key", key)
         if priority is not None:
-            priority = whole_number("priority", priority, 0, PRIORITIES - 1)
+            priority = checked_int("priority", priority, 0, PRIORITY_LEVELS_MAX - 1)
         # The headers may come from another message, with that one's id.
         own = {ID_HEADER} if priority is None else {ID_HEADER, PRIORITY_HEADER}
-        pairs = header_pairs(headers, without=own)
+        pairs = headers_without(headers, without=own)
         if priority is not None:
             pairs.append((PRIORITY_HEADER, b"%d" % priority))
         is_later = bool(duration_ms("delay", delay, DELAY_MS_MAX)) or at is not None
         record = Record(key=key, headers=[{"name": name, "value": data} for name, data in pairs])
-        topic = await self._topic(
+        topic = await self._resolve_topic(
             queue, None if topic is None else topic_name(topic), record, priority
         )
-        metadata = self._cluster()
+        metadata = self._cluster_metadata()
         if not is_later:
             self._producer = self._producer or Producer(**self._settings, linger_ms=0)
             place = await self._producer.send(topic, value, key=key, headers=pairs)
@@ -73,13 +74,13 @@ class Jobs:
         # Its offset is not known before it is due, so it carries its id.
         id_ = metadata.environment.random_bytes(16).hex()
         pairs.append((ID_HEADER, id_.encode()))
-        await send_later(metadata, topic, value, key, pairs, delay, at, id_)
+        await schedule_message(metadata, topic, value, key, pairs, delay, at, id_)
         return id_
 
     async def close(self) -> None:
         """Close the producer and the connections. Each `send` reports its own outcome."""
         self._is_closed = True
-        if tasks := list(self._describing.values()):
+        if tasks := list(self._describe_tasks.values()):
             for task in tasks:
                 task.cancel()
             await asyncio.wait(tasks)
@@ -88,58 +89,61 @@ class Jobs:
         if self._metadata is not None:
             await self._metadata.connections.close()
 
-    def _cluster(self) -> ClusterMetadata:
+    def _cluster_metadata(self) -> ClusterMetadata:
         if self._is_closed:
-            raise closed("queue")
+            raise closed_error("queue")
         self._metadata = self._metadata or ClusterMetadata(**self._settings)
         return self._metadata
 
-    async def _topic(
+    async def _resolve_topic(
         self, queue: str, topic: str | None, record: Record, priority: int | None
     ) -> str:
         """Return the topic through which the record reaches the queue."""
         read_at_s, definition = self._definitions.get(queue, (-inf, None))
-        if asyncio.get_running_loop().time() - read_at_s < DEFINITION_AGE_S:
+        if asyncio.get_running_loop().time() - read_at_s < DEFINITION_CACHE_S:
             with suppress(ValueError):  # The queue may have been altered since.
-                return _route(queue, definition, topic, record, priority)
-        if queue not in self._describing:
-            self._describing[queue] = asyncio.ensure_future(self._describe(queue))
-        await asyncio.wait([describing := self._describing[queue]])
+                return _choose_topic(queue, definition, topic, record, priority)
+        if queue not in self._describe_tasks:
+            self._describe_tasks[queue] = asyncio.ensure_future(self._fetch_definition(queue))
+        await asyncio.wait([describing := self._describe_tasks[queue]])
         if describing.cancelled():
-            raise closed("queue")
+            raise closed_error("queue")
         if isinstance(found := describing.result(), PermissionDenied) and topic is not None:
             return topic
         if isinstance(found, ClientError):
-            raise copy_of(found)
-        return _route(queue, found, topic, record, priority)
+            raise copy_error(found)
+        return _choose_topic(queue, found, topic, record, priority)
 
-    async def _describe(self, queue: str) -> pb.QueueDefinition | ClientError:
+    async def _fetch_definition(self, queue: str) -> pb.QueueDefinition | ClientError:
         """Read a queue's definition, and remember it."""
         if len(self._definitions) >= DEFINITIONS_MAX:
             self._definitions.clear()
-        now_s, request = asyncio.get_running_loop().time, pb.DescribeQueueRequest(queue=queue)
+        now_s = asyncio.get_running_loop().time
+        request = pb.DescribeQueueRequest(queue=queue)
         try:
-            answer = await call_queues(self._cluster(), request, pb.DescribeQueueResponse)
+            answer = await call_queue_service(
+                self._cluster_metadata(), request, pb.DescribeQueueResponse
+            )
         except ClientError as error:
             if isinstance(error, PermissionDenied):
                 self._definitions[queue] = now_s(), None
             return error
         finally:
-            del self._describing[queue]
+            del self._describe_tasks[queue]
         self._definitions[queue] = now_s(), answer.queue.definition
         return answer.queue.definition
 
 
-def header_pairs(given: Headers | None, without: set[str]) -> list[tuple[str, bytes | None]]:
+def headers_without(headers: Headers | None, without: set[str]) -> list[tuple[str, bytes | None]]:
     """Check headers and return them as pairs, `without` some names. Raises TypeError, ValueError."""
     return [
         (each.name, each.value if each.HasField("value") else None)
-        for each in Record.FromString(headers_fields(given or ())).headers
+        for each in Record.FromString(encode_headers(headers or ())).headers
         if each.name not in without
     ]
 
 
-def _route(
+def _choose_topic(
     queue: str,
     definition: pb.QueueDefinition | None,
     topic: str | None,
@@ -170,7 +174,7 @@ def _route(
             " name one of them with topic="
         )
     filters = (each.filter for each in definition.bindings if each.topic == topic)
-    if not any(record_filter.passes(each, record) for each in filters):
+    if not any(record_filter.passes_filter(each, record) for each in filters):
         raise ValueError(
             f"queue {queue!r} would never deliver this message: its key and headers match none of"
             f" the queue's filters for topic {topic!r}"

@@ -9,22 +9,22 @@ from __future__ import annotations
 from copy import copy
 from typing import Self
 
-from replication.ports import Call, Permit
-from streamlog.model.settings.address import CLIENTS
+from replication.ports import IncomingCall, Permit
+from streamlog.model.settings.address import CLIENTS_LISTENER
 from streamlog.model.shares import ANONYMOUS
 
 
-class ByListener:
+class CallerBoundService:
     """The base class of a service whose answers depend on the caller.
 
     A new instance answers for the first listener, with all permissions.
     """
 
-    listener = CLIENTS
+    listener = CLIENTS_LISTENER
     permit = Permit()
     user = ANONYMOUS
 
-    def at(self, listener: str) -> Self:
+    def for_listener(self, listener: str) -> Self:
         """Return the same service for callers on this listener."""
         if listener == self.listener:
             return self
@@ -32,7 +32,7 @@ class ByListener:
         other.listener = listener
         return other
 
-    def for_call(self, call: Call) -> Self:
+    def for_call(self, call: IncomingCall) -> Self:
         """Return a copy of the service with the listener, permit and user of this call."""
         other = copy(self)
         other.listener, other.permit, other.user = call.listener, call.permit, call.principal.user

@@ -18,7 +18,7 @@ from streamlog.client.errors import WrongUse
 NOT_BOUND: Final = 0
 
 
-class Home:
+class LoopGuard:
     """Binds a client object to the process, thread and event loop of its first use in a loop.
 
     Invariant: in a forked child, `thread` matches no thread.
@@ -33,50 +33,56 @@ class Home:
         self._loop: asyncio.AbstractEventLoop | None = None
         self.thread = NOT_BOUND
         """The id of the thread that the object belongs to."""
-        _HOMES.add(self)
+        _ALL_GUARDS.add(self)
 
     def check(self) -> None:
         """Bind on first use, and raise WrongUse in another process, thread or event loop."""
         if os.getpid() != self._pid:
-            raise self._forked()
+            raise self._forked_error()
         try:
             loop = asyncio.get_running_loop()
         except RuntimeError:
-            raise self._wrong("is used where no event loop runs", _USE_SYNC) from None
+            raise self._wrong_use_error(
+                "is used where no event loop runs", _USE_SYNC_HINT
+            ) from None
         if self._loop is None:
             self._loop, self.thread = loop, get_ident()
         elif self.thread != get_ident():
-            raise self.elsewhere()
+            raise self.wrong_thread_error()
         elif loop is not self._loop:
-            raise self._wrong("is used in another event loop than that of its first use", _ONE_LOOP)
+            raise self._wrong_use_error(
+                "is used in another event loop than that of its first use", _ONE_LOOP_HINT
+            )
 
-    def elsewhere(self) -> WrongUse:
+    def wrong_thread_error(self) -> WrongUse:
         """Return the error for a use in another thread or process."""
         if os.getpid() != self._pid:
-            return self._forked()
+            return self._forked_error()
         if self.thread == NOT_BOUND:
-            return self._wrong("was not started", "enter it: async with ...")
-        return self._wrong("is used in another thread than that of its first use", _USE_SYNC)
+            return self._wrong_use_error("was not started", "enter it: async with ...")
+        return self._wrong_use_error(
+            "is used in another thread than that of its first use", _USE_SYNC_HINT
+        )
 
-    def _forked(self) -> WrongUse:
-        return self._wrong(
+    def _forked_error(self) -> WrongUse:
+        return self._wrong_use_error(
             f"was made in process {self._pid} and is used in its fork {os.getpid()}",
             "make it after the fork",
         )
 
-    def _wrong(self, how: str, remedy: str) -> WrongUse:
+    def _wrong_use_error(self, how: str, remedy: str) -> WrongUse:
         return WrongUse(f"the {self._what} {how}; {remedy}")
 
 
-_USE_SYNC = "use streamlog.client.sync from threads and scripts"
-_ONE_LOOP = "make one for each loop, and close it there"
+_USE_SYNC_HINT = "use streamlog.client.sync from threads and scripts"
+_ONE_LOOP_HINT = "make one for each loop, and close it there"
 
-_HOMES: Final[WeakSet[Home]] = WeakSet()
+_ALL_GUARDS: Final[WeakSet[LoopGuard]] = WeakSet()
 """All guards in this process, so that a fork can reset them."""
 
 
 def _after_fork() -> None:
-    for home in _HOMES:
+    for home in _ALL_GUARDS:
         home.thread = NOT_BOUND
 
 

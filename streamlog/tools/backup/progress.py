@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 
 @dataclass(slots=True)
-class Tally:
+class BackupProgress:
     """The progress of the current phase of a backup, a verification or a restore."""
 
     phase: str = "starting"
@@ -16,9 +16,10 @@ class Tally:
     records: int = 0
     size_bytes: int = 0
 
-    def begin(self, phase: str, total: int = 0) -> None:
+    def begin_phase(self, phase: str, total: int = 0) -> None:
         """Begin another phase."""
-        self.phase, self.total = phase, total
+        self.phase = phase
+        self.total = total
         self.done = self.records = self.size_bytes = 0
 
     def add(self, done: int, records: int, size_bytes: int) -> None:

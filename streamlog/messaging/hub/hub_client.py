@@ -16,41 +16,47 @@ from typing import Any, Final, Protocol
 
 from replication.ports import Clock
 from replication.tasks import TaskOwner
-from streamlog.messaging.catalog.leader import LAPSED_S, SILENCE_S
-from streamlog.messaging.catalog.mirror import Mirror
-from streamlog.messaging.hub.directory import Directory
-from streamlog.messaging.outlets import BATCH_BYTES, BATCH_RECORDS, Refusals
+from streamlog.messaging.catalog.leader import LEASE_LAPSED_S, MEMBER_TIMEOUT_S
+from streamlog.messaging.catalog.mirror import CatalogMirror
+from streamlog.messaging.hub.directory import HubDirectory
 from streamlog.messaging.v1 import hub_pb2 as pb
 from streamlog.messaging.v1.rows_pb2 import MessageRow
 from streamlog.messaging.waiting import retrying
+from streamlog.messaging.writers import BATCH_BYTES, BATCH_RECORDS, Refusals
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.model.messaging.entries import RETAINED, Binding
-from streamlog.model.messaging.envelope import opened
-from streamlog.partitions.leader_calls import LeaderCalls, ResponseT, unavailable
+from streamlog.model.messaging.entries import RETAINED, CatalogBinding
+from streamlog.model.messaging.envelope import decode_message
+from streamlog.partitions.leader_calls import (
+    PartitionLeaderCalls,
+    ResponseT,
+    leader_unavailable_error,
+)
 from streamlog.queues.v1.owner_pb2 import Owner
 from streamlog.serving.error_mapping import from_proto
 
 RETRY_S: Final = 0.05
-DELIVERY_BYTES: Final = 150
-MESSAGE_BYTES: Final = 1_000
+DELIVERY_OVERHEAD_BYTES: Final = 150
+DECODED_OVERHEAD_BYTES: Final = 1_000
 """The memory that is charged for a decoded message, in addition to its record."""
-FETCHES_MAX: Final = 64
+RETAINED_FETCHES_MAX: Final = 64
 """How many pages of retained messages a node passes from the central hub to another at a time."""
-REVIEW_S: Final = 3 * LAPSED_S
+CLEANUP_TIMEOUT_S: Final = 3 * LEASE_LAPSED_S
 """How long a node waits for a hub to clean up after deleted users. This is enough for a failover."""
-_EMPTY: Final = pb.Result()
+_EMPTY_RESULT: Final = pb.Result()
 
-Done = Callable[[pb.Result], object]
+ResultCallback = Callable[[pb.Result], object]
 
 
-class Message:
+class DecodedMessage:
     """A message that was decoded once, and that all its recipients on a node share."""
 
     __slots__ = ("_clock", "_expires_at_ms", "body", "encoded", "envelope", "holders", "size_bytes")
 
     def __init__(self, row: MessageRow, clock: Clock) -> None:
-        (self.envelope, self.body), self.size_bytes = opened(data := row.record), len(data)
-        self._expires_at_ms, self._clock, self.holders = row.expires_at_ms, clock, 0
+        (self.envelope, self.body), self.size_bytes = decode_message(data := row.record), len(data)
+        self._expires_at_ms = row.expires_at_ms
+        self._clock = clock
+        self.holders = 0
         self.encoded: dict[Any, Any] = {}
         """A cache in which protocol adapters may keep their encodings of the message."""
 
@@ -58,60 +64,63 @@ class Message:
         """Count one more waiting delivery, and return the bytes that it adds."""
         self.holders += 1
         if self.holders == 1:
-            return DELIVERY_BYTES + MESSAGE_BYTES + self.size_bytes
-        return DELIVERY_BYTES
+            return DELIVERY_OVERHEAD_BYTES + DECODED_OVERHEAD_BYTES + self.size_bytes
+        return DELIVERY_OVERHEAD_BYTES
 
     def remove_holder(self) -> int:
         """Count one waiting delivery less, and return the bytes that this frees."""
         self.holders -= 1
         if self.holders == 0:
-            return DELIVERY_BYTES + MESSAGE_BYTES + self.size_bytes
-        return DELIVERY_BYTES
+            return DELIVERY_OVERHEAD_BYTES + DECODED_OVERHEAD_BYTES + self.size_bytes
+        return DELIVERY_OVERHEAD_BYTES
 
-    def remaining_s(self) -> int | None:
+    def remaining_ttl_s(self) -> int | None:
         """Return the seconds until the message expires, rounded up, or None if it does not."""
         if not self._expires_at_ms:
             return None
         return min(max(0, -((self._clock.wall_ms() - self._expires_at_ms) // 1_000)), 0xFFFF_FFFF)
 
 
-class Recipient(Protocol):
-    """The callbacks by which an `Uplink` passes a hub's notifications to one connection."""
+class NotificationReceiver(Protocol):
+    """The callbacks by which an `HubClient` passes a hub's notifications to one connection."""
 
-    def notice(self, hub: int, notice: pb.Notice, message: Message | None) -> None:
+    def on_notification(
+        self, hub: int, notification: pb.Notice, message: DecodedMessage | None
+    ) -> None:
         """Handle a delivery, the answer to an Accept, or the hub's order to close the connection."""
 
     def wake(self) -> None:
         """Let the adapter take the deliveries that have arrived."""
 
-    def ask_again(self, uplink: Uplink) -> None:
+    def on_notifications_lost(self, hub_client: HubClient) -> None:
         """Repeat the requests whose answers may have been lost, as after the hub's failover."""
 
     def end(self, error: StreamlogError) -> None:
         """Close the connection with this error."""
 
 
-class Uplinks(dict[int, "Uplink"]):
+class HubClients(dict[int, "HubClient"]):
     """A node's hub clients, by the numbers of their hubs. A missing one is created on access."""
 
     def __init__(
         self,
-        directory: Directory,
-        calls: LeaderCalls,
-        mirror: Mirror,
+        directory: HubDirectory,
+        calls: PartitionLeaderCalls,
+        mirror: CatalogMirror,
         clock: Clock,
         tasks: TaskOwner,
     ) -> None:
-        self.directory, self._parts = directory, (directory, calls, mirror, clock, tasks)
+        self.directory = directory
+        self._client_arguments = (directory, calls, mirror, clock, tasks)
         self.untaken_bytes = 0
         """The memory of the deliveries that the adapters have yet to take."""
         self.has_central_sessions = True
         """Whether the central hub may still keep sessions from before they were spread."""
 
-    def __missing__(self, hub: int) -> Uplink:
-        return self.setdefault(hub, Uplink(hub, *self._parts))
+    def __missing__(self, hub: int) -> HubClient:
+        return self.setdefault(hub, HubClient(hub, *self._client_arguments))
 
-    async def review(self, hubs: Iterable[int], what: str) -> None:
+    async def wait_for_cleanup(self, hubs: Iterable[int], what: str) -> None:
         """Wait until these hubs have removed the data of deleted users and virtual hosts.
 
         Raises LEADER_NOT_AVAILABLE, which says that `what` cannot be created.
@@ -119,52 +128,60 @@ class Uplinks(dict[int, "Uplink"]):
         for hub in hubs:
             call = partial(self[hub].call, "ReviewUsers", pb.ReviewUsersRequest(), pb.Result)
             try:
-                await retrying(call, REVIEW_S)
+                await retrying(call, CLEANUP_TIMEOUT_S)
             except StreamlogError as error:
                 why = f"{what} can be created only while all MQTT sessions have leaders"
-                raise unavailable(f"{why}: {error.message}") from None
+                raise leader_unavailable_error(f"{why}: {error.message}") from None
 
 
-class Uplink:
+class HubClient:
     """One node's client of one hub. It sends operations in batches, and polls for notifications."""
 
     def __init__(
         self,
         hub: int,
-        directory: Directory,
-        calls: LeaderCalls,
-        mirror: Mirror,
+        directory: HubDirectory,
+        calls: PartitionLeaderCalls,
+        mirror: CatalogMirror,
         clock: Clock,
         tasks: TaskOwner,
     ) -> None:
-        self.hub, self._directory, self._calls, self._caller = hub, directory, calls, mirror.caller
-        self._clock, self._tasks = clock, tasks
-        self.clients: dict[int, Recipient] = {}
-        self.operations: deque[tuple[pb.Operation, Done | None, float]] = deque()
+        self.hub = hub
+        self._directory = directory
+        self._calls = calls
+        self._caller = mirror.caller
+        self._clock = clock
+        self._tasks = tasks
+        self.connections: dict[int, NotificationReceiver] = {}
+        self.pending_operations: deque[tuple[pb.Operation, ResultCallback | None, float]] = deque()
         """The unanswered operations, each with its callback and the time of its first attempt."""
-        self.fetches = asyncio.Semaphore(FETCHES_MAX)
-        self._batch, self._is_sending, self._is_listening = 0, False, False
+        self.retained_fetches = asyncio.Semaphore(RETAINED_FETCHES_MAX)
+        self._batch_number = 0
+        self._is_sending = False
+        self._is_listening = False
 
-    def add(self, connection: int, client: Recipient) -> None:
-        """Pass a connection's notifications to a receiver, until that is removed from `clients`."""
-        self.clients[connection] = client
+    def add_connection(self, connection: int, client: NotificationReceiver) -> None:
+        """Pass a connection's notifications to a receiver, until that is removed from `connections`."""
+        self.connections[connection] = client
         if not self._is_listening:
             self._is_listening = True
-            self._tasks.start(self._listen(), "listen to the hub")
+            self._tasks.start(self._poll_notifications(), "listen to the hub")
 
-    def tell(self, operation: pb.Operation, done: Done | None = None, since_ms: float = 0) -> None:
+    def submit(
+        self, operation: pb.Operation, done: ResultCallback | None = None, since_ms: float = 0
+    ) -> None:
         """Have an operation committed after all earlier ones, and then call `done`.
 
         For a repeated operation, `since_ms` is the monotonic time of its first attempt.
         """
-        self.operations.append((operation, done, since_ms or self._clock.monotonic_ms()))
+        self.pending_operations.append((operation, done, since_ms or self._clock.monotonic_ms()))
         if not self._is_sending:
             self._is_sending = True
-            self._tasks.start(self._send(), "send operations to the hub")
+            self._tasks.start(self._send_batches(), "send operations to the hub")
 
     def publish(
         self,
-        to: Binding,
+        to: CatalogBinding,
         user: str,
         records: Sequence[bytes],
         done: Callable[[Refusals], None],
@@ -174,12 +191,13 @@ class Uplink:
 
         With a connection, they are refused if the connection has lost its session at this hub.
         """
-        refusals, is_retained = dict[int, StreamlogError](), to.kind == RETAINED
+        refusals = dict[int, StreamlogError]()
+        is_retained = to.kind == RETAINED
 
         def answered(index: int, result: pb.Result) -> None:
             if result.is_stale:
-                refusals[index] = self.end_stale(connection)
-            elif result is not _EMPTY:
+                refusals[index] = self.end_stale_connection(connection)
+            elif result is not _EMPTY_RESULT:
                 refusals[index] = from_proto(result.error)
             if index == len(records) - 1:
                 done(refusals)
@@ -192,45 +210,48 @@ class Uplink:
                 publish=each,
                 is_retained=is_retained,
             )
-            self.tell(operation, partial(answered, index))
+            self.submit(operation, partial(answered, index))
 
-    async def insist(self, request: pb.TellRequest) -> pb.TellResponse:
+    async def forward_until_answered(self, request: pb.TellRequest) -> pb.TellResponse:
         """Send a batch that a local hub forwards to this hub, and retry until it is answered."""
         while True:
             with suppress(StreamlogError):
                 return await self.call("TellHub", request, pb.TellResponse)
             await asyncio.sleep(RETRY_S)
 
-    def end_stale(self, connection: int) -> StreamlogError:
+    def end_stale_connection(self, connection: int) -> StreamlogError:
         """Close a connection that has lost its session, so that its client reconnects and repeats."""
         error = StreamlogError(Reason.SESSION_TAKEN_OVER, "the connection has lost its session")
-        if client := self.clients.get(connection):
+        if client := self.connections.get(connection):
             client.end(error)
         return error
 
-    async def _send(self) -> None:
-        while self.operations:
-            batch, room = [], BATCH_BYTES
-            for operation, _, since_ms in islice(self.operations, BATCH_RECORDS):
+    async def _send_batches(self) -> None:
+        while self.pending_operations:
+            batch = []
+            room = BATCH_BYTES
+            for operation, _, since_ms in islice(self.pending_operations, BATCH_RECORDS):
                 batch.append((operation, since_ms))
                 if (room := room - operation.ByteSize()) <= 0:
                     break
-            self._batch += 1
-            response = await self._insist(batch)
+            self._batch_number += 1
+            response = await self._send_until_answered(batch)
             results = {each.index: each for each in response.results}
             for index in range(response.taken):
-                if done := self.operations.popleft()[1]:
-                    done(results.get(index, _EMPTY))
+                if done := self.pending_operations.popleft()[1]:
+                    done(results.get(index, _EMPTY_RESULT))
         self._is_sending = False
 
-    async def _insist(self, batch: list[tuple[pb.Operation, float]]) -> pb.TellResponse:
+    async def _send_until_answered(
+        self, batch: list[tuple[pb.Operation, float]]
+    ) -> pb.TellResponse:
         operations = [operation for operation, _ in batch]
         while True:
             for operation, since_ms in batch:
                 if operation.HasField("connect"):
                     operation.connect.waited_ms = int(self._clock.monotonic_ms() - since_ms)
             request = pb.TellRequest(
-                member=self._caller.member, batch=self._batch, operations=operations
+                member=self._caller.member, batch=self._batch_number, operations=operations
             )
             try:
                 return await self.call("TellHub", request, pb.TellResponse)
@@ -239,32 +260,37 @@ class Uplink:
                     operation.is_repeated = True
             await asyncio.sleep(RETRY_S)
 
-    async def _listen(self) -> None:
-        generation, heard_ms = 1, self._clock.monotonic_ms()
+    async def _poll_notifications(self) -> None:
+        generation = 1
+        last_contact_ms = self._clock.monotonic_ms()
         while True:
             request = pb.ListenRequest(member=self._caller.member, generation=generation)
             try:
                 response = await self.call("ListenToHub", request, pb.ListenResponse)
             except StreamlogError:
                 generation += 1
-                if self._clock.monotonic_ms() > heard_ms + 1_000 * SILENCE_S:
-                    heard_ms = self._clock.monotonic_ms()
-                    for each in list(self.clients.values()):  # Another node may serve them.
-                        each.end(unavailable("this node cannot reach a majority of the cluster"))
+                if self._clock.monotonic_ms() > last_contact_ms + 1_000 * MEMBER_TIMEOUT_S:
+                    last_contact_ms = self._clock.monotonic_ms()
+                    for each in list(self.connections.values()):  # Another node may serve them.
+                        each.end(
+                            leader_unavailable_error(
+                                "this node cannot reach a majority of the cluster"
+                            )
+                        )
                 await asyncio.sleep(RETRY_S)
                 continue
-            heard_ms = self._clock.monotonic_ms()
-            self._hand_out(response)
+            last_contact_ms = self._clock.monotonic_ms()
+            self._dispatch_notifications(response)
             await asyncio.sleep(0)  # A hub on this node may answer without waiting.
 
-    def _hand_out(self, response: pb.ListenResponse) -> None:
-        for each in self.clients.values() if response.begins_again else ():
-            each.ask_again(self)
-        messages = [None, *[Message(each, self._clock) for each in response.messages]]
-        reached: dict[Recipient, None] = {}
-        for notice in response.notices:
-            if client := self.clients.get(notice.connection):
-                client.notice(self.hub, notice, messages[notice.message])
+    def _dispatch_notifications(self, response: pb.ListenResponse) -> None:
+        for each in self.connections.values() if response.begins_again else ():
+            each.on_notifications_lost(self)
+        messages = [None, *[DecodedMessage(each, self._clock) for each in response.messages]]
+        reached: dict[NotificationReceiver, None] = {}
+        for notification in response.notices:
+            if client := self.connections.get(notification.connection):
+                client.on_notification(self.hub, notification, messages[notification.message])
                 reached[client] = None
         for each in reached:
             each.wake()

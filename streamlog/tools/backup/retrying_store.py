@@ -8,14 +8,14 @@ from typing import Final, TypeVar
 
 from streamlog.model.object_store import ObjectStore, StoredObject, StoreUnavailable
 
-PATIENCE_S: Final = 120.0
+RETRY_TIMEOUT_S: Final = 120.0
 """How long a request is retried. S3 answers 503 while it gradually scales up to a higher rate."""
 PAUSE_S_MAX: Final = 8.0
 
 _ResultT = TypeVar("_ResultT")
 
 
-class PatientStore:
+class RetryingStore:
     """Implements `ObjectStore` on another store, and repeats requests that raise StoreUnavailable.
 
     A request is repeated for PATIENCE_S. If no request at all has succeeded for that long, new ones
@@ -24,36 +24,39 @@ class PatientStore:
     """
 
     def __init__(self, store: ObjectStore, note: Callable[[str], None]) -> None:
-        self._store, self._note, self.location = store, note, store.location
+        self._store = store
+        self._note = note
+        self.location = store.location
         self._failing_since_s: float | None = None
-        self._noted_at_s = -PATIENCE_S
+        self._noted_at_s = -RETRY_TIMEOUT_S
 
     async def put(self, name: str, content: bytes, *, exclusive: bool = False) -> None:
-        await self._repeat(lambda: self._store.put(name, content, exclusive=exclusive))
+        await self._retry(lambda: self._store.put(name, content, exclusive=exclusive))
 
     async def get(self, name: str, start: int = 0, length: int | None = None) -> bytes:
-        return await self._repeat(lambda: self._store.get(name, start, length))
+        return await self._retry(lambda: self._store.get(name, start, length))
 
     async def delete(self, name: str) -> None:
-        await self._repeat(lambda: self._store.delete(name))
+        await self._retry(lambda: self._store.delete(name))
 
-    async def objects(self, folder: str) -> list[StoredObject]:
-        return await self._repeat(lambda: self._store.objects(folder))
+    async def list_objects(self, folder: str) -> list[StoredObject]:
+        return await self._retry(lambda: self._store.list_objects(folder))
 
-    async def _repeat(self, request: Callable[[], Awaitable[_ResultT]]) -> _ResultT:
+    async def _retry(self, request: Callable[[], Awaitable[_ResultT]]) -> _ResultT:
         now_s = asyncio.get_running_loop().time
-        began_s, pause_s = now_s(), 0.5
+        began_s = now_s()
+        pause_s = 0.5
         while True:
             try:
                 result = await request()
             except StoreUnavailable as error:
                 if self._failing_since_s is None:
                     self._failing_since_s = now_s()
-                if now_s() - min(began_s, self._failing_since_s) >= PATIENCE_S:
+                if now_s() - min(began_s, self._failing_since_s) >= RETRY_TIMEOUT_S:
                     raise
-                if now_s() - self._noted_at_s >= PATIENCE_S:
+                if now_s() - self._noted_at_s >= RETRY_TIMEOUT_S:
                     self._noted_at_s = now_s()
-                    self._note(f"{error}; trying again for up to {PATIENCE_S:.0f} s")
+                    self._note(f"{error}; trying again for up to {RETRY_TIMEOUT_S:.0f} s")
             else:
                 self._failing_since_s = None
                 return result

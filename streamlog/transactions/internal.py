@@ -11,45 +11,49 @@ from typing import Final
 
 from replication.ports import Clock
 from streamlog.cluster.view import ClusterView
-from streamlog.coordinators.forwarding import Forwarding
-from streamlog.model.cluster_version import QUEUE_TRANSACTIONS
+from streamlog.coordinators.forwarding import CoordinatorForwarder
+from streamlog.model.cluster_version import VERSION_WITH_QUEUE_TRANSACTIONS
 from streamlog.model.errors import StreamlogError
-from streamlog.partitions.leader_calls import LeaderCalls
-from streamlog.partitions.partition import Partition
+from streamlog.partitions.leader_calls import PartitionLeaderCalls
+from streamlog.partitions.partition import LocalPartition
 from streamlog.queues.topic_access import TopicAccess
 from streamlog.queues.v1.leader_service_pb2 import AppendRequest
 from streamlog.transactions import markers
 from streamlog.transactions.coordinator import TransactionCoordinator
 from streamlog.transactions.state import Producer
-from streamlog.transactions.transactions import Transactions, Writer
+from streamlog.transactions.transactions import TransactionCoordinators, TransactionWriter
 from streamlog.transactions.v1 import transactions_pb2 as pb
 
 TIMEOUT_MS_MAX: Final = 160_000
-LOST_MS: Final = TIMEOUT_MS_MAX + 20_000
+LOST_AFTER_MS: Final = TIMEOUT_MS_MAX + 20_000
 """How long a participant waits for a marker before it asks the coordinator about the transaction."""
-_BEGIN, _COMMIT = "BeginOwnTransactions", "CommitOwnTransaction"
+_BEGIN = "BeginOwnTransactions"
+_COMMIT = "CommitOwnTransaction"
 
 
-class OwnTransactions(Forwarding[TransactionCoordinator]):
+class InternalTransactions(CoordinatorForwarder[TransactionCoordinator]):
     """Runs a node's own transactions at their coordinators, and serves such requests of other nodes."""
 
     def __init__(
         self,
         view: ClusterView,
-        calls: LeaderCalls,
-        transactions: Transactions,
+        calls: PartitionLeaderCalls,
+        transactions: TransactionCoordinators,
         topic_access: TopicAccess,
         clock: Clock,
     ) -> None:
-        super().__init__("atomic commits", view, calls, transactions, QUEUE_TRANSACTIONS)
-        self._writes, self._clock = transactions.writes, clock
+        super().__init__(
+            "atomic commits", view, calls, transactions, VERSION_WITH_QUEUE_TRANSACTIONS
+        )
+        self._writes = transactions.writes
+        self._clock = clock
         self.participants = transactions.markers.participants
-        self._seen_ms: dict[markers.Unfinished, float] = {}
-        topic_access.admit = self._admit
+        self._first_seen_ms: dict[markers.StagedTransaction, float] = {}
+        topic_access.admit_transaction = self._admit
         calls.register(_BEGIN, pb.BeginRequest, self._serve_begin)
         calls.register(_COMMIT, pb.Writer, self._serve_commit)
 
-    async def begin(self, name: str, timeout_ms: int) -> pb.Writer:
+    async def init_producer(self, name: str, timeout_ms: int) -> pb.Writer:
         """Return a new producer instance for an id, after aborting any earlier transaction of it."""
         request = pb.BeginRequest(transactional_id=name, timeout_ms=timeout_ms)
         producer = await self._calls.call(
@@ -63,44 +67,51 @@ class OwnTransactions(Forwarding[TransactionCoordinator]):
         producer = await self._calls.call(to, _COMMIT, writer, pb.Producer)
         return pb.Writer(transactional_id=name, producer=producer)
 
-    async def join(self, at: Partition, writer: pb.Writer) -> int:
+    async def join(self, at: LocalPartition, writer: pb.Writer) -> int:
         """Add a participant to a transaction, and return its serial.
 
         The caller must stage its work before it next awaits.
         """
-        return await self._writes.join(at, Writer(writer.transactional_id, _instance(writer), True))
+        return await self._writes.join(
+            at, TransactionWriter(writer.transactional_id, _producer_of(writer), True)
+        )
 
-    async def end_lost(self) -> None:
+    async def end_lost_transactions(self) -> None:
         """End the staged transactions that will get no marker, as after a forced recovery."""
-        now_ms, waiting = self._clock.monotonic_ms(), self.participants.values()
-        found = [each for participant in waiting for each in participant.unfinished()]
-        self._seen_ms = {each: self._seen_ms.get(each, now_ms) for each in found}
+        now_ms = self._clock.monotonic_ms()
+        waiting = self.participants.values()
+        found = [each for participant in waiting for each in participant.staged_transactions()]
+        self._first_seen_ms = {each: self._first_seen_ms.get(each, now_ms) for each in found}
         for to, name, producer_id, serial in [
-            each for each, at_ms in self._seen_ms.items() if now_ms > at_ms + LOST_MS
+            each for each, at_ms in self._first_seen_ms.items() if now_ms > at_ms + LOST_AFTER_MS
         ]:
             with suppress(StreamlogError):
-                if (answer := await self._writes.abandon(name, producer_id, serial)).is_unknown:
+                if (
+                    answer := await self._writes.request_abort(name, producer_id, serial)
+                ).is_unknown:
                     marker = pb.MarkerRequest(
                         producer_id=producer_id, serial=serial, committed=answer.is_committed
                     )
-                    await self._calls.call(to, markers.METHOD, marker, pb.MarkerResponse)
+                    await self._calls.call(to, markers.MARKER_METHOD, marker, pb.MarkerResponse)
 
-    async def _admit(self, partition: Partition, request: AppendRequest) -> None:
+    async def _admit(self, partition: LocalPartition, request: AppendRequest) -> None:
         producer = Producer(request.producer_id, request.epoch)
-        await self._writes.admit(partition, Writer(request.transactional_id, producer, True))
+        await self._writes.admit(
+            partition, TransactionWriter(request.transactional_id, producer, True)
+        )
 
-    async def _serve_begin(self, at: Partition, request: pb.BeginRequest) -> pb.Producer:
-        producer = await self._coordinator(at).take_over(
+    async def _serve_begin(self, at: LocalPartition, request: pb.BeginRequest) -> pb.Producer:
+        producer = await self._local_coordinator(at).take_over(
             request.transactional_id, request.timeout_ms
         )
         return pb.Producer(producer_id=producer.producer_id, epoch=producer.epoch)
 
-    async def _serve_commit(self, at: Partition, writer: pb.Writer) -> pb.Producer:
-        producer = await self._coordinator(at).end(
-            writer.transactional_id, _instance(writer), commit=True, new_epoch=True
+    async def _serve_commit(self, at: LocalPartition, writer: pb.Writer) -> pb.Producer:
+        producer = await self._local_coordinator(at).end_transaction(
+            writer.transactional_id, _producer_of(writer), commit=True, new_epoch=True
         )
         return pb.Producer(producer_id=producer.producer_id, epoch=producer.epoch)
 
 
-def _instance(writer: pb.Writer) -> Producer:
+def _producer_of(writer: pb.Writer) -> Producer:
     return Producer(writer.producer.producer_id, writer.producer.epoch)

@@ -21,14 +21,14 @@ from replication.ports import Clock, Random
 from replication.tasks import TaskOwner
 from streamlog.cluster.cluster import Cluster
 from streamlog.cluster.metadata.state import Topic
-from streamlog.messaging.catalog.router import delay_ms
-from streamlog.messaging.waiting import is_temporary, retrying
+from streamlog.messaging.catalog.router import requested_delay_ms
+from streamlog.messaging.waiting import is_temporary_error, retrying
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.envelope import Envelope
 from streamlog.model.partitioning import default_partitioner
 from streamlog.partitions.append import Appender
-from streamlog.partitions.keys import missing_key
-from streamlog.queues.queues import Queues
+from streamlog.partitions.keys import missing_key_error
+from streamlog.queues.queues import QueueSubsystem
 from streamlog.queues.topics import require_topics
 from streamlog.queues.v1.leader_service_pb2 import AppendRequest
 from streamlog.serving.budget import ByteBudget
@@ -54,7 +54,7 @@ STARTS_PER_TURN: Final = 64
 Refusals = Mapping[int, StreamlogError]
 """The reason for each record that was not stored, by its index."""
 SizedT = TypeVar("SizedT", bound=Sized)
-_PASSING: Final = (Reason.UNKNOWN_TOPIC, Reason.RESTORE_IN_PROGRESS, Reason.SCHEDULE_FULL)
+_TRANSIENT_REASONS: Final = (Reason.UNKNOWN_TOPIC, Reason.RESTORE_IN_PROGRESS, Reason.SCHEDULE_FULL)
 
 
 class BatchStamp(NamedTuple):
@@ -68,14 +68,15 @@ class BatchStamp(NamedTuple):
     partition_count: int
 
 
-def may_pass(refusal: StreamlogError) -> bool:
+def is_transient_refusal(refusal: StreamlogError) -> bool:
     """Return whether a destination that has refused a message may accept it later."""
-    return bool(refusal.retry_after_ms) or refusal.reason in _PASSING
+    return bool(refusal.retry_after_ms) or refusal.reason in _TRANSIENT_REASONS
 
 
-def batches_of(records: Sequence[SizedT]) -> list[tuple[int, Sequence[SizedT]]]:
+def split_into_batches(records: Sequence[SizedT]) -> list[tuple[int, Sequence[SizedT]]]:
     """Divide records into batches, and return each with the index of its first record."""
-    starts, room = list[int](), 0
+    starts = list[int]()
+    room = 0
     for index, each in enumerate(records):
         if room <= 0 or index - starts[-1] == BATCH_RECORDS:
             starts.append(index)
@@ -84,7 +85,9 @@ def batches_of(records: Sequence[SizedT]) -> list[tuple[int, Sequence[SizedT]]]:
     return [(first, records[first:end]) for first, end in pairwise([*starts, len(records)])]
 
 
-def append_request(writer: Writer, sequence: int, records: Sequence[Record]) -> AppendRequest:
+def transactional_append_request(
+    writer: Writer, sequence: int, records: Sequence[Record]
+) -> AppendRequest:
     """Return the request that adds a batch to a transaction."""
     return AppendRequest(
         transactional_id=writer.transactional_id,
@@ -95,21 +98,23 @@ def append_request(writer: Writer, sequence: int, records: Sequence[Record]) -> 
     )
 
 
-class Whole(list[bytes]):
+class AtomicBatch(list[bytes]):
     """A list of records of which a queue stores either all or none."""
 
 
-class Epochs:
+class ProducerEpochs:
     """Issues the producer id and the rising epochs of one node's batches."""
 
     def __init__(self, cluster: Cluster) -> None:
-        self.cluster, self._renewal = cluster, asyncio.Lock()
-        self._producer_id, self._epoch = 0, SEQUENCE_MAX
+        self.cluster = cluster
+        self._renewal_lock = asyncio.Lock()
+        self._producer_id = 0
+        self._epoch = SEQUENCE_MAX
 
-    async def next(self) -> tuple[int, int]:
+    async def allocate(self) -> tuple[int, int]:
         """Return a producer id and an epoch that no batch has had."""
         if self._epoch >= SEQUENCE_MAX:
-            async with self._renewal:
+            async with self._renewal_lock:
                 if self._epoch >= SEQUENCE_MAX:
                     self._producer_id = await retrying(self.cluster.allocate_producer_id, None)
                     self._epoch = 0
@@ -117,48 +122,49 @@ class Epochs:
         return self._producer_id, self._epoch
 
 
-class Starter:
+class WriterStartLimiter:
     """Lets only STARTS_PER_TURN idle writers begin to send in one turn of the event loop."""
 
     def __init__(self, tasks: TaskOwner) -> None:
-        self._tasks, self._starting = tasks, 0
+        self._tasks = tasks
+        self._starting = 0
         self._waiting: deque[Callable[[], Coroutine[Any, Any, None]]] = deque()
 
     def start(self, send: Callable[[], Coroutine[Any, Any, None]]) -> None:
-        """Run a coroutine function, which must begin by calling `started`."""
+        """Run a coroutine function, which must begin by calling `on_started`."""
         if self._starting < STARTS_PER_TURN:
             self._starting += 1
             self._tasks.start(send(), "store messages")
         else:
             self._waiting.append(send)
 
-    def started(self) -> None:
+    def on_started(self) -> None:
         """Report that a writer has begun, which lets a waiting one begin in the next turn."""
         self._starting -= 1
         if self._waiting:
             self.start(self._waiting.popleft())
 
 
-class Sending(NamedTuple):
+class WriterResources(NamedTuple):
     """The task owner, memory budget and start limiter that all writers of a node share."""
 
     tasks: TaskOwner
     memory: ByteBudget
-    starter: Starter
+    start_limiter: WriterStartLimiter
 
 
-class Outlet(ABC, Generic[SizedT]):
+class BatchWriter(ABC, Generic[SizedT]):
     """The base class of a writer, which sends one node's messages to one destination in batches.
 
     The records are serialized, except in the writer of a Redis stream.
     """
 
-    def __init__(self, sending: Sending) -> None:
-        (self._tasks, self._memory, self._starter), self._is_sending = sending, False
-        self._parcels: list[tuple[Sequence[SizedT], Callable[[Refusals], None]]] = []
-        self._joined: list[int] = []
-        """The indexes before which the batch in flight must not be split, because of a `Whole`."""
-        self.stored_behind = 0
+    def __init__(self, sending: WriterResources) -> None:
+        (self._tasks, self._memory, self._start_limiter), self._is_sending = sending, False
+        self._waiting_batches: list[tuple[Sequence[SizedT], Callable[[Refusals], None]]] = []
+        self._unsplittable_at: list[int] = []
+        """The indexes before which the batch in flight must not be split, because of a `AtomicBatch`."""
+        self.stored_after_callback = 0
         """During a call of `done`, how many later records of the same batch the queue has stored."""
 
     @property
@@ -168,12 +174,12 @@ class Outlet(ABC, Generic[SizedT]):
 
     def put(self, records: Sequence[SizedT], done: Callable[[Refusals], None]) -> None:
         """Store records after all earlier ones, and then call `done` with any refusals."""
-        self._parcels.append((records, done))
+        self._waiting_batches.append((records, done))
         if not self._is_sending:
             self._is_sending = True
-            self._starter.start(self._send)
+            self._start_limiter.start(self._send_batches)
 
-    async def store_once(self, records: list[SizedT], stamp: BatchStamp | None) -> Refusals:
+    async def store_stamped(self, records: list[SizedT], stamp: BatchStamp | None) -> Refusals:
         """Store a batch that another node may repeat with the same stamp.
 
         This default is for a destination that cannot recognize the repetition.
@@ -184,106 +190,120 @@ class Outlet(ABC, Generic[SizedT]):
         return await answers.get()
 
     @abstractmethod
-    async def _store(self, records: list[SizedT]) -> Refusals:
+    async def _store_batch(self, records: list[SizedT]) -> Refusals:
         """Store a batch, or raise the StreamlogError that applies to all its records."""
 
-    async def _send(self) -> None:
-        self._starter.started()
-        while self._parcels:
-            batch, waiting, size_bytes = list[SizedT](), [], 0
-            self._joined = []
-            for records, done in self._parcels:
+    async def _send_batches(self) -> None:
+        self._start_limiter.on_started()
+        while self._waiting_batches:
+            batch = list[SizedT]()
+            waiting = []
+            size_bytes = 0
+            self._unsplittable_at = []
+            for records, done in self._waiting_batches:
                 if len(batch) >= BATCH_RECORDS or size_bytes >= BATCH_BYTES:
                     break
                 indexes = range(len(batch), len(batch) + len(records))
                 waiting.append((indexes, done))
-                if isinstance(records, Whole):
-                    self._joined += indexes[1:]
+                if isinstance(records, AtomicBatch):
+                    self._unsplittable_at += indexes[1:]
                 batch += records
                 size_bytes += sum(map(len, records))
-            del self._parcels[: len(waiting)]
+            del self._waiting_batches[: len(waiting)]
             if is_large := size_bytes > SMALL_BATCH_BYTES:
                 await self._memory.take(size_bytes)
             try:
-                refusals = await self._store(batch)
+                refusals = await self._store_batch(batch)
             except StreamlogError as error:
                 refusals = dict.fromkeys(range(len(batch)), error)
             if is_large:
-                self._memory.give(size_bytes)
+                self._memory.give_back(size_bytes)
             for places, done in waiting:
-                self.stored_behind = max(0, len(batch) - len(refusals) - places.stop)
+                self.stored_after_callback = max(0, len(batch) - len(refusals) - places.stop)
                 done(refusals and {i - places.start: refusals[i] for i in places if i in refusals})
         self._is_sending = False
 
 
-class TopicOutlet(Outlet[bytes]):
+class TopicBatchWriter(BatchWriter[bytes]):
     """Appends messages to a topic, whose partitions are chosen by key as a producer would."""
 
     def __init__(
         self,
         name: str,
-        sending: Sending,
-        queues: Queues,
+        sending: WriterResources,
+        queues: QueueSubsystem,
         appender: Appender,
-        epochs: Epochs,
+        epochs: ProducerEpochs,
         clock: Clock,
     ) -> None:
         super().__init__(sending)
-        self._name, self._access, self._appender = name, queues.topic_access, appender
-        self._epochs, self._clock, self._batches = epochs, clock, 0
+        self._name = name
+        self._topic_access = queues.topic_access
+        self._appender = appender
+        self._epochs = epochs
+        self._clock = clock
+        self._batch_count = 0
 
     async def partition_count(self) -> int:
         """Return the topic's number of partitions for a `BatchStamp`, or 1 if it does not exist."""
         with suppress(StreamlogError):
-            return len((await self._topic()).partitions)
+            return len((await self._require_topic()).partitions)
         return 1
 
-    async def store_once(self, records: list[bytes], stamp: BatchStamp | None) -> Refusals:
+    async def store_stamped(self, records: list[bytes], stamp: BatchStamp | None) -> Refusals:
         try:
-            return await self._store(records, stamp)
+            return await self._store_batch(records, stamp)
         except StreamlogError as error:
             return dict.fromkeys(range(len(records)), error)
 
-    async def _topic(self) -> Topic:
-        await require_topics(self._access.view, [self._name])
-        topic = self._access.view.topic(self._name)
+    async def _require_topic(self) -> Topic:
+        await require_topics(self._topic_access.view, [self._name])
+        topic = self._topic_access.view.topic(self._name)
         assert topic is not None
         return topic
 
-    async def _store(self, records: list[bytes], stamp: BatchStamp | None = None) -> Refusals:
-        topic = await self._topic()
-        producer_id, epoch, count = stamp or (*await self._epochs.next(), len(topic.partitions))
+    async def _store_batch(self, records: list[bytes], stamp: BatchStamp | None = None) -> Refusals:
+        topic = await self._require_topic()
+        producer_id, epoch, count = stamp or (*await self._epochs.allocate(), len(topic.partitions))
         if count > len(topic.partitions):  # This node's metadata lags, or the topic was recreated.
             topic = (
                 await retrying(self._epochs.cluster.operations.current_metadata, None)
             ).topics.get(topic.topic_id, topic)
             count = min(count, len(topic.partitions))
         parsed = list(map(Record.FromString, records))
-        self._batches += 1
-        by_partition, refusals = await self._sorted(topic, parsed, count, epoch if stamp else 0)
+        self._batch_count += 1
+        by_partition, refusals = await self._assign_partitions(
+            topic, parsed, count, epoch if stamp else 0
+        )
 
         async def append(number: int) -> None:
             batch = {"records": [parsed[index] for index in by_partition[number]]}
             try:
                 request = AppendRequest(producer_id=producer_id, epoch=epoch, records=batch)
-                await self._append(topic, number, request)
+                await self._append_until_done(topic, number, request)
             except StreamlogError as error:
                 refusals.update(dict.fromkeys(by_partition[number], error))
 
         await asyncio.gather(*map(append, by_partition))
         return refusals
 
-    async def store_in(self, writer: Writer, records: Sequence[bytes]) -> None:
+    async def store_in_transaction(self, writer: Writer, records: Sequence[bytes]) -> None:
         """Add records to a transaction. Raises the first refusal."""
-        topic, sent = await self._topic(), Counter[int]()
-        for _, batch in batches_of(records):
-            parsed, turn = list(map(Record.FromString, batch)), writer.producer.epoch + 1
-            by_partition, refusals = await self._sorted(topic, parsed, len(topic.partitions), turn)
+        topic = await self._require_topic()
+        sent = Counter[int]()
+        for _, batch in split_into_batches(records):
+            parsed = list(map(Record.FromString, batch))
+            turn = writer.producer.epoch + 1
+            by_partition, refusals = await self._assign_partitions(
+                topic, parsed, len(topic.partitions), turn
+            )
             if refusals:
                 raise refusals[min(refusals)]
             appends = [
-                self._append(
-                    topic, n, append_request(writer, sent[n], [parsed[i] for i in indexes])
+                self._append_until_done(
+                    topic,
+                    n,
+                    transactional_append_request(writer, sent[n], [parsed[i] for i in indexes]),
                 )
                 for n, indexes in by_partition.items()
             ]
@@ -291,7 +311,7 @@ class TopicOutlet(Outlet[bytes]):
             for failure in filter(None, await asyncio.gather(*appends, return_exceptions=True)):
                 raise failure
 
-    async def _sorted(
+    async def _assign_partitions(
         self, topic: Topic, records: list[Record], partition_count: int, turn: int
     ) -> tuple[dict[int, list[int]], dict[int, StreamlogError]]:
         """Return the indexes of each partition's records, and the refusals of the invalid records.
@@ -300,12 +320,13 @@ class TopicOutlet(Outlet[bytes]):
         """
 
         async def validate() -> dict[int, StreamlogError]:
-            found = await self._appender.schemas.refusals(topic, records, "the message")
-            for error in filter(is_temporary, found.values()):
+            found = await self._appender.schemas.find_invalid_records(topic, records, "the message")
+            for error in filter(is_temporary_error, found.values()):
                 raise error
             return found
 
-        config, by_partition = topic.config, dict[int, list[int]]()
+        config = topic.config
+        by_partition = dict[int, list[int]]()
         refusals = await retrying(validate, None) if config.validates_schemas else {}
         now_ms = self._clock.wall_ms()
         for index, record in enumerate(records):
@@ -314,40 +335,48 @@ class TopicOutlet(Outlet[bytes]):
                     f"the message has {size:,} bytes, which exceeds max.batch.bytes of {topic.name}"
                 )
                 refusals[index] = StreamlogError(Reason.BATCH_TOO_LARGE, why)
-            elif config.compacts and not record.key:
-                refusals[index] = missing_key(topic.name, "a message without a routing key")
+            elif config.is_compacted and not record.key:
+                refusals[index] = missing_key_error(topic.name, "a message without a routing key")
             elif index not in refusals:
                 record.timestamp_delta_ms = now_ms
-                choice = default_partitioner(record.key) if record.key else turn or self._batches
+                choice = (
+                    default_partitioner(record.key) if record.key else turn or self._batch_count
+                )
                 by_partition.setdefault(choice % partition_count, []).append(index)
         return by_partition, refusals
 
-    async def _append(self, topic: Topic, number: int, request: AppendRequest) -> None:
+    async def _append_until_done(self, topic: Topic, number: int, request: AppendRequest) -> None:
         async def attempt() -> None:
-            if self._access.is_deleted(topic.topic_id):
+            if self._topic_access.is_deleted(topic.topic_id):
                 raise StreamlogError(Reason.UNKNOWN_TOPIC, f"topic {topic.name} was deleted")
-            await self._access.send((topic.topic_id, number), deepcopy(request))
+            await self._topic_access.send_append((topic.topic_id, number), deepcopy(request))
 
         await retrying(attempt, None)
 
 
-class DelayOutlet(Outlet[bytes]):
+class DelayWriter(BatchWriter[bytes]):
     """Schedules messages into the topic of the queue that feeds a delayed exchange.
 
     A record's id, if it has one, is the id by which it can be cancelled.
     """
 
-    def __init__(self, topic: str, sending: Sending, queues: Queues, random: Random) -> None:
+    def __init__(
+        self, topic: str, sending: WriterResources, queues: QueueSubsystem, random: Random
+    ) -> None:
         super().__init__(sending)
-        self._topic, self._schedule, self._random = topic, queues.schedule_service.schedule, random
+        self._topic = topic
+        self._schedule = queues.schedule_service.schedule
+        self._random = random
 
-    async def _store(self, records: list[bytes]) -> Refusals:
+    async def _store_batch(self, records: list[bytes]) -> Refusals:
         refusals: dict[int, StreamlogError] = {}
 
         async def schedule(index: int) -> None:
             record = Record.FromString(records[index])
-            message = Envelope.of(record)
-            wait_ms = message.properties.get("delay_ms") or delay_ms(message.headers or {})
+            message = Envelope.from_record(record)
+            wait_ms = message.properties.get("delay_ms") or requested_delay_ms(
+                message.headers or {}
+            )
             request = ScheduleRequest(
                 topic=self._topic,
                 id=record.record_id.decode() or f"{self._random.getrandbits(96):x}",

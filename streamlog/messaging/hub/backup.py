@@ -18,23 +18,31 @@ from collections.abc import Iterator, Sequence
 from copy import deepcopy
 from typing import Final, NamedTuple
 
-from streamlog.messaging.catalog.state import Stored
-from streamlog.messaging.hub.directory import CENTRAL, Directory
+from streamlog.messaging.catalog.state import CatalogState
+from streamlog.messaging.hub.directory import CENTRAL_HUB, HubDirectory
 from streamlog.messaging.hub.leader import Hub
-from streamlog.messaging.hub.rows import Copy, Group, Message, Retained, Session, Subscription, Work
-from streamlog.messaging.hub.sessions import NEVER, Sessions
+from streamlog.messaging.hub.rows import (
+    HubMessage,
+    HubRetainedMessage,
+    HubSession,
+    HubSubscription,
+    HubWork,
+    MailboxCopy,
+    SharedSubscription,
+)
+from streamlog.messaging.hub.sessions import NEVER_EXPIRES, HubState
 from streamlog.messaging.v1.rows_pb2 import Row, SessionRow
 from streamlog.messaging.v1.saved_pb2 import SavedCopy, SavedPiece
 from streamlog.messaging.waiting import retrying
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.mqtt_topics import filter_of_pattern, pattern_of_filter
-from streamlog.partitions.leader_calls import unavailable
+from streamlog.partitions.leader_calls import leader_unavailable_error
 from streamlog.serving.error_mapping import parse
 from streamlog.v1.record_pb2 import Record
 
 COPIES_PER_PIECE: Final = 10_000
 """The most copies in one piece of a backup. A message with more is saved in several pieces."""
-RESTORED_KEY: Final = 1 << 62
+RESTORED_GUEST_KEY: Final = 1 << 62
 """The guest key of restored sessions. No hub issues it."""
 
 
@@ -51,7 +59,7 @@ _Mailboxes = dict[int, _SavedMailbox]
 # Saving.
 
 
-def saved_pieces(stored: Stored) -> Iterator[SavedPiece | None]:
+def backup_pieces(stored: CatalogState) -> Iterator[SavedPiece | None]:
     """Yield the pieces of a backup, and None for each small step between them."""
     roots: dict[str | None, dict[int, bytes]] = defaultdict(dict)
     children: dict[int, list[bytes]] = defaultdict(list)
@@ -65,7 +73,7 @@ def saved_pieces(stored: Stored) -> Iterator[SavedPiece | None]:
             yield None
     mailboxes: _Mailboxes = {}
     hub = max(
-        [Row.FromString(each).spread.hub for each in roots["spread"].values()], default=CENTRAL
+        [Row.FromString(each).spread.hub for each in roots["spread"].values()], default=CENTRAL_HUB
     )
     for number, data in roots["group"].items():
         group = Row.FromString(data).group
@@ -74,7 +82,7 @@ def saved_pieces(stored: Stored) -> Iterator[SavedPiece | None]:
     for number, data in roots["session"].items():
         if (session := Row.FromString(data).session).expiry_s:
             if hub or not session.guest_key:
-                mailboxes[number] = _SavedMailbox(_name_of(session), is_shared=False)
+                mailboxes[number] = _SavedMailbox(_session_name(session), is_shared=False)
             kept = ("vhost", "user", "client_id", "roles", "expiry_s", "guest_key")
             yield SavedPiece(
                 hub=hub,
@@ -90,10 +98,10 @@ def saved_pieces(stored: Stored) -> Iterator[SavedPiece | None]:
                 yield SavedPiece(chunk=chunk, number=number, copies=[copy], hub=hub)
             continue
         piece = SavedPiece(message=Row.FromString(roots["message"][number]).message, number=number)
-        yield from _with_holders(piece, children[number], mailboxes)
+        yield from _pieces_of_message(piece, children[number], mailboxes)
 
 
-def _with_holders(
+def _pieces_of_message(
     piece: SavedPiece, holders: list[bytes], mailboxes: _Mailboxes
 ) -> Iterator[SavedPiece | None]:
     for row in map(Row.FromString, holders):
@@ -109,57 +117,61 @@ def _with_holders(
             saved = piece.copies.add(
                 mailbox=to.name, is_shared=to.is_shared, identifiers=copy.identifiers
             )
-            saved.qos, saved.retain = copy.qos, copy.retain
+            saved.qos = copy.qos
+            saved.retain = copy.retain
         yield None
     yield piece if piece.copies or piece.HasField("retained") else None
 
 
-def _name_of(session: SessionRow) -> tuple[str, str, str]:
+def _session_name(session: SessionRow) -> tuple[str, str, str]:
     return session.vhost, session.user, session.client_id
 
 
 # Restoring.
 
 
-def merged(pieces: Sequence[SavedPiece]) -> list[SavedPiece]:
+def merge_hub_pieces(pieces: Sequence[SavedPiece]) -> list[SavedPiece]:
     """Merge the backup pieces of all hubs, with sessions first and guests joined to their sessions.
 
     A session keeps its guest key if its guest is missing.
     """
     sessions = [each for each in pieces if each.HasField("session")]
-    guests = {_name_of(e.session): e for e in sessions if e.session.guest_key and not e.hub}
+    guests = {_session_name(e.session): e for e in sessions if e.session.guest_key and not e.hub}
     sessions = [deepcopy(each) for each in sessions if each.hub or not each.session.guest_key]
     for each in sessions:
-        guest = guests.get(_name_of(each.session))
+        guest = guests.get(_session_name(each.session))
         if guest and guest.session.guest_key == each.session.guest_key:
             each.subscriptions.extend(guest.subscriptions)
             each.session.guest_key = 0
     return [*sessions, *(each for each in pieces if not each.HasField("session"))]
 
 
-def divided(pieces: Sequence[SavedPiece], directory: Directory) -> dict[int, list[SavedPiece]]:
+def divide_among_hubs(
+    pieces: Sequence[SavedPiece], directory: HubDirectory
+) -> dict[int, list[SavedPiece]]:
     """Divide merged pieces among the hubs, with the central hub last. Raises INVALID_REQUEST."""
     shares: dict[int, list[SavedPiece]] = defaultdict(list)
 
     def hub_for(copy: SavedCopy) -> int:
-        return CENTRAL if copy.is_shared else directory.home_of(*copy.mailbox)
+        return CENTRAL_HUB if copy.is_shared else directory.home_hub_of(*copy.mailbox)
 
     for piece in pieces:
         for part in (piece, *piece.backlog):
-            _check(part)
+            _check_piece(part)
         if piece.HasField("session"):
-            home, session = directory.home_of(*_name_of(piece.session)), deepcopy(piece.session)
+            home = directory.home_hub_of(*_session_name(piece.session))
+            session = deepcopy(piece.session)
             shared = [each for each in piece.subscriptions if home and each.group]
             own = [each for each in piece.subscriptions if not (home and each.group)]
-            session.guest_key = RESTORED_KEY if shared else 0
+            session.guest_key = RESTORED_GUEST_KEY if shared else 0
             shares[home].append(SavedPiece(session=session, subscriptions=own))
             if shared:
-                session.expiry_s = NEVER
-                shares[CENTRAL].append(SavedPiece(session=session, subscriptions=shared))
+                session.expiry_s = NEVER_EXPIRES
+                shares[CENTRAL_HUB].append(SavedPiece(session=session, subscriptions=shared))
             continue
         hubs = set(map(hub_for, piece.copies))
         if piece.HasField("retained"):
-            hubs.add(CENTRAL)
+            hubs.add(CENTRAL_HUB)
         for hub in sorted(hubs):
             shares[hub].append(share := deepcopy(piece))
             del share.copies[:]
@@ -173,9 +185,9 @@ async def restore_pieces(hub: Hub, pieces: Sequence[SavedPiece]) -> None:
     """Restore pieces at a hub, and wait until they are committed and their subscriptions are routed."""
     for each in pieces:  # An older node has not checked them.
         for part in (each, *each.backlog):
-            _check(part)
-    await hub.spill.keep_up()
-    if refusal := await hub.do(_restore(hub.state, pieces), confirms=True):
+            _check_piece(part)
+    await hub.spill.apply_back_pressure()
+    if refusal := await hub.run_in_round(_restore_in_round(hub.state, pieces), confirms=True):
         raise refusal
     routes = hub.state.subscriptions.routes
     missing = {
@@ -190,7 +202,7 @@ async def restore_pieces(hub: Hub, pieces: Sequence[SavedPiece]) -> None:
     await retrying(require_routes)
 
 
-def _check(piece: SavedPiece) -> None:
+def _check_piece(piece: SavedPiece) -> None:
     """Refuse a piece on which the hub's work would fail, because that would stop its node."""
     parse(Record, piece.message.record)
     keys = {(pattern_of_filter(filter_of_pattern(e.pattern)), e.group) for e in piece.subscriptions}
@@ -205,79 +217,100 @@ def _check(piece: SavedPiece) -> None:
         raise StreamlogError(Reason.INVALID_REQUEST, "a saved MQTT session or message is invalid")
 
 
-def _restore(state: Sessions, pieces: Sequence[SavedPiece]) -> Work[StreamlogError | None]:
+def _restore_in_round(
+    state: HubState, pieces: Sequence[SavedPiece]
+) -> HubWork[StreamlogError | None]:
     try:
         for each in pieces:
-            yield from (_add_session if each.HasField("session") else _add_message)(state, each)
+            yield from (_restore_session if each.HasField("session") else _restore_message)(
+                state, each
+            )
             yield
     except StreamlogError as refusal:
         return refusal
     return None
 
 
-def _add_session(state: Sessions, piece: SavedPiece) -> Work[None]:
-    saved, subscriptions = piece.session, state.subscriptions
-    vhost, user = saved.vhost, saved.user
+def _restore_session(state: HubState, piece: SavedPiece) -> HubWork[None]:
+    saved = piece.session
+    subscriptions = state.subscriptions
+    vhost = saved.vhost
+    user = saved.user
 
-    def add(row: Session | Group | Subscription) -> None:
+    def add(row: HubSession | SharedSubscription | HubSubscription) -> None:
         state.rows.save(row)
-        state.index(row)
+        state.register_row(row)
 
     if state.rows.hub or saved.guest_key:
-        state.rows.spread()
+        state.rows.mark_spread()
     elif state.rows.is_spread:
-        raise unavailable("the node has yet to hear that the sessions are spread")
+        raise leader_unavailable_error("the node has yet to hear that the sessions are spread")
     for each in piece.subscriptions:
-        subscriptions.routes.wanted.setdefault((vhost, each.pattern), user)
-    if state.named(saved):
+        subscriptions.routes.to_declare.setdefault((vhost, each.pattern), user)
+    if state.find_session(saved):
         return
-    if not (state.shares.fits(user) and subscriptions.shares.fits(user, len(piece.subscriptions))):
+    if not (
+        state.session_shares.may_take(user)
+        and subscriptions.shares.may_take(user, len(piece.subscriptions))
+    ):
         why = f"the cluster has no room for the saved MQTT session {saved.client_id!r}"
         raise StreamlogError(Reason.HUB_FULL, why)
-    session = Session(
+    session = HubSession(
         vhost, user, restored_to=1, client_id=saved.client_id, guest_key=saved.guest_key
     )
-    session.roles, session.expiry_s = tuple(saved.roles), saved.expiry_s
+    session.roles = tuple(saved.roles)
+    session.expiry_s = saved.expiry_s
     session.left_at_ms = state.rows.now_ms
     add(session)
     for each in piece.subscriptions:
-        if each.group and (vhost, each.pattern, each.group) not in subscriptions.groups:
-            add(Group(vhost, user, restored_to=1, name=each.group, pattern=each.pattern))
+        if each.group and (vhost, each.pattern, each.group) not in subscriptions.shared:
+            add(
+                SharedSubscription(
+                    vhost, user, restored_to=1, name=each.group, pattern=each.pattern
+                )
+            )
         options = each.qos, each.no_local, each.retain_as_published, each.identifier
-        add(Subscription(session, each.pattern, each.group, *options))
+        add(HubSubscription(session, each.pattern, each.group, *options))
         yield
 
 
-def _add_message(state: Sessions, piece: SavedPiece) -> Work[None]:
-    message, saved = Message(piece.message.record, piece.message.expires_at_ms), piece.retained
+def _restore_message(state: HubState, piece: SavedPiece) -> HubWork[None]:
+    message = HubMessage(piece.message.record, piece.message.expires_at_ms)
+    saved = piece.retained
     if 0 < message.expires_at_ms <= state.rows.now_ms:
         return
     if piece.HasField("retained") and state.retained.get(saved.vhost, saved.key) is None:
-        state.retained.put(Retained(saved.vhost, saved.key, saved.user, message, saved.qos))
+        state.retained.put(
+            HubRetainedMessage(saved.vhost, saved.key, saved.user, message, saved.qos)
+        )
     for each in piece.copies:
-        if (to := _mailbox(state, each)) and 0 < to.restored_to <= piece.number:
+        if (to := _find_mailbox(state, each)) and 0 < to.restored_to <= piece.number:
             copies = [
-                _copy(to, Message(e.message.record, e.message.expires_at_ms), e.copies[0])
+                _restored_copy(
+                    to, HubMessage(e.message.record, e.message.expires_at_ms), e.copies[0]
+                )
                 for e in piece.backlog
             ]
-            copies = copies if piece.HasField("chunk") else [_copy(to, message, each)]
+            copies = copies if piece.HasField("chunk") else [_restored_copy(to, message, each)]
             state.mailboxes.check_room(copies[:1], may_drop=False)
             to.restored_to = piece.number + 1
             state.rows.save(to)
             for copy in copies:
-                yield from state.mailboxes.keep(copy)
+                yield from state.mailboxes.store_and_send(copy)
                 yield
         yield
 
 
-def _copy(to: Session | Group, message: Message, saved: SavedCopy) -> Copy:
-    return Copy(to, message, saved.qos, saved.retain, tuple(saved.identifiers))
+def _restored_copy(
+    to: HubSession | SharedSubscription, message: HubMessage, saved: SavedCopy
+) -> MailboxCopy:
+    return MailboxCopy(to, message, saved.qos, saved.retain, tuple(saved.identifiers))
 
 
-def _mailbox(state: Sessions, copy: SavedCopy) -> Session | Group | None:
-    found: Session | Group | None
+def _find_mailbox(state: HubState, copy: SavedCopy) -> HubSession | SharedSubscription | None:
+    found: HubSession | SharedSubscription | None
     if copy.is_shared:
-        found = state.subscriptions.groups.get(tuple(copy.mailbox))
+        found = state.subscriptions.shared.get(tuple(copy.mailbox))
     else:
         vhost, user, client_id = copy.mailbox
         found = state.by_vhost.get(vhost, {}).get((user, client_id))

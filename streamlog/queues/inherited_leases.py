@@ -13,21 +13,21 @@ from typing import Final
 
 from replication.wakeup import Wakeup
 from streamlog.model.errors import StreamlogError
-from streamlog.queues.core.dispatcher import Dispatcher, Now
-from streamlog.queues.core.reservation import WINDOW_MS
+from streamlog.queues.core.dispatcher import ClockReading, QueueDispatcher
+from streamlog.queues.core.reservation import RESERVATION_WINDOW_MS
 from streamlog.queues.core.state import EARLY_LEASE
-from streamlog.queues.intake import Intake
-from streamlog.queues.receipts import Leased
+from streamlog.queues.intake import TopicIntake
+from streamlog.queues.receipts import LeasedRange
 
 RETRY_S: Final = 0.25
-LOOK_S: Final = 1.0
-DRIFT: Final = 1.1
+POLL_S: Final = 1.0
+CLOCK_DRIFT_FACTOR: Final = 1.1
 """The factor by which the former coordinator's clock may be slower than this one."""
 _NEVER_REPORTS: Final = (1 << 64) - 1
 """A placeholder id for a worker that has not reported in time. No stream is expected to have it."""
 
 
-class Inheritance:
+class InheritedLeases:
     """Resolves the early leases that one queue's former coordinator may have granted.
 
     It calls `on_change` when all of them are accounted for.
@@ -35,38 +35,41 @@ class Inheritance:
 
     def __init__(
         self,
-        dispatcher: Dispatcher,
-        intake: Intake,
-        now: Callable[[], Now],
+        dispatcher: QueueDispatcher,
+        intake: TopicIntake,
+        now: Callable[[], ClockReading],
         on_change: Callable[[], None],
     ) -> None:
-        self._queue, self._intake, self._now, self._on_change = dispatcher, intake, now, on_change
+        self._dispatcher = dispatcher
+        self._intake = intake
+        self._now = now
+        self._on_change = on_change
         self._reservation = dispatcher.reservation
         self.wake_worker: Callable[[], None] | None = None
         """A callback of the queue's `LocalWorker`, which is also called when the leases are resolved."""
         self._all_reported = Wakeup()
-        self._awaited = dict(self._reservation.unreported)
+        self._awaited = dict(self._reservation.unreported_consumers)
 
     @property
-    def is_open(self) -> bool:
+    def is_unresolved(self) -> bool:
         """Whether some of the former coordinator's leases may still be unknown."""
         return self._reservation.inherited_until_ms is not None
 
-    def report(self, consumer_id: int) -> None:
+    def on_worker_reported(self, consumer_id: int) -> None:
         """Record that the worker of a former stream has claimed all messages that it got there."""
-        self._reservation.unreported.pop(consumer_id, None)
+        self._reservation.unreported_consumers.pop(consumer_id, None)
         self.give_up_on(consumer_id)
 
     def give_up_on(self, consumer_id: int) -> None:
         """Stop waiting for a worker that will claim nothing more, but may have seen more messages."""
-        if consumer_id in self._reservation.unreported:
+        if consumer_id in self._reservation.unreported_consumers:
             # A later coordinator's worker has the same id, and its report must not erase the doubt.
-            self._reservation.unreported[_NEVER_REPORTS] = None
+            self._reservation.unreported_consumers[_NEVER_REPORTS] = None
         self._awaited.pop(consumer_id, None)
         if not self._awaited:
             self._all_reported.notify()
 
-    async def read_for(self, leases: Iterable[Leased]) -> None:
+    async def read_reserved_for(self, leases: Iterable[LeasedRange]) -> None:
         """Open the messages of these leases if they are reserved but unread. Raises StreamlogError.
 
         It reads no further, because a later record may belong to a transaction that waits for this.
@@ -74,23 +77,23 @@ class Inheritance:
         early = [ids for ids, lease in leases if lease == EARLY_LEASE]
 
         def has_unread() -> bool:
-            return any(self._reservation.has_unread(ids, self._queue.cursors) for ids in early)
+            return any(self._reservation.has_unread(ids, self._dispatcher.cursors) for ids in early)
 
         if has_unread():
             await self._intake.read_reserved(has_unread)
 
     async def run(self) -> None:
         """Wait for the reports or for the end of the leases, and release what nobody holds."""
-        await self._wait_for_reports(DRIFT * WINDOW_MS / 1_000)
+        await self._wait_for_reports(CLOCK_DRIFT_FACTOR * RESERVATION_WINDOW_MS / 1_000)
         while self._reservation.offsets:
             try:
                 await self._intake.read_reserved()
                 self._reservation.offsets.clear()
             except StreamlogError:
                 await asyncio.sleep(RETRY_S)
-        while self._awaited and self._queue.unclaimed():
-            await self._wait_for_reports(LOOK_S)
-        self._queue.end_inheritance(self._now())
+        while self._awaited and self._dispatcher.unclaimed_rows():
+            await self._wait_for_reports(POLL_S)
+        self._dispatcher.end_inheritance(self._now())
         self._on_change()
         if self.wake_worker:
             self.wake_worker()

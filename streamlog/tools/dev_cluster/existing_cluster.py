@@ -12,14 +12,14 @@ from pathlib import Path
 from typing import Final
 
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
-from streamlog.model.text import counted
-from streamlog.tools.reporting import Note
+from streamlog.model.text import format_count
+from streamlog.tools.reporting import NoteCallback
 
-IDENTITY: Final = "node.identity"
-OTHERWISE: Final = "use another directory for a new cluster"
+IDENTITY_FILE: Final = "node.identity"
+OTHER_DIRECTORY_HINT: Final = "use another directory for a new cluster"
 
 
-def nodes_to_start(directory: Path, requested: int | None, note: Note) -> int | None:
+def nodes_to_start(directory: Path, requested: int | None, note: NoteCallback) -> int | None:
     """Return `requested`, or else the size of the directory's cluster, or None if there is none.
 
     Raises CommandFailed if the cluster is running, if `requested` nodes are not a majority of its
@@ -27,24 +27,25 @@ def nodes_to_start(directory: Path, requested: int | None, note: Note) -> int | 
     """
     if directory.exists() and not directory.is_dir():
         raise CommandFailed(f"{directory} is a file, not a directory", EXIT_USAGE)
-    if (directory / IDENTITY).exists():
-        raise CommandFailed(_other_kind(directory), EXIT_USAGE)
+    if (directory / IDENTITY_FILE).exists():
+        raise CommandFailed(_single_node_directory_text(directory), EXIT_USAGE)
     nodes = sorted(
         int(number)
-        for path in directory.glob(f"node-*/{IDENTITY}")
+        for path in directory.glob(f"node-*/{IDENTITY_FILE}")
         if (number := path.parent.name.removeprefix("node-")).isdecimal()
     )
     if not nodes:
         return requested
     for node in nodes:
-        _refuse_running(directory, node)
-    count, newest = requested or nodes[-1], nodes[-1]
-    controllers = asyncio.run(_controllers(directory, nodes))
+        _refuse_if_running(directory, node)
+    count = requested or nodes[-1]
+    newest = nodes[-1]
+    controllers = asyncio.run(_initial_controllers(directory, nodes))
     if controllers and 2 * sum(node <= count for node in controllers) <= len(controllers):
         raise CommandFailed(
             f"{directory} holds a cluster of {len(nodes)} nodes, which needs a majority of nodes"
             f" {', '.join(map(str, controllers))}: leave --nodes out, or take --nodes {newest};"
-            f" {OTHERWISE}",
+            f" {OTHER_DIRECTORY_HINT}",
             EXIT_USAGE,
         )
     if count < newest:
@@ -52,30 +53,31 @@ def nodes_to_start(directory: Path, requested: int | None, note: Note) -> int | 
         note(f"the cluster has {len(nodes)} nodes; these will not start: {away}")
     elif count > newest:
         note(
-            f"the cluster had {counted(len(nodes), 'node')}, others join it; its topics stay"
+            f"the cluster had {format_count(len(nodes), 'node')}, others join it; its topics stay"
             " where they are ('streamlog cluster rebalance')"
         )
     return count
 
 
-def starts_secure(directory: Path, *, requested: bool) -> bool:
+def should_start_secure(directory: Path, *, requested: bool) -> bool:
     """Return whether to start a secured cluster. An existing cluster stays secured or unsecured.
 
     Raises CommandFailed if the user asked to secure an existing unsecured cluster.
     """
-    if not any(directory.glob(f"node-*/{IDENTITY}")):
+    if not any(directory.glob(f"node-*/{IDENTITY_FILE}")):
         return requested
     closed = (directory / "admin.password").exists() or any(directory.glob("node-*.audit"))
     if requested and not closed:
         raise CommandFailed(
-            f"{directory} holds an unsecured cluster: leave --secure out; {OTHERWISE}", EXIT_USAGE
+            f"{directory} holds an unsecured cluster: leave --secure out; {OTHER_DIRECTORY_HINT}",
+            EXIT_USAGE,
         )
     return closed
 
 
-def refuse_several(directory: Path) -> None:
+def refuse_cluster_directory(directory: Path) -> None:
     """Raise CommandFailed if a single node is about to start in a directory of `streamlog dev`."""
-    if any(directory.glob(f"node-1/{IDENTITY}")) and not (directory / IDENTITY).exists():
+    if any(directory.glob(f"node-1/{IDENTITY_FILE}")) and not (directory / IDENTITY_FILE).exists():
         raise CommandFailed(
             f"{directory} holds the nodes of a cluster: streamlog dev --data-dir"
             f" {shlex.quote(str(directory))}",
@@ -83,7 +85,7 @@ def refuse_several(directory: Path) -> None:
         )
 
 
-def _other_kind(directory: Path) -> str:
+def _single_node_directory_text(directory: Path) -> str:
     if directory.name.startswith("node-") and directory.with_suffix(".log").exists():
         return (
             f"{directory} is one node of a cluster: streamlog dev --data-dir"
@@ -91,15 +93,15 @@ def _other_kind(directory: Path) -> str:
         )
     return (
         f"{directory} is the data directory of a single node: streamlog server --data-dir"
-        f" {shlex.quote(str(directory))}; {OTHERWISE}"
+        f" {shlex.quote(str(directory))}; {OTHER_DIRECTORY_HINT}"
     )
 
 
-def _refuse_running(directory: Path, node: int) -> None:
-    from streamlog.tools.log_inspection.data_directory import held
+def _refuse_if_running(directory: Path, node: int) -> None:
+    from streamlog.tools.log_inspection.data_directory import lock_data_directory
 
     try:
-        with held(directory / f"node-{node}"):
+        with lock_data_directory(directory / f"node-{node}"):
             return
     except OSError as error:
         raise CommandFailed(
@@ -109,12 +111,12 @@ def _refuse_running(directory: Path, node: int) -> None:
     except CommandFailed as error:
         raise CommandFailed(
             f"a cluster runs in {directory} already (node {node}); stop it where it runs, with"
-            f" Ctrl-C, or use it; {OTHERWISE}",
+            f" Ctrl-C, or use it; {OTHER_DIRECTORY_HINT}",
             EXIT_USAGE,
         ) from error
 
 
-async def _controllers(directory: Path, nodes: list[int]) -> list[int]:
+async def _initial_controllers(directory: Path, nodes: list[int]) -> list[int]:
     """Return the cluster's initial controllers, according to the first node whose state is
     readable.
 

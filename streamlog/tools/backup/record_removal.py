@@ -11,7 +11,7 @@ from streamlog.backup.v1 import state_pb2
 from streamlog.backup.v1.manifest_pb2 import Manifest
 from streamlog.model.batch import iterate_frames, read_header
 from streamlog.storage.history.rewriter import Rewriter
-from streamlog.storage.history.sieve import CALL_BYTES, Rules
+from streamlog.storage.history.sieve import BYTES_PER_CALL, Rules
 from streamlog.storage.segments.orders import Erasure
 from streamlog.storage.segments.segment_file import SegmentIdentity
 
@@ -41,7 +41,9 @@ def erasures_for(
     return found
 
 
-def sieved(frames: bytes, start: int, end: int, erasures: Erasures = ()) -> tuple[bytes, int]:
+def remove_records(
+    frames: bytes, start: int, end: int, erasures: Erasures = ()
+) -> tuple[bytes, int]:
     """Remove erased records and records below `start`. Return the frames and the number removed.
 
     The given frames end at `end`. The returned ones begin exactly at `start`.
@@ -53,25 +55,28 @@ def sieved(frames: bytes, start: int, end: int, erasures: Erasures = ()) -> tupl
     joined = (
         (Offset(below), Erasure(salt, frozenset(each))) for (below, salt), each in digests.items()
     )
-    rules, first = Rules(Offset(start), erasures=tuple(joined)), read_header(frames)
+    rules = Rules(Offset(start), erasures=tuple(joined))
+    first = read_header(frames)
     if first.base_offset == start and (
-        not digests or all(rules.survives_to(each) for each in _portions(frames, start))
+        not digests
+        or all(rules.end_if_all_kept(each) for each in _split_for_cleaner(frames, start))
     ):
         return frames, 0
     identity = SegmentIdentity(
         cluster_id=0, topic_id=first.topic_id, partition=first.partition, group_id=GroupId(0)
     )
     rewriter = Rewriter(rules, identity, Offset(start), 0)
-    kept = b"".join(map(rewriter.feed, _portions(frames, start))) + rewriter.finish()
-    return kept, rewriter.removed
+    kept = b"".join(map(rewriter.feed, _split_for_cleaner(frames, start))) + rewriter.finish()
+    return kept, rewriter.removed_count
 
 
-def _portions(frames: bytes, start: int) -> Iterator[bytes]:
+def _split_for_cleaner(frames: bytes, start: int) -> Iterator[bytes]:
     """Divide the frames from `start` on into runs that the cleaner's functions handle in one call."""
-    cuts, size_bytes = [], CALL_BYTES
+    cuts = []
+    size_bytes = BYTES_PER_CALL
     for at, header in iterate_frames(frames):
         if header.end_offset > start:
-            if size_bytes >= CALL_BYTES:
+            if size_bytes >= BYTES_PER_CALL:
                 cuts.append(at)
                 size_bytes = 0
             size_bytes += header.uncompressed_bytes

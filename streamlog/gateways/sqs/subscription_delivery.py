@@ -1,0 +1,176 @@
+"""Delivers the messages of one subscription from its topic's log, with the permissions of its owner.
+
+Several gateways may do this at the same time without a lock. Each stores the copies in the order of
+the log, and a queue ignores a copy that it already has, so the queue gets them once and in order.
+
+Invariant: `position` passes a message only when its copy is stored, or no queue exists to take it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from dataclasses import replace
+from typing import Final
+
+from streamlog.client import AuthenticationFailed, ClientError
+from streamlog.gateways.log import GatewayLog
+from streamlog.gateways.sqs.keys import GatewayKeys
+from streamlog.gateways.sqs.notifications import SnsNotification, deliver_step, split_into_steps
+from streamlog.gateways.sqs.resources import SNS, AwsResource, LabelChanges
+from streamlog.gateways.sqs.store import CACHE_S, ResourceStore
+from streamlog.gateways.sqs.subscription_labels import PROOFS_MAX, SnsSubscription, subscriptions_of
+
+RETRY_S: Final = 1.0
+"""The pause after a failed delivery, during which new messages start no further attempt."""
+_TAKE_OWNERSHIP_HINT: Final = "Call Subscribe again to become its owner."
+
+
+class DeliveryBlocked(Exception):
+    """Deliveries are blocked, because this gateway has no login that may make them."""
+
+
+class SubscriptionDeliverer:
+    """Copies an SNS topic's messages to one subscription's queue, and tracks the position."""
+
+    def __init__(
+        self, keys: GatewayKeys, log: GatewayLog, topic: AwsResource, subscription: SnsSubscription
+    ) -> None:
+        self._keys = keys
+        self._log = log
+        self.topic = topic
+        self.subscription = subscription
+        self.position = self._target_offset = subscription.position
+        self.problem = ""
+        """Why the last attempt failed. It is empty after a success."""
+        self.save_denial = ""
+        """Why the owner may not store the position, or "". Deliveries stop, or they would repeat."""
+        self.is_running = self.is_late = False
+        self._retry_at_s = 0.0
+        self._proven_claim = ""
+        self._progress = asyncio.Event()
+
+    def update(self, topic: AwsResource, subscription: SnsSubscription) -> None:
+        """Adopt a description of the topic, unless a newer one is known."""
+        if topic.described_at_s >= self.topic.described_at_s:
+            self.topic = topic
+            self.subscription = subscription
+        self.position = max(self.position, subscription.position)
+
+    def request_delivery(self, end_offset: int) -> bool:
+        """Request delivery of all messages below an offset. On True, the caller must start `run`."""
+        self._target_offset = max(self._target_offset, end_offset)
+        if (
+            self.is_running
+            or self.position >= self._target_offset
+            or time.monotonic() < self._retry_at_s
+        ):
+            return False
+        self.is_running = True
+        return True
+
+    async def wait_until_delivered(self, end_offset: int) -> None:
+        """Wait until all messages below an offset are delivered, or the attempt has failed."""
+        while self.is_running and self.position < end_offset:
+            await self._progress.wait()
+
+    async def run(self) -> None:
+        """Deliver messages until the requested offset is reached or something fails."""
+        try:
+            while self.position < self._target_offset:
+                await self._deliver_next(await self.owner_store())
+            self.problem = ""
+            self.is_late = False
+        except (DeliveryBlocked, ClientError) as error:
+            if str(error) != self.problem:
+                self._warn("subscription_held", str(error))
+            self.problem, self._retry_at_s = str(error), time.monotonic() + RETRY_S
+        finally:
+            self.is_running = False
+            self._advance(self.position)
+
+    async def owner_store(self) -> ResourceStore:
+        """Return a store with the owner's permissions. Raises Held."""
+        subscription = self.subscription
+        keys = self._keys
+        owner = subscription.owner
+        claim = subscription.ownership_claim(self.topic)
+        if not (stores := await keys.stores_of_owner(owner)):
+            if not owner:
+                raise DeliveryBlocked(f"The subscription has no owner. {_TAKE_OWNERSHIP_HINT}")
+            raise DeliveryBlocked(
+                f"This gateway has no valid key of the owner, {owner}. If that user was deleted, call"
+                " Subscribe again as another user. Otherwise, add one of its keys to the keys file."
+            )
+        if owner and keys.verifies_signatures and claim != self._proven_claim:
+            proofs = {subscription.proof, *subscription.further_proofs}
+            if not any(each.sign(claim) in proofs for each in stores):
+                raise DeliveryBlocked(
+                    f"No key of {owner} at this gateway has signed the subscription. {_TAKE_OWNERSHIP_HINT}"
+                )
+            self._proven_claim = claim
+        return stores[-1]
+
+    async def unsaved_labels(self) -> LabelChanges:
+        """Return the labels that store the position and new proofs, or none if nothing changed.
+
+        The proofs are signed with the owner's newest keys. Call `owner_store` first, which checks that the
+        owner has signed the subscription before.
+        """
+        saved = self.subscription
+        proofs = saved.further_proofs
+        if saved.proof and (claim := saved.ownership_claim(self.topic)) == self._proven_claim:
+            newest = (await self._keys.stores_of_owner(saved.owner))[-PROOFS_MAX // 2 :]
+            own = [proof for each in newest if (proof := each.sign(claim)) != saved.proof]
+            if not {*own} <= {*proofs}:
+                proofs = tuple(dict.fromkeys((*own, *proofs)))[:PROOFS_MAX]
+        now = replace(saved, position=self.position, further_proofs=proofs)
+        return now.progress_label(self.topic) if now != saved or self.save_denial else {}
+
+    async def _deliver_next(self, store: ResourceStore) -> None:
+        if self.save_denial:
+            raise DeliveryBlocked(self.save_denial)
+        try:
+            async with store.delivery_slots:
+                if time.monotonic() - self.topic.described_at_s > CACHE_S:
+                    await self._reload_subscription(
+                        store
+                    )  # The owner may have changed, so log in again.
+                    if (
+                        self.position >= self._target_offset
+                        or await self.owner_store() is not store
+                    ):
+                        return
+                topic = self.topic
+                subscription = self.subscription
+                records, end_offset = await store.reader.read(
+                    topic, self.position, self._target_offset
+                )
+                found = (SnsNotification.from_record(topic, each) for each in records)
+                for step in split_into_steps([each for each in found if each.is_for(subscription)]):
+                    if dropped := await deliver_step(store, subscription, step):
+                        self._warn("messages_dropped", dropped)
+                    self._advance(step[-1].offset + 1)
+                self._advance(end_offset)
+        except AuthenticationFailed:
+            store.mark_login_refused()  # The key was revoked. The owner may have another one.
+            raise
+
+    async def _reload_subscription(self, store: ResourceStore) -> None:
+        """Reload the subscription, which other gateways may have changed, and stop if it is gone."""
+        topic = await store.find(SNS, self.topic.name, cached=True)
+        is_same = topic and topic.description.created_at_ms == self.topic.description.created_at_ms
+        if topic and is_same and (found := subscriptions_of(topic).get(self.subscription.id)):
+            self.update(topic, found)
+        else:
+            self._target_offset = self.position
+
+    def _advance(self, position: int) -> None:
+        self.position = max(self.position, position)
+        self._progress.set()
+        self._progress = asyncio.Event()
+
+    def _warn(self, event: str, reason: str) -> None:
+        subscription = self.subscription
+        where = {"topic": self.topic.name, "subscription": subscription.id}
+        self._log.warn(event, subscription.owner, **where, owner=subscription.owner, reason=reason)

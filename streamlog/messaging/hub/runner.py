@@ -1,0 +1,213 @@
+"""Starts a hub when this node begins to lead its partition, and gives it the node's services."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Coroutine, Sequence
+from functools import cache
+from typing import Any, Final
+
+from replication.ports import Clock, ComputeWorker
+from streamlog.cluster.cluster import Cluster
+from streamlog.messaging.catalog.leader import CatalogReplica, CatalogReplicas
+from streamlog.messaging.catalog.mirror import CatalogMirror
+from streamlog.messaging.catalog.topology import Topology
+from streamlog.messaging.destinations import DestinationWriters
+from streamlog.messaging.guard import BINDING_KEY, check_destination, check_owner, check_owner_key
+from streamlog.messaging.hub.hub_client import HubClients
+from streamlog.messaging.hub.leader import Hub
+from streamlog.messaging.hub.rows import (
+    HubRows,
+    HubSession,
+    HubSubscription,
+    Mailbox,
+    SharedSubscription,
+)
+from streamlog.messaging.hub.sessions import HubState
+from streamlog.messaging.hub.spill import MailboxLog
+from streamlog.messaging.hub.subscriptions import MailboxLimits
+from streamlog.messaging.v1 import hub_pb2 as pb
+from streamlog.messaging.writers import ProducerEpochs
+from streamlog.model.cluster_version import VERSION_WITH_MAILBOXES_ON_DISK
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.log_limit import LogRateLimiter
+from streamlog.model.messaging.entries import (
+    CatalogBinding,
+    CatalogEntry,
+    CatalogQueue,
+    CatalogVirtualHost,
+)
+from streamlog.model.settings.live import LiveSettings
+from streamlog.partitions.leader_calls import PartitionLeaderCalls, leader_unavailable_error
+from streamlog.partitions.partition import LocalPartition
+from streamlog.storage.disk_space import DiskSpace
+
+CACHED_DECISIONS_MAX: Final = 200_000
+IN_MEMORY_BYTES_MAX: Final = 32 << 20
+"""The limit of one mailbox in a cluster that cannot keep its messages on disk yet."""
+
+_LOG = logging.getLogger(__name__)
+
+
+class HubRunner:
+    """Runs the hubs whose partitions this node leads, and provides the node's services to them."""
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        replicas: Sequence[CatalogReplicas],
+        calls: PartitionLeaderCalls,
+        mirror: CatalogMirror,
+        destinations: DestinationWriters,
+        hub_clients: HubClients,
+        clock: Clock,
+        worker: ComputeWorker,
+        space: DiskSpace,
+        settings: LiveSettings,
+        log_of: Callable[[int], MailboxLog],
+    ) -> None:
+        self._settings = settings
+        self._mailbox_log_of = cache(log_of)
+        self._hub_clients = hub_clients
+        self._cluster = cluster
+        self._view = cluster.view
+        self._mirror = mirror
+        self._destinations = destinations
+        self._clock = clock
+        self._worker = worker
+        self._disk_space = space
+        self.directory = hub_clients.directory
+        self.hubs: dict[int, Hub] = {}
+        """The hubs that run on this node, by their numbers."""
+        self.background_tasks: list[Callable[[Hub], Coroutine[Any, Any, None]]] = []
+        """Additional tasks that are started for each hub, and run for as long as it does."""
+        self._permission_cache: dict[tuple[str, str, tuple[str, ...], str], bool] = {}
+        self._log_limit = LogRateLimiter(lambda: clock.monotonic_ms() / 1_000)
+        cluster.view.on_policy_changed(self._permission_cache.clear)
+        for each in replicas:
+            each.leader_tasks.append(self._run_hub)
+        mirror.watchers.append(self._on_catalog_change)
+        calls.register("TellHub", pb.TellRequest, lambda at, r: self.running_hub(at).apply_batch(r))
+        calls.register(
+            "ListenToHub",
+            pb.ListenRequest,
+            lambda at, r: self.running_hub(at).poll_notifications(r),
+        )
+        calls.register("ReadRetained", pb.ReadRetainedRequest, self._serve_read_retained)
+
+    def running_hub(self, at: LocalPartition) -> Hub:
+        """Return a partition's hub. Raises LEADER_NOT_AVAILABLE unless it runs on this node."""
+        if (hub := self.hubs.get(self.directory.hub_at(at))) is None:
+            raise leader_unavailable_error("the messaging hub is starting")
+        return hub
+
+    async def _serve_read_retained(
+        self, at: LocalPartition, request: pb.ReadRetainedRequest
+    ) -> pb.RetainedPage:
+        hub = self.running_hub(at)
+        return await hub.run_in_round(hub.state.retained.read_page(request), confirms=True)
+
+    async def _run_hub(self, replica: CatalogReplica) -> None:
+        """Load a hub's state and run the hub, for as long as this node leads its partition."""
+        mirror = self._mirror
+        stored = replica.state
+        number = replica.hub
+        parts = stored, replica.version_min, self._clock.wall_ms(), number
+        state = await self._worker.run(lambda: HubState(HubRows(*parts), self))
+        await mirror.changes.wait_until(
+            lambda: mirror.is_current and mirror.version >= stored.version
+        )
+        epochs = ProducerEpochs(self._cluster)  # The node's shared epochs would overtake the hub's.
+        ways = self._destinations, self._hub_clients, epochs
+        hub = self.hubs[number] = Hub(
+            state, replica, mirror, *ways, self._clock, self._mailbox_log_of(number), self
+        )
+        try:
+            await hub.run(self.background_tasks)
+        finally:
+            if self.hubs.get(number) is hub:
+                del self.hubs[number]
+
+    def _on_catalog_change(self, old: CatalogEntry | None, new: CatalogEntry | None) -> None:
+        if isinstance(old, CatalogVirtualHost) and new is None:
+            for hub in self.hubs.values():
+                if hub.state.send_queues:
+                    hub.deleted_vhosts[old.name] = None
+
+    # The services for the hub.
+
+    @property
+    def topology(self) -> Topology:
+        return self._mirror.topology
+
+    def may_receive(self, subscription: HubSubscription) -> bool:
+        if not (session := subscription.session).user:
+            return True
+        key = session.vhost, session.user, session.roles, subscription.pattern
+        if key not in self._permission_cache:
+            if len(self._permission_cache) >= CACHED_DECISIONS_MAX:
+                self._permission_cache.clear()
+            owned = CatalogQueue(session.vhost, "", owner=session.user, owner_roles=session.roles)
+            try:
+                check_owner(self._view, owned, "take from", BINDING_KEY, subscription.pattern)
+            except StreamlogError:
+                self._permission_cache[key] = False
+        return self._permission_cache.setdefault(key, True)
+
+    def check_disk(self, hub: int) -> None:
+        """Raise HUB_FULL if committing a message would need the reserve of a full disk.
+
+        A hub's log may use that reserve, so the write itself would not be refused.
+        """
+        if (
+            node := self._mirror.caller.node
+            if self._disk_space.is_full
+            else self._blocking_full_node(hub)
+        ):
+            why = f"the disk of node {node}, which keeps the sessions, is full"
+            raise StreamlogError(Reason.HUB_FULL, why, retry_after_ms=1_000)
+
+    def _blocking_full_node(self, hub: int) -> int:
+        """Return a replica's node whose disk is full, or 0 if a majority of the replicas has space."""
+        mirror = self._mirror
+        at = self.directory.known_partition_of(hub) if mirror.full_nodes else None
+        if not (partition := at and self._view.partition(*at)):
+            return 0
+        nodes = partition.node_ids  # This node has room, whatever it has last reported.
+        others = [each for each in nodes if each != mirror.caller.node]
+        if 2 * (1 + len(mirror.nodes_with_room.intersection(others))) > len(nodes):
+            return 0
+        return next((each for each in others if each in mirror.full_nodes), 0)
+
+    def check_may_publish(self, session: HubSession, key: str) -> None:
+        check_owner_key(self._view, session.vhost, session.user, session.roles, key)
+
+    def check_destination(self, to: CatalogBinding) -> None:
+        check_destination(self._view, to)
+
+    def on_refused(self, to: CatalogBinding, error: StreamlogError) -> None:
+        self._destinations.report_refusal(to, 1, error)
+
+    def mailbox_limits(self) -> MailboxLimits:
+        now = self._settings.current
+        has_disk = self._view.has_version(VERSION_WITH_MAILBOXES_ON_DISK)
+        size_bytes = now.mqtt_backlog_max_bytes
+        size_bytes = size_bytes if has_disk else min(size_bytes, IN_MEMORY_BYTES_MAX)
+        return MailboxLimits(size_bytes, now.mqtt_backlog_overflow == "refuse", has_disk)
+
+    def count_messages(self, outcome: str, messages: int) -> None:
+        self._destinations.counters[outcome] += messages
+
+    def on_messages_dropped(self, mailbox: Mailbox, count: int) -> None:
+        self.count_messages("dropped", count)
+        if self._log_limit.allows(mailbox.vhost, mailbox.user):
+            assert isinstance(mailbox, HubSession | SharedSubscription)
+            name = (
+                f"$share/{mailbox.name}"
+                if isinstance(mailbox, SharedSubscription)
+                else mailbox.client_id
+            )
+            _LOG.warning(
+                "subscriber_messages_dropped",
+                extra={"vhost": mailbox.vhost, "user": mailbox.user, "subscriber": name},
+            )

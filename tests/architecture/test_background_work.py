@@ -8,7 +8,7 @@ all of their exceptions, as long as no other code replaces its hooks.
 import ast
 
 from tests.architecture.test_purity import NODE_PACKAGES, ROOT, modules, name_of
-from tests.support.source import tree_of
+from tests.support.source import mentioning, tree_of
 
 SOURCES = [
     *modules((*NODE_PACKAGES, "streamlog/adapters")),
@@ -70,7 +70,7 @@ def unwatched_in(node, function="<module>"):
 def test_every_task_is_watched_or_listed_with_its_reason():
     found = {
         f"{name_of(path)}:{function}"
-        for path in SOURCES
+        for path in mentioning(SOURCES, *STARTS_A_TASK, *REPLACES_A_HOOK, "handles_defects")
         for function in unwatched_in(tree_of(path))
     }
     assert sorted(found - set(EXEMPT)) == [], "use start_background or a TaskOwner"

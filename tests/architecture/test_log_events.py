@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.source import tree_of
+from tests.support.source import mentioning, tree_of
 
 ROOT = Path(__file__).parents[2]
 PAGE = ROOT / "docs" / "reference" / "log-events.md"
@@ -54,7 +54,7 @@ def log_calls(tree: ast.AST) -> Iterator[tuple[str, ast.Call]]:
 def logged() -> dict[str, set[str]]:
     """Levels by event."""
     found: dict[str, set[str]] = {}
-    for path in SOURCES:
+    for path in mentioning(SOURCES, *(rf"\.{method}\(" for method in LEVELS)):
         for level, call in log_calls(tree_of(path)):
             event = call.args[0] if call.args else None
             if isinstance(event, ast.Constant):

@@ -14,7 +14,7 @@ from contract.pages.commands import leaves
 from streamlog import client
 from streamlog.cli.main import build
 from streamlog.client import sync
-from tests.support.source import nodes_of
+from tests.support.source import mentioning, nodes_of
 
 ROOT = Path(__file__).parents[2]
 PAGE = re.compile(
@@ -34,7 +34,7 @@ SHOWN = [
 def test_messages_name_no_file_of_the_repository() -> None:
     """Errors, log events, metrics, help of options: every text that is no docstring."""
     named = []
-    for path in SHOWN:
+    for path in mentioning(SHOWN, PAGE.pattern):
         docstrings = {id(node.value) for node in nodes_of(path) if isinstance(node, ast.Expr)}
         named += [
             f"{path.relative_to(ROOT)}:{node.lineno}: {node.value}"

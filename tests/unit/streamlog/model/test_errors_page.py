@@ -12,7 +12,7 @@ from contract.pages.errors import CODE_NAMES, render
 from streamlog.client.errors import from_wire
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.serving.error_mapping import to_proto
-from tests.support.source import tree_of
+from tests.support.source import mentioning, tree_of
 
 ROOT = Path(__file__).parents[4]
 PAGE = ROOT / "docs" / "reference" / "errors.md"
@@ -67,7 +67,7 @@ def test_the_page_is_what_the_table_says() -> None:
 
 def test_every_reason_in_the_code_is_in_the_table_and_the_other_way_round() -> None:
     """A name that the table lacks would fail only when it is raised; one nobody raises misleads."""
-    sources = [*NODE_SOURCES, *GROUP_SOURCES]
+    sources = mentioning([*NODE_SOURCES, *GROUP_SOURCES], r"Reason\.")
     used = {name for path in sources for name in reasons_named(tree_of(path))} - {
         "name",
         "info",

@@ -18,6 +18,7 @@ its queues, and over another link to the node of a consumer.
   for the delayed messages of STOMP and JMS.
 - `hub` keeps the sessions of MQTT clients, and delivers to them (ADR 67).
 - `live` delivers to the subscribers of Redis and NATS, which have no queues (ADR 70).
+- `lists` and `streams` implement Redis's lists and streams on queues and topics (ADR 71).
 - `flow` applies back pressure to a connection, and `waiting` has helpers for waiting and retrying.
 - `core` connects the parts on a node, and `messaging` runs them.
 - `v1` is the generated code of the stored and internal messages.

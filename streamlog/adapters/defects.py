@@ -27,7 +27,7 @@ _CONNECTION_HANDLER_FILES: Final = re.compile(
 
 
 class BackgroundDefect(Exception):
-    """An unexpected exception in a background task, callback or thread. `__cause__` holds it."""
+    """Wraps an unexpected exception from a background task, callback or thread as its `__cause__`."""
 
     def __init__(self, work: str, error: BaseException) -> None:
         super().__init__(f"a defect in {work}: {error!r}")
@@ -68,7 +68,10 @@ def _is_abandoned_handshake(context: dict[str, Any]) -> bool:
 
 
 def _failed_work_name(context: dict[str, Any]) -> str:
-    """Name the task or callback that an event loop error is about, or return "" for other errors."""
+    """Return the name of the task or callback that raised the exception in an event loop's error report.
+
+    Return "" if the report is about something else, such as a single connection.
+    """
     if DEFECT_IN in context:
         return f"the task {context[DEFECT_IN]!r}"
     # The other reports are about connections, and about results that nobody waited for any more.

@@ -34,7 +34,10 @@ _OLDEST_GENERATION: Final = 2
 
 
 class _FreezePolicy:
-    """A `gc.callbacks` hook that freezes old objects, and unfreezes them once the heap has doubled."""
+    """A `gc.callbacks` hook that exempts long-lived objects from garbage collection with `gc.freeze`.
+
+    It lets the collector visit them again once the heap has doubled.
+    """
 
     def __init__(self) -> None:
         self.count_replicas: Callable[[], int] = lambda: 0
@@ -59,13 +62,16 @@ class _FreezePolicy:
 
 
 def install_gc_policy() -> None:
-    """Install the collection policy. Call this once per process."""
+    """Tune Python's garbage collector for short pauses. Call this once per process."""
     gc.set_threshold(YOUNG_COLLECTION_THRESHOLD, 3, 3)
     gc.callbacks.append(_FreezePolicy())
 
 
 def set_replica_counter(count: Callable[[], int]) -> None:
-    """Tell the policy, if it is installed, how to count replicas. Any thread may call `count`."""
+    """Give the garbage collection hook, if it is installed, a function that counts the node's replicas.
+
+    The hook uses the count to allow for the memory of new replicas. It may call `count` on any thread.
+    """
     for each in gc.callbacks:
         if isinstance(each, _FreezePolicy):
             each.count_replicas = count

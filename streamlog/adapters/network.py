@@ -92,7 +92,7 @@ class NodeNetwork:
 
     @property
     def unreachable_port(self) -> int | None:
-        """The peer port if another node has recently reported it as unreachable, or else None."""
+        """This node's peer port if another node has recently failed to connect to it, or else None."""
         if self._unreachable_report is None:
             return None
         port, reported_s = self._unreachable_report
@@ -102,7 +102,10 @@ class NodeNetwork:
     async def listen(
         self, address: str, services: Sequence[Service], name: str = CLIENTS_LISTENER
     ) -> GrpcListener | NodeAndClientListener | TcpListener:
-        """Start the listener with this name. An OSError about the peer port names `peer.port`."""
+        """Start the configured listener called `name`. The main listener also opens the peer port.
+
+        If the peer port cannot be bound, the OSError's message mentions the setting `peer.port`.
+        """
         if name == CLIENTS_LISTENER:
             return await self._open_client_and_peer_ports(address, services)
         for each in self._config.listeners:
@@ -180,7 +183,7 @@ class NodeNetwork:
     async def _handle_peer_endpoint(
         self, bound: asyncio.Future[pb.PeerEndpointResponse], _: IncomingCall, request: bytes
     ) -> bytes:
-        """Answer `PeerEndpoint` once the peer port is bound."""
+        """Tell another node this node's peer port (the call `PeerEndpoint`), once that port is bound."""
         try:
             parsed_request = pb.PeerEndpointRequest.FromString(request)
         except DecodeError as error:
@@ -197,7 +200,10 @@ class NodeNetwork:
 
 
 class NodeAndClientListener:
-    """Combines the listeners of `bind` and `peer.port` into one `replication.ports.NetworkListener`."""
+    """Combines a node's main listener for clients and its listener for other nodes.
+
+    It implements `replication.ports.NetworkListener`, so that both are closed together.
+    """
 
     def __init__(
         self, public: GrpcListener, nodes: PeerPortListener, bound: pb.PeerEndpointResponse

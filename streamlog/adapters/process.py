@@ -73,12 +73,12 @@ def _loop_factory() -> Callable[[], asyncio.AbstractEventLoop]:
 
 
 def reserve_descriptors(open_files: int, open_connections: int = 0) -> int:
-    """Raise the soft limit on open files as far as possible, and return the limit on connections.
+    """Raise the soft limit on open files as far as possible, and return how many connections fit.
 
     Args:
         open_files: The number of segment files that may be open at once.
-        open_connections: The number of connections wanted, or 0 for as many as the files leave room
-            for.
+        open_connections: The number of connections wanted. 0 means as many as the limit allows after
+            those files.
 
     Raises:
         TooFewDescriptors: The hard limit is too low.
@@ -128,7 +128,7 @@ def count_open_connections(ports: Iterable[int]) -> int:
 
 
 def stop_event_for_signals() -> asyncio.Event:
-    """Return an event of the running loop that SIGINT and SIGTERM set."""
+    """Install handlers for SIGINT and SIGTERM, and return an `asyncio.Event` that they set."""
     stop = asyncio.Event()
     for number in (signal.SIGINT, signal.SIGTERM):
         _on_signal(number, stop.set)

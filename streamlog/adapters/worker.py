@@ -13,7 +13,10 @@ THREADS: Final = 2
 
 
 class ThreadWorker(ComputeWorker):
-    """Implements `ComputeWorker` with threads that start on first use. Callers must limit the queued work."""
+    """Implements `ComputeWorker` with a pool of threads, which start on first use.
+
+    Callers must limit how much work they queue.
+    """
 
     def __init__(self) -> None:
         self._threads = ThreadPoolExecutor(THREADS, "streamlog-worker")

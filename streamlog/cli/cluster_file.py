@@ -221,7 +221,10 @@ def _write_atomically(path: Path, content: bytes, *, overwrite: bool) -> None:
 
 
 async def _validate_plan(plan: LayoutPlan, source: str) -> None:
-    """Raise CommandFailed if a change is impossible, or if the cluster would refuse it."""
+    """Check each change that `streamlog apply` plans, without making it.
+
+    Raises CommandFailed if a change is impossible, or if the cluster would refuse it.
+    """
     from streamlog.client import ClientError
     from streamlog.tools.cluster_file.layout import CALLS_AT_ONCE
 
@@ -249,9 +252,10 @@ def _file_line_prefix(source: str, change: LayoutChange) -> str:
 
 
 def _refuse_data_loss(plan: LayoutPlan, source: str, *, dry_run: bool) -> None:
-    """Raise CommandFailed if a change loses data. In a dry run, only print a note.
+    """Raise CommandFailed if a change that `streamlog apply` plans would lose data.
 
-    Deletions are allowed, because the user has asked for them with `--prune`.
+    In a dry run, only print a note. Deletions are allowed, because the user has asked for them with
+    `--prune`.
     """
     for change in plan.changes:
         if change.losses and change.action != "delete":

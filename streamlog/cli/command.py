@@ -22,8 +22,8 @@ class CliCommand:
 
         Args:
             name: The name that the user types.
-            handler: The function to run. `with_connection_options` supplies its `admin` and `target` parameters.
-                A parameter that is an `OptionGroup` stands for that group's options.
+            handler: The function to run. `with_connection_options` supplies its `admin` and `target`
+                parameters. A parameter that is an `OptionGroup` stands for that group's options.
             lines: Example command lines for the help.
             reference: Text that the help shows above the examples.
         """

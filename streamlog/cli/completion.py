@@ -46,7 +46,10 @@ def complete_queues(context: typer.Context, incomplete: str) -> list[str]:
 
 
 def _fetch_names(context: typer.Context, names: NameLister) -> list[str]:
-    """Fetch names from the cluster that the typed options select. Return an empty list on any error."""
+    """Fetch topic, group or queue names for shell completion. Return [] on any error.
+
+    The connection options that the user has typed so far select the cluster.
+    """
     options = dict(context.params)
     options["user"] = options.get("login", options.get("user"))
     try:
@@ -59,7 +62,10 @@ def _fetch_names(context: typer.Context, names: NameLister) -> list[str]:
 
 
 async def _fetch_within_timeout(target: TargetCluster, names: NameLister) -> list[str]:
-    """Fetch the names within the timeout. Raises TimeoutError, OSError or ClientError."""
+    """Fetch the names for shell completion, and give up after CLUSTER_TIMEOUT_S.
+
+    Raises TimeoutError, OSError or ClientError.
+    """
     from streamlog.client import Admin  # The import must not count against the timeout.
 
     del Admin

@@ -12,7 +12,7 @@ from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 
 
 async def confirm(question: str, *, yes: bool) -> None:
-    """Return if `--yes` was given or the user confirms at the terminal.
+    """Ask the user a yes-or-no question at the terminal, unless `--yes` was given.
 
     A script is never asked, because its input is data and not consent. Raises CommandFailed if
     there is no terminal, and typer.Abort if the user declines.

@@ -6,5 +6,5 @@ from streamlog.model.text import printable as printable  # noqa: PLC0414
 
 
 def printable_lines(text: str | bytes) -> str:
-    """Return `printable(text)`, but keep its newlines and tabs."""
+    """Escape the control characters in the text, except for newlines and tabs."""
     return printable(text, "\n\t")

@@ -64,7 +64,7 @@ class HttpEndpoint(NamedTuple):
 
     @property
     def is_exposed(self) -> bool:
-        """Whether other machines may be able to connect."""
+        """Whether the host is not a loopback address, so that other machines may be able to connect."""
         return not is_loopback(self.host)
 
     def listen(self) -> socket.socket:
@@ -80,7 +80,7 @@ class HttpEndpoint(NamedTuple):
         return listener
 
     def listen_failure(self, error: OSError) -> CommandFailed:
-        """Return the failure to report if the address cannot be bound."""
+        """Convert the OSError of a failed bind into CommandFailed, with advice to use `--bind`."""
         why = os.strerror(error.errno) if error.errno and error.errno > 0 else str(error)
         how = "choose another address with --bind"
         return CommandFailed(f"cannot listen at {self.host}:{self.port}: {why}; {how}")
@@ -93,7 +93,10 @@ class HttpEndpoint(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClusterWithoutLogin(OptionGroup):
-    """The options that select the cluster for a server whose own clients each log in to it."""
+    """The connection options of a command that serves HTTP or gRPC, such as `streamlog console`.
+
+    They include no credentials, because each client of that server logs in to the cluster itself.
+    """
 
     bootstrap: BootstrapOption = None
     profile: Annotated[
@@ -108,7 +111,7 @@ class ClusterWithoutLogin(OptionGroup):
     tls: Annotated[bool | None, security.security_option("tls")] = None
 
     def addresses_and_trust(self) -> tuple[str, Security]:
-        """Return the cluster's addresses and TLS settings, without the login of the profile."""
+        """Return the cluster's bootstrap addresses and TLS settings, without any credentials."""
         target = resolve_target(self.bootstrap, self.profile, os.environ)
         if target.note:
             typer.echo(f"note: {target.note}", err=True)
@@ -119,7 +122,10 @@ class ClusterWithoutLogin(OptionGroup):
 
 
 def missing_extra_hint(extra: str, *modules: str) -> str:
-    """Return an install hint if the HTTP server or one of `modules` is missing, or else ""."""
+    """Return advice to install the extra if starlette, uvicorn or one of `modules` is missing.
+
+    Return "" if all of them are installed.
+    """
     from streamlog.client.extras import require_extra
 
     try:

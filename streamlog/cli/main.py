@@ -86,7 +86,7 @@ def show_version(is_requested: bool) -> None:
 
 
 def build(names: Iterable[str] = COMMANDS) -> typer.Typer:
-    """Return an application that has the named commands."""
+    """Create the typer application, and register the top-level commands that `names` lists."""
     application = typer.Typer(
         name="streamlog",
         help="A partitioned, replicated event-streaming log.",
@@ -117,7 +117,10 @@ def build(names: Iterable[str] = COMMANDS) -> typer.Typer:
 
 
 def _build_root_command(words: Sequence[str]) -> Callable[..., Any]:
-    """Return the root command, with only as much of the application as these arguments need."""
+    """Return the `streamlog` root command for the command-line arguments in `words`.
+
+    To start quickly, load only the subcommand that they name.
+    """
     gc.disable()  # Imports create many objects and no garbage, so collecting them is wasted time.
     try:
         application = build([name for name in words[:1] if name in COMMANDS] or COMMANDS)
@@ -130,9 +133,10 @@ def _build_root_command(words: Sequence[str]) -> Callable[..., Any]:
 
 
 def _drop_unused_options(application: typer.Typer, words: Sequence[str]) -> None:
-    """Reduce the commands that `words` do not name to what help and suggestions show of them.
+    """Strip the options from every command that the command line does not name, to speed up the start.
 
-    Typer would otherwise analyse every option of every loaded command at each start.
+    Such a command keeps its name and help text, for listings and suggestions. Typer would otherwise
+    analyse every option of every loaded command at each start.
     """
     for command in application.registered_commands:
         if command.name and command.name not in words:

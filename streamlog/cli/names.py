@@ -44,7 +44,10 @@ async def fetch_queue_names(target: TargetCluster) -> list[str]:
 
 
 def unknown_name_hint(kind: str, name: str, known: Sequence[str]) -> str:
-    """Return advice for an unknown name: similar names if there are any, or else a command."""
+    """Return advice for a topic, group or other name that does not exist.
+
+    The advice suggests similar names from `known`, or else a command to run next.
+    """
     if near := similar_names(name, known):
         guess = f"did you mean {' or '.join(map(repr, near))}?"
         if name.startswith(STORED_PREFIX):

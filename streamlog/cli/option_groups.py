@@ -7,7 +7,7 @@ in every signature and passed on one by one.
     class PageOptions(OptionGroup):
         limit: Annotated[int, typer.Option(help="List at most this many.")] = 100
 
-    def list_things(*, page: PageOptions, output: OutputOption = Output.TABLE) -> None: ...
+    def list_things(*, page: PageOptions, output: OutputOption = OutputFormat.TABLE) -> None: ...
 
 The help lists a group's options where its parameter stands in the signature.
 """
@@ -22,14 +22,17 @@ from typing import Any, TypeGuard, get_type_hints
 
 @dataclass(frozen=True, slots=True)
 class OptionGroup:
-    """The base class of dataclasses whose fields are typer's options, arguments or further groups."""
+    """The base class for a dataclass of command-line options that a command receives as one object.
+
+    Each field is a typer option, a typer argument or another `OptionGroup`.
+    """
 
 
 def expand_option_groups(handler: Callable[..., Any]) -> Callable[..., Any]:
-    """Wrap a command so that typer sees the fields of each `OptionGroup` in place of its parameter.
+    """Wrap a command so that typer sees each `OptionGroup` parameter as separate options, one per field.
 
-    A group's annotation must be the plain name of its class. A command without groups is returned
-    unchanged.
+    Such a parameter must be annotated with the plain name of its class. A command that has none is
+    returned unchanged.
     """
     # Looking the names up is much faster than evaluating the annotations of every loaded command.
     annotations = handler.__annotations__.values()
@@ -54,7 +57,7 @@ def _is_group(annotation: object) -> TypeGuard[type[OptionGroup]]:
 
 
 def _field_parameters(group: type[OptionGroup]) -> list[inspect.Parameter]:
-    """Return one parameter for each field of the group, with its annotation and default."""
+    """Return a function parameter for each field of an `OptionGroup`, with its annotation and default."""
     annotations = get_type_hints(group, include_extras=True)
     return [
         inspect.Parameter(
@@ -68,7 +71,7 @@ def _field_parameters(group: type[OptionGroup]) -> list[inspect.Parameter]:
 
 
 def _flatten(parameters: Iterable[inspect.Parameter]) -> Iterator[inspect.Parameter]:
-    """Yield the parameters in order, with each group replaced by its fields."""
+    """Yield a command's parameters in order, with each `OptionGroup` replaced by its fields."""
     for parameter in parameters:
         if _is_group(parameter.annotation):
             yield from _flatten(_field_parameters(parameter.annotation))
@@ -77,7 +80,7 @@ def _flatten(parameters: Iterable[inspect.Parameter]) -> Iterator[inspect.Parame
 
 
 def _pop_group(group: type[OptionGroup], values: dict[str, Any]) -> OptionGroup:
-    """Remove the values of a group's fields from `values`, and return them as an instance."""
+    """Build an `OptionGroup` from the parsed options in `values`, and remove those from `values`."""
     arguments: dict[str, Any] = {}
     for field in _field_parameters(group):
         if _is_group(field.annotation):

@@ -43,7 +43,7 @@ def examples_help(*lines: str) -> str:
 
 
 def template_fields_help(letters: Mapping[str, str]) -> str:
-    """Format the fields and escapes of `--format` templates for a command's help."""
+    """Return the help section that lists the placeholders and escapes of `--format` templates."""
     rows = {f"%{letter}": meaning for letter, meaning in letters.items()}
     rows |= {
         "%%": "percent",

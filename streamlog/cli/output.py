@@ -47,7 +47,7 @@ OutputOption = Annotated[
 
 @dataclass(frozen=True, slots=True)
 class Cell:
-    """A value that appears differently in a table than in JSON."""
+    """A field of an output row that has one value for JSON, and another for a table."""
 
     value: Any
     """The value in JSON."""
@@ -163,7 +163,10 @@ _HEADING_OVERRIDES: Final = {"let_go": "deleted", "positions": "offsets"}
 
 
 def _heading_and_formatter(name: str) -> tuple[str, Callable[[Any], str]]:
-    """Return a column's table heading and the formatter for its values, chosen by its name's unit."""
+    """Return a table column's heading, and the function that formats its values.
+
+    Both depend on the unit at the end of the column's name, such as `_ms` or `_bytes`.
+    """
     for unit, (instead, form) in _UNIT_FORMATS.items():
         if name.endswith(unit):
             return name.removesuffix(unit) + instead, form

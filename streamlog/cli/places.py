@@ -75,7 +75,7 @@ def _invalid_topic_error(text: str) -> CommandFailed:
 
 
 async def fetch_log_bounds(admin: Admin, pairs: Sequence[PartitionKey]) -> BoundsByPartition:
-    """Return each partition's current start and end. Raises ClientError or ValueError."""
+    """Return each partition's current start offset and end offset. Raises ClientError or ValueError."""
     from streamlog.client.operate import places
 
     return await places.bounds_of(admin, pairs)
@@ -84,7 +84,10 @@ async def fetch_log_bounds(admin: Admin, pairs: Sequence[PartitionKey]) -> Bound
 async def resolve_offsets(
     admin: Admin, target: TargetCluster, place: PositionSpec, bounds: BoundsByPartition
 ) -> OffsetsByPartition:
-    """Resolve a position to an offset in each log, possibly out of range. Raises ClientError."""
+    """Convert a position, such as `end` or a time, into an offset for each partition in `bounds`.
+
+    An offset may lie outside its partition's log. Raises ClientError.
+    """
     from streamlog.client import Consumer
     from streamlog.client.operate import places
 

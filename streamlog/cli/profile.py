@@ -94,7 +94,10 @@ def create_profile(
 
 
 def _validate_security_options(texts: dict[str, str]) -> dict[str, str]:
-    """Validate the security options, and make their paths absolute. Raises CommandFailed."""
+    """Validate a profile's TLS and login options, and return them with absolute file paths.
+
+    Raises CommandFailed.
+    """
     if not texts:
         return texts
     from streamlog.client.connections.credential_files import absolute_path

@@ -33,7 +33,7 @@ _NAME_PATTERN: Final = re.compile(rf"[A-Za-z0-9][A-Za-z0-9._-]{{0,{NAME_CHARACTE
 
 @dataclass(frozen=True, slots=True)
 class Profiles:
-    """The contents of the profiles file.
+    """The user's saved connection profiles, and the name of the profile that commands use by default.
 
     In a file that was edited by hand, `current` may name no profile. Commands that need the current
     profile then fail, and `streamlog profile use` can still correct it.
@@ -46,7 +46,10 @@ class Profiles:
     """The TLS and login options of each profile that has any, keyed as in SECURITY_KEYS."""
 
     def bootstrap_of(self, name: str) -> str:
-        """Return a profile's addresses. Raises CommandFailed, with similar names, if it is unknown."""
+        """Return a profile's bootstrap addresses.
+
+        If there is no such profile, raise CommandFailed, which suggests similar names.
+        """
         if name in self.bootstraps:
             return self.bootstraps[name]
         near = get_close_matches(name, self.bootstraps, n=3)
@@ -61,13 +64,16 @@ class Profiles:
     def with_profile(
         self, name: str, bootstrap: str, *, use: bool, security: Mapping[str, str] | None = None
     ) -> Profiles:
-        """Return a copy with a profile added or replaced. The first profile becomes current."""
+        """Return a copy with a profile added or replaced.
+
+        That profile becomes the current one if `use` is set, or if no profile is current yet.
+        """
         current = name if use or self.current is None else self.current
         secured = self._security_without(name) | ({name: security} if security else {})
         return Profiles({**self.bootstraps, name: bootstrap}, current, secured)
 
     def with_current(self, name: str) -> Profiles:
-        """Return a copy in which `name` is current. Raises CommandFailed if it is unknown."""
+        """Return a copy whose current profile is `name`. Raises CommandFailed if it does not exist."""
         self.bootstrap_of(name)
         return replace(self, current=name)
 
@@ -109,10 +115,10 @@ def profiles_file(environment: Mapping[str, str]) -> Path:
 
 
 def load_profiles(path: Path) -> Profiles:
-    """Return the profiles in a file, or none if the file does not exist.
+    """Read the profiles file. If it does not exist, the result has no profiles.
 
-    Raises CommandFailed for anything in the file that is not understood. A key that was ignored
-    could send commands to another cluster, or without TLS.
+    Raises CommandFailed for any unknown key or invalid value. Ignoring one could make commands connect
+    to the wrong cluster, or connect without TLS.
     """
     try:
         content = read_toml(path)
@@ -194,7 +200,7 @@ def _unknown_key_advice(key: str) -> str:
 
 
 def save_profiles(path: Path, profiles: Profiles) -> None:
-    """Replace the file. Raises CommandFailed."""
+    """Write the profiles to `path` as TOML, replacing the file atomically. Raises CommandFailed."""
     lines = ["# Written by 'streamlog profile'."]
     if profiles.current is not None:
         lines.append(f"current = {_toml_string(profiles.current)}")

@@ -27,15 +27,16 @@ REPORT_INTERVAL_S: Final = 30.0
 
 
 class StatusLine:
-    """A context manager that shows a text and replaces it with each update."""
+    """A context manager for a line on the terminal that each call of `show` overwrites."""
 
     def __init__(self, *, shown: bool | None = None, is_result: bool = False) -> None:
         """Create a status line.
 
         Args:
-            shown: Whether to show anything. The default is to do so on a terminal.
-            is_result: Show as many lines as fit on standard output, and leave the last text there.
-                By default, one line appears on standard error and is erased at the end.
+            shown: Whether to show anything. The default is true if standard error is a terminal.
+            is_result: Whether the text is the command's output. It then goes to standard output, may
+                have as many lines as fit, and stays there at the end. Otherwise one line appears on
+                standard error and is erased at the end.
         """
         self._is_visible = sys.stderr.isatty() if shown is None else shown
         self._is_result = is_result
@@ -77,10 +78,13 @@ class StatusLine:
 
 
 class ProgressDisplay:
-    """An asynchronous context manager that counts records and bytes and shows the rates."""
+    """Shows a command's record count, byte count and throughput while an `async with` block runs."""
 
     def __init__(self, total: int | None = None, *, shown: bool | None = None) -> None:
-        """Expect `total` records, if that is known. `shown` defaults to true on a terminal."""
+        """Create a progress display. `total` is the expected number of records, if it is known.
+
+        `shown` says whether to show anything. The default is true if standard error is a terminal.
+        """
         self.records = 0
         self.size_bytes = 0
         self.share: float | None = None
@@ -100,7 +104,7 @@ class ProgressDisplay:
 
     @property
     def seconds(self) -> float:
-        """The time since the work began."""
+        """The seconds that have passed since the progress display started."""
         return time.monotonic() - self._began_s
 
     async def __aenter__(self) -> Self:
@@ -122,7 +126,7 @@ class ProgressDisplay:
         self._status.__exit__(kind, error, traceback)
 
     async def _refresh_forever(self) -> None:
-        """Redraw the progress line every second, and report a stall that lasts."""
+        """Redraw the progress line every second. If the work stays stalled, show the reason instead."""
         since_s: float | None = None
         reported_s = -math.inf
         while True:

@@ -154,21 +154,24 @@ async def _call_with_admin(
 
 
 def command_call_policy() -> CallPolicy:
-    """Return the timeouts that commands use."""
+    """Return the request and retry timeouts for the clients that CLI commands create."""
     from streamlog.client.connections.cluster_metadata import CallPolicy
 
     return CallPolicy(request_timeout_ms=RETRY_TIMEOUT_MS, total_timeout_ms=RETRY_TIMEOUT_MS)
 
 
 def new_admin_client(target: TargetCluster) -> Admin:
-    """Return an `Admin` for the cluster, with the timeouts of a command."""
+    """Return an `Admin` for the cluster, with the timeouts of `command_call_policy`."""
     from streamlog.client import Admin
 
     return Admin(**target.client_arguments(), policy=command_call_policy())
 
 
 def new_command_client(target: TargetCluster, **changes: Any) -> Client:
-    """Return a client with the timeouts of a command. `changes` override fields of its policy."""
+    """Return a `Client` for the cluster, with the timeouts of `command_call_policy`.
+
+    `changes` override fields of that policy.
+    """
     from streamlog.client import Client
 
     return Client(**target.client_arguments(), policy=replace(command_call_policy(), **changes))
@@ -259,7 +262,7 @@ def _run_event_loop(
 
 
 def _to_command_failure(error: ClientError, target: TargetCluster) -> CommandFailed:
-    """Convert a client error to CommandFailed, with advice if the cluster is at fault."""
+    """Convert a ClientError to CommandFailed, with advice for errors of login, leadership and network."""
     from streamlog.client import ConnectionLost, TlsFailed
     from streamlog.model.errors import DEADLINE_EXCEEDED, Reason
 
@@ -302,7 +305,10 @@ def _first_quoted_name(error: ClientError) -> str:
 
 
 async def _suggest_name(kind: str, error: ClientError, target: TargetCluster) -> str:
-    """Return a hint about an unknown name, or "" if the names cannot be listed."""
+    """Return a suggestion to append to an error about an unknown topic, consumer group or queue.
+
+    Return "" if the existing names cannot be fetched.
+    """
     from streamlog.client import ClientError
 
     name = _first_quoted_name(error)

@@ -19,19 +19,19 @@ if TYPE_CHECKING:
 
 
 def flag_name(key: str) -> str:
-    """Return the option name for an argument of `Security`."""
+    """Convert the name of a TLS or login setting into its flag, such as "ca_file" into "--ca-file"."""
     return f"--{key.replace('_', '-')}"
 
 
 def security_option(key: str, *flags: str, hidden: bool = False) -> Any:
-    """Return the typer option for an argument of `Security`."""
+    """Return the typer option for a TLS or login setting, such as "ca_file" or "user"."""
     metavar = {"tls": None, "user": "NAME", "mechanism": "NAME"}.get(key, "FILE")
     flags = flags or (flag_name(key),)
     return typer.Option(*flags, metavar=metavar, help=SECURITY_OPTION_HELP[key], hidden=hidden)
 
 
 def security_options_as_text(options: Mapping[str, Any]) -> dict[str, str]:
-    """Return the security options that were given, as text."""
+    """Return the TLS and login options that are set, with their values as strings."""
     given = {
         key: options[key] for key in SECURITY_OPTION_HELP if options.get(key) not in (None, False)
     }
@@ -41,10 +41,11 @@ def security_options_as_text(options: Mapping[str, Any]) -> dict[str, str]:
 def merge_security_settings(
     options: Mapping[str, Any], environment: Mapping[str, str], profile: Mapping[str, str]
 ) -> dict[str, str]:
-    """Merge the settings, keyed by the arguments of `Security`.
+    """Merge the TLS and login settings from the options, the environment and the profile.
 
-    Options override variables, which override the profile. A source that names a different identity
-    does not inherit the login of an earlier source.
+    Options override environment variables, which override the profile. If a source names another user,
+    a token or a certificate, the password or token from the sources that it overrides is dropped. The
+    result's keys are the argument names of `Security`.
     """
     variables = {
         key: environment.get(f"STREAMLOG_{key.upper()}") or None for key in SECURITY_OPTION_HELP
@@ -62,9 +63,10 @@ def merge_security_settings(
 
 
 def build_security(texts: Mapping[str, str], *, ask: bool) -> Security:
-    """Build a `Security`. With `ask`, prompt for a missing password and read secrets from pipes.
+    """Convert the TLS and login settings from text into the client's `Security` object.
 
-    Raises CommandFailed or typer.Abort.
+    With `ask`, prompt for a missing password, and read password and token files that are pipes. Raises
+    CommandFailed or typer.Abort.
     """
     from streamlog.client.connections.credential_files import read_password, read_token
     from streamlog.client.security import Security, security_arguments
@@ -114,6 +116,6 @@ def ask_password(what: str, instead: str) -> str:
 
 
 def with_flag_names(message: str) -> str:
-    """Replace argument names in a message of the client library with the matching options."""
+    """Replace names such as `ca_file` in a client's error message with flags such as `--ca-file`."""
     arguments = r"(?<!\S)(ca|cert|key|password|token)_file\b"
     return re.sub(arguments, lambda found: flag_name(found[0]), message)

@@ -49,14 +49,17 @@ class TargetCluster:
     def with_credentials(
         self, options: Mapping[str, Any], environment: Mapping[str, str], *, ask: bool
     ) -> TargetCluster:
-        """Return a copy with its credentials resolved. `ask` allows prompts. Raises CommandFailed."""
+        """Return a copy with the TLS and login settings from the options, environment and profile.
+
+        `ask` allows a prompt for the password. Raises CommandFailed.
+        """
         if directory := options.get("node_certs_dir"):
             return replace(self, node_certs_dir=Path(directory))
         texts = merge_security_settings(options, environment, self.profile_security)
         return replace(self, security=build_security(texts, ask=ask)) if texts else self
 
     def client_arguments(self) -> dict[str, Any]:
-        """Return the keyword arguments that connect a client. Raises CommandFailed."""
+        """Return the keyword arguments that connect a `Client` to this cluster. Raises CommandFailed."""
         if self.node_certs_dir is None:
             return {"bootstrap": self.bootstrap, "security": self.security}
         from streamlog.cli.operators.node_port import PeerPortConnector
@@ -96,7 +99,8 @@ def resolve_target(
     Args:
         bootstrap: The value of `--bootstrap`.
         profile: The value of `--profile`.
-        environment: An empty variable counts as absent, and the target's note says so.
+        environment: The environment variables. An empty one is ignored, and the result's `note` then
+            holds a warning for the user.
 
     Raises CommandFailed for an invalid address, an unknown profile or an unreadable profiles file.
     """
@@ -110,7 +114,10 @@ def resolve_target(
 
 
 def _ignored_variables(environment: Mapping[str, str]) -> list[str]:
-    """Describe the variables that were probably meant to choose the cluster, and do not."""
+    """Return a warning for each empty or misspelt STREAMLOG_BOOTSTRAP or STREAMLOG_PROFILE variable.
+
+    Return [] if one of the two is set correctly.
+    """
     known = (BOOTSTRAP_VARIABLE, PROFILE_VARIABLE)
     if any(map(environment.get, known)):
         return []

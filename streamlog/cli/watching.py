@@ -61,10 +61,11 @@ async def watch(
     is_last: Callable[[SeenT], bool] = lambda _: False,
     in_place: bool | None = None,
 ) -> None:
-    """Poll and draw every `interval_s` seconds, until `number` polls succeed or `is_last` holds.
+    """Fetch a result with `poll` every `interval_s` seconds, and display it as `draw` formats it.
 
-    `in_place` defaults to true on a terminal, unless the output is JSON. Raises ClientError if an
-    error is not retriable, and BrokenPipeError if the output is closed.
+    Stop after `number` successful polls, or when `is_last` returns true for a result. With `in_place`,
+    each result overwrites the previous one. That is the default on a terminal, unless the output is JSON.
+    Raises ClientError if an error is not retriable, and BrokenPipeError if the output is closed.
     """
     from streamlog.client import ClientError
 

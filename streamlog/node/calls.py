@@ -35,7 +35,7 @@ MESSAGE_SLACK_BYTES: Final = 64 << 10
 
 
 class CallCounters:
-    """The counters of a node's methods, keyed by names such as "LogService/Produce"."""
+    """A node's request metrics for each RPC method, keyed by names such as "LogService/Produce"."""
 
     def __init__(self, refused: Callable[[str, str], None]) -> None:
         """Create empty counters. `refused` gets the method and the error reason of every failed call."""
@@ -48,13 +48,13 @@ class CallGate:
     """Wraps a node's services to count their calls and to refuse oversized messages."""
 
     def __init__(self, clock: Clock, counters: CallCounters, message_bytes_max: int) -> None:
-        """`message_bytes_max` is the size limit for a client's message."""
+        """Create the wrapper. `message_bytes_max` is the size limit for a client's message."""
         self._clock = clock
         self._counters = counters
         self._message_bytes_max = message_bytes_max
 
     def wrap_service(self, service: Service) -> Service:
-        """Return the service with counting and size limits applied."""
+        """Return a copy of the service whose handlers count their calls and refuse oversized messages."""
         limit = None if service.nodes_only else self._message_bytes_max
         unary = self._counters.unary
         streams = self._counters.streams
@@ -84,7 +84,10 @@ class CallGate:
         )
 
     def begin_counted_call(self, name: str, *, stream: bool = False) -> CountedCall:
-        """Start counting a Kafka request. Its connection applies the limits and dispatches it."""
+        """Start measuring a request of Kafka's or a messaging protocol, for the request metrics.
+
+        No size limit is applied here, because that protocol's connection applies its own.
+        """
         methods = self._counters.streams if stream else self._counters.unary
         counters = methods.get(name) or methods.setdefault(name, MethodCounters())
         return CountedCall(name, counters, self._clock, self._counters.count_error)

@@ -30,10 +30,13 @@ _LOG = logging.getLogger(__name__)
 
 
 class ConnectionMonitor:
-    """Turns a node's connection counts into metrics, log events and problems."""
+    """Publishes a node's connection count as a metric, and warns when it nears or reaches the limit.
+
+    It also reports a shortage of file descriptors, and a peer port that other nodes cannot reach.
+    """
 
     def __init__(self, limit: int, counters: NodeCounters, problems: NodeProblems) -> None:
-        """`limit` is the most connections that the node may have."""
+        """Create the monitor. `limit` is the most connections that the node may have."""
         self._counters = counters
         self._problems = problems
         self._has_warned = False
@@ -47,13 +50,14 @@ class ConnectionMonitor:
         unreachable_port: int | None = None,
         busiest: tuple[int, int] = (0, 1),
     ) -> None:
-        """Update the metrics and the problems.
+        """Record the latest counts, and raise or clear the node's warnings about connections.
 
         Args:
             connections: The number of open connections.
             descriptor_waits: How often a file has waited for a free descriptor since the start.
             unreachable_port: A port of this node that another node reports as unreachable.
-            busiest: The connections and the limit of a listener, which may fill up before the node.
+            busiest: The connection count and the limit of the busiest listener, which may reach its
+                limit before the node does.
         """
         limit = self._counters.connections_max
         self._counters.connections = connections

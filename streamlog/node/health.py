@@ -18,16 +18,16 @@ _Response = health_pb2.HealthCheckResponse
 
 
 class HealthService:
-    """Reports the node's health, which is NOT_SERVING until `set_serving` changes it."""
+    """Implements gRPC's standard health check. It reports NOT_SERVING until `set_serving` is called."""
 
     def __init__(self, services: Sequence[str]) -> None:
-        """`services` are the full names of the services that callers may ask about."""
+        """Start as NOT_SERVING. `services` are the full names of the services that callers may check."""
         self._service_names = frozenset(("", *services))
         self._is_serving = False
         self._status_changed = asyncio.Event()
 
     def set_serving(self, serving: bool) -> None:
-        """Change the status and notify the Watch streams."""
+        """Set the status to SERVING or NOT_SERVING, and notify the clients that are watching it."""
         if serving != self._is_serving:
             self._is_serving = serving
             changed = self._status_changed
@@ -35,7 +35,7 @@ class HealthService:
             changed.set()
 
     def service(self) -> Service:
-        """Return the health service for the listeners."""
+        """Return the Check and Watch handlers as a `Service` that a gRPC listener can serve."""
         return Service(SERVICE_NAME, {"Check": self._handle_check}, {"Watch": self._handle_watch})
 
     async def _handle_check(self, _: IncomingCall, request: bytes) -> bytes:
@@ -45,7 +45,10 @@ class HealthService:
         return self._encode_status(name)
 
     async def _handle_watch(self, stream: ServerStream) -> None:
-        """Send each change of status. As the protocol requires, an unknown service is no error."""
+        """Stream the health status to the client, now and after each change.
+
+        An unknown service gets SERVICE_UNKNOWN instead of an error, as gRPC's health protocol requires.
+        """
         request = await stream.receive()
         if request is None:
             raise CallFailed(StatusCode.INVALID_ARGUMENT, "Watch takes one request")

@@ -27,18 +27,18 @@ _LOG = logging.getLogger(__name__)
 
 
 class IdentityKeeper:
-    """Compares `node.identity` with the running node's identity, and repairs the file."""
+    """Checks that the file `node.identity` still holds the running node's identity, and repairs it."""
 
     def __init__(
         self, disk: Disk, identity: DataDirectoryIdentity, on_failure: Callable[[Exception], None]
     ) -> None:
-        """`identity` must include the id of the node's cluster."""
+        """Remember the identity that the file should hold, which must include the cluster's id."""
         self._disk = disk
         self._identity = identity
         self._on_failure = on_failure
 
     async def check_and_repair(self) -> None:
-        """Read the file once, and rewrite it if necessary."""
+        """Read the file `node.identity`, and rewrite it if it is damaged."""
         try:
             damage = await find_identity_damage(self._disk, self._identity)
         except OSError as error:  # An error such as too many open files is not damage.

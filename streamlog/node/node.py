@@ -106,7 +106,7 @@ _LOG = logging.getLogger(__name__)
 
 
 class _ClusterJoined(Exception):
-    """Raised when a blank node learns its cluster's id, so that it restarts its parts."""
+    """Raised when a new node learns its cluster's id, to make the node restart its subsystems."""
 
     def __init__(self, cluster_id: int) -> None:
         self.cluster_id = cluster_id
@@ -155,7 +155,7 @@ class StreamlogNode:
         self._phase = NodePhase.STARTING
 
     async def start(self) -> None:
-        """Start the node, and return once it serves. A blank node first joins a cluster.
+        """Start the node, and return once it serves clients. A node without data first joins a cluster.
 
         After an exception or a cancellation, call `stop` to release what was started.
 
@@ -225,12 +225,12 @@ class StreamlogNode:
 
     @property
     def parts(self) -> NodeParts | None:
-        """The node's parts, for inspection, or None while it has none."""
+        """The node's subsystems, such as storage and Raft, or None while they do not exist."""
         return self._parts
 
     @property
     def groups(self) -> Mapping[GroupId, ReplicatedGroup]:
-        """The Raft groups with a replica on this node. It is empty while the node has no parts."""
+        """The Raft groups with a replica on this node. There are none while the node is stopped."""
         return self._parts.raft.groups if self._parts is not None else {}
 
     async def _load_or_create_identity(self) -> DataDirectoryIdentity:
@@ -273,16 +273,20 @@ class StreamlogNode:
             )
 
     async def _check_listener_addresses(self) -> None:
-        """Raise OSError if a listener's address cannot be bound. This runs before formatting."""
+        """Raise OSError if a listener's address cannot be bound.
+
+        This check runs before a new data directory is formatted.
+        """
         async with AsyncExitStack() as undo:
             for each in self.settings.current.client_listeners:
                 listener = await self._ports.network.listen(each.bind, [], each.name)
                 undo.push_async_callback(listener.close, 0)
 
     async def _start_parts(self, identity: DataDirectoryIdentity) -> None:
-        """Create and start the parts. A blank node starts only those that find its cluster.
+        """Create and start the node's subsystems.
 
-        Raises _Joined when the node must restart its parts with the cluster's id.
+        A node that has not joined a cluster yet starts only the subsystems that it needs to find one.
+        Raises _ClusterJoined when it has found one, and must restart them with the cluster's id.
         """
 
         def joined(cluster_id: int) -> None:
@@ -440,7 +444,7 @@ class StreamlogNode:
         await asyncio.gather(*(listener.close(LISTENER_GRACE_MS) for listener in listeners))
 
     async def _wait_for_cluster_time(self, parts: NodeParts) -> None:
-        """Wait until most nodes' clocks confirm the time, because timestamps are permanent.
+        """Wait until most nodes agree on the current time, because stored timestamps cannot be corrected.
 
         If too few nodes answer or agree, log a warning after a timeout and continue.
         """
@@ -467,7 +471,7 @@ class StreamlogNode:
         self._start_task(rounds, "keep the identity")
 
     def _start_task(self, work: Coroutine[object, object, None], name: str) -> None:
-        """Run the work until the node leaves its cluster. If the work raises, the node fails."""
+        """Run `work` in the background until the node's subsystems stop. If it raises, the node fails."""
         tasks = TaskOwner(self._on_task_failed, handles_defects=True)
         tasks.start(work, name)
         self._shutdown_stack.push_async_callback(tasks.stop)
@@ -498,9 +502,9 @@ class StreamlogNode:
 async def _wait_for_metadata(parts: NodeParts) -> None:
     """Wait until the node has applied at least the metadata that it had before its restart.
 
-    Only the metadata leader can confirm how much of the local log is committed. Until then, the
-    view is empty or as old as the latest snapshot, and existing topics would be reported as
-    unknown.
+    Only the metadata leader can confirm how much of the local metadata log is committed. Until then,
+    the node's view of the cluster is empty or as old as the latest snapshot, and existing topics would
+    be reported as unknown.
     """
     view = parts.cluster.view
     log = parts.raft.groups[METADATA_GROUP].log
@@ -516,5 +520,5 @@ def build_node(
     access: AccessPorts | None = None,
     object_store: ObjectStore | None = None,
 ) -> StreamlogNode:
-    """Create a node with these settings and ports. Nothing runs until `start` is called."""
+    """Create a node from its settings and I/O interfaces. Nothing runs until `start` is called."""
     return StreamlogNode(config, ports, access, object_store)

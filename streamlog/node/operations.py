@@ -44,7 +44,7 @@ _LOG = logging.getLogger(__name__)
 
 @dataclass(frozen=True, slots=True)
 class OperationsResponse:
-    """The response to one HTTP request."""
+    """The HTTP response to a request for /metrics, /healthz or /readyz."""
 
     status: int
     """The HTTP status code."""
@@ -62,7 +62,11 @@ class OperationsHandler:
         clock: Clock,
         collectors: Callable[[], Sequence[Collector]] = tuple,
     ) -> None:
-        """`collectors` returns the process's own collectors. It is called on the HTTP thread."""
+        """Create the handler for a node.
+
+        `collectors` returns further Prometheus collectors, for the metrics of the Python process. It is
+        called on the HTTP thread.
+        """
         self._node = node
         self._clock = clock
         self._collectors = collectors
@@ -120,7 +124,10 @@ class OperationsHandler:
         )
 
     def _render_metrics(self, samples: MetricSamples) -> bytes:
-        """Format the samples. The import is deferred because it would slow down the node's start."""
+        """Format the samples as the body of a /metrics response.
+
+        The Prometheus library is imported only now, because it would slow down the node's start.
+        """
         from streamlog.node.metrics.exposition import render_scrape
 
         return render_scrape(samples, self._collectors())
@@ -143,7 +150,7 @@ async def is_ready(node: StreamlogNode) -> bool:
 
 
 async def _survey_node(node: StreamlogNode) -> ReplicaSurvey | None:
-    """Survey the replicas, or return None while the node is starting or has no parts."""
+    """Collect the state of the node's replicas, or return None if it is starting or has stopped."""
     parts = node.parts
     if parts is None or node.phase is NodePhase.STARTING:
         return None
@@ -171,7 +178,10 @@ def _json_response(status: int, values: dict[str, Any]) -> OperationsResponse:
 
 
 async def measure_loop_lag(clock: Clock, lag_ms: Histogram) -> None:
-    """Sample the event loop's lag, which delays every request, into the histogram."""
+    """Measure periodically how late the event loop wakes from a sleep, and add that to `lag_ms`.
+
+    This lag delays every request.
+    """
     while True:
         began_ms = clock.monotonic_ms()
         await asyncio.sleep(LOOP_LAG_INTERVAL_MS / 1_000)

@@ -59,7 +59,10 @@ SEGMENT_SETTINGS_CACHE_SIZE: Final = 1_000
 
 @dataclass(frozen=True, slots=True)
 class NodeParts:
-    """The parts of a node, lowest layer first. Each uses only the parts listed before it."""
+    """The subsystems of a node, such as storage, Raft, consumer groups and queues.
+
+    The fields are in layer order: each subsystem uses only the subsystems listed before it.
+    """
 
     clock: ClusterClock
     """The clock that all other parts use."""
@@ -98,21 +101,21 @@ class NodeParts:
         on_joined: Callable[[int], None],
         on_failure: Callable[[Exception], None],
     ) -> NodeParts:
-        """Create and connect the parts without starting them.
+        """Create the node's subsystems and connect them to each other, without starting them.
 
         Args:
             settings: The node's settings.
             ports: The clock, disk, network, randomness and worker.
             identity: The identity of the data directory.
-            access_ports: The additional I/O of access control.
+            access_ports: The I/O that access control needs, such as the audit file.
             object_store: The store of tiered topics, if the node has one.
             replication_settings: The settings of the Raft groups.
             store_settings: The settings of the logs on disk.
             boot_id: 64 random bits that change at each start of the process.
             counters: The traffic counters, which the data plane and the protocols update.
-            problems: Where any part reports a problem.
+            problems: Where the subsystems report problems to operators.
             space: Tracks the free space on the disk of `ports`.
-            on_joined: Called with the cluster's id before the node stores any of its data.
+            on_joined: Called with the cluster's id before the node stores any of the cluster's data.
             on_failure: Called with an error that stops the node. Only the first error counts.
         """
         config = settings.current

@@ -6,8 +6,8 @@ records. Stopping the next node at that point could leave partitions without a m
 A node is ready when:
 - It is registered and has applied the committed metadata.
 - Every replica placed on it exists and has a live leader.
-- Every replica is at most LAG_MAX offsets behind, which a preferred leader also needs before it
-  regains its leadership.
+- Every replica is at most LAG_OFFSETS_MAX offsets behind, which a preferred leader also needs before
+  it regains its leadership.
 - It has no current problem (`cluster.problems`).
 """
 
@@ -37,7 +37,7 @@ class NodePhase(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Readiness:
-    """The result of a readiness check."""
+    """Whether a node has caught up and is ready for clients, and if not, the reasons."""
 
     reasons: tuple[str, ...]
     """The reasons why the node is not ready, or none if it is."""
@@ -56,7 +56,10 @@ def evaluate_readiness(
     survey: ReplicaSurvey | None,
     problems: Mapping[str, str],
 ) -> Readiness:
-    """Decide whether the node is ready. `parts` and `survey` may be None while it starts."""
+    """Decide whether the node has caught up and is ready for clients, as /readyz reports it.
+
+    `parts` and `survey` may be None while the node starts.
+    """
     details: dict[str, Any] = {"node": node_id, "phase": phase.value, "problems": dict(problems)}
     reasons = list(problems.values())
     if phase is NodePhase.STARTING and parts is not None and parts.cluster.is_waiting_for_cluster:

@@ -19,14 +19,14 @@ SERVICE_NAMES = (
 
 
 class ReflectionService:
-    """Answers reflection requests about the public services."""
+    """Implements gRPC server reflection, with which tools discover the node's public services."""
 
     def __init__(self, services: Sequence[str]) -> None:
-        """`services` are full names whose descriptors must be in protobuf's default pool."""
+        """Expose the services with these full names. Protobuf's default pool must know them."""
         self._servicer = reflection.ReflectionServicer(services)
 
     def services(self) -> Sequence[Service]:
-        """Return the reflection services for the listeners."""
+        """Return the reflection handlers as `Service` objects that a gRPC listener can serve."""
         return [
             Service(name, {}, {"ServerReflectionInfo": self._handle_reflection_stream})
             for name in SERVICE_NAMES

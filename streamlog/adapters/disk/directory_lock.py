@@ -24,7 +24,7 @@ class DirectoryLock:
     """
 
     def __init__(self, root: Path, *, shared: bool = False) -> None:
-        """Take the lock. A `shared` lock admits other readers, and does not need a lock file."""
+        """Lock the directory. A `shared` lock allows other shared locks, and creates no lock file."""
         self._root = root
         self._descriptors: list[int] = []
         how = (fcntl.LOCK_SH if shared else fcntl.LOCK_EX) | fcntl.LOCK_NB

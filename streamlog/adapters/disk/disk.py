@@ -31,17 +31,20 @@ Result = TypeVar("Result")
 
 
 class RealDisk:
-    """Implements `replication.ports.Disk` on a directory. Use it from one event loop, and close it."""
+    """Implements `replication.ports.Disk` with the files under one directory.
+
+    Use it from only one event loop, and call `close` at the end.
+    """
 
     def __init__(
         self, root: Path, *, reserve_bytes: int = 0, calls: FileSyscalls | None = None
     ) -> None:
-        """Remember the directory, without touching it yet.
+        """Create the disk, without accessing the file system yet.
 
         Args:
             root: The data directory. It is created, with its parents, when it is first needed.
-            reserve_bytes: Space that `free_bytes` does not report. It is separate from the reserve
-                that the store keeps for votes and deletions.
+            reserve_bytes: An amount that `free_bytes` subtracts from the free space. It is separate from
+                the space that the storage engine reserves for Raft votes and deletions.
             calls: The system calls to use. The default is those of this platform.
         """
         self._root = root
@@ -186,9 +189,9 @@ class RealDisk:
     async def _retry_until_descriptor_free(
         self, attempt: Callable[[], Awaitable[Result]]
     ) -> Result:
-        """Retry the attempt until a descriptor is free, and return its result.
+        """Run `attempt`, and repeat it for as long as it fails for lack of file descriptors.
 
-        The wait happens on the event loop, because the threads are needed to close other files.
+        The wait happens on the event loop, because the I/O threads must stay free to close other files.
         """
         while True:
             try:
@@ -201,7 +204,7 @@ class RealDisk:
 
 
 def _do_nothing() -> None:
-    """Do nothing when a directory operation finishes, since no other operation waits for it."""
+    """Serve as the completion callback of directory operations, which no other operation waits for."""
 
 
 def _close_abandoned_descriptor(opened: asyncio.Future[int]) -> None:

@@ -21,7 +21,7 @@ UNBOUNDED: Final = 1 << 63
 
 
 class _Operation:
-    """An unfinished operation on a byte range of the file, and the later ones that wait for it."""
+    """An unfinished read or write of a byte range, with the later operations that must wait for it."""
 
     __slots__ = ("blocker_count", "dependents", "end", "job", "mutates", "start", "threads")
 
@@ -35,7 +35,10 @@ class _Operation:
         self.job: DiskJob | None = None
 
     def conflicts_with(self, other: _Operation) -> bool:
-        """Return whether the order matters: both mutate, or one mutates bytes that the other reads."""
+        """Return whether the two operations must run in order.
+
+        They must if both change the file, or if one changes bytes that the other reads.
+        """
         if self.mutates and other.mutates:
             return True
         if not (self.mutates or other.mutates):
@@ -46,8 +49,8 @@ class _Operation:
 class RealFile:
     """Implements `replication.ports.DiskFile` on a file descriptor.
 
-    Invariant: `_pending_operations` holds the unfinished operations in call order. An operation is submitted
-    to a thread only when all earlier conflicting operations have finished.
+    Invariant: `_pending_operations` holds the unfinished operations in call order. An operation is
+    submitted to a thread only when all earlier conflicting operations have finished.
     """
 
     def __init__(
@@ -179,7 +182,10 @@ class RealFile:
             raise OSError(errno.EBADF, "the file was closed", self._path)
 
     def _check_no_flush_failed(self) -> None:
-        """Raise if a flush has failed, because the kernel may then treat lost pages as clean."""
+        """Raise if an earlier fsync of this file has failed.
+
+        The kernel may have discarded the unwritten data then, so a later fsync could wrongly succeed.
+        """
         if self._flush_error is not None:
             raise OSError(errno.EIO, f"an earlier flush failed: {self._flush_error}", self._path)
 

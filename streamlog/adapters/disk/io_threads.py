@@ -38,7 +38,7 @@ HOUSEKEEPING_THREADS = 2
 
 @dataclass(slots=True, eq=False)
 class DiskJob:
-    """One blocking call and its outcome."""
+    """A blocking file system call for an I/O thread to run, with its result or its error."""
 
     work: Callable[[], object]
     future: asyncio.Future[Any]
@@ -52,11 +52,11 @@ class DiskJob:
 
 
 class CompletionQueue:
-    """Passes finished jobs from the threads to the event loop.
+    """Passes finished disk jobs from the I/O threads to the event loop.
 
-    Invariant: if `_finished_jobs` is not empty, a drain is running or scheduled. A thread appends its job
-    before it reads the flag, and the drain clears the flag before it takes jobs. So each job is
-    either taken by a running drain or schedules the next one.
+    Invariant: if `_finished_jobs` is not empty, `_drain` is running or scheduled. A thread appends its
+    job before it reads `_is_drain_scheduled`, and `_drain` clears that flag before it takes jobs. So
+    each job is either taken by a running `_drain`, or schedules the next one.
     """
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
@@ -131,7 +131,7 @@ class IoThreadPool:
 
 @dataclass(frozen=True, slots=True)
 class DiskThreads:
-    """The threads of one disk, by kind of work."""
+    """A disk's I/O thread pools: one each for the journal, writes, fsyncs, reads and housekeeping."""
 
     journal: IoThreadPool
     writes: IoThreadPool

@@ -34,8 +34,8 @@ FREE_SPACE_FACTOR: Final = 10
 class SpaceReclaimer:
     """Deletes files, and frees the space of large ones gradually on a background thread.
 
-    A file that would exceed one of this module's limits is freed at once. Any thread may call the
-    methods, except for the event loop's, because they block.
+    A file's space is freed at once instead if too many files or bytes are waiting, or if the disk is
+    nearly full. The methods block, so call them from any thread except the event loop's.
     """
 
     def __init__(self) -> None:
@@ -67,13 +67,16 @@ class SpaceReclaimer:
                         self.remove(path)
 
     def close(self, timeout_seconds: float) -> None:
-        """Free all waiting files at once."""
+        """Free the remaining space of all deleted files at once, and wait for the thread to end."""
         self._closing.set()
         if (thread := self._thread) is not None:
             thread.join(timeout_seconds)
 
     def _try_enqueue(self, descriptor: int) -> bool:
-        """Queue a deleted file for gradual freeing if the limits allow, and return whether it was."""
+        """Queue a deleted file to be truncated gradually, and return whether it was queued.
+
+        It is not queued if it is still in use, if the queue is full, or if disk space is short.
+        """
         try:
             status, disk = os.fstat(descriptor), os.fstatvfs(descriptor)
         except OSError:
@@ -94,7 +97,7 @@ class SpaceReclaimer:
         return True
 
     def _free_waiting_files(self) -> None:
-        """Free the waiting files in their order, and end when there are none."""
+        """Truncate the queued deleted files step by step, oldest first, until the queue is empty."""
         while True:
             descriptor, size = self._waiting_files[0]
             # The name is gone, so an error here loses nothing. Closing frees whatever is left.
@@ -112,7 +115,10 @@ class SpaceReclaimer:
 
 
 def _open_if_large(path: Path) -> int | None:
-    """Open a regular file that is larger than one step. Return None for any other, or on an error."""
+    """Open a regular file of more than TRUNCATE_STEP_BYTES, and return its descriptor.
+
+    Return None for any other file, or on an error.
+    """
     try:
         status = path.lstat()
         if stat.S_ISREG(status.st_mode) and status.st_size > TRUNCATE_STEP_BYTES:
@@ -123,9 +129,10 @@ def _open_if_large(path: Path) -> int | None:
 
 
 def _is_only_descriptor(descriptor: int) -> bool:
-    """Return whether this is certainly the file's only open descriptor in any process.
+    """Return whether it is certain that no other descriptor, in any process, has this file open.
 
-    Linux grants a write lease only then. Other systems and some file systems have no leases.
+    The test is to take a write lease, which Linux grants only in that case. Other systems and some file
+    systems have no leases, so the result there is False.
     """
     if sys.platform != "linux":
         return False

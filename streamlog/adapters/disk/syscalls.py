@@ -32,7 +32,7 @@ SCRATCH_BYTES = 1 << 20
 
 
 class FileSyscalls(Protocol):
-    """The platform's operations on a file descriptor. Every failure is an OSError."""
+    """The file system calls whose implementation depends on the platform. They raise only OSError."""
 
     def write(self, descriptor: int, buffers: Sequence[bytes], offset: int) -> None:
         """Write all of the buffers at the offset, into the page cache."""
@@ -76,10 +76,10 @@ def read_fully(descriptor: int, offset: int, length: int) -> bytes:
 
 
 def coalesce_buffers(buffers: Sequence[bytes]) -> Sequence[bytes]:
-    """Return the same bytes in at most IOV_MAX non-empty buffers.
+    """Drop empty buffers and join adjacent ones, so that at most IOV_MAX remain for one system call.
 
-    If there are more buffers than that, they are small, and joining neighbours is cheaper than a
-    second durable write.
+    When there are that many buffers, they are small, so joining them is cheaper than a second durable
+    write.
     """
     if all(buffers) and len(buffers) <= IOV_MAX:
         return buffers
@@ -91,10 +91,10 @@ def coalesce_buffers(buffers: Sequence[bytes]) -> Sequence[bytes]:
 
 
 def _write_fully(descriptor: int, buffers: Sequence[bytes], offset: int, flags: int | None) -> None:
-    """Write all the buffers, and continue after a short write.
+    """Write all the buffers, and repeat the system call if it writes only a part of them.
 
-    A write is short above 2 GiB, after a signal, or when the disk fills up. In the last case the
-    next call raises the error.
+    A partial write happens above 2 GiB, after a signal, or when the disk fills up. In the last case the
+    next system call raises the error.
     """
     rest: Sequence[bytes | memoryview] = coalesce_buffers(buffers)
     end = offset + sum(map(len, rest))

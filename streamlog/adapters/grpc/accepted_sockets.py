@@ -39,7 +39,7 @@ Item = TypeVar("Item")
 
 
 async def iterate_in_time_slices(items: Iterable[Item]) -> AsyncIterator[Item]:
-    """Yield the items, and let other tasks run after each SLICE_S of work."""
+    """Yield the items, and let other tasks run after each TIME_SLICE_S of work."""
     began_s = time.monotonic()
     for item in items:
         yield item
@@ -50,7 +50,10 @@ async def iterate_in_time_slices(items: Iterable[Item]) -> AsyncIterator[Item]:
 
 @lru_cache(maxsize=4_096)
 def parse_grpc_peer(uri: str) -> PeerAddress:
-    """Parse gRPC's name of a peer, such as "ipv4:127.0.0.1:80". Its "unknown" becomes ("", 0)."""
+    """Parse a gRPC peer string, such as "ipv4:127.0.0.1:80", into an IP address and a port.
+
+    The string "unknown" gives ("", 0).
+    """
     host, _, port = unquote(uri).partition(":")[2].rpartition(":")
     return _normalize_ip_address(host.strip("[]")), int(port or 0)
 
@@ -89,9 +92,9 @@ class AcceptedSocket:
 
     @contextmanager
     def duplicate(self) -> Iterator[socket.socket]:
-        """Yield a duplicate socket that is verified to be this connection.
+        """Duplicate the descriptor, check that it is still this connection's, and yield it as a socket.
 
-        Raises OSError if the connection is closed.
+        Raises OSError if gRPC has closed the connection, even if the descriptor's number was reused.
         """
         duplicate = os.dup(self.descriptor)
         try:
@@ -134,7 +137,7 @@ class AcceptedSocketFinder:
         return sorted(filter(None, seen.values()), key=lambda each: each.first_seen_at_s)
 
     def listening_sockets(self) -> Iterator[socket.socket]:
-        """Yield the listening sockets, which gRPC owns and must not close during the iteration."""
+        """Yield the gRPC server's listening sockets. The server must not stop during the iteration."""
         with os.scandir(DESCRIPTORS_DIRECTORY) as entries:
             descriptors = [int(entry.name) for entry in entries]
         for descriptor in descriptors:

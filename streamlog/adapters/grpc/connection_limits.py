@@ -16,10 +16,11 @@ The last three limits spare a new connection for the handshake timeout, so that 
 
 grpcio cannot refuse a connection by address or limit a message's size by method, and it buffers a
 whole message before Python sees it. So a periodic sweep of the sockets enforces the limits, and
-they can be exceeded between sweeps. SWEEP_S bounds the pause between sweeps. While anonymous
-callers are active, sweeps run as often as ACTIVE_SHARE allows, but at least POLL_S apart. A sweep
-also runs as soon as the process has grown by GROWTH_BYTES. Watching growth alone would not suffice,
-because freed memory is reused without the process growing.
+they can be exceeded between sweeps. SWEEP_PAUSE_RANGE_S bounds the pause between sweeps. While
+anonymous callers are active, sweeps run as often as ACTIVE_SWEEP_TIME_SHARE allows, but at least
+ACTIVE_SWEEP_PAUSE_S_MIN apart. A sweep also runs as soon as the process has grown by
+SWEEP_AT_GROWTH_BYTES. Watching growth alone would not suffice, because freed memory is reused without
+the process growing.
 
 Concurrent calls are divided among the users too (`streamlog.model.shares`). A call that exceeds its
 user's share is refused before its request is read.
@@ -101,8 +102,8 @@ class GrpcConnectionLimiter:
     ) -> None:
         """Set the limits. `logins` says whether callers must log in.
 
-        A `per_address` of 0 means no limit. For `spared_ms`, a new connection is exempt from the limits
-        on the number of connections.
+        `per_address` is the most connections from one IP address, or 0 for no limit. A new connection is
+        exempt from the limits on the number of connections for its first `spared_ms` milliseconds.
         """
         self._listener_name = listener
         self._requires_login = logins
@@ -128,7 +129,7 @@ class GrpcConnectionLimiter:
 
     @contextmanager
     def count_anonymous_call(self, caller: ConnectionCaller) -> Iterator[None]:
-        """Count a call as anonymous for the duration of the block."""
+        """Count the call as one without a login while the block runs, for the limit on their memory."""
         caller.anonymous_calls += 1
         self._anonymous_calls += 1
         self._anonymous_activity.set()
@@ -140,7 +141,10 @@ class GrpcConnectionLimiter:
             self._anonymous_calls -= 1
 
     def count_user_call(self, user: str) -> AbstractContextManager[None]:
-        """Return a context that counts a call of this user. Raises CallFailed if it has no room."""
+        """Return a context manager that counts a call against the user's share of concurrent calls.
+
+        Raises CallFailed if that share is used up.
+        """
         calls = self._user_calls
         if not calls.may_take(user):
             why = (
@@ -150,7 +154,10 @@ class GrpcConnectionLimiter:
         return calls.holding(user)
 
     async def enforce(self, sockets: AcceptedSocketFinder) -> None:
-        """Sweep the sockets until cancelled. Return immediately if no limit applies."""
+        """Periodically close the connections that exceed a limit, until cancelled.
+
+        Return immediately if no limit applies.
+        """
         least_s, longest_s = SWEEP_PAUSE_RANGE_S
         while self._requires_login or self._per_address_max:
             began_s = time.monotonic()
@@ -169,9 +176,10 @@ class GrpcConnectionLimiter:
                 await asyncio.sleep(least_s)
 
     async def _wait_for_urgent_sweep(self, affordable_s: float) -> None:
-        """Wait until an early sweep is needed because anonymous callers are active.
+        """Wait until calls without a login make it necessary to check the connections early.
 
-        The wait ends once the monotonic time `affordable_s` has come, or sooner if memory grows.
+        While there are such calls, the wait ends at the monotonic time `affordable_s`, or sooner if the
+        process's memory has grown by SWEEP_AT_GROWTH_BYTES.
         """
         allowed_bytes = self._memory_bytes() + SWEEP_AT_GROWTH_BYTES
         while True:
@@ -235,9 +243,10 @@ class GrpcConnectionLimiter:
 async def _estimate_anonymous_bytes(
     callers: Mapping[AcceptedSocket, ConnectionCaller],
 ) -> dict[AcceptedSocket, int]:
-    """Estimate the memory that each anonymous connection uses.
+    """Estimate the memory that each connection without a login uses.
 
-    The estimate is the input since the connection last had no open call, plus a charge for each call.
+    The estimate is the bytes received since the connection was last seen without an open call, plus
+    BYTES_PER_OPEN_CALL for each open call.
     """
     held: dict[AcceptedSocket, int] = {}
     async for each, caller in iterate_in_time_slices(callers.items()):
@@ -264,7 +273,10 @@ def _idle_anonymous_sockets(
 def _sockets_over_address_limit(
     callers: Mapping[AcceptedSocket, ConnectionCaller], per_address: int
 ) -> Iterator[AcceptedSocket]:
-    """Yield the connections beyond their address's limit. Authenticated ones are kept first."""
+    """Yield the connections to close because their IP address has more than `per_address`.
+
+    Connections without a login are chosen before authenticated ones.
+    """
     counts: Counter[str] = Counter()
     for each in sorted(callers, key=lambda each: not callers[each].is_authenticated):
         counts[each.peer[0]] += 1
@@ -275,7 +287,7 @@ def _sockets_over_address_limit(
 def _sockets_over_user_share(
     callers: Mapping[AcceptedSocket, ConnectionCaller], limit: int
 ) -> Iterator[AcceptedSocket]:
-    """Yield the connections that exceeded their user's share when they arrived."""
+    """Yield the newest connections of each user who has more than its share of `limit` connections."""
     if len(callers) <= limit:
         return
     shares = SharedLimit(limit)
@@ -291,9 +303,10 @@ def _sockets_over_user_share(
 def _heaviest_sockets_over_limit(
     weights: Mapping[AcceptedSocket, int], limit: int
 ) -> Iterator[AcceptedSocket]:
-    """Yield connections to close until the remaining weights are within the limit.
+    """Yield connections to close until the total weight of the remaining ones is within `limit`.
 
-    The address with the largest total weight comes first, and within it the heaviest connection.
+    A connection's weight is what it counts against the limit, such as its bytes of memory. The IP
+    address with the largest total comes first, and within an address the heaviest connection.
     """
     addresses: Counter[str] = Counter()
     for each, weight in weights.items():

@@ -49,7 +49,9 @@ async def serving_grpc_gateway(
     admit: CallAuthenticator,
     connections_max: int,
 ) -> AsyncIterator[int]:
-    """Serve for the duration of the block, and yield the port. `tls` is a certificate and its key.
+    """Run a gRPC server with a gateway's handlers while the block runs, and yield its port.
+
+    `tls` holds the paths of a certificate and its key, or is None for clear text.
 
     Raises:
         OSError: The address cannot be bound.
@@ -95,7 +97,7 @@ async def serving_grpc_gateway(
 
 
 class _AuthenticatingHandler(grpc.GenericRpcHandler):
-    """Wraps a gRPC handler so that each call is authenticated and counted against its user's share."""
+    """Wraps a gRPC handler to authenticate each call, and to limit each user's concurrent calls."""
 
     def __init__(
         self, inner: grpc.GenericRpcHandler, admit: CallAuthenticator, limits: GrpcConnectionLimiter
@@ -133,7 +135,7 @@ class _AuthenticatingHandler(grpc.GenericRpcHandler):
 
 
 async def _run_method(method: Any, requests: object, context: _Context) -> object:
-    """Run a method of any of gRPC's four kinds on a call that was accepted as a stream."""
+    """Run a unary or streaming gRPC handler on a call that was accepted as a stream of requests."""
     if method.request_streaming:
         result = (method.stream_stream or method.stream_unary)(requests, context)
     elif (request := await context.read()) is grpc.aio.EOF:

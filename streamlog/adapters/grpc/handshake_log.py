@@ -62,9 +62,10 @@ _LOG = logging.getLogger(__name__)
 
 
 class SilentConnectionDetector:
-    """Finds connections that finish their handshake but make no call.
+    """Finds gRPC connections that make no call after their handshake, as with a wrong protocol.
 
-    Three threads use it. A peer is identified by gRPC's name for its address.
+    It records handshakes and calls in periods of FIRST_CALL_PERIOD_S. Three threads use it. A peer is
+    identified by gRPC's string for its address.
     """
 
     def __init__(self) -> None:
@@ -77,15 +78,15 @@ class SilentConnectionDetector:
         self._accepted_by_period[-1][peer] = port
 
     def on_call(self, peer: str) -> None:
-        """Record a call from the peer. Calls before the first period are ignored."""
+        """Record that a peer has made a call. This does nothing until `start_next_period` has run."""
         if self._callers_by_period:
             self._callers_by_period[-1].add(peer)
 
     def start_next_period(self) -> list[tuple[str, int]]:
-        """Start a new period, and return the host and port of each connection that was silent for one.
+        """Start a new observation period, and return the connections that made no call for a whole one.
 
-        Commands probe a port before they connect. A silent connection is therefore ignored if the
-        next connection from the same host makes a call.
+        Each is given as the client's host and the listener's port. CLI commands probe a port before they
+        connect, so a silent connection is ignored if the next one from the same host makes a call.
         """
         self._callers_by_period.append(set())
         due, newer = (each.copy() for each in self._accepted_by_period)
@@ -115,7 +116,7 @@ class NewConnectionNotifier:
 
     @contextmanager
     def subscribe(self) -> Iterator[asyncio.Event]:
-        """Provide an event that each new connection sets."""
+        """Yield an `asyncio.Event` that is set whenever gRPC accepts a connection during the block."""
         connected = asyncio.Event()
         wake = partial(asyncio.get_running_loop().call_soon_threadsafe, connected.set)
         self._wakers.append(wake)
@@ -192,10 +193,10 @@ def _read_grpc_log(source: int) -> None:
 
 
 def _without_traces(lines: Iterable[str]) -> Iterator[str]:
-    """Yield the lines without the source locations that recent releases of gRPC put into errors.
+    """Yield gRPC's log lines without the source location traces that recent releases put into errors.
 
-    A trace cuts a line in two. The first part is yielded at once, because nothing announces a trace.
-    If there is text after the trace, the whole line is yielded as well.
+    Such a trace splits a log line in two. The first half is yielded at once, because a trace may or may
+    not follow. If a second half follows the trace, the rejoined line is yielded as well.
     """
     start = ""
     in_trace = False

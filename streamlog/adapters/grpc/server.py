@@ -103,10 +103,10 @@ class _ServerStream:
             await self._context.send_initial_metadata(())
 
     async def wait_for_headers(self) -> None:
-        """Wait for the response's headers if they are being sent.
+        """Wait until the background task that sends the response's headers has finished, if there is one.
 
-        gRPC would send them with the first message. If that write is cancelled, it sends them again
-        with the call's status, which fails. A task that nobody cancels therefore sends them.
+        gRPC would otherwise send the headers with the first message. If that write were cancelled, gRPC
+        would send them again with the call's status, which fails. Nothing cancels the background task.
         """
         if self._headers_task is not None and not self._headers_task.done():
             await asyncio.shield(self._headers_task)
@@ -273,7 +273,7 @@ async def _authenticate_and_run(
 ) -> bytes | None:
     """Authenticate the call, and run its handler within the connection limits.
 
-    If the service has no `admit`, anybody may call it.
+    If the service has no `admit` function to authenticate callers, anybody may call it.
     """
     caller = limits.note_call(stream.call.peer)
     if not caller.is_authenticated:
@@ -381,7 +381,7 @@ async def _abort_call(context: _Context, answer: CallFailed) -> NoReturn:
 
 
 def _truncate_status_message(message: str) -> str:
-    """Truncate the message so that it fits into the trailers."""
+    """Truncate an error message so that it fits into the HTTP/2 trailers of a gRPC response."""
     sent = quote(message, safe=_UNESCAPED_CHARACTERS)
     if len(sent) <= STATUS_MESSAGE_BYTES_MAX:
         return message

@@ -90,7 +90,8 @@ class StrayKafkaClientDetector:
     async def watch(self) -> None:
         """Scan new connections for Kafka clients until cancelled.
 
-        Return at once if gRPC's log is not being read, or if the packet filter cannot be attached.
+        Return at once if detection is impossible. It needs gRPC's log, which announces new connections,
+        and a packet filter on the listening socket.
         """
         if not NEW_CONNECTIONS.is_active:
             return
@@ -121,7 +122,10 @@ class StrayKafkaClientDetector:
                     self._classify_socket(each, same)
 
     def _classify_socket(self, accepted: AcceptedSocket, same: socket.socket) -> None:
-        """Close the connection if it is a Kafka client, or remove its filter if it clearly is not."""
+        """Close the connection if its packet filter has caught a Kafka request.
+
+        If the client has sent something else, or has stayed silent for SILENT_S_MAX, remove the filter.
+        """
         (drops,) = _MEMINFO_DROPS.unpack(
             same.getsockopt(socket.SOL_SOCKET, _SO_MEMINFO, _MEMINFO_DROPS.size)
         )

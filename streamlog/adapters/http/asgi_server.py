@@ -28,7 +28,7 @@ STOP_GRACE_S: Final = 10
 
 
 class _DeadlineConnection(H11Protocol):
-    """An HTTP connection with deadlines, because uvicorn would wait forever for a request to end."""
+    """An HTTP connection that disconnects slow clients. Uvicorn would wait forever for their requests."""
 
     shares: ClassVar[SharedLimit]
     """The open connections by address, so that one caller cannot take them all."""
@@ -60,10 +60,10 @@ class _DeadlineConnection(H11Protocol):
         self._deadline = self.loop.call_later(seconds, self._on_deadline)
 
     def _close_longest_idle(self) -> None:
-        """Close the connection of this address that has been idle the longest.
+        """Make room for this new connection by closing the longest idle one from the same IP address.
 
-        If all others are busy, that is this connection. Behind a proxy all users share one address, so
-        one user's idle connections must not lock out the others.
+        If all the others are busy, close this one. Behind a proxy all users share one address, so one
+        user's idle connections must not lock out the other users.
         """
         others = (each for each in self.connections if isinstance(each, _DeadlineConnection))
         idle = (each for each in others if each.is_idle_from(self._address))
@@ -100,7 +100,10 @@ async def serving_asgi(
     https: tuple[Path, Path] | None,
     connections_max: int,
 ) -> AsyncIterator[None]:
-    """Serve for the duration of the block, and then finish the open requests. Raises CommandFailed."""
+    """Serve an ASGI application while the block runs, and then let its open requests finish.
+
+    Raises CommandFailed if the HTTPS certificate cannot be used.
+    """
     config = uvicorn.Config(
         application,
         http=type("Connection", (_DeadlineConnection,), {"shares": SharedLimit(connections_max)}),

@@ -17,10 +17,13 @@ from streamlog.model.errors import StreamlogError
 
 
 class HttpsCertificate:
-    """The last valid certificate of an HTTPS server. A reload affects only new connections."""
+    """Holds an HTTPS server's certificate, and reloads it while the server runs.
+
+    If the new files are invalid, the previous certificate stays. A reload affects only new connections.
+    """
 
     def __init__(self, cert_file: Path, key_file: Path, *, for_grpc: bool = False) -> None:
-        """Read the files, which blocks. Raises CommandFailed if they cannot be served."""
+        """Read the certificate and its key, which blocks. Raises CommandFailed if they are unusable."""
         self._files = str(cert_file), str(key_file)
         self._load = partial(tls.load_https, *self._files, for_grpc=for_grpc)
         try:

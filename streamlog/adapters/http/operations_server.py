@@ -5,9 +5,10 @@ A thread reads a request, asks the event loop for the answer, and waits for a li
 loop does not answer, the thread responds with 503 and the reason, so a liveness probe fails.
 
 The server handles CONNECTIONS_MAX connections at once, and closes further ones immediately. A
-request may have REQUEST_BYTES_MAX bytes. The client has REQUEST_SECONDS to send it, the loop has
-LOOP_SECONDS to answer, and the client has RESPONSE_SECONDS to read the response. Each connection
-carries one request, so a client holds a thread for at most these times plus a TLS handshake.
+request may have REQUEST_BYTES_MAX bytes. The client has REQUEST_TIMEOUT_SECONDS to send it, the loop
+has LOOP_TIMEOUT_SECONDS to answer, and the client has RESPONSE_TIMEOUT_SECONDS to read the response.
+Each connection carries one request, so a client holds a thread for at most these times plus a TLS
+handshake.
 
 A server on the event loop could not report a hung loop, and would need its own HTTP parser. The
 server of `prometheus_client` has none of these limits.
@@ -70,7 +71,10 @@ It runs on the event loop.
 
 
 class OperationsServer:
-    """The HTTP server of `operations.bind`. Start and stop it from the node's event loop."""
+    """The HTTP server for a node's metrics and health checks, at the address `operations.bind`.
+
+    Start and stop it from the node's event loop.
+    """
 
     def __init__(
         self,
@@ -187,7 +191,7 @@ class _BoundedHttpServer(socketserver.ThreadingMixIn, HTTPServer):
         _LOG.debug("operations_client_lost", exc_info=True, extra={"peer": client_address[0]})
 
     def get_response(self, path: str) -> tuple[int, str, bytes] | None:
-        """Ask the event loop for the response, and wait at most LOOP_SECONDS."""
+        """Have the node's event loop handle the request, and wait at most LOOP_TIMEOUT_SECONDS for it."""
         abandoned = threading.Event()
         asking = _handle_unless_abandoned(self.handle_path, path, abandoned)
         try:
@@ -214,12 +218,15 @@ class _BoundedHttpServer(socketserver.ThreadingMixIn, HTTPServer):
 async def _handle_unless_abandoned(
     handle_path: PathHandler, path: str, abandoned: threading.Event
 ) -> RenderableResponse | None:
-    """Handle the request unless it has timed out, so that a recovered loop skips missed probes."""
+    """Handle the HTTP request, unless the thread that waits for the response has given up.
+
+    An event loop that was blocked therefore does not work through the health probes that it missed.
+    """
     return None if abandoned.is_set() else await handle_path(path)
 
 
 class _Handler(BaseHTTPRequestHandler):
-    """Handles one connection, which carries one request."""
+    """Handles one HTTP connection to the metrics and health server. It carries only one request."""
 
     server: _BoundedHttpServer
     protocol_version = "HTTP/1.0"

@@ -4,7 +4,7 @@ If the file cannot be written, the node keeps serving, and events are dropped an
 is reported in the node's log, and in the audit file once it is writable again. A line is written
 completely or not at all.
 
-At FILE_BYTES_MAX the file is renamed to NAME.1, and OLD_FILES old files are kept. If another
+At FILE_BYTES_MAX the file is renamed to NAME.1, and ROTATED_FILES_KEPT old files are kept. If another
 program such as logrotate renames, deletes or truncates the file, writing continues under the
 original name. A pipe or /dev/stdout works too.
 
@@ -42,11 +42,11 @@ _LOG = logging.getLogger(__name__)
 class AuditFile:
     """Queues a node's audit events, and writes them to a file on a background thread.
 
-    The counters need no lock, because each is changed by only one thread.
+    The counters of dropped events need no lock, because each is changed by only one thread.
     """
 
     def __init__(self, path: Path) -> None:
-        """Open the file, which blocks, and start the thread. Raises OSError."""
+        """Open the audit file, which blocks, and start the thread that writes to it. Raises OSError."""
         self._path = path
         self._file = _open_for_append(path)
         self._event_queue: queue.Queue[Mapping[str, object]] = queue.Queue(EVENTS_WAITING_MAX)

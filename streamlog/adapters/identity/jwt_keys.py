@@ -86,17 +86,20 @@ def parse_keys(document: bytes) -> SigningKeys:
 
 
 class JwtVerifier:
-    """Verifies JWTs according to the oidc.* settings. It trusts no key until `set_trusted_keys` is called."""
+    """Verifies JWTs according to the oidc.* settings.
+
+    It trusts no key until `set_trusted_keys` is called.
+    """
 
     def __init__(self, config: NodeConfig) -> None:
         self._config = config
         self.keys: SigningKeys = {}
 
     def set_trusted_keys(self, keys: SigningKeys) -> None:
-        """Replace the trusted keys.
+        """Replace the trusted signing keys.
 
-        An unchanged key stays the same object, because verified tokens check by identity that their
-        key is still trusted.
+        The existing object is kept for each unchanged key, because a token that was verified earlier
+        stays valid only while that same object is among the trusted keys.
         """
         old = self.keys
         self.keys = {

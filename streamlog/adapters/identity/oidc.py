@@ -1,8 +1,8 @@
 """Fetches the OpenID provider's signing keys, and keeps them current for `jwt_keys`.
 
-The keys are fetched every REFRESH_S. A token with an unknown key triggers an extra fetch, at most
-once per ASK_AGAIN_S. While the provider is unavailable, the last good keys stay valid for KEEP_S.
-Neither a node's start nor a token with a known key ever waits for the provider.
+The keys are fetched every REFRESH_INTERVAL_S. A token with an unknown key triggers an extra fetch, at
+most once per REFETCH_PAUSE_S. While the provider is unavailable, the last good keys stay valid for
+STALE_KEYS_LIFETIME_S. Neither a node's start nor a token with a known key ever waits for the provider.
 
 PyJWT's `PyJWKClient` is not used, because it forgets the keys while the provider is down. urllib on
 a thread is not used, because its timeout applies per read, so a slow server could hold the thread
@@ -40,7 +40,7 @@ from streamlog.model.settings.security import is_protected_url
 
 REFRESH_INTERVAL_S: Final = 300.0
 FIRST_RETRY_PAUSE_S: Final = 1.0
-"""The pause after a failed fetch. It doubles with each further failure, up to ASK_AGAIN_S."""
+"""The pause after a failed fetch. It doubles with each further failure, up to REFETCH_PAUSE_S."""
 REFETCH_PAUSE_S: Final = 30.0
 """The shortest time between two fetches for unknown keys, and the longest pause after a failure."""
 STALE_KEYS_LIFETIME_S: Final = 86_400.0
@@ -54,10 +54,10 @@ _LOG = logging.getLogger(__name__)
 
 
 class OidcProvider:
-    """A node's view of the OpenID provider, which fetches its keys and verifies its tokens."""
+    """Fetches an OpenID provider's signing keys, and verifies the provider's JWTs with them."""
 
     def __init__(self, config: NodeConfig) -> None:
-        """Read the CAs, which blocks. Raises StreamlogError(INVALID_CONFIG)."""
+        """Read `oidc.ca.file`, which blocks. Raises StreamlogError(INVALID_CONFIG) if it is unusable."""
         self._config = config
         if config.oidc_ca_file:
             read_pem_file("oidc.ca.file", config.oidc_ca_file)  # It names a cause such as UTF-16.
@@ -74,7 +74,10 @@ class OidcProvider:
         self._fetch_finished = asyncio.Event()
 
     async def verify(self, token: str, now_ms: int) -> JwtClaims:
-        """Verify a token, and refetch the keys if its key is unknown (`AccessPorts.verify_jwt`)."""
+        """Verify a JWT, and return its claims. This implements `AccessPorts.verify_jwt`.
+
+        If the token was signed with an unknown key, first fetch the provider's keys again.
+        """
         with suppress(UnknownKey):
             return self._verifier.verify(token, now_ms)
         if (
@@ -91,7 +94,7 @@ class OidcProvider:
         return self._verifier.verify(token, now_ms)
 
     async def run(self) -> None:
-        """Keep the keys current until cancelled."""
+        """Fetch the provider's signing keys periodically and on request, until cancelled."""
         retry_s = FIRST_RETRY_PAUSE_S
         while True:
             self._fetch_finished.clear()

@@ -1,4 +1,5 @@
-"""Implements `streamlog.model.object_store` for a folder (`folder`) and for an S3 bucket (`s3`).
+"""Implements `streamlog.model.object_store` for a folder and for an S3 bucket.
 
-`location.open_store` chooses between them.
+- `folder` and `s3` are the two implementations, and `location` chooses between them.
+- `s3_variables` checks the AWS_* environment variables, and converts them for the S3 library.
 """

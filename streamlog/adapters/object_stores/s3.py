@@ -52,11 +52,12 @@ class _ChecksumRequired(StoreFailed):
 
 
 class S3Store:
-    """Implements `ObjectStore` with obstore, which retries a request for about a second.
+    """Implements `ObjectStore` for an S3 bucket, with the library obstore.
 
-    Servers differ, so it uses as little of S3 as it can. It deletes objects one by one. A bucket with
-    Object Lock needs a checksum header in each write, which some servers refuse, so a server other
-    than Amazon's gets that header only after it has asked for it.
+    obstore retries a failed request for about a second. S3-compatible servers differ, so this class uses
+    as few features as it can. For example, it deletes objects one by one. A bucket with Object Lock needs
+    a checksum header in each write, but some servers refuse that header. So a server other than Amazon's
+    gets the header only after it has rejected a write for lacking it.
     """
 
     def __init__(self, location: str, environment: Mapping[str, str]) -> None:
@@ -141,7 +142,10 @@ class S3Store:
     def _translating_errors(
         self, verb: str, name: str, *, exclusive: bool = False
     ) -> Iterator[None]:
-        """Replace obstore's errors, which have dozens of lines, by the server's own explanation."""
+        """Convert obstore's exceptions in the block into `ObjectStore` errors with a short message.
+
+        obstore's messages have dozens of lines, so only the S3 server's own explanation is kept.
+        """
         try:
             yield
         except (BaseError, OSError, NotImplementedError) as error:

@@ -35,7 +35,7 @@ _ENDPOINT_URL_PATTERN: Final = re.compile(
 
 
 def store_config(environment: Mapping[str, str]) -> dict[str, str]:
-    """Return the credentials, the region and the server's address. Raises ValueError."""
+    """Read the S3 credentials, region and endpoint from the AWS_* variables. Raises ValueError."""
     set_variables = {
         variable: value
         for variables in (*_CREDENTIAL_VARIABLES, _OTHER_VARIABLES)

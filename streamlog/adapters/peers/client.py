@@ -32,9 +32,9 @@ from streamlog.adapters.tls.certificates import PeerTls, tls_error_text
 
 CONNECT_TIMEOUT_MS: Final = 1_000
 TLS_OPEN_TIMEOUT_MS: Final = 10_000
-"""The time limit for opening a TLS connection, including the wait for `PeerEndpointCache.connect_semaphore`."""
+"""The time limit for opening a TLS connection, including the wait behind other connection attempts."""
 NO_REUSE_MS: Final = 10_000
-"""After a node has refused `reuse.UNARY_CALLS_METHOD`, each call gets its own connection for this long."""
+"""After a node has refused to reuse connections, each call to it gets a new one for this long."""
 
 _LOG = logging.getLogger(__name__)
 T = TypeVar("T")
@@ -132,7 +132,7 @@ class PeerChannel:
         self._is_open = True
 
     async def unary(self, method: str, request: bytes, timeout_ms: float) -> bytes:
-        """Make a unary call, on the connection of an earlier one if possible."""
+        """Make a unary call, and reuse an idle connection to the node if there is one."""
         try:
             async with asyncio.timeout(timeout_ms / 1_000):
                 connection = await self._begin_on_idle_connection(
@@ -146,7 +146,10 @@ class PeerChannel:
             raise CallFailed(StatusCode.DEADLINE_EXCEEDED, reason) from None
 
     async def _begin_on_idle_connection(self, method: str) -> ClientConnection | None:
-        """Return an idle connection on which the server has accepted the call, or None."""
+        """Announce a unary call on an idle connection, and return the connection if the node accepts.
+
+        Return None if no connection is idle, or if the idle one can no longer be used.
+        """
         connection = self._idle_connections.take()
         if connection is None:
             return None
@@ -164,10 +167,10 @@ class PeerChannel:
         return connection if accepted else None
 
     async def _begin_on_new_connection(self, method: str) -> ClientConnection | None:
-        """Return a new connection on which the server has accepted the call. Raises CallFailed.
+        """Open a reusable connection, announce a unary call on it, and return it. Raises CallFailed.
 
-        The result is None if the server refuses reuse, as it does if it runs an older release or if
-        this node was removed.
+        Return None if the other node refuses reusable connections. It does so if it runs an older
+        release, or if this node was removed from the cluster.
         """
         now_s = asyncio.get_running_loop().time()
         if now_s < self._no_reuse_until_s:
@@ -184,7 +187,10 @@ class PeerChannel:
         return connection
 
     async def _finish_unary_call(self, connection: ClientConnection, request: bytes) -> bytes:
-        """Complete an accepted call, and keep its connection for the next one."""
+        """Send the request of a unary call that the node has accepted, and return the response.
+
+        The connection is then kept for reuse.
+        """
         try:
             answer = await reuse.finish_call(connection, request)
         except BaseException:
@@ -246,7 +252,7 @@ class PeerChannel:
             raise CallFailed(StatusCode.UNAVAILABLE, reason) from None
 
     async def _discover_and_connect(self, method: str) -> ClientConnection:
-        """Connect to the cached peer endpoint, and discover the endpoint again if that fails."""
+        """Connect to the node's cached peer port. If that fails, ask the node for its port, and retry."""
         if any(connection.is_broken for connection in self._connections):
             # A caller that saw the failure may retry before that connection has closed.
             self._endpoints.forget(self._address)
@@ -287,7 +293,10 @@ class PeerChannel:
             ) from error
 
     async def _connect(self, endpoint: pb.PeerEndpointResponse, method: str) -> ClientConnection:
-        """Connect to the endpoint. On failure, forget the endpoint and raise OSError or CallFailed."""
+        """Open a connection to the node's peer port.
+
+        On failure, drop that port from the cache, and raise OSError or CallFailed.
+        """
         tls = self._tls_for(endpoint)
         verify = None if tls is None else partial(self._verify_peer, tls)
         host, _ = split_address(self._address)

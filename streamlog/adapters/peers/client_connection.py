@@ -27,7 +27,7 @@ T = TypeVar("T")
 
 
 class ClientConnection(PeerConnection):
-    """Implements `replication.ports.ClientStream` on a connection of its own."""
+    """The calling end of a connection to another node. It implements `replication.ports.ClientStream`."""
 
     _PEER_GONE_MESSAGE = "the server has ended the call"
 
@@ -39,7 +39,10 @@ class ClientConnection(PeerConnection):
         message_bytes_max: int,
         verify: Callable[[ClientConnection, asyncio.BaseTransport], None] | None = None,
     ) -> None:
-        """Prepare a call. With TLS, `verify` must raise CallFailed if the wrong node answers."""
+        """Prepare a call of `method`, which begins once the connection is made.
+
+        With TLS, `verify` checks the other node's certificate, and must raise CallFailed if it is wrong.
+        """
         super().__init__(message_bytes_max)
         self._verify_peer = verify
         self._address = address
@@ -90,7 +93,7 @@ class ClientConnection(PeerConnection):
         self.abort()
 
     def close_idle(self) -> None:
-        """Close a connection that has no call in progress. That does not make it `is_broken`."""
+        """Close a connection that has no call in progress, without marking it as broken."""
         self._peer_finished_sending = self._peer_finished_sending or self._failure is None
         self.cancel()
 

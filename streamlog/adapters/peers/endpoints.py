@@ -46,7 +46,10 @@ Value = TypeVar("Value")
 
 
 class PeerEndpointCache:
-    """Caches peer endpoints by the nodes' client addresses. All channels of a network share it."""
+    """Discovers and caches the peer port and TLS mode of each other node, keyed by its client address.
+
+    All of a node's outgoing channels share one cache.
+    """
 
     def __init__(self, certificates: NodeCertificates, *, tls_first: bool) -> None:
         """Start with an empty cache. `tls_first` says whether to try TLS first at a new address."""
@@ -65,7 +68,7 @@ class PeerEndpointCache:
         self._log_limit = LogRateLimiter(time.monotonic)
 
     async def discover(self, address: str, timeout_ms: float) -> pb.PeerEndpointResponse:
-        """Ask the node for its endpoint, and cache it. Raises CallFailed."""
+        """Ask the node at this client address for its peer port, and cache that. Raises CallFailed."""
         request = pb.PeerEndpointRequest(unreachable_port=self._unreachable_ports.pop(address, 0))
         answer = await self._call_peer_endpoint(address, request.SerializeToString(), timeout_ms)
         try:
@@ -83,16 +86,17 @@ class PeerEndpointCache:
         return endpoint
 
     def connect_semaphore(self, address: str, node_id: int | None) -> asyncio.Semaphore:
-        """Return the semaphore that limits concurrent connection attempts.
+        """Return the semaphore that limits how many TLS connections to this node are opened at once.
 
-        Raft's calls name a node id, so they do not wait behind calls that are made for clients.
+        Raft's calls pass a node id, and calls on behalf of clients do not. They therefore get separate
+        semaphores, and Raft never waits behind clients.
         """
         return self._connect_semaphores.setdefault(
             (address, node_id), asyncio.Semaphore(CONCURRENT_TLS_OPENS_MAX)
         )
 
     def forget(self, address: str) -> None:
-        """Drop the cached endpoint, because it may have changed."""
+        """Drop the node's peer port from the cache, because the port may have changed."""
         self.cached.pop(address, None)
 
     def mark_unreachable(self, address: str, port: int) -> None:
@@ -142,7 +146,10 @@ class PeerEndpointCache:
 
 
 async def _has_one_ip_address(address: str) -> bool:
-    """Return whether the host has one IP address. With several, gRPC reports only one's error."""
+    """Return whether the address's host name resolves to exactly one IP address.
+
+    If it resolves to several, gRPC reports the connection error of only one of them.
+    """
     host = host_of(address)
     loop = asyncio.get_running_loop()
     try:

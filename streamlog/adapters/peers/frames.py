@@ -77,7 +77,7 @@ class MessageTooLarge(MalformedStream):
 
 
 class ClientPreface(NamedTuple):
-    """The decoded bytes that a client sends first."""
+    """The first bytes from a calling node, decoded. They name the listener and the method to call."""
 
     listener_id: int
     method: str
@@ -85,7 +85,10 @@ class ClientPreface(NamedTuple):
 
 
 def client_preface(listener_id: int, method: str) -> bytes:
-    """Return the bytes that a client sends first. `method` has 1 to 255 ASCII characters."""
+    """Encode the bytes with which the calling node opens a connection.
+
+    `method` must have 1 to 255 ASCII characters.
+    """
     name = method.encode("ascii")
     if not 1 <= len(name) <= METHOD_BYTES_MAX:
         raise ValueError(f"method of {len(name)} bytes: 1 to {METHOD_BYTES_MAX} are allowed")
@@ -112,7 +115,10 @@ def read_client_preface(data: bytes) -> ClientPreface | None:
 
 
 def read_server_preface(data: bytes) -> int | None:
-    """Return the preface's size, or None if it is incomplete. Raises MalformedStream."""
+    """Check the first bytes that the called node sends, and return the length of that preface.
+
+    Return None if more bytes are needed. Raises MalformedStream.
+    """
     if not data.startswith(_MAGIC[: len(data)]):
         raise MalformedStream(f"it begins with {data[: len(_MAGIC)]!r}, not with {_MAGIC!r}")
     if len(data) < len(SERVER_PREFACE):
@@ -128,7 +134,7 @@ def frame_header(kind: FrameType, length: int) -> bytes:
 
 
 def end_payload(failure: CallFailed | None) -> bytes:
-    """Encode the status of a failure, or of success if `failure` is None."""
+    """Encode a call's final status as the payload of an END frame. A `failure` of None means success."""
     if failure is None:
         return _STATUS_HEADER.pack(StatusCode.OK, 0)
     text = failure.message[:MESSAGE_CHARACTERS_MAX].encode("utf-8", "replace")
@@ -137,7 +143,7 @@ def end_payload(failure: CallFailed | None) -> bytes:
 
 
 def end_frame(failure: CallFailed | None) -> bytes:
-    """Return the END frame for a failure, or for success if `failure` is None."""
+    """Encode the END frame that finishes a call with its status. A `failure` of None means success."""
     payload = end_payload(failure)
     return frame_header(FrameType.END, len(payload)) + payload
 

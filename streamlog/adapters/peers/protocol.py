@@ -47,7 +47,10 @@ T = TypeVar("T")
 
 @dataclass(slots=True)
 class _WaitingReceiver(Generic[T]):
-    """A `receive_each` call that is waiting. Once it is woken, it is passed no more messages."""
+    """The callback and the outcome of a `receive_each` call that is waiting for messages.
+
+    Once `wakeup` is done, the callback gets no more messages.
+    """
 
     take: Callable[[bytes], T | None]
     wakeup: asyncio.Future[None]
@@ -56,7 +59,10 @@ class _WaitingReceiver(Generic[T]):
 
 
 class PeerConnection(asyncio.Protocol):
-    """The base class of both ends of a connection, which are a `ClientStream` and a `ServerStream`."""
+    """The base class for the calling end and the serving end of a connection between two nodes.
+
+    It frames messages, and applies flow control in both directions.
+    """
 
     _PEER_GONE_MESSAGE: ClassVar[str]
     """The error message for a `send` after the other end has ended the call."""
@@ -131,9 +137,9 @@ class PeerConnection(asyncio.Protocol):
         return True
 
     async def receive_each(self, take: Callable[[bytes], T | None]) -> T | None:
-        """Pass each message to `take`, as `DirectStream.receive_each` specifies.
+        """Pass each received message to `take` until `take` returns a result, and return that result.
 
-        While nothing is unread, `data_received` calls `take` itself, and this task sleeps.
+        When no messages are queued, this task sleeps, and `data_received` calls `take` directly.
         """
         while True:
             if self._unread_messages or self._failure is not None or self._peer_finished_sending:
@@ -210,7 +216,7 @@ class PeerConnection(asyncio.Protocol):
             self._transport.pause_reading()
 
     def eof_received(self) -> None:
-        """Close the connection. The protocol has its own half-close, so EOF always means the end."""
+        """Close the connection. EOF is never a half-close, which has its own frame in this protocol."""
         self._loop.call_soon(
             self.abort
         )  # Later, because TLS still needs the transport to shut down.
@@ -232,7 +238,10 @@ class PeerConnection(asyncio.Protocol):
     # -- what the two ends do differently ----------------------------------------------------
 
     def _handle_preface(self, data: bytes) -> int | None:
-        """Return the preface's size, or None if it is incomplete. Raises MalformedStream."""
+        """Parse the first bytes that the other node sends, and return the length of that preface.
+
+        Return None if more bytes are needed. Raises MalformedStream.
+        """
         raise NotImplementedError
 
     def _handle_control_frame(self, kind: FrameType, payload: bytes) -> None:
@@ -291,7 +300,10 @@ class PeerConnection(asyncio.Protocol):
         self._unread_bytes = 0
 
     def _fail_call(self, failure: CallFailed) -> None:
-        """Fail the call at this end. Only the first failure is kept."""
+        """Record the call's failure, and wake the tasks that wait to send or receive.
+
+        Only the first failure is kept.
+        """
         if self._failure is None:
             self._failure = failure
         self._wake_all()

@@ -1,6 +1,7 @@
 """Lets unary calls follow each other on one connection, which saves a TLS handshake for each.
 
-The connection carries one stream of the method `UNARY_CALLS_METHOD`. Each call is this series of messages:
+The connection carries one stream of the method `UNARY_CALLS_METHOD`. Each call is this series of
+messages:
 
 | from | message |
 |---|---|
@@ -33,18 +34,18 @@ ACCEPT_TIMEOUT_MS: Final = 500
 
 
 async def begin_call(connection: ClientConnection, method: str) -> None:
-    """Send a call's method, and wait until the server accepts the call.
+    """Announce a unary call by sending its method name, and wait until the other node accepts it.
 
-    Raises CallFailed, in which case the handler has not run.
+    Raises CallFailed, in which case the call has certainly not been executed.
     """
     await connection.send(method.encode("ascii"))
     await _next_message(connection)
 
 
 async def finish_call(connection: ClientConnection, request: bytes) -> bytes | CallFailed:
-    """Send the request of an accepted call, and return the handler's response or error.
+    """Send the request of a call that `begin_call` has announced, and return the response or the error.
 
-    Raises CallFailed if the connection fails, which cannot be reused then.
+    Raises CallFailed if the connection itself fails. The connection cannot be reused then.
     """
     await connection.send(request)
     try:
@@ -62,13 +63,16 @@ async def _next_message(connection: ClientConnection) -> bytes:
 
 
 class IdleConnectionPool:
-    """A pool of one channel's connections that are waiting for their next unary call."""
+    """The idle connections to one other node, which are kept for reuse by later unary calls."""
 
     def __init__(self) -> None:
         self._expiry_timers: dict[ClientConnection, asyncio.TimerHandle] = {}
 
     def keep(self, connection: ClientConnection) -> None:
-        """Keep a connection whose call has ended, or close it if it is too old or there is no room."""
+        """Keep a connection for reuse after its call, or close it if it is too old or the pool is full.
+
+        Too old means open for REUSE_LIFETIME_MS or longer.
+        """
         loop = asyncio.get_running_loop()
         until_s = connection.opened_at_s + REUSE_LIFETIME_MS / 1_000
         if len(self._expiry_timers) < IDLE_CONNECTIONS_MAX and loop.time() < until_s:

@@ -70,7 +70,10 @@ _LOG = logging.getLogger(__name__)
 
 
 class ServerConnection(PeerConnection):
-    """The server's end of a connection. After the preface, it is a `replication.ports.ServerStream`."""
+    """The serving end of a connection from another node.
+
+    Once the caller has named its method, the handler uses this as a `replication.ports.ServerStream`.
+    """
 
     _PEER_GONE_MESSAGE = "the client is gone"
 
@@ -287,7 +290,7 @@ _STOPPING_ERROR: Final = CallFailed(StatusCode.UNAVAILABLE, "the node is stoppin
 
 
 class PeerPortListener:
-    """Serves the peer port, and tracks the connections that have finished their handshake."""
+    """Listens on the port for other nodes (`peer.port`), and tracks their established connections."""
 
     def __init__(
         self,
@@ -297,9 +300,10 @@ class PeerPortListener:
         trust: PeerTrust,
         handshake_timeout_ms: int,
     ) -> None:
-        """Prepare the listener. Handlers are given by "/package.Service/Method".
+        """Prepare the listener. Both tables of handlers are keyed by "/package.Service/Method".
 
-        `handlers` has all methods as streams, and `unary` has the unary ones again.
+        `handlers` has every method, with unary methods wrapped as streams. `unary` has the unary methods
+        without that wrapper, for calls on reused connections.
         """
         self.stream_handlers = handlers
         self.unary_handlers = unary
@@ -315,11 +319,14 @@ class PeerPortListener:
 
     @property
     def keeps_idle_connections(self) -> bool:
-        """Whether a connection may wait for another call. Idle ones must leave room for streams."""
+        """Whether a connection may stay open for reuse after its unary call.
+
+        It may only while at most half of the connection limit is used, to leave room for streams.
+        """
         return self._is_open and len(self._connections) <= STREAMS_MAX // 2
 
     def admit(self, connection: ServerConnection) -> CallFailed | None:
-        """Register a new connection, or return the error if there is no room for it."""
+        """Register a new connection. Return an error instead if the listener is full or is closing."""
         if not self._is_open:
             return _STOPPING_ERROR
         if len(self._connections) >= STREAMS_MAX:

@@ -1,8 +1,9 @@
 """Identifies the node at the other end of a TLS connection, and ends connections that lose trust.
 
-A handshake checks a certificate only once, but Raft's streams last for months. So `close_untrusted_connections` closes a
-connection if either end's certificate has expired, if a CA was removed from peer.ca.file since the
-handshake, or if the node was removed from the cluster. Nodes that are still trusted reconnect.
+A handshake checks a certificate only once, but Raft's streams last for months. So
+`close_untrusted_connections` closes a connection if either end's certificate has expired, if a CA was
+removed from peer.ca.file since the handshake, or if the node was removed from the cluster. Nodes that
+are still trusted reconnect.
 
 Host names are not checked, because a certificate names a node id, and nodes may change address.
 """
@@ -42,7 +43,10 @@ class _VerifiedPeer:
 
 
 class PeerTrust:
-    """Tracks the identity of the nodes on a network's incoming and outgoing TLS connections."""
+    """Identifies the node at the other end of each TLS connection by its certificate.
+
+    It remembers these identities, so that it can close connections that are no longer trusted.
+    """
 
     def __init__(self, certificates: NodeCertificates, *, required: bool) -> None:
         self._certificates = certificates
@@ -83,9 +87,10 @@ class PeerTrust:
             )
 
     def allows_reuse(self, connection: PeerConnection) -> bool:
-        """Return whether a new call may use the connection instead of making a handshake.
+        """Return whether an existing connection is still trusted enough to carry a new call.
 
-        It may not if this node has reloaded its certificates, or if `close_untrusted_connections` would close it.
+        It is not if this node has reloaded its certificates since the handshake, or if
+        `close_untrusted_connections` would close the connection.
         """
         verified = self._verified_peers.get(connection)
         if verified is None:
@@ -97,7 +102,7 @@ class PeerTrust:
         return verified.tls is self.tls
 
     def close_untrusted_connections(self) -> None:
-        """Close the connections whose handshake would no longer be accepted."""
+        """Close each connection whose certificate has expired, or whose CA or node has been removed."""
         limit = LogRateLimiter(time.monotonic)
         for connection, verified in list(self._verified_peers.items()):
             try:

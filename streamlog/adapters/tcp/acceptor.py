@@ -48,13 +48,16 @@ _LOG = logging.getLogger(__name__)
 
 
 class Acceptor(ABC):
-    """The base class of listeners that accept sockets and limit their handshakes.
+    """The base class of TCP listeners. It accepts sockets, and limits the handshakes in progress.
 
-    Invariant: every accepted socket belongs to one of its tasks or to a transport, or is closed.
+    Invariant: every accepted socket is owned by a handshake task or by a transport, or is closed.
     """
 
     def __init__(self, timeout_ms: int, proxies: Sequence[IpNetwork] = ()) -> None:
-        """Expect a PROXY header at the start of each connection that comes from `proxies`."""
+        """Create an acceptor that allows `timeout_ms` for each handshake.
+
+        Connections from the networks in `proxies` must begin with a PROXY protocol header.
+        """
         self._handshake_timeout_ms = timeout_ms
         self._proxy_networks = proxies
         self._loop = asyncio.get_running_loop()
@@ -98,13 +101,16 @@ class Acceptor(ABC):
 
     @abstractmethod
     def _is_at_handshake_limit(self, host: str) -> bool:
-        """Return whether a new connection from this host must evict a handshake."""
+        """Return whether a handshake in progress must be cancelled before this host can start one."""
 
     @abstractmethod
     async def _establish_connection(
         self, accepted: socket.socket, host: str, port: int, deadline: asyncio.Timeout
     ) -> None:
-        """Detach the socket and pass it to a transport, or leave it to be closed. Raises OSError."""
+        """Run the TLS handshake, if any, and hand the socket to an asyncio transport. Raises OSError.
+
+        To refuse the connection, return without detaching the socket. It is then closed.
+        """
 
     def _start_accepting(self, bound: socket.socket) -> None:
         if bound in self._listening_sockets:
@@ -165,7 +171,7 @@ class Acceptor(ABC):
         return any(address in network for network in self._proxy_networks)
 
     async def _read_proxy_header(self, accepted: socket.socket, host: str) -> ProxyHeader | None:
-        """Consume exactly the PROXY header. Return None if the connection must be closed."""
+        """Read the PROXY protocol header, but no bytes after it. Return None to refuse the connection."""
         consumed = b""
         # A health check may connect and leave without a word, and that is not worth a log line.
         with suppress(ConnectionError):
@@ -201,7 +207,10 @@ class PeerAcceptor(Acceptor):
         timeout_ms: int,
         protocol: Callable[[PeerTls | None], asyncio.Protocol],
     ) -> None:
-        """Use `protocol` to create each connection's handler, from its TLS or None for clear text."""
+        """Create the acceptor. `protocol` creates the `asyncio.Protocol` for each connection.
+
+        It is called with this node's certificates, or with None if the connection uses clear text.
+        """
         super().__init__(timeout_ms)
         self._trust = trust
         self._protocol_factory = protocol

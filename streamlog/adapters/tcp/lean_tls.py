@@ -26,7 +26,10 @@ _LOG = logging.getLogger(__name__)
 async def accept_tls(
     accepted: socket.socket, context: ssl.SSLContext, protocol: asyncio.Protocol
 ) -> asyncio.Transport:
-    """Take over the socket, run the handshake, and connect the protocol. Raises OSError."""
+    """Run the server's TLS handshake on an accepted socket, and return a transport for `protocol`.
+
+    The transport owns the socket from then on. Raises OSError.
+    """
     loop = asyncio.get_running_loop()
     secured = context.wrap_socket(accepted, server_side=True, do_handshake_on_connect=False)
     try:

@@ -61,7 +61,11 @@ _LOG = logging.getLogger(__name__)
 
 
 class TcpListener(Acceptor):
-    """Implements `replication.ports.NetworkListener` for a service with a single streaming method."""
+    """Listens for the clients of one protocol on TCP, TLS or WebSocket, such as Kafka's or MQTT.
+
+    It implements `replication.ports.NetworkListener`. Its service must have a single streaming method,
+    which handles one connection.
+    """
 
     def __init__(
         self,
@@ -204,9 +208,10 @@ class TcpListener(Acceptor):
             stream.on_large_before_login = partial(self._track_large_before_login, host)
 
     def _track_large_before_login(self, host: str, stream: SocketStream) -> None:
-        """Track a connection that has sent much before logging in, and evict one if there are too many.
+        """Track a connection that has sent unusually many bytes before logging in.
 
-        This bounds the memory of the many connections that may be waiting for a password check.
+        If there are too many such connections, close one. This bounds the memory of the many connections
+        that may be waiting for a password check.
         """
         pool = self._pool
         if len(pool.large_before_login) >= LARGE_BEFORE_LOGIN_MAX:

@@ -30,7 +30,10 @@ TLS_HANDSHAKES_PER_ADDRESS_MAX: Final = 128
 TLS_STARTS_PER_TURN: Final = 4
 """The most handshakes that begin in one turn of the event loop, which Raft needs too."""
 LARGE_BEFORE_LOGIN_MAX: Final = 1_000
-"""The most connections that have sent more than `streams.ORDINARY_LOGIN_BYTES_MAX` and have not logged in."""
+"""The most connections that may have sent more than an ordinary login's bytes without logging in.
+
+`streams.ORDINARY_LOGIN_BYTES_MAX` is that number of bytes.
+"""
 
 
 class ListenerUsage(NamedTuple):
@@ -41,10 +44,10 @@ class ListenerUsage(NamedTuple):
 
 
 class ConnectionPool:
-    """Holds the limits that the TCP listeners of a node share."""
+    """Holds the limits on connections and handshakes that all TCP listeners of a node share."""
 
     def __init__(self, config: NodeConfig, connections_max: int) -> None:
-        """Divide `connections_max`, which is the limit of the whole node."""
+        """Divide the node's limit `connections_max` between its gRPC listeners and this shared pool."""
         apis = [each.api for each in config.client_listeners]
         shares = max(len(apis), GRPC_DIVISOR * apis.count(GRPC) if MQTT in apis else 0)
         self.grpc_connections_max = max(1, connections_max // shares)
@@ -87,7 +90,10 @@ class ConnectionPool:
 
     @property
     def pending_handshakes_max(self) -> int:
-        """The most sockets that may be in `pending_handshakes` now. They need descriptors too."""
+        """The most connections that may be in their handshake now.
+
+        The number shrinks as the pool fills, because those connections need file descriptors too.
+        """
         return min(
             PENDING_HANDSHAKES_MAX,
             max(PENDING_HANDSHAKES_MIN, self.size - sum(self.open_by_listener.values())),

@@ -28,7 +28,10 @@ _JOIN_BELOW_BYTES: Final = 256 << 10
 
 
 class SocketStream(asyncio.Protocol):
-    """Implements `replication.ports.ByteStream`, for protocols that find their own frames."""
+    """A client's socket as a raw stream of bytes, for protocols that parse their own framing.
+
+    It implements `replication.ports.ByteStream`.
+    """
 
     __slots__ = (
         "_data_arrived",
@@ -69,11 +72,14 @@ class SocketStream(asyncio.Protocol):
         self.on_proxy_header: Callable[[], None] | None = None
         """A callback for input that begins with a PROXY header, which also ends the connection."""
         self.on_large_before_login: Callable[[SocketStream], None] | None = None
-        """A callback that runs once if more than SMALL_BYTES arrive before the client has logged in."""
+        """A callback that runs once if over ORDINARY_LOGIN_BYTES_MAX arrive before the client logs in."""
         self._handler_timeout: asyncio.Timeout | None = None
 
     async def serve(self, handler: StreamHandler) -> None:
-        """Run the handler in this task, until both sides have closed or LINGER_S after one has."""
+        """Run the connection's handler, and return once it has ended and the socket has closed.
+
+        After either of these has happened, wait at most LINGER_S for the other.
+        """
         serving = asyncio.timeout(LINGER_S if self.is_closed else None)
         try:
             async with serving as self._handler_timeout:

@@ -32,7 +32,10 @@ class WebSocket(asyncio.Protocol, asyncio.Transport):
     def __init__(
         self, stream: asyncio.Protocol, upgrades: WebSocketUpgrader, refused: Callable[[str], None]
     ) -> None:
-        """Pass the payload to `stream`, and report the client's faults to `refused`."""
+        """Create a connection that passes the bytes of the client's messages on to `stream`.
+
+        `refused` is called with the reason if the client is refused or violates the protocol.
+        """
         self._stream = stream
         self._upgrades = upgrades
         self._log_refusal = refused
@@ -178,7 +181,7 @@ class WebSocket(asyncio.Protocol, asyncio.Transport):
             self._socket.close()
 
     def _end_stream(self) -> None:
-        """Notify the stream that its input has ended, without waiting for the socket to drain."""
+        """Tell the inner protocol that the connection has ended, even if output is still unsent."""
         if not self._has_ended:
             self._has_ended = True
             if not self.opened.done():

@@ -35,7 +35,7 @@ _HEADERS_END: Final = b"\r\n\r\n"
 
 
 class UpgradeRefused(Exception):
-    """The request does not open a WebSocket. The message is for both the client and the log."""
+    """A WebSocket upgrade request was refused. The message is sent to the client, and also logged."""
 
     def __init__(self, status: HTTPStatus, why: str) -> None:
         super().__init__(why)
@@ -66,9 +66,9 @@ class WebSocketUpgrader:
         )
 
     def handle_request(self, received: bytearray) -> bytes | None:
-        """Remove the request from `received` and return the response, or None if it is incomplete.
+        """Consume the HTTP upgrade request in `received`, and return the response that accepts it.
 
-        Raises UpgradeRefused.
+        Return None if the request is still incomplete. Raises UpgradeRefused.
         """
         if not received[:1].isupper():
             raise UpgradeRefused(HTTPStatus.BAD_REQUEST, f"The request is not HTTP. {self._advice}")

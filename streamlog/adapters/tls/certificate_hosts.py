@@ -11,7 +11,7 @@ from streamlog.model.settings.node import NodeConfig
 
 
 class ServerTls(Protocol):
-    """A server's certificate and the context that presents it."""
+    """A server's certificate chain, and the `ssl.SSLContext` that presents it to clients."""
 
     @property
     def chain(self) -> bytes:
@@ -19,11 +19,14 @@ class ServerTls(Protocol):
 
     @property
     def context(self) -> ssl.SSLContext:
-        """The context of a server that asks for no certificate."""
+        """The server's TLS context, which does not ask clients for a certificate."""
 
 
 def hosts_no_longer_covered(config: NodeConfig, current: ServerTls, new: ServerTls) -> list[str]:
-    """Return the TLS listeners' hosts for which `current` is valid and `new` is not. This blocks."""
+    """Return the advertised host names that the `current` certificate covers, but the `new` one does not.
+
+    Only listeners with TLS count. This blocks.
+    """
     listeners = (
         each for each in config.client_listeners if each.protocol not in CLEAR_TEXT_PROTOCOLS
     )
@@ -32,7 +35,10 @@ def hosts_no_longer_covered(config: NodeConfig, current: ServerTls, new: ServerT
 
 
 def _is_valid_for(tls: ServerTls, host: str) -> bool:
-    """Try a handshake in memory, so that wildcards and IP addresses are matched as clients do it."""
+    """Return whether the certificate is valid for this host.
+
+    The check is a handshake in memory, so that wildcards and IP addresses match as they do for clients.
+    """
     client = ssl.create_default_context(cadata=tls.chain.decode())
     client.verify_flags = ssl.VERIFY_X509_PARTIAL_CHAIN
     up = ssl.MemoryBIO()

@@ -78,7 +78,7 @@ class KeyPair:
 
 @dataclass(frozen=True, slots=True)
 class ListenerTls(KeyPair):
-    """The certificates and TLS contexts for the client listeners and for `operations.bind`."""
+    """The certificates and TLS contexts for the client listeners and the metrics and health server."""
 
     client_ca: bytes = field(repr=False)
     context: ssl.SSLContext = field(compare=False)
@@ -117,7 +117,7 @@ class NodeCertificates:
         """The last logged text and its time, by event and setting."""
 
     def listener_tls(self) -> ListenerTls:
-        """Return the certificates for clients. They exist whenever a listener has TLS."""
+        """Return the certificates that are presented to clients. Call this only if a listener has TLS."""
         assert self.listener is not None
         return self.listener
 
@@ -134,7 +134,7 @@ class NodeCertificates:
         )
 
     def reload_soon(self) -> None:
-        """Make `keep_current` reload now, and log known problems again."""
+        """Make the background task reload the certificates now, and log their problems again."""
         self._last_logged.clear()
         self._reload_requested.set()
 
@@ -149,7 +149,7 @@ class NodeCertificates:
                     await self._reload_requested.wait()
 
     async def reload(self) -> None:
-        """Switch to each set of files that has changed and is valid."""
+        """Reread the certificates for nodes and for clients. Keep the old ones if the new are invalid."""
         if self.peer is not None:
             self.peer = await self._reload_set("peer.cert.file", self.peer, _load_own_peer_tls)
         if self.listener is not None:
@@ -158,7 +158,10 @@ class NodeCertificates:
             )
 
     def _load_next_listener_tls(self, config: NodeConfig) -> ListenerTls:
-        """Load the certificates for clients, unless they omit an advertised host. This blocks."""
+        """Reload the certificate that is presented to clients. This blocks.
+
+        Raises StreamlogError if it no longer covers an advertised host that the current one covers.
+        """
         current = self.listener_tls()
         found = load_listener_tls(config)
         if found != current and (lost := hosts_no_longer_covered(config, current, found)):
@@ -170,7 +173,10 @@ class NodeCertificates:
         return found
 
     async def _reload_set(self, key: str, current: Tls, load: Callable[[NodeConfig], Tls]) -> Tls:
-        """Reload one set of certificate files, and return it, or `current` if the files are unusable."""
+        """Reload a certificate with its key and CAs, and log what has changed.
+
+        If the files are unusable, return `current`.
+        """
         try:
             found = await asyncio.to_thread(load, self._config)
             self._reload_errors.pop(key, None)
@@ -239,9 +245,10 @@ def load_https(
 
 
 def certificate_problems(config: NodeConfig) -> list[str]:
-    """Return the reasons for which a node would refuse its certificates. This blocks.
+    """Return the reasons why a node with these settings would refuse its certificates. This blocks.
 
-    A set with a file that cannot be read as PEM at all is left out. The caller checks each file.
+    A certificate is skipped if its file, its key file or its CA file is not PEM at all, because the
+    caller reports such files itself.
     """
     problems = []
     for keys, load, is_used in (
@@ -265,7 +272,7 @@ def _looks_like_pem(key: str, path: str) -> bool:
 
 
 def load_peer_tls(config: NodeConfig) -> PeerTls:
-    """Load the files of the peer.* settings, without checking which node they belong to.
+    """Load the certificate, key and CAs for TLS between nodes, without comparing them with `node.id`.
 
     This blocks. Raises StreamlogError(INVALID_CONFIG).
     """
@@ -348,7 +355,7 @@ class _CertificateFiles:
         return self.unusable_error(f"{what}: {reason}")
 
     def key_pair_fields(self) -> tuple[bytes, bytes, bytes, int, int]:
-        """Return the fields of `KeyPair`, in order."""
+        """Return the arguments for a `KeyPair`: the chain, key, CAs, expiry time and renewal time."""
         spans = [_validity_ms(each) for each in self.chain]
         if roots := [_validity_ms(ca) for ca in self.cas if ca.subject == self.chain[-1].issuer]:
             spans.append(max(roots, key=lambda span: span[1]))
@@ -377,7 +384,7 @@ class _CertificateFiles:
         return context
 
     def build_tested_server_context(self) -> ssl.SSLContext:
-        """Return the context of a server that asks for no certificate, after a trial handshake."""
+        """Build a server's TLS context that needs no client certificate, and test it with a handshake."""
         server = self.build_context(ssl.PROTOCOL_TLS_SERVER)
         # Without CAs the trial trusts the certificate itself, which still checks its usages.
         self.try_handshake(

@@ -37,7 +37,7 @@ PrincipalArgument = Annotated[
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ResourceOptions(OptionGroup):
-    """The options that name the resources of an access command."""
+    """The options, such as `--topic` and `--group`, that select the resources of an access command."""
 
     topics: Annotated[
         list[str] | None,
@@ -111,9 +111,10 @@ class ResourceOptions(OptionGroup):
     ] = False
 
     def to_resources(self, *, needed: bool = True, prefix: bool = False) -> list[Resource]:
-        """Return the named resources. `prefix` says whether the names are meant as prefixes.
+        """Return the type and name of each resource that the options select.
 
-        Raises CommandFailed if a name is invalid, or if resources are `needed` and there are none.
+        `prefix` says whether the names are meant as prefixes. Raises CommandFailed if a name is invalid,
+        or if `needed` is set and the options select no resource.
         """
         resources = [
             *((ResourceType.TOPIC, name) for name in self.topics or ()),
@@ -141,7 +142,11 @@ class ResourceOptions(OptionGroup):
         return resources
 
     def _servicebus_resources(self, *, prefix: bool) -> list[Resource]:
-        """Return the topics and exchanges by which ACLs name the entities of Service Bus."""
+        """Convert `--servicebus-queue` and `--servicebus-topic` into ACL resources.
+
+        A Service Bus queue and its dead-letter queue each become a topic resource. A Service Bus topic
+        becomes an exchange resource.
+        """
         paths = [entity_name(each) for each in self.servicebus_queues or ()]
         exchanges = [entity_name(each) for each in self.servicebus_topics or ()]
         if any(prefix or not name or ANY in name for name in (*paths, *exchanges)):
@@ -186,9 +191,10 @@ class AclOptions(ResourceOptions):
     ] = False
 
     def to_acls(self, principal: str, *, deny: bool) -> list[Acl]:
-        """Return an ACL for each operation on each resource that supports it.
+        """Return one ACL for each valid combination of the selected operations and resources.
 
-        Raises CommandFailed if an operation or a resource would be left without an ACL.
+        Raises CommandFailed if an operation fits none of the resources, or a resource supports none of
+        the operations.
         """
         resources = self.to_resources(prefix=self.prefix)
         operations = [

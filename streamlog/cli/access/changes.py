@@ -32,7 +32,7 @@ ForceFlag = Annotated[
 def fixed_alteration(
     *, put: Sequence[AccessEntry] = (), remove: Sequence[AccessEntry] = (), force: bool = False
 ) -> AccessAlteration:
-    """Return an `AccessAlteration` that adds and removes a fixed set of entries."""
+    """Return a function that calls `Admin.alter_access` to add `put` and to remove `remove`."""
     return lambda admin, only: admin.alter_access(
         put=put, remove=remove, force=force, validate_only=only
     )
@@ -47,7 +47,7 @@ def apply_access_change(
     yes: bool = True,
     secret: NewSecret | None = None,
 ) -> None:
-    """Apply an access change and print the result.
+    """Apply a change to users, API keys, roles, ACLs or quotas, and print the result.
 
     Unless `yes` is set, the user must confirm the change first. `secret` is a password or key that
     was generated for this change. Raises CommandFailed or typer.Abort.
@@ -96,7 +96,7 @@ def _print_change(
 
 
 def warn_of_unconfirmed(access_change: AccessChange) -> None:
-    """Print a warning for each node that may still use the old rules."""
+    """Warn about each node that has not confirmed an access change, and may still use the old rules."""
     for node in access_change.unconfirmed_node_ids:
         echo(
             f"warning: node {node} has not confirmed the change; if that node is running "

@@ -27,7 +27,10 @@ SaveToOption = Annotated[
 
 @dataclass(frozen=True, slots=True)
 class NewSecret:
-    """A generated secret and its destination. Raises CommandFailed if the file already exists."""
+    """A generated password or API key, and the `--save-to` file for it, if there is one.
+
+    The constructor raises CommandFailed if that file already exists.
+    """
 
     name: str
     value: str = field(repr=False)
@@ -39,15 +42,16 @@ class NewSecret:
 
     @property
     def output_fields(self) -> dict[str, str]:
-        """The output fields that hold the secret, or the name of its file."""
+        """The field to add to the command's output: the secret, or the name of the file that holds it."""
         return {f"{self.name}_file": str(self.file)} if self.file else {self.name: self.value}
 
     @contextmanager
     def preserve_on_failure(self) -> Iterator[None]:
-        """Wrap the call that activates the secret, so that a failure cannot lose the secret.
+        """Ensure that the user gets the secret, even if the request that activates it fails.
 
-        The file is written first, and is deleted again only if the change was certainly refused.
-        Raises CommandFailed if the file cannot be written.
+        Send the request inside the block. The `--save-to` file is written first, and is deleted again
+        only if the cluster certainly refused the change. Raises CommandFailed if the file cannot be
+        written.
         """
         from streamlog.client import ClientError
 

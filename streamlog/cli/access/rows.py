@@ -22,17 +22,17 @@ ENTRY_KIND_NAMES: Final = {
 
 
 def entries_of_type(kind: type[EntryT], entries: Iterable[AccessEntry]) -> list[EntryT]:
-    """Return the entries of one kind."""
+    """Return the access entries that are instances of `kind`, such as `User` or `Acl`."""
     return [entry for entry in entries if isinstance(entry, kind)]
 
 
 def names_cell(names: list[str]) -> Cell:
-    """Return a cell for a list of names. A table shows a dash if the list is empty."""
+    """Return a table cell that lists the names, or shows a dash if there are none."""
     return Cell(names, names or None)
 
 
 def access_entry_row(entry: AccessEntry) -> dict[str, Any]:
-    """Return the row for an entry, without its secrets."""
+    """Return the output row for a user, API key, role member, ACL or quota, without its secrets."""
     match entry:
         case User():
             return {"user": entry.name, "password": bool(entry.credentials)}

@@ -26,7 +26,10 @@ _ARROW_TYPES: Final = {
 
 
 def parse_values_option(text: str) -> Values:
-    """Parse `--values` into a form's name, an Arrow schema or a protobuf class. Raises CommandFailed."""
+    """Parse `--values`, which says how to decode the values of records. Raises CommandFailed.
+
+    The result is "bytes", "json" or "schema", an Arrow schema for JSON values, or a protobuf class.
+    """
     form, _, rest = text.partition(":")
     if text in ("bytes", "json", "schema"):
         return text

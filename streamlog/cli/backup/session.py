@@ -48,7 +48,7 @@ ExcludeOption = Annotated[
 
 @contextmanager
 def open_repository(location: str) -> Iterator[BackupRepository]:
-    """Open a backup location, and turn the failures of its store into CommandFailed."""
+    """Open the folder or S3 bucket that holds backups. Its errors in the block become CommandFailed."""
     from streamlog.adapters.object_stores.location import open_store
     from streamlog.tools.backup.repository import BackupRepository
     from streamlog.tools.backup.retrying_store import RetryingStore
@@ -65,7 +65,7 @@ def open_repository(location: str) -> Iterator[BackupRepository]:
 
 @asynccontextmanager
 async def connect_for_backup(target: TargetCluster) -> AsyncIterator[BackupClient]:
-    """Connect to the cluster with the long timeouts of a backup, and add advice to its errors."""
+    """Yield a client with timeouts long enough for a backup. Errors in the block get advice added."""
     from streamlog.client import ClientError
     from streamlog.client.connections.cluster_metadata import ClusterMetadata
     from streamlog.model.errors import UNIMPLEMENTED
@@ -94,9 +94,9 @@ async def connect_for_backup(target: TargetCluster) -> AsyncIterator[BackupClien
 async def showing_progress(
     tally: BackupProgress, trouble: Callable[[], object] = lambda: None
 ) -> AsyncIterator[None]:
-    """Show the progress in `tally` while the block runs.
+    """Display the progress of a backup, restore or verification while the block runs.
 
-    `trouble` returns why the work is stalled, or None.
+    `tally` holds the counts to display. `trouble` returns why the work is stalled, or None.
     """
 
     async def refresh_forever(status: StatusLine) -> None:

@@ -80,7 +80,10 @@ def _with_cluster_variables(finding: Finding, variables: str) -> Finding:
 
 
 def format_findings(findings: Sequence[Finding], where: str, width: int, *, colored: bool) -> str:
-    """Format one paragraph per finding, and a summary. Commands are not wrapped, for copying."""
+    """Format the doctor's findings as one paragraph each, followed by a summary.
+
+    Suggested commands stay on one line, so that the user can copy them.
+    """
     wrapper = textwrap.TextWrapper(
         max(width - len(_INDENT), 30), break_long_words=False, break_on_hyphens=False
     )

@@ -130,7 +130,8 @@ async def serving_pubsub(
 ) -> AsyncIterator[str]:
     """Serve the Pub/Sub API while the block runs, and yield its host:port. Raises CommandFailed.
 
-    A login in `trust` is used only if the endpoint has no TLS.
+    `trust` holds the settings for connecting to the cluster. Its credentials are used only if the
+    endpoint has no TLS. With TLS, each Pub/Sub client logs in with its own token.
     """
     from replication.background import start_background
     from replication.tasks import cancel_and_wait

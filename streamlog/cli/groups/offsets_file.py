@@ -107,7 +107,7 @@ def _csv_rows(text: str, where: str) -> Iterator[tuple[str, dict[str, Any]]]:
 
 
 def _parse_row(place: str, row: dict[str, Any]) -> tuple[tuple[str, int], int | None]:
-    """Return the (topic, partition) of one row and its offset, which is None if the row has none."""
+    """Parse a row of the offsets file into ((topic, partition), offset). A missing offset is None."""
     topic = row.get("topic")
     offset = row.get("offset")
     partition = _parse_whole_number(row.get("partition"))

@@ -207,7 +207,7 @@ async def _fetch_group_partitions(
 def shifted_offsets(
     known: Iterable[GroupPartitionLag], pairs: Iterable[PartitionKey], by: int
 ) -> OffsetsByPartition:
-    """Return the committed offsets moved by `by`. Partitions without one are skipped."""
+    """Add `by` to each partition's committed offset. Skip partitions that have no committed offset."""
     from streamlog.client.operate.places import committed_offsets
 
     committed = committed_offsets(known)
@@ -221,7 +221,7 @@ def shifted_offsets(
 
 
 def refuse_out_of_range(wanted: OffsetsByPartition, bounds: BoundsByPartition) -> None:
-    """Raise CommandFailed if any offset is outside its log."""
+    """Raise CommandFailed if a requested offset is before the start or after the end of its partition."""
     from streamlog.client.operate.places import describe_out_of_range
 
     if refused := describe_out_of_range(wanted, bounds):
@@ -231,7 +231,7 @@ def refuse_out_of_range(wanted: OffsetsByPartition, bounds: BoundsByPartition) -
 async def _set_offsets(
     admin: Admin, group: str, changes: dict[tuple[str, int], int], *, create: bool
 ) -> int:
-    """Set the offsets, and return the group's epoch. Raises CommandFailed or ClientError."""
+    """Reset the group's committed offsets, and return its epoch. Raises CommandFailed or ClientError."""
     from streamlog.client import ClientError
 
     with with_error_advice():

@@ -40,12 +40,12 @@ PARTITION_COLUMNS: Final = (
 
 
 def _partitions_cell(pairs: Iterable[TopicPartition]) -> Cell:
-    """Return a cell of partitions. JSON lists each one separately, as in "orders/0"."""
+    """Return a table cell that lists the partitions. JSON shows a list of strings like "orders/0"."""
     return Cell([f"{topic}/{partition}" for topic, partition in pairs], partitions_text(pairs))
 
 
 def group_row(group: GroupDescription) -> dict[str, Any]:
-    """Return the full description of a group, which `group reset --from-file` can read."""
+    """Return a consumer group's description for JSON output, which `group reset --from-file` can read."""
     return {
         "group": group.name,
         "phase": group.phase.value,

@@ -32,7 +32,10 @@ def _truncated_table(rows: Rows, room: int, columns: list[str] | None = None) ->
 def make_list_renderer(
     output: OutputFormat, kind: str = "group"
 ) -> Callable[[Rows, float, int | None], str]:
-    """Return a `watching.Renderer` for a list of consumer groups, or of another `kind` of object."""
+    """Return the function that formats each refresh of a list for `--watch`.
+
+    `kind` names what is listed. The default is consumer groups.
+    """
 
     def draw(rows: Rows, at_s: float, height: int | None) -> str:
         stamp = time_text(int(at_s * 1_000))
@@ -51,14 +54,17 @@ def make_list_renderer(
 
 
 class GroupScreen:
-    """Draws one consumer group, largest lag first. It keeps the previous lags to compute rates."""
+    """Formats one consumer group for `--watch`, with the partitions that lag most first.
+
+    It remembers the lags of the previous refresh, to show how fast they change.
+    """
 
     def __init__(self, output: OutputFormat) -> None:
         self._output = output
         self._previous_lags: tuple[float, dict[tuple[str, int], int]] = (0.0, {})
 
     def draw(self, group: GroupDescription, at_s: float, height: int | None) -> str:
-        """Render one refresh. This method is a `watching.Renderer`."""
+        """Return the text for one refresh of `--watch`: a full screen, log lines or a line of JSON."""
         stamp = time_text(int(at_s * 1_000))
         if self._output is OutputFormat.JSON:
             return json_line({"at": stamp, **group_row(group)})

@@ -76,7 +76,10 @@ def parse_amqp_arguments(pairs: list[str] | None, known: Sequence[str] = ()) -> 
 async def find_exchange_or_queue(
     kind: str, listing: Callable[..., Awaitable[list[NamedT]]], vhost: str, name: str
 ) -> NamedT:
-    """Return an exchange or a queue. Raises CommandFailed with a suggestion."""
+    """Look up an exchange or a queue by its name in a virtual host.
+
+    If there is none, raise CommandFailed, which suggests a similar name or another virtual host.
+    """
     for each in await listing(vhost=vhost, name=name):
         return each
     others = await listing()
@@ -91,7 +94,11 @@ async def find_exchange_or_queue(
 
 
 def messaging_row(description: Any) -> dict[str, Any]:
-    """Return the fields of a dataclass, with the column `flags` and short texts for tables."""
+    """Convert the description of an exchange, a queue or a similar object into an output row.
+
+    Fields such as `durable` and `auto_delete` are summarized in the column `flags`. In a table, the
+    arguments and the problems each appear as one string.
+    """
     row = asdict(description)
     if row.keys() & _FLAG_FIELDS:
         flags = [
@@ -109,7 +116,10 @@ def messaging_row(description: Any) -> dict[str, Any]:
 def print_listing(
     found: Sequence[Any], output: OutputFormat, noun: str, columns: Sequence[str]
 ) -> None:
-    """Print a table or JSON list of entities. The table has a `problems` column only if there are any."""
+    """Print exchanges, queues or similar objects as a table or a JSON list.
+
+    The table has a `problems` column only if one of the objects has a problem.
+    """
     problems = ["problems"] * any(getattr(each, "problems", None) for each in found)
     rows = list(map(messaging_row, found))
     print_rows(rows, output, none=f"there are no {noun}", columns=[*columns, *problems])
@@ -140,9 +150,9 @@ async def confirm_or_preview(
 def print_declaration_result(
     what: str, output: OutputFormat, *, created: bool, owners: Sequence[str] = ()
 ) -> None:
-    """Print whether a declared entity was created or existed already.
+    """Print whether a `create` command created its exchange, queue or other object, or found it there.
 
-    `owners` holds the entity's owner before and after the declaration, to report a change of owner.
+    `owners` holds the object's owner before and after the command, to report a change of owner.
     """
     if not created and len(set(owners)) == 2:
         old, new = (repr(each) if each else "the anonymous user" for each in owners)

@@ -158,7 +158,10 @@ async def delete_queue(
 
 
 async def _queue_confirmation_text(admin: Admin, vhost: str, name: str) -> str:
-    """Describe a queue for a confirmation. Raises CommandFailed if an operator cannot change it."""
+    """Return the queue's name and counts, for the prompt that confirms a purge or a deletion.
+
+    Raises CommandFailed if the queue does not exist, or is exclusive to a connection.
+    """
     queue = await find_exchange_or_queue(QUEUE, admin.list_messaging_queues, vhost, name)
     if queue.exclusive_to:
         raise CommandFailed(

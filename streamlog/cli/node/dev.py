@@ -197,7 +197,7 @@ def _run_until_stopped(
 
 
 async def serve_console(cluster: LocalCluster, port: int, stack: AsyncExitStack) -> str:
-    """Serve the console until `stack` closes, and return a line that describes it."""
+    """Serve the web console until `stack` closes. Return the start-up line with its URL."""
     if lacking := missing_extra_hint(*CONSOLE_EXTRA):
         return f"No console, because {lacking}"
     url = await _start_server(serving_console, cluster, port, stack)
@@ -206,7 +206,7 @@ async def serve_console(cluster: LocalCluster, port: int, stack: AsyncExitStack)
 
 
 async def serve_registry(cluster: LocalCluster, port: int, stack: AsyncExitStack) -> str:
-    """Serve the schema registry until `stack` closes, and return a line that describes it."""
+    """Serve the registry's REST API until `stack` closes. Return the start-up line with its URL."""
     if lacking := missing_extra_hint(REGISTRY_EXTRA, "fastavro"):  # The nodes need the parsers.
         return f"No schema registry, because {lacking}"
     url = await _start_server(serving_registry, cluster, port, stack)
@@ -216,7 +216,7 @@ async def serve_registry(cluster: LocalCluster, port: int, stack: AsyncExitStack
 
 
 async def serve_pubsub(cluster: LocalCluster, port: int, stack: AsyncExitStack) -> str:
-    """Serve Google Pub/Sub until `stack` closes, and return the lines that describe it."""
+    """Serve Google Pub/Sub until `stack` closes. Return the start-up lines that say how to connect."""
     try:
         pubsub.require_pubsub()
     except CommandFailed as lacking:
@@ -244,7 +244,10 @@ async def _start_server(
     stack: AsyncExitStack,
     tls: tuple[Path, Path] | None = None,
 ) -> str:
-    """Start a server, and return its address. If `port` is taken, it uses any free port."""
+    """Start the console, the registry's REST API or the Pub/Sub gateway, and return its address.
+
+    If `port` is taken, use any free port.
+    """
 
     async def serve(port: int) -> str:
         server = serving(HttpEndpoint(HOST, port, tls), cluster.bootstrap, cluster.security)

@@ -21,7 +21,10 @@ PROFILE_PREFIX: Final = "streamlog-dev-"
 
 
 def add_profile(cluster: LocalCluster) -> str | None:
-    """Save the profile and return its name, or None if it cannot be written."""
+    """Save a profile with the dev cluster's addresses and admin login, and return the profile's name.
+
+    Return None if the profiles file cannot be written.
+    """
     name = PROFILE_PREFIX + cluster.addresses[1].rpartition(":")[2]
     try:
         path = profiles.profiles_file(os.environ)
@@ -39,7 +42,10 @@ def add_profile(cluster: LocalCluster) -> str | None:
 
 
 def remove_profiles(cluster: LocalCluster) -> None:
-    """Remove the dev profiles for these addresses, including any that a killed run left behind."""
+    """Remove the profiles that `streamlog dev` saved for this cluster's addresses.
+
+    This includes profiles that an earlier run left behind when it was killed.
+    """
     addresses = set(cluster.addresses.values())
     with suppress(CommandFailed):
         path = profiles.profiles_file(os.environ)

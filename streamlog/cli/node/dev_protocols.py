@@ -47,7 +47,7 @@ def _unknown_protocol_advice(name: str) -> str:
 
 
 def first_ports(nodes: int, start: int | None) -> dict[str, int]:
-    """Return the first node's port for each listener.
+    """Return the port of each messaging listener on the dev cluster's first node, by listener name.
 
     The ports are numbered from `start`. If `start` is None, each protocol gets its standard port. A
     listener's port does not depend on which other protocols were chosen.
@@ -60,7 +60,7 @@ def first_ports(nodes: int, start: int | None) -> dict[str, int]:
 def listener_lines(cluster: LocalCluster, target: str) -> Iterator[str]:
     """Yield the lines of the start-up text that give the URLs of the messaging listeners.
 
-    `target` has the options with which a command reaches the cluster.
+    `target` holds the connection options, such as `--bootstrap`, to show in example commands.
     """
     for name, addresses in cluster.listeners.items():
         protocol = PROTOCOLS[name]

@@ -48,11 +48,11 @@ class ServerInvocation:
     stop_with_input: bool
 
     def read_config(self) -> NodeConfig:
-        """Merge the options, environment variables and configuration file again. Raises CommandFailed."""
+        """Merge the options, environment variables and configuration file anew. Raises CommandFailed."""
         return resolve_settings(self.settings, os.environ, self.file).config
 
     def plan_nodes(self, host: NodeConfig) -> list[NodeConfig]:
-        """Return the settings of the nodes to run. Raises CommandFailed."""
+        """Derive the settings of each node to run on this host from the host's. Raises CommandFailed."""
         try:
             return plan_host(host, self.data_directory)
         except StreamlogError as error:
@@ -62,7 +62,7 @@ class ServerInvocation:
 
 
 def run_host(invocation: ServerInvocation, host: NodeConfig, nodes: Sequence[NodeConfig]) -> None:
-    """Run the nodes until a signal stops them. Raises CommandFailed."""
+    """Run each node of this host as a child process, until a signal stops them. Raises CommandFailed."""
     from streamlog.adapters import process
     from streamlog.node.process.logs import ProcessLogging
     from streamlog.node.process.supervisor import NodeSupervisor, SupervisedNode

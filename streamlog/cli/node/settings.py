@@ -24,7 +24,10 @@ from streamlog.node.process.setting_names import setting_flag, setting_text, set
 
 
 def setting_parameter(setting: Setting[Any]) -> inspect.Parameter:
-    """Return a parameter that typer turns into the setting's option. Its default is None."""
+    """Return the function parameter from which typer builds the option for a node setting.
+
+    The parameter's default is None, which means that the option was not given.
+    """
     shown = format_for_display(NODE_SETTINGS, setting.key, setting.format(setting.default))
     option: Any = typer.Option(
         *(setting_flag(key) for key in (setting.key, FORMER_KEYS.get(setting.key)) if key),
@@ -44,7 +47,7 @@ def setting_parameter(setting: Setting[Any]) -> inspect.Parameter:
 
 
 def setting_parameters() -> list[inspect.Parameter]:
-    """Return one parameter for each node setting."""
+    """Return the function parameters from which typer builds one option for each node setting."""
     return [setting_parameter(setting) for setting in NODE_SETTINGS.values()]
 
 
@@ -65,6 +68,6 @@ def with_setting_options(command: Callable[..., None]) -> Callable[..., None]:
 
 
 def settings_from_options(values: Mapping[str, Any]) -> dict[str, str]:
-    """Return the settings that were given as options, as text by key."""
+    """Return the node settings that were given on the command line, as {setting key: text}."""
     found = {key: values.get(field_name_of(key)) for key in NODE_SETTINGS}
     return {key: setting_text(value) for key, value in found.items() if value is not None}

@@ -23,7 +23,7 @@ FILE_BYTES_MAX: Final = 64 * 1024 * 1024
 
 
 def parse_assignment(text: str) -> PartitionAssignment:
-    """Parse one assignment from the command line. Raises CommandFailed."""
+    """Parse an argument such as "rides/0:1,2,3" into a partition and its nodes. Raises CommandFailed."""
     from streamlog.client import PartitionAssignment
 
     match = _ASSIGNMENT_PATTERN.fullmatch(text)
@@ -93,7 +93,7 @@ def assignments_to_json(assignments: Iterable[PartitionAssignment]) -> list[dict
 async def fetch_move_rows(
     admin: Admin, wanted: Sequence[PartitionAssignment]
 ) -> list[dict[str, Any]]:
-    """Return one row per assignment, with its current and new nodes. Raises ClientError."""
+    """Return a row for each partition to move, with its current and new nodes. Raises ClientError."""
     present: dict[tuple[str, int], list[int]] = {}
     for topic in dict.fromkeys(each.topic for each in wanted):
         for partition in (await admin.describe_topic(topic)).partitions:

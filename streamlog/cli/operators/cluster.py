@@ -84,7 +84,10 @@ async def list_partitions(
 
 
 def partition_row(partition: PartitionDescription) -> dict[str, Any]:
-    """Return a partition's leader and replicas. A table also shows the nodes that it is leaving."""
+    """Return the output row with a partition's leader and replicas.
+
+    For a partition that is moving, a table also shows the nodes that will lose their replica.
+    """
     leaving = ",".join(map(str, partition.leaving_node_ids))
     moving = f"yes, leaves {leaving}" if leaving else "yes"
     return {

@@ -19,10 +19,13 @@ from streamlog.protocols.native.records.connector import RemoteChannel
 
 
 class PeerPortConnector:
-    """A `streamlog.client.transport.Connector` that authenticates with a node's certificate."""
+    """Connects a client to the nodes' peer ports, and authenticates it with a node's certificate.
+
+    It implements `streamlog.client.transport.Connector`.
+    """
 
     def __init__(self, certs_directory: Path) -> None:
-        """Load the certs.dir of any node of the cluster. Raises CommandFailed."""
+        """Load the certificates in the `certs.dir` of any node of the cluster. Raises CommandFailed."""
         try:
             config = NodeConfig(certs_dir=str(certs_directory))
             self._network = NodeNetwork(replace(config, node_id=load_peer_tls(config).node_id))
@@ -33,5 +36,5 @@ class PeerPortConnector:
             ) from error
 
     def connect(self, address: str) -> TransportChannel:
-        """Connect to a node's peer port, which is discovered through its `bind` address."""
+        """Connect to a node's peer port. `address` is its client address, where it reports that port."""
         return RemoteChannel(self._network.connect(address))

@@ -188,9 +188,10 @@ async def set_maintenance(
 
 
 async def check_safe_to_stop(admin: Admin, nodes: NodeSelection) -> None:
-    """Raise CommandFailed if the nodes must not be stopped now. May also raise ClientError.
+    """Raise CommandFailed if it is unsafe to stop these nodes, which are already in maintenance.
 
-    The maintenance may have started long ago, and other nodes may have failed since.
+    Their maintenance may have started long ago, and other nodes may have failed since. May also raise
+    ClientError.
     """
     risk = await maintenance_refusal(admin, nodes)
     if risk is not None:
@@ -203,7 +204,10 @@ async def _describe_selected_nodes(admin: Admin, nodes: NodeSelection) -> list[N
 
 
 async def _first_remaining_leadership(admin: Admin, nodes: NodeSelection) -> str | None:
-    """Describe the leadership that one of the nodes has yet to hand over, or return None."""
+    """Find the first of the nodes that still leads partitions or the metadata, and say what it leads.
+
+    Return None if all of the nodes have handed over their leadership.
+    """
     for node_id in nodes.node_ids:
         if remaining := await _remaining_leadership(admin, node_id):
             return remaining
@@ -211,9 +215,9 @@ async def _first_remaining_leadership(admin: Admin, nodes: NodeSelection) -> str
 
 
 async def _remaining_leadership(admin: Admin, node_id: int) -> str | None:
-    """Describe the partitions and metadata that the node still leads, or return None if there are none.
+    """Return a text that lists the partitions and metadata that the node still leads, or None.
 
-    A Raft group counts only if an active node could take over its leadership.
+    A partition or the metadata is listed only if another active node could become its leader.
     """
     from streamlog.client import NodeCondition
 
@@ -251,7 +255,7 @@ async def _return_to_service(
 ) -> None:
     """End the nodes' drain or maintenance, whichever `ended_condition` names, and print the result.
 
-    Raises CommandFailed if the nodes are in the other condition.
+    Raises CommandFailed if asked to end a drain while the nodes are in maintenance, or the reverse.
     """
     with with_error_advice():
         await admin.return_to_service(nodes.first, validate_only=True)

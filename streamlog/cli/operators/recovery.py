@@ -184,7 +184,7 @@ def _force_recover(
 
 
 async def _confirm_by_name(name: str) -> None:
-    """Ask for the second confirmation.
+    """Make the user type `name`, as the second confirmation of a forced recovery.
 
     Raises CommandFailed if there is no terminal, and typer.Abort if the user types another name.
     """
@@ -199,7 +199,10 @@ async def _confirm_by_name(name: str) -> None:
 
 
 def _refuse_if_better_replica(survivors: SurvivorComparison, passed_over: Collection[int]) -> None:
-    """Raise CommandFailed if another replica may be better, unless `--pass-over` names its node."""
+    """Raise CommandFailed if another replica may have committed records that the chosen replica lacks.
+
+    Replicas on the nodes that `--pass-over` names are ignored.
+    """
     against = survivors.objections(passed_over)
     if not against:
         return

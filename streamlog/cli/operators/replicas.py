@@ -37,9 +37,9 @@ async def result_or_none(call: Awaitable[AnswerT]) -> AnswerT | None:
 
 
 async def fetch_replicas(admin: Admin, topic: str = "") -> list[ReplicaDescription]:
-    """Return the replicas on all nodes that answer, or [] if the cluster does not answer.
+    """Return the descriptions of the replicas on all reachable nodes.
 
-    Raises ClientError if the error is not retriable.
+    After a timeout or a retriable error, print a note and return []. Raises any other ClientError.
     """
     from streamlog.client import ClientError
 
@@ -84,7 +84,10 @@ class ClusterTotals:
 def compute_totals(
     topics: Iterable[TopicListing], replicas: Sequence[ReplicaDescription]
 ) -> ClusterTotals:
-    """Sum the replicas' descriptions. A partition that no node reports counts as under-replicated."""
+    """Compute the cluster's record count, size on disk and number of under-replicated partitions.
+
+    A partition for which no node reports a replica counts as under-replicated.
+    """
     stored = group_by_partition(replicas)
     records = 0
     is_exact = True

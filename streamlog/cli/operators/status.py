@@ -140,7 +140,10 @@ def _health_json(facts: ClusterFacts) -> dict[str, list[dict[str, Any]]]:
 
 
 def _security_table(protection: ClusterProtection) -> list[str]:
-    """Return the security table, or nothing if no node has a certificate or authentication."""
+    """Return a table of each node's TLS and authentication, as a list of one string.
+
+    The list is empty if no node has a certificate or authentication.
+    """
     rows = [
         {
             "node": node_id,

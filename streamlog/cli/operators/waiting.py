@@ -40,12 +40,13 @@ ProgressPoll = Callable[[], Awaitable[str | None]]
 
 
 async def poll_until_done(poll: ProgressPoll, *, timeout_s: float | None, afterwards: str) -> None:
-    """Poll until no work remains, and show the progress on the terminal.
+    """Call `poll` repeatedly until no work remains, and show the progress on the terminal.
 
     Args:
-        poll: The poll. Retriable ClientErrors are tolerated for `NO_ANSWER_TIMEOUT_S`.
+        poll: Describes the remaining work, or returns None when there is none. Its retriable
+            ClientErrors are tolerated for `NO_ANSWER_TIMEOUT_S`.
         timeout_s: The time limit in seconds, or None for no limit.
-        afterwards: The advice that ends the timeout message.
+        afterwards: Advice to append to the error message after a timeout.
 
     Raises CommandFailed on a timeout, or ClientError.
     """
@@ -77,8 +78,9 @@ async def poll_until_done(poll: ProgressPoll, *, timeout_s: float | None, afterw
 def with_error_advice(**advice: str) -> Iterator[None]:
     """Convert a ClientError in the block into CommandFailed, adding the advice for its error reason.
 
-    Each keyword argument is an error reason. An error whose outcome is unknown gets the advice to run
-    the command again. Other errors are raised unchanged.
+    Each keyword argument maps an error reason, such as PERMISSION_DENIED, to its advice. If the request
+    may have taken effect despite the error, the advice is to run the command again. Other errors are
+    raised unchanged.
     """
     from streamlog.client import ClientError
 

@@ -252,10 +252,10 @@ async def _redrive_or_purge(
     yes: bool,
     dry_run: bool,
 ) -> None:
-    """Redrive or purge dead letters, after a preview and a confirmation unless `yes` is set.
+    """Redrive or purge dead letters. Unless `yes` is set, show a preview and ask for confirmation first.
 
-    `operation` performs or validates the operation, and returns the number of dead letters. `render_preview` returns
-    a table of the oldest ones.
+    `operation` sends the request to the cluster, or only validates it, and returns the number of
+    affected dead letters. `render_preview` returns a table of the oldest dead letters.
     """
     previews = dry_run or not yes
     count = await operation(limit=limit, validate_only=previews)

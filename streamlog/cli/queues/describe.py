@@ -129,9 +129,10 @@ async def describe_queue(
 async def _count_dead_letters(
     admin: Admin, queue: QueueDescription
 ) -> tuple[int | None, SqsDeadLetterQueue | None]:
-    """Return the number of waiting dead letters, and the SQS queue that holds them, if any.
+    """Count a queue's dead letters that have been neither redriven nor purged.
 
-    The number is None if counting fails or times out.
+    Return the count, and the SQS dead-letter queue if the queue has one. The count is None if counting
+    fails or times out.
     """
     from streamlog.client import ClientError
     from streamlog.client.queues.sqs_dead_letters import sqs_dead_letter_queue
@@ -215,7 +216,7 @@ def queue_definition(queue: QueueDescription) -> dict[str, Any]:
 
 
 def definition_text(content: dict[str, Any]) -> str:
-    """Format the result of `queue_definition` as tables."""
+    """Format a queue's bindings, labels and settings as tables. `content` is from `queue_definition`."""
     labels = [{"label": k, "value": v} for k, v in content["labels"].items()]
     tables = content["bindings"], labels, content["settings"]
     return "\n\n".join(format_table(rows) for rows in tables if rows)

@@ -56,7 +56,10 @@ class FilterOptions(OptionGroup):
     ] = None
 
     def as_arguments(self) -> dict[str, Any]:
-        """Return the keyword arguments for a `Binding` or a `DeadLetterFilter`. Raises CommandFailed."""
+        """Parse the key and header filters into keyword arguments for `Binding` or `DeadLetterFilter`.
+
+        Raises CommandFailed if a header condition is invalid.
+        """
         return {
             "key": self.key or "",
             "all_of": list(map(_parse_condition, self.all_of or ())),

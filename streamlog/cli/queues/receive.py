@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
 
 class SettleAction(StrEnum):
-    """The values of `--then`. Each is the name of a method of `Queue`."""
+    """What `queue receive --then` does with each message. Each value names a method of `Queue`."""
 
     RELEASE = "release"
     ACK = "ack"

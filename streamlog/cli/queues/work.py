@@ -122,7 +122,7 @@ def run_workers(
 
 
 def _module_exists(module: str) -> bool:
-    """Return whether a module seems to exist. Importing it would run its code in this process."""
+    """Return whether a module can be found, without importing it and thereby running its code."""
     first, *rest = module.split(".")
     if not first.isidentifier():
         return False
@@ -148,7 +148,7 @@ def _parse_time_limit_s(time_limit: str | None) -> float | None:
 
 
 def _print_status(text: str) -> None:
-    """Print a status line. Write errors are ignored, so that a closed terminal stops no handler."""
+    """Print a line on standard error. Ignore write errors, so that workers outlive a closed terminal."""
     try:
         echo(text, err=True)
     except OSError:

@@ -252,7 +252,10 @@ def note_reset(reset: PositionReset) -> None:
 
 
 def note_assignment(what: str, pairs: list[TopicPartition]) -> None:
-    """Report a change of assignment on a terminal, to explain the pause during a rebalance."""
+    """Tell a terminal's user which partitions this consumer gained or lost in a rebalance.
+
+    This explains why the output pauses.
+    """
     if pairs and sys.stderr.isatty():
         print_note(f"this member {what} {partitions_text(sorted(pairs))}")
 

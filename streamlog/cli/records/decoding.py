@@ -77,9 +77,10 @@ class DisplayDecoder:
         await self._decoder.load(found)
 
     def as_text(self, data: bytes | None) -> bytes | None:
-        """Return a key or value as text: a decoded string as it is, and other decoded values as JSON.
+        """Decode a key or value with its schema, for printing as text.
 
-        Data that cannot be decoded is returned unchanged.
+        A decoded string is returned as UTF-8, and any other decoded value as JSON. Data that cannot be
+        decoded is returned unchanged.
         """
         if self._decoder is None or (decoded := self._try_decode(data)) is None:
             return data
@@ -88,13 +89,19 @@ class DisplayDecoder:
         return json_bytes(decoded.value)
 
     def as_json(self, data: bytes | None) -> bytes:
-        """Return the decoded value as JSON, or else the stored bytes as a JSON string or null."""
+        """Decode a key or value with its schema, and return it as JSON.
+
+        Data that cannot be decoded becomes a JSON string, and None becomes null.
+        """
         if decoded := self._try_decode(data):
             return json_bytes(decoded.value)
         return json_bytes(None if data is None else data.decode(errors="replace"))
 
     def as_json_fields(self, name: str, data: bytes | None) -> dict[str, Any]:
-        """Return the JSON fields for a key or a value. They always contain the stored bytes."""
+        """Return the fields that represent a record's key or value in JSON output.
+
+        Decoded data is accompanied by its schema id and by its original bytes in base64.
+        """
         if self._decoder is None or data is None or (decoded := self._try_decode(data)) is None:
             return bytes_as_json_field(name, data)
         return {
@@ -104,7 +111,10 @@ class DisplayDecoder:
         }
 
     def _try_decode(self, data: bytes | None) -> DecodedValue | None:
-        """Decode a key or value, or return None. A problem is reported once per schema id."""
+        """Decode a key or value with its schema, or return None if that is impossible.
+
+        A decoding error is reported to the user only once for each schema id.
+        """
         found: Any = self._decoder and self._decoder.decode(data)
         if not hasattr(found, "problem"):
             return found  # type: ignore[no-any-return]

@@ -117,7 +117,7 @@ class InputOptions:
 
     @property
     def separator(self) -> bytes | None:
-        """The bytes between key and value. Raises CommandFailed."""
+        """The value of `--key-separator` as bytes, or None. Raises CommandFailed if it is invalid."""
         if self.key_separator is None:
             return None
         separator = unescape("--key-separator", self.key_separator)
@@ -130,7 +130,10 @@ class InputOptions:
     def build_reader(
         self, source: int, file: Path | None, note: Callable[[str], None]
     ) -> tuple[InputSplitter, Parser]:
-        """Return a splitter that cuts the input into items, and a parser that makes each item a record.
+        """Return a splitter and a parser for the input's format.
+
+        The splitter cuts the input into lines, CSV rows or JSON objects, and the parser converts each of
+        them into a record.
 
         Args:
             source: The file descriptor of the input.
@@ -176,7 +179,7 @@ class InputOptions:
         return splitter, parse
 
     def _given_flags(self, *names: str) -> list[str]:
-        """Return the command-line flag of each of the named options that the user gave."""
+        """Return the flags, such as "--raw", of the options in `names` that the user has set."""
         return [
             "--format" if name == "template" else f"--{name.replace('_', '-')}"
             for name in names
@@ -267,7 +270,7 @@ class InputOptions:
 
 
 def _has_windows_line_endings(template: str | None, source: int) -> bool | None:
-    """Return whether lines end as on Windows, or None if the first line decides."""
+    """Return whether the input's lines may end with CRLF, or None to detect that from the first line."""
     if template is None:
         return None
     if template.endswith((r"\r\n", "\r\n")) or not parser.ends_with_raw_field(template):

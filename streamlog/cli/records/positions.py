@@ -1,8 +1,8 @@
 """Parses the options that take a log position. `streamlog.model.position_specs` defines the forms.
 
-Every such option is parsed here, and has `PLACES` in its help. A range is a start position,
-optionally followed by a colon and an end position: `start:end`, `100:200` or `@-2h:@-1h`. A range
-without an end is read forever.
+Every such option is parsed here, and has `POSITION_FORMS_HELP` in its help. A range is a start
+position, optionally followed by a colon and an end position: `start:end`, `100:200` or `@-2h:@-1h`. A
+range without an end is read forever.
 """
 
 from __future__ import annotations
@@ -53,7 +53,10 @@ def parse_range(option: str, text: str, now_ms: int | None = None) -> PositionRa
 
 
 def parse_place(option: str, text: str, now_ms: int | None = None) -> PositionSpec:
-    """Parse one position. Raises CommandFailed with a list of the valid forms."""
+    """Parse a log position, such as an offset, a time or `end`.
+
+    Raises CommandFailed with a list of the valid forms.
+    """
     return _parse_with_local_time(parse_position, option, text, now_ms)
 
 
@@ -63,7 +66,7 @@ def parse_time(option: str, text: str, now_ms: int | None = None) -> int:
 
 
 def group_start_policy(wanted: PositionRange) -> ResetPolicy:
-    """Return where to start in partitions that have no committed offset.
+    """Convert `--from` into a consumer group's reset policy, for partitions without a committed offset.
 
     Raises CommandFailed for a position that a consumer group cannot use.
     """

@@ -48,17 +48,18 @@ _NO_DECODING: Final = DisplayDecoder()
 
 
 def escaped_on_terminal(printer: Printer) -> Printer:
-    """Wrap a printer so that it escapes control characters if the output is a terminal."""
+    """Wrap a function that formats records, so that it escapes control characters on a terminal."""
     if not sys.stdout.isatty():
         return printer
     return lambda record: printable_lines(printer(record)).encode()
 
 
 def template_printer(template: str, decoding: DisplayDecoder | None = None) -> Printer:
-    """Return a printer for a template. Raises CommandFailed if the template is invalid.
+    """Return a function that formats a record according to a `--format` template.
 
-    The template's own text is not escaped, so it can set terminal colours. `decoding` is limited to
-    the parts that the template shows decoded.
+    The template's literal text is not escaped, so it can set terminal colours. This also tells
+    `decoding` whether the template needs keys and values decoded. Raises CommandFailed if the template
+    is invalid.
     """
     pieces = parse_template(_FORMAT_FLAG, template, TEMPLATE_FIELDS)
     decoding = decoding or DisplayDecoder()
@@ -79,7 +80,7 @@ def template_printer(template: str, decoding: DisplayDecoder | None = None) -> P
 
 
 def raw_printer(record: ConsumerRecord) -> bytes:
-    """Return the value without a terminator."""
+    """Return the record's value as it is stored, without a newline after it."""
     return record.value or b""
 
 
@@ -201,7 +202,7 @@ def _headers_printer(argument: str | None) -> Printer:
 
 
 class _Header(NamedTuple):
-    """A header in the shape of a record, so that the key and value printers can format it."""
+    """A record header with `key` and `value` attributes, so that it can be formatted like a record."""
 
     key: bytes
     value: bytes | None
@@ -215,7 +216,7 @@ class StandardOutputSink:
         self._decoding = decoding
 
     async def prepare(self, records: Sequence[ConsumerRecord]) -> None:
-        """Fetch the schemas that the printer needs."""
+        """Fetch the schemas that are needed to decode these records before `write` prints them."""
         await self._decoding.load_schemas(records)
 
     def write(self, records: Iterable[ConsumerRecord]) -> None:
@@ -227,7 +228,7 @@ class StandardOutputSink:
         sys.stdout.buffer.flush()
 
     def is_closed(self) -> bool:
-        """Return whether the reader has closed the pipe."""
+        """Return whether standard output is a pipe whose other end has been closed."""
         poll = select.poll()
         poll.register(sys.stdout.fileno(), 0)
         return any(event & select.POLLERR for _, event in poll.poll(0))

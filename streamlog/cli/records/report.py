@@ -28,9 +28,10 @@ class ProduceReport:
         self._is_output_closed = False
 
     def add(self, number: int, metadata: RecordMetadata | None, error: ClientError | None) -> None:
-        """Count the acknowledgement or error of input record `number`, and print it if `--report` is set.
+        """Count one produced record as stored or failed, and print its result if `--report` is set.
 
-        The offset in `metadata` is -1 if it is no longer known.
+        `number` is the record's position in the input. The offset in `metadata` is -1 if the record was
+        stored but its offset is no longer known.
         """
         if metadata is None:
             self._failed_count += 1
@@ -81,14 +82,14 @@ class ProduceReport:
             )
 
     def check(self) -> None:
-        """Print pending lines, and raise BrokenPipeError if the output has been closed."""
+        """Print the buffered per-record results. Raises BrokenPipeError if standard output is closed."""
         if self._pending_lines:
             self._print_pending_lines()
         if self._is_output_closed:
             raise BrokenPipeError
 
     def waiting(self) -> None:
-        """Explain why the command has not ended after Ctrl-C."""
+        """Tell the user after Ctrl-C that the command is still waiting for acknowledgements."""
         echo("waiting for the sent records to be stored; Ctrl-C gives up", err=True)
 
     def finish(self, size_bytes: int, seconds: float) -> None:

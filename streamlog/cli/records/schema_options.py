@@ -90,7 +90,10 @@ class SchemaChoice:
                 raise CommandFailed(f"--{self.part}-{name} needs --{self.part}-subject", EXIT_USAGE)
 
     async def fetch_serializer(self, target: TargetCluster) -> SchemaSerializer | None:
-        """Return the serializer, or None without a subject. Raises ClientError or CommandFailed."""
+        """Fetch the chosen schema and return its serializer, or return None if no subject was given.
+
+        Raises ClientError or CommandFailed.
+        """
         if self.subject is None:
             return None
         async with new_command_client(target) as client:

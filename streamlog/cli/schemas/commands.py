@@ -268,7 +268,10 @@ async def show_or_set_config(
 
 
 async def _hint_without_versions(admin: Admin, subject: str) -> str:
-    """Return advice if a subject is known to have no versions, and otherwise an empty string."""
+    """Return a hint, such as similar names, if the registry has no versions of this subject.
+
+    Return "" if the subject has versions, or if the user may not list them.
+    """
     from streamlog.client import PermissionDenied, SchemaUnknown
 
     try:

@@ -295,7 +295,10 @@ async def delete_topics(
 
 
 async def _delete_in_turn(admin: Admin, names: list[str]) -> None:
-    """Delete the topics in turn. Raises ClientError, or CommandFailed after a partial success."""
+    """Delete the topics one after another, and stop at the first error.
+
+    Raises ClientError, or CommandFailed if some topics have already been deleted.
+    """
     from streamlog.client import ClientError
 
     for number, name in enumerate(names):
@@ -344,7 +347,7 @@ async def fetch_cleanup_policy(admin: Admin, topic: str) -> str:
 
 
 async def _confirm_retention(topic: str, overrides: Mapping[str, str], *, yes: bool) -> None:
-    """Ask for confirmation if the new `overrides` would let retention delete from a compacted topic."""
+    """Ask for confirmation if a compacted topic's new settings would let retention delete its records."""
     config = TopicConfig.from_stored(overrides)
     limits = [
         f"{key} = {format_for_display(TOPIC_SETTINGS, key, config.value_text(key))}"
@@ -360,8 +363,8 @@ async def _confirm_retention(topic: str, overrides: Mapping[str, str], *, yes: b
 def _note_suspicious_retention(settings: Mapping[str, str], overrides: Mapping[str, str]) -> None:
     """Print a note if a new retention setting is probably a mistake.
 
-    It is a mistake if it has no effect on a topic with these `overrides`, or if it is so small that
-    its unit was probably forgotten.
+    That is the case if the topic is only compacted, so that retention has no effect, or if the value is
+    so small that its unit was probably forgotten.
     """
     if overrides.get(CLEANUP_POLICY) == "compact":
         if any(key.startswith("retention.") for key in settings):

@@ -200,7 +200,10 @@ def _replica_row(replica: ReplicaDescription) -> dict[str, Any]:
 
 
 def _cleaning_text(replicas: list[ReplicaDescription], holders: list[str]) -> list[str]:
-    """Return the table of the cleaned replicas with its remarks, or nothing if there are none."""
+    """Return a table of each replica's progress in compaction and other cleaning, with remarks below.
+
+    The result is a list of one string, or is empty if no replica is being cleaned.
+    """
     peers = group_by_partition(replicas)
     cleaned = [(each, each.cleaning) for each in replicas if each.cleaning]
     rows = [
@@ -224,7 +227,10 @@ def _cleaning_text(replicas: list[ReplicaDescription], holders: list[str]) -> li
 
 
 def _tier_text(replicas: list[ReplicaDescription]) -> list[str]:
-    """Return the table of the tiered replicas with their failures, or nothing if there are none."""
+    """Return a table of what each replica has in the object store, with any failures below.
+
+    The result is a list of one string, or is empty if no replica uses tiered storage.
+    """
     tiered = [(each, each.tier) for each in replicas if each.tier]
     rows = [
         {

@@ -221,9 +221,9 @@ async def _check_erasable(admin: Admin, topic: str) -> None:
 async def _count_records_by_key(
     target: TargetCluster, topic: str, keys: Collection[bytes]
 ) -> tuple[Counter[bytes] | None, dict[int, bytes | None]]:
-    """Return the number of records of each key, and the key of each partition's last record.
+    """Read the topic, and return the record count of each given key, and each partition's last key.
 
-    The numbers are None if the user may not read the topic.
+    The counts are None if the user may not read the topic.
     """
     from streamlog.client import ClientError, PermissionDenied
 
@@ -280,7 +280,10 @@ async def _wait_and_print_report(
     output: OutputFormat,
     unmatched: Sequence[KeyOrigin] | None,
 ) -> None:
-    """Poll the nodes, and print the last report. Raises CommandFailed if it is incomplete."""
+    """Poll an erasure until it is complete, stalls or times out, and print the latest report.
+
+    Raises CommandFailed if the erasure is incomplete.
+    """
     began_s = time.monotonic()
     report = await admin.check_erasure(topic, receipt)
     try:

@@ -37,7 +37,7 @@ _FIRST_CELL: Final = re.compile(r'\s*"((?:[^"]|"")*)"|([^,;\t|]*)')
 
 
 class KeyEncoding(StrEnum):
-    """The ways to write a key."""
+    """The values of `--key-encoding`, which says how the keys to erase are encoded in the input."""
 
     TEXT = "text"
     HEX = "hex"
@@ -45,7 +45,10 @@ class KeyEncoding(StrEnum):
 
 
 class KeyOrigin(NamedTuple):
-    """Where the user gave a key: the number of its line or of its `--key` option, from 1."""
+    """Where the user gave a key to erase: in a line of `--keys-from`, or in a `--key` option.
+
+    Lines and options are numbered from 1.
+    """
 
     in_file: bool
     number: int
@@ -55,7 +58,7 @@ class KeyOrigin(NamedTuple):
 
 
 def key_origins_text(places: Iterable[KeyOrigin]) -> str:
-    """Name all the places, as in "--key option 2, and lines 1-8, 11 of --keys-from"."""
+    """Say where the user gave these keys, as in "--key option 2, and lines 1-8, 11 of --keys-from"."""
     parts = []
     for in_file, group in groupby(sorted(places), lambda place: place.in_file):
         runs: list[tuple[int, int]] = []
@@ -94,7 +97,10 @@ def json_quoted(key: bytes) -> bytes:
 def read_keys(
     options: Sequence[str], path: str | None, encoding: KeyEncoding
 ) -> dict[bytes, KeyOrigin]:
-    """Return the distinct keys, each with where it was first given. Raises CommandFailed."""
+    """Read the keys to erase from `--key` and `--keys-from`. Raises CommandFailed.
+
+    The result maps each distinct key to the option or line where it first appears.
+    """
     keys: dict[bytes, KeyOrigin] = {}
     for number, text in enumerate(options, start=1):
         place = KeyOrigin(in_file=False, number=number)
@@ -126,7 +132,7 @@ def _read_key_lines(path: str) -> list[str]:
 
 
 def _decode_key_file(content: bytes) -> str:
-    """Decode a file of keys. Raises UnusableFile if it clearly is something else."""
+    """Decode the `--keys-from` file as text. Raises UnusableFile if it is binary, such as a workbook."""
     if _DOCUMENT_SIGNATURE.match(content):
         raise UnusableFile(f"is a workbook, a document or an archive; {_EXPORT_ADVICE}")
     text = decode_text(content)

@@ -36,7 +36,10 @@ _NODES_EXPLANATION: Final = (
 
 
 def report_text(report: ErasureReport, unmatched: str) -> str:
-    """Return the text of the report. `unmatched` says where the keys without records were given."""
+    """Format the report of an erasure for an auditor.
+
+    `unmatched` names the input lines and options whose keys matched no record.
+    """
     outcome = (
         "COMPLETE" if report.complete else f"NOT COMPLETE ({'; '.join(remaining_work(report))})"
     )
@@ -92,15 +95,16 @@ def remaining_work(report: ErasureReport) -> list[str]:
 
 
 def check_erasure_command(topic: str, receipt: str) -> str:
-    """Return the command that checks an erasure."""
+    """Return the `streamlog topic check-erasure` command line for this receipt."""
     return f"streamlog topic check-erasure {topic} {receipt}"
 
 
 def last_record_warning(topic: str, partitions: Sequence[int] | None) -> str:
     """Return a warning that the erasure removes the last record of these partitions.
 
-    `partitions` is None if they are not known. The example command in the warning suits both programs
-    that it names: Faust decodes each key as JSON, and Quix Streams refuses a record without the header.
+    `partitions` is None if they are not known. Faust and Quix Streams then wait for another record, so
+    the warning includes a command that produces one. Its key is JSON because Faust decodes each key as
+    JSON, and it has the header `__column_family__` because Quix Streams requires that.
     """
     if partitions is None:
         what = "may remove the last record of a partition"

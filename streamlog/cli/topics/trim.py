@@ -93,7 +93,7 @@ async def trim_topic(
 def _rows_and_total(
     bounds: BoundsByPartition, starts: OffsetsByPartition
 ) -> tuple[list[dict[str, Any]], int]:
-    """Return one row per partition, and the total number of deleted offsets."""
+    """Return a row with each partition's old and new start offset, and the number of offsets trimmed."""
     rows = []
     for pair, new_start in starts.items():
         start = bounds[pair][0]

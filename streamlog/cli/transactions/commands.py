@@ -140,7 +140,10 @@ async def abort_transaction(
 
 
 def _abort_clauses(result: TransactionAbort, *, done: bool) -> list[str]:
-    """Return one phrase for each action of an abort, in the past tense if `done` is set."""
+    """Return phrases that say which transactions `transaction abort` aborts or commits.
+
+    They are in the past tense if `done` is set.
+    """
     before = result.before
     steps = []
     name = before.transaction.transactional_id

@@ -27,7 +27,10 @@ TRANSACTIONS_DESCRIBED_MAX: Final = 16
 
 @dataclass(frozen=True, slots=True)
 class BlockingTransaction:
-    """An open transaction that blocks the readers of the described topic, queue or consumer group."""
+    """An open transaction that blocks the readers of a topic, queue or consumer group.
+
+    The `describe` commands warn about such transactions.
+    """
 
     transactional_id: str
     state: str
@@ -52,19 +55,21 @@ class BlockingTransaction:
 
 
 def blocking_transactions_field(holds: Iterable[BlockingTransaction]) -> dict[str, Any]:
-    """Return the field that reports the transactions in a JSON description."""
+    """Return the field `held_by_transactions` for the JSON output of a `describe` command."""
     return {"held_by_transactions": list(map(asdict, holds))}
 
 
 async def find_blocking_transactions(
     admin: Admin, is_relevant: Callable[[str, int], bool], group: str | None = None
 ) -> list[BlockingTransaction]:
-    """Return the lost and the long-running transactions that block readers, oldest first.
+    """Return the transactions that have blocked readers for a long time, oldest first.
+
+    This includes "lost" transactions, which a forced recovery has left open.
 
     Args:
         admin: The connection to the cluster.
-        is_relevant: Whether a partition, given by its topic and its number, is of interest.
-        group: The consumer group whose staged offsets are of interest.
+        is_relevant: Whether to check a partition, given its topic and its number.
+        group: The consumer group to check for offsets that an open transaction has staged.
     """
     from streamlog.client import ClientError
 

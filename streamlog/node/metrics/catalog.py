@@ -50,7 +50,7 @@ class MetricInfo:
 
 
 class MetricSection(NamedTuple):
-    """The metrics under one heading of the reference page."""
+    """A group of related metrics, which the metrics documentation lists under one heading."""
 
     title: str
     metrics: tuple[MetricInfo, ...]
@@ -76,7 +76,10 @@ def _load_sections() -> tuple[MetricSection, ...]:
 def _parse_metric(
     name: str, *, kind: str, meaning: str, advice: str, labels: Sequence[str] = ()
 ) -> MetricInfo:
-    """Build a definition from the keys of its table. A missing or unknown key raises TypeError."""
+    """Build a `MetricInfo` from its entry in `catalog.toml`.
+
+    A missing or unknown key in the entry raises TypeError.
+    """
     return MetricInfo(name, MetricKind(kind), meaning, advice, tuple(labels))
 
 

@@ -9,7 +9,10 @@ from streamlog.partitions.counters import TrafficCounters
 
 
 class NodeCounters:
-    """The counters since the node started. They survive when its parts are recreated."""
+    """The node-wide metric counters for traffic, disk, calls, event loop lag and connections.
+
+    They keep their values when the node recreates its subsystems after joining a cluster.
+    """
 
     def __init__(self) -> None:
         self.traffic = TrafficCounters()

@@ -31,19 +31,19 @@ from streamlog.node.metrics.samples import (
 
 
 class SampleCollector(Collector):
-    """Passes samples to a Prometheus registry, in the order of the catalog."""
+    """A Prometheus collector that exposes the samples of one scrape, in the order of `catalog.toml`."""
 
     def __init__(self, samples: MetricSamples) -> None:
         self._samples = samples
 
     def collect(self) -> Iterator[Metric]:
-        """Yield a family for each metric in the catalog, even if it has no values."""
+        """Yield a Prometheus metric family for each metric in `catalog.toml`, even an empty one."""
         for name, metric in METRICS.items():
             yield _metric_family(metric, self._samples.values.get(name, {}))
 
 
 def render_scrape(samples: MetricSamples, others: Sequence[Collector] = ()) -> bytes:
-    """Return the body of a scrape, with the samples and the metrics of other collectors."""
+    """Format the samples, and the metrics of the `others`, as the body of a /metrics response."""
     registry = CollectorRegistry(auto_describe=False)
     for collector in (SampleCollector(samples), *others):
         registry.register(collector)

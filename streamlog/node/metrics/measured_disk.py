@@ -22,7 +22,7 @@ file, and an fsync of a directory.
 
 
 class DiskCounters:
-    """The durations and failures of a node's durable operations."""
+    """The latency histograms and failure counts of a node's fsyncs and durable writes."""
 
     def __init__(self) -> None:
         self.durations_ms = {operation: Histogram() for operation in DURABLE_OPERATIONS}
@@ -31,7 +31,7 @@ class DiskCounters:
 
 
 class MeasuredDisk:
-    """A `replication.ports.Disk` that records measurements of another disk in `counters`."""
+    """Wraps a `replication.ports.Disk` to time fsyncs and durable writes, and to count their errors."""
 
     def __init__(self, disk: Disk, clock: Clock, counters: DiskCounters) -> None:
         self._disk = disk
@@ -100,7 +100,7 @@ class _MeasuredFile:
 
 
 class _OperationTimer:
-    """Times one operation, starting at its creation."""
+    """Times one fsync or durable write, from the creation of this object."""
 
     __slots__ = ("_clock", "_counters", "_operation", "_started_at_ms")
 

@@ -76,7 +76,10 @@ def _sample_hubs(samples: MetricSamples, hubs: list[Hub], now_ms: float) -> None
 
 
 def sample_stored_queue(samples: MetricSamples, messaging: MessagingRuntime, name: str) -> None:
-    """Report a queue that only delays messages: it has a TTL, dead-lettering and no consumers."""
+    """Set the metric `streamlog_messaging_queue_delays` if the queue is used only to delay messages.
+
+    Such a queue has a message TTL and a dead-letter exchange, but no consumers.
+    """
     host = messaging.core.hosts.running.get(name)
     if host is not None and not host.consumers.all:
         options = queue_options(host.queue.arguments)

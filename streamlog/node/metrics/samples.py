@@ -16,7 +16,7 @@ _MS_PER_SECOND = 1_000.0
 
 @dataclass(frozen=True, slots=True)
 class HistogramValue:
-    """The value of a histogram, in base units."""
+    """The buckets and the sum of a Prometheus histogram. Times are in seconds."""
 
     buckets: tuple[tuple[float, int], ...]
     """Ascending pairs of an upper bound and a cumulative count. The last bound is infinite."""
@@ -25,7 +25,7 @@ class HistogramValue:
 
 @dataclass(frozen=True, slots=True)
 class SummaryValue:
-    """The value of a summary, in base units."""
+    """The count and the sum of a Prometheus summary. Times are in seconds."""
 
     count: int
     total: float
@@ -36,9 +36,9 @@ LabelValues = tuple[str, ...]
 
 
 class MetricSamples:
-    """The values of one scrape, by metric and labels.
+    """The metric values that were collected for one Prometheus scrape, by metric name and labels.
 
-    Invariant: each metric is in the catalog, and has the number of labels that it declares.
+    Invariant: each metric is defined in `catalog.toml`, and has as many labels as it declares there.
     """
 
     def __init__(self) -> None:

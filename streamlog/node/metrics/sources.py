@@ -36,7 +36,7 @@ from streamlog.transactions import machine
 
 
 def sample_counters(samples: MetricSamples, counters: NodeCounters) -> None:
-    """Sample the counters that belong to the whole node."""
+    """Add the node-wide metrics for calls, connections, errors, latencies and fsyncs to `samples`."""
     samples.add_histogram_ms("streamlog_event_loop_lag_seconds", counters.loop_lag_ms)
     _sample_calls(samples, counters.calls)
     samples.add_number("streamlog_connections_open", counters.connections)
@@ -64,7 +64,7 @@ def sample_counters(samples: MetricSamples, counters: NodeCounters) -> None:
 
 
 def sample_certificates(samples: MetricSamples, security: NodeSecurity) -> None:
-    """Sample the expiry of the node's certificates, if it has any."""
+    """Add the expiry time of the node's certificates to `samples`, if the node has certificates."""
     if expiry_ms := security.certificate_expires_at_ms:
         samples.add_number("streamlog_certificate_expiry_timestamp_seconds", expiry_ms / 1_000)
         samples.add_number("streamlog_certificate_renewal_due", security.renewal_due)
@@ -89,7 +89,10 @@ def sample_node_parts(
     counters: NodeCounters,
     monotonic_ms: float,
 ) -> None:
-    """Sample the parts of a node that has joined its cluster. `config` is its current settings."""
+    """Add the metrics of storage, replication, consumer groups and the other subsystems to `samples`.
+
+    The node must have joined its cluster. `config` holds its current settings.
+    """
     view = parts.cluster.view
     samples.add_number(
         "streamlog_node_info",

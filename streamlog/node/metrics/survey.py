@@ -46,7 +46,7 @@ class DiskUsage:
 
 
 class ReplicaTierStatus(NamedTuple):
-    """The state of one replica of a tiered partition."""
+    """The tiered storage status of one replica, and whether that replica is the leader."""
 
     status: TierStatus
     is_leader: bool
@@ -54,7 +54,9 @@ class ReplicaTierStatus(NamedTuple):
 
 @dataclass(slots=True)
 class ReplicaSurvey:
-    """Counts the partition replicas on this node by state. The counts exclude the metadata.
+    """The states, lag and disk usage of this node's partition replicas, for metrics and readiness.
+
+    The counts exclude the replica of the cluster's metadata.
 
     Invariant: a replica is counted in exactly one of `led`, `followed`, `without_leader` and
     `failed`. `behind`, `unheard` and `installing` are subsets of `followed`.
@@ -71,11 +73,14 @@ class ReplicaSurvey:
     installing: int = 0
     """The number of followers that are waiting for a snapshot install of the leader's log."""
     behind: int = 0
-    """The number of followers that are more than LAG_MAX offsets behind the leader's commit offset."""
+    """The number of followers that are more than LAG_OFFSETS_MAX behind the leader's commit offset."""
     unheard: int = 0
     """The number of followers whose leader has not reported its commit offset yet."""
     under_replicated: int = 0
-    """The number of partitions led here with a replica that is down, blank, or over LAG_MAX behind."""
+    """The number of partitions led here with a replica that is down, empty or far behind.
+
+    Far behind means by more than LAG_OFFSETS_MAX offsets.
+    """
     missing: int = 0
     """The number of replicas that are assigned to this node but have not been created yet."""
     own_lag: dict[PartitionKey, int] = field(default_factory=dict)
@@ -107,7 +112,7 @@ async def survey_replicas(
     tier_of: Callable[[RaftGroup], TierStatus | None],
     wall_ms: int,
 ) -> ReplicaSurvey:
-    """Survey every replica on this node."""
+    """Collect the state, lag and disk usage of every replica on this node."""
     survey = ReplicaSurvey()
     lost = {partition.group_id: None for partition in cluster.lost_replicas}
     live = groups.live_nodes()
@@ -140,7 +145,7 @@ async def survey_replicas(
 
 
 def most_lagging(lags: dict[PartitionKey, int]) -> list[tuple[PartitionKey, int]]:
-    """Return up to WORST_SHOWN partitions in descending order of lag."""
+    """Return the LAGGING_PARTITIONS_SHOWN_MAX partitions with the largest lag, largest first."""
     return heapq.nlargest(
         LAGGING_PARTITIONS_SHOWN_MAX, lags.items(), key=lambda item: (item[1], item[0])
     )
@@ -172,7 +177,10 @@ def _measure_own_lag(group: RaftGroup, key: PartitionKey, survey: ReplicaSurvey)
 
 
 def follower_lag(group: RaftGroup) -> int | None:
-    """Return how many committed offsets a follower lacks, or None if it does not know yet."""
+    """Return how many committed offsets a follower lacks.
+
+    Return None if the current leader has not reported its commit offset yet.
+    """
     reported_commit = group.last_leader_commit
     if reported_commit is None or reported_commit[0] != group.term:
         return None

@@ -45,7 +45,10 @@ _IDENTITY_FILE: Final = "node.identity"
 
 
 def plan_host(host: NodeConfig, data_directory: Path) -> list[NodeConfig]:
-    """Return the settings of the nodes to run in a directory. Raises StreamlogError or OSError."""
+    """Return the settings of each node to run on this host, given the nodes that already have data here.
+
+    Raises OSError, or StreamlogError if the settings are invalid or leave out a node that has data.
+    """
     stored = {
         int(number): _has_data(path)
         for path in sorted(data_directory.glob("node-*"))
@@ -78,7 +81,10 @@ def plan_host(host: NodeConfig, data_directory: Path) -> list[NodeConfig]:
 
 
 def derive_node_configs(host: NodeConfig) -> list[NodeConfig]:
-    """Return the settings of each of the host's nodes. Raises StreamlogError(INVALID_CONFIG)."""
+    """Derive the settings of each node process from the settings of the whole host.
+
+    Raises StreamlogError(INVALID_CONFIG).
+    """
     ids = _node_ids(host)
     if len(ids) == 1:
         return [host]
@@ -95,7 +101,7 @@ def derive_node_configs(host: NodeConfig) -> list[NodeConfig]:
 
 
 def node_data_directory(data_directory: Path, index: int, node_id: int) -> Path:
-    """Return the data directory of the host's node with this index."""
+    """Return a node's data directory: the host's own for index 0, or else its subdirectory `node-ID`."""
     return data_directory / f"node-{node_id}" if index else data_directory
 
 
@@ -173,7 +179,7 @@ def _check_ports(host: NodeConfig, count: int) -> None:
 
 
 def _additional_node_config(first: NodeConfig, index: int, node_id: int) -> NodeConfig:
-    """Return the settings of the host's node `index`, with its own id, ports and files."""
+    """Copy the first node's settings for another node on the host, with its own id, ports and files."""
     shift = index * first.process_port_step
 
     def shifted(address: str) -> str:

@@ -74,7 +74,7 @@ async def serve_node(
     connections_max: int = CONNECTIONS_MAX,
     on_failure: Callable[[], None] = lambda: None,
 ) -> None:
-    """Run a node until `stop` is set. Raises NodeEnded.
+    """Run a node until `stop` is set. Raises NodeFatalError.
 
     On SIGHUP, the node applies the settings that `reread` returns. `on_failure` is called when the
     node has failed permanently, before it is stopped.
@@ -147,7 +147,7 @@ async def _serve_once(
 
 
 def _check_audit_file(path: str, data_directory: Path) -> None:
-    """Refuse an audit file inside the data directory, because a new directory would then look used."""
+    """Refuse an `audit.file` inside the data directory, where it would make a new directory non-empty."""
     if path and Path(path).resolve().is_relative_to(data_directory.resolve()):
         why = f"is inside the data directory {data_directory}; choose a path outside it"
         raise unusable_file_error("audit.file", path, why)
@@ -209,9 +209,9 @@ def _reload_settings(
 async def _serving_operations(
     node: StreamlogNode, config: NodeConfig, clock: Clock, certificates: NodeCertificates
 ) -> AsyncIterator[None]:
-    """Run the operations HTTP server, if it is configured, around the node's start and stop.
+    """Serve /metrics, /healthz and /readyz while the block runs, if `operations.bind` is set.
 
-    Raises OSError if its address cannot be bound.
+    Raises OSError if that address cannot be bound.
     """
     address = split_address(config.operations_bind)
     if address is None:
@@ -250,7 +250,7 @@ def _process_collectors() -> list[Collector]:
 async def _count_connections_forever(
     node: StreamlogNode, watch: ConnectionMonitor, disk: RealDisk, network: NodeNetwork
 ) -> None:
-    """Count the open connections periodically and pass the result to `watch`."""
+    """Count the node's open connections periodically, and pass the count to the `ConnectionMonitor`."""
     loop = asyncio.get_running_loop()
     while True:
         began_s = loop.time()
@@ -275,9 +275,10 @@ async def _run_until_stopped(
     on_failure: Callable[[], None],
     **watching: Coroutine[Any, Any, None],
 ) -> None:
-    """Start the node, wait for a reason to stop, and stop it.
+    """Start the node, run it until `stop` is set or it fails, and then stop it.
 
-    If `end` returns an error, that error is raised. The `watching` coroutines run throughout.
+    `end` waits for a fatal error and returns it, and this function then raises it. The `watching`
+    coroutines run in the background for as long as the node does.
     """
     starting = asyncio.ensure_future(node.start())
     stopping = asyncio.ensure_future(stop.wait())
@@ -351,7 +352,10 @@ def explain_failure(error: Exception, config: NodeConfig, data_directory: Path) 
 
 
 def _unbindable_address(error: OSError, config: NodeConfig) -> str:
-    """Return the address that could not be bound, with its setting unless that is `bind`."""
+    """Return the address that could not be bound, for an error message.
+
+    The name of its setting follows in brackets, except for the main address `bind`.
+    """
     if not isinstance(error.filename, str) or error.filename == config.bind:
         return config.bind
     if error.filename == config.operations_bind:

@@ -62,7 +62,7 @@ class _DroppingHandler(QueueHandler):
 
 
 class _DrainingListener(QueueListener):
-    """A listener that can stop while the queue is full, provided that the output drains."""
+    """A `QueueListener` whose `stop` waits for room in a full queue, instead of failing at once."""
 
     def __init__(self, waiting: queue.Queue[Any], output: logging.Handler) -> None:
         super().__init__(waiting, output)
@@ -111,7 +111,7 @@ class EventFormatter(logging.Formatter):
 
 
 def redacted(value: Any) -> Any:
-    """Return the value without secret fields, tokens, private keys and logins in URLs."""
+    """Return a value for the log with its passwords, tokens, private keys and URL credentials masked."""
     match value:
         case str():
             return _redacted_text(value)
@@ -163,7 +163,7 @@ class ProcessLogging:
         self._listener.start()
 
     def close(self) -> None:
-        """Write the queued events and stop the thread."""
+        """Write the queued log events, and stop the logging thread."""
         self._grpc_log_capture.close()
         root = logging.getLogger()
         if self._handler.dropped:

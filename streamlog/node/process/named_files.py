@@ -25,7 +25,7 @@ PATH_KEYS = tuple(key for key, each in NODE_SETTINGS.items() if isinstance(each,
 
 
 def paths_in_use(config: NodeConfig) -> dict[str, str]:
-    """Return the paths that a node with these settings opens, by setting."""
+    """Return the certificate, key and other paths that the node would open, keyed by their setting."""
     return {
         key: config[key]
         for key in PATH_KEYS
@@ -34,7 +34,10 @@ def paths_in_use(config: NodeConfig) -> dict[str, str]:
 
 
 def check_files(paths: Mapping[str, str]) -> tuple[list[StreamlogError], list[str]]:
-    """Return an error for each unusable path, and notes about files that are merely suspicious."""
+    """Check the files that a node's settings name.
+
+    Return an error for each unusable file, and a note for each that is usable but suspicious.
+    """
     errors = []
     notes = []
     directory = paths.get("certs.dir")

@@ -80,7 +80,7 @@ DEFAULT_ORIGIN: Final = SettingOrigin("default")
 
 @dataclass(frozen=True, slots=True)
 class ResolvedSetting:
-    """A setting's effective value, as text in the form that operators write."""
+    """One node setting with its effective value, its default and its origin. The values are text."""
 
     key: str
     value: str
@@ -95,7 +95,7 @@ class ResolvedSetting:
 
 @dataclass(frozen=True, slots=True)
 class ResolvedSettings:
-    """All settings of a node.
+    """All settings of a node, both as a parsed `config` and as a list with each value's origin.
 
     Invariant: `settings` has every key of NODE_SETTINGS, in that order, with the value that
     `config` holds.
@@ -133,7 +133,7 @@ def resolve_settings(
 
 
 class SettingsCheckResult(NamedTuple):
-    """The result of `check_settings`."""
+    """The problems and notes that `streamlog config check` found in a node's configuration."""
 
     problems: list[str]
     """The errors that would keep a node from starting."""
@@ -178,7 +178,7 @@ def _setting_problems(texts: Mapping[str, str], origins: Mapping[str, SettingOri
 
 
 def additional_file_problems(nodes: Sequence[NodeConfig]) -> list[str]:
-    """Check the certificates and other files of a host's additional nodes, and return the problems."""
+    """Return the problems with the certificates and other files of every node except the host's first."""
     from streamlog.adapters.tls.certificates import certificate_problems
 
     found = []
@@ -241,9 +241,10 @@ def _gather_setting_texts(
     file: Path | None,
     content: Mapping[str, str] | None = None,
 ) -> tuple[dict[str, str], dict[str, SettingOrigin]]:
-    """Return the text and the origin of each setting that was given. Raises CommandFailed.
+    """Collect the text and the origin of each setting in the file, the environment and the options.
 
-    `content` is that of `file`, if the caller has read it already: a pipe can be read only once.
+    `content` holds the settings in `file` if the caller has read them already. That matters because the
+    file may be a pipe, which can be read only once. Raises CommandFailed.
     """
     texts: dict[str, str] = {}
     origins: dict[str, SettingOrigin] = {}
@@ -263,7 +264,10 @@ def _gather_setting_texts(
 
 
 def _message_with_origin(error: StreamlogError, origins: Mapping[str, SettingOrigin]) -> str:
-    """Return the error's message with the value's origin, or with the ways to set it."""
+    """Return the message for an invalid setting, and add where its value came from.
+
+    If the setting was not given, add its option and its environment variable instead.
+    """
     key = error.metadata.get("key", "")
     if key == "data.dir":
         return f"{key!r} is not a setting; give the option --data-dir or the variable STREAMLOG_DATA_DIR"

@@ -18,5 +18,5 @@ def setting_variable(key: str) -> str:
 
 
 def setting_text(value: bool | int | str) -> str:
-    """Format a value as the text of a setting."""
+    """Format a setting's value as an operator would write it. Booleans become "true" or "false"."""
     return str(value).lower() if isinstance(value, bool) else str(value)

@@ -49,7 +49,7 @@ _LOG = logging.getLogger(__name__)
 
 @dataclass(slots=True)
 class SupervisedNode:
-    """A supervised node and its current process."""
+    """A node that the supervisor runs as a child process, with its command line and its state."""
 
     node_id: int
     command: Sequence[str]
@@ -62,7 +62,10 @@ class SupervisedNode:
 
 
 class NodeSupervisor:
-    """Keeps the children running until `stop` is set. The first child is the host's first node."""
+    """Runs a host's nodes as child processes, and restarts any that exit, until `stop` is set.
+
+    The first of `children` is the host's first node, which new nodes wait for.
+    """
 
     def __init__(
         self, children: Sequence[SupervisedNode], stop: asyncio.Event, handover_ms: int
@@ -155,7 +158,7 @@ class NodeSupervisor:
         return f"signal {-code}" if code < 0 else f"exit code {code}"
 
     def _receive_notification(self, inbox: socket.socket) -> None:
-        """Read one notification. Any process can send one, so only those of children count."""
+        """Read a readiness notification (sd_notify), and ignore it unless a child process sent it."""
         state, attached, _, _ = inbox.recvmsg(
             _NOTIFICATION_BYTES_MAX, socket.CMSG_SPACE(_SENDER_CREDENTIALS.size)
         )
@@ -183,7 +186,10 @@ class NodeSupervisor:
         }
 
     async def _stop_all(self) -> None:
-        """Stop all nodes at once. They share no partition, so none hands over to another."""
+        """Stop all of the host's nodes at the same time.
+
+        That is safe because they share no partition, so none transfers its leadership to another.
+        """
         notify_supervisor("STOPPING=1")
         running = self._running_processes()
         for process in running.values():
